@@ -52,7 +52,7 @@ if TYPE_CHECKING:
     from hsmctl.change.rules.new_settings import NewSettings
     from hsmctl.change.rules.plan import Plan, Precondition, Step
     from hsmctl.change.storage import Holds, Journal, Locks
-    from hsmctl.change.surroundings import Surroundings
+    from hsmctl.change.surroundings import NameMeanings
     from hsmctl.host.approval import LoginGate
     from hsmctl.host.host_choice import HostChoice
     from hsmctl.host.io.cli_console import CliConsoles
@@ -216,7 +216,7 @@ class Connection:
         if not depends_on_name(self.context, cluster_id):
             return ""
         try:
-            return self.account.anywhere(cluster_id).name
+            return self.account.find_in_any_region(cluster_id).name
         except Conflict as error:
             command = ClusterSection(cluster_id).command({"password": PASSWORD_SOURCE, "customer_ca": FILE})
             fix = f"name its settings without {PLACEHOLDER}: " + command
@@ -384,12 +384,12 @@ class Connection:
         )
 
     @cached_property
-    def surroundings(self) -> Surroundings:
+    def surroundings(self) -> NameMeanings:
         """Return the object that resolves the names in a plan, such as those of hosts and tokens.
 
         The same name can mean something else on another machine or in another context.
         """
-        from hsmctl.change.surroundings import Surroundings
+        from hsmctl.change.surroundings import NameMeanings
         from hsmctl.host.io.context_meanings import ContextMeanings
         from hsmctl.state.local_state import LocalState
 
@@ -399,7 +399,7 @@ class Connection:
             return self.state.machine
 
         meanings = ContextMeanings(self.context, self.context_of)
-        return Surroundings(machine=machine, client=meanings.client, token=meanings.token, setting=meanings.setting)
+        return NameMeanings(machine=machine, client=meanings.client, token=meanings.token, setting=meanings.setting)
 
     @cached_property
     def hosts(self) -> HostConnections:
@@ -619,13 +619,13 @@ class Connection:
             UsageError: the context names no token; SDK 5 cannot address one HSM of a real cluster.
             Unreachable: none of its tokens is this cluster's.
         """
-        from hsmctl.token.replicas import cluster_tokens, lab_replicas, no_entry, no_token_error
+        from hsmctl.token.replicas import cluster_tokens, lab_replicas, missing_token_entry, no_token_error
 
         if self.context.conveniences.hsms_are_tokens:
             return lab_replicas(cluster)
         if entries := cluster_tokens(self.context, cluster.cluster_id):
             return entries
-        raise no_token_error(self.context, cluster.cluster_id, no_entry(cluster.cluster_id))
+        raise no_token_error(self.context, cluster.cluster_id, missing_token_entry(cluster.cluster_id))
 
     def key_replicas(self, cluster: Cluster, user: str = "") -> tuple[Replica, ...]:
         """Return the replicas that key commands use for a cluster.
@@ -677,7 +677,7 @@ class Connection:
     def token(self, name: str) -> Replica:
         """Return the context's token of this name, or the token of the cluster with this id."""
         if name.startswith(ID_PREFIX) and all(entry.name != name for entry in self.context.tokens):
-            for replica in self.key_replicas(self.account.anywhere(name)):
+            for replica in self.key_replicas(self.account.find_in_any_region(name)):
                 return replica
         for replica in self.token_replicas():
             if replica.name == name:
@@ -698,7 +698,7 @@ class Connection:
             name = entry.user
         else:
             name = self.login_name(replica)
-        return _login(entry.user, self.secret(source, Prompt(PromptKind.PASSWORD, name), replica.cluster_id))
+        return _make_login(entry.user, self.secret(source, Prompt(PromptKind.PASSWORD, name), replica.cluster_id))
 
     def _cluster_login(self, user: str, cluster_id: str) -> Login:
         """Return the login of any crypto user of a cluster, and ask for a password that no setting names."""
@@ -709,7 +709,7 @@ class Connection:
                 source = entry.password or source
         if user == context.user.lower() and context.password:
             source = context.password
-        return _login(user, self.secret(source, Prompt(PromptKind.PASSWORD, user), cluster_id))
+        return _make_login(user, self.secret(source, Prompt(PromptKind.PASSWORD, user), cluster_id))
 
     def login_name(self, replica: Replica) -> str:
         """Return the name under which the typed password of a replica is cached.
@@ -745,7 +745,7 @@ class Connection:
         entry = self._checking_entry(cluster)
         if not entry.user or entry.password is None:
             return None
-        return _login(entry.user, self.secret(entry.password, Prompt(PromptKind.PASSWORD, entry.user), cluster))
+        return _make_login(entry.user, self.secret(entry.password, Prompt(PromptKind.PASSWORD, entry.user), cluster))
 
     def _checking_entry(self, cluster: Cluster | str | None) -> Context | TokenEntry:
         """Return the settings that name the crypto user that checks a cluster's keys.
@@ -784,7 +784,7 @@ class Connection:
         if user == checking_user.lower():
             user = checking_user  # a typed password is kept under the name as it is written
         source = self.checking_source(cluster_id, user) or Source(SourceKind.PROMPT)
-        return _login(user, self.secret(source, Prompt(PromptKind.PASSWORD, user), cluster_id))
+        return _make_login(user, self.secret(source, Prompt(PromptKind.PASSWORD, user), cluster_id))
 
     def secret(self, source: Source, prompt: Prompt, cluster: Cluster | str | None) -> Secret:
         """Return a secret from its source, which is read once in a run.
@@ -793,7 +793,7 @@ class Connection:
         """
         return self._read_once(self.passwords, source, prompt, cluster)
 
-    def asked(self, prompt: Prompt, cluster: Cluster | str | None) -> Secret:
+    def secret_for_change(self, prompt: Prompt, cluster: Cluster | str | None) -> Secret:
         """Return a secret that a change needs: the stored password if there is one, else a typed one.
 
         The secret is read once for each change.
@@ -820,7 +820,9 @@ class Connection:
     def keep_password(self, user: str, cluster_id: str, password: Secret) -> None:
         """Cache a crypto user's password that was just typed, so that its login needs no prompt."""
         self.passwords.forget_refused()
-        self.passwords.of(_prompt_source_for(cluster_id), Prompt(PromptKind.PASSWORD, user), lambda _: password)
+        self.passwords.get_or_read(
+            _prompt_source_for(cluster_id), Prompt(PromptKind.PASSWORD, user), lambda _: password
+        )
 
     def _read_once(self, cache: SecretCache, source: Source, prompt: Prompt, cluster: Cluster | str | None) -> Secret:
         """Read a secret, or take it from the cache. A secret typed for one cluster is never used for another."""
@@ -828,14 +830,14 @@ class Connection:
             why = f"its source has {PLACEHOLDER}, and it is not known which cluster is meant"
             raise UsageError(prompt, why, set_token_cluster())
         if source.kind is SourceKind.FD:  # it can be read only once, for checks and changes alike
-            return self.passwords.of(source, prompt, self.ask)
+            return self.passwords.get_or_read(source, prompt, self.ask)
         if source.kind is not SourceKind.PROMPT or not cluster:
-            return cache.of(source, prompt, self._secret_reader(source))
+            return cache.get_or_read(source, prompt, self._secret_reader(source))
         cluster_id = _id_of(cluster)
         is_existing = prompt.kind in (PromptKind.PASSWORD, PromptKind.CURRENT_PASSWORD)
         if is_existing and self.known_password and (known_source := self.known_password(cluster_id, prompt.owner)):
-            return cache.of(known_source, prompt, self.ask)
-        return cache.of(
+            return cache.get_or_read(known_source, prompt, self.ask)
+        return cache.get_or_read(
             _prompt_source_for(cluster_id), prompt, lambda _: self.ask(self._prompt_with_cluster(prompt, cluster_id))
         )
 
@@ -861,7 +863,7 @@ class Connection:
 
         def read_from_aws(prompt: Prompt) -> Secret:
             user = "" if prompt.owner in tokens_without_user else prompt.owner
-            return AwsPassword(self.aws, source, user).required()
+            return AwsPassword(self.aws, source, user).read_required()
 
         return read_from_aws
 
@@ -931,7 +933,7 @@ def _prompt_source_for(cluster: str) -> Source:
     return Source(SourceKind.PROMPT, (cluster,))
 
 
-def _login(user: str, password: Secret) -> Login:
+def _make_login(user: str, password: Secret) -> Login:
     """Return the login of a crypto user with this password.
 
     Raises UsageError if there is a user and the password looks like a whole PIN, `user:password`.

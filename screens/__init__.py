@@ -48,7 +48,7 @@ def run(
 
     first_screen = named_screen(words, lambda name: bool(contexts or regions) or _may_be_cluster(command, name))
     opened_contexts = _open_chosen_contexts(command, contexts, regions)
-    app = _app(
+    app = _create_app(
         opened_contexts,
         ui,
         theme,
@@ -111,9 +111,9 @@ def welcome(command: Session, ui: Ui) -> int | None:
 
     from hsmctl.screens.first_start import FirstStartApp
     from hsmctl.screens.signals import drop_pending_output
-    from hsmctl.screens.widgets.theme import checked_theme
+    from hsmctl.screens.widgets.theme import validate_theme
 
-    app = FirstStartApp(command, theme=checked_theme(ui.theme) or theme, ascii_only=ascii_only, handles_signals=True)
+    app = FirstStartApp(command, theme=validate_theme(ui.theme) or theme, ascii_only=ascii_only, handles_signals=True)
     options = app.run()
     drop_pending_output()
     if app.bug is not None:
@@ -166,20 +166,20 @@ def screenshot(
     from hsmctl.screens.widgets.theme import DARK
 
     opened_contexts = _open_chosen_contexts(command, contexts, regions)
-    return asyncio.run(draw_screen(_app(opened_contexts, ui, DARK.name, start_on=""), line, size, keys))
+    return asyncio.run(draw_screen(_create_app(opened_contexts, ui, DARK.name, start_on=""), line, size, keys))
 
 
 def invalid_settings(ui: Ui) -> Iterator[tuple[str, UsageError]]:
     """Yield the key and the error of each `[ui]` setting that `run` would refuse."""
-    from hsmctl.screens.frame.custom_keys import checked_keys
-    from hsmctl.screens.widgets.theme import checked_theme
+    from hsmctl.screens.frame.custom_keys import validate_keys
+    from hsmctl.screens.widgets.theme import validate_theme
 
     try:
-        checked_theme(ui.theme)
+        validate_theme(ui.theme)
     except UsageError as error:
         yield "ui.theme", error
     try:
-        checked_keys(ui.keys)
+        validate_keys(ui.keys)
     except UsageError as error:
         yield "ui.keys", error
 
@@ -193,7 +193,7 @@ def _open_chosen_contexts(command: Session, contexts: Sequence[str], regions: Se
     return open_contexts(OtherContexts(command), contexts or (None,), regions)
 
 
-def _app(
+def _create_app(
     opened: OpenedContexts,
     ui: Ui,
     theme: str,
@@ -206,17 +206,17 @@ def _app(
 ) -> HsmctlApp:
     """Create the app with the configured theme and keys; `theme` is the default."""
     from hsmctl.screens.app import HsmctlApp
-    from hsmctl.screens.frame.custom_keys import checked_keys
-    from hsmctl.screens.widgets.theme import checked_theme
+    from hsmctl.screens.frame.custom_keys import validate_keys
+    from hsmctl.screens.widgets.theme import validate_theme
 
-    theme_name = checked_theme(ui.theme) or theme
+    theme_name = validate_theme(ui.theme) or theme
     first, *others = opened.connections
     return HsmctlApp(
         first,
         theme=theme_name,
         ascii_only=ascii_only,
         other_contexts=other_contexts,
-        keymap=checked_keys(ui.keys),
+        keymap=validate_keys(ui.keys),
         handles_signals=handles_signals,
         others=others,
         closed=opened.closed,

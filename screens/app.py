@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, ClassVar, cast
 from hsmctl.screens.frame.base_screen import BaseScreen
 from hsmctl.screens.frame.command_palette import CommandProvider
 from hsmctl.screens.frame.command_runner import FormOpened, HandedOver
-from hsmctl.screens.frame.data_screen import Location
+from hsmctl.screens.frame.data_screen import ScreenLocation
 from hsmctl.screens.frame.overall_screen import OverallScreen
 from hsmctl.screens.frame.registry import commands_by_screen, screen_class
 from hsmctl.screens.frame.session_app import SessionApp
@@ -96,7 +96,7 @@ class HsmctlApp(SessionApp):
             keymap=keymap,
         )
         self._handles_signals = handles_signals
-        self._previous_location: Location | None = None
+        self._previous_location: ScreenLocation | None = None
         self._start_on = start_on
         self._first_screen = first_screen
         self._screens_by_key: dict[str, BaseScreen] = {}
@@ -127,7 +127,7 @@ class HsmctlApp(SessionApp):
             return
         if noun == FLEET.name and not self.sessions.uses_aws:
             noun = TOKENS.name
-        self._visit(Location(noun, cluster, item or None))
+        self._visit(ScreenLocation(noun, cluster, item or None))
         if item:
             self.current_screen.table.select_when_listed(item)
         elif noun == TOKENS.name and token:
@@ -135,7 +135,7 @@ class HsmctlApp(SessionApp):
 
     def go_to_token(self, noun: str, token: ShownToken) -> None:
         """Show the keys of a token, or the comparison of its context's tokens."""
-        self._visit(Location(noun, token.cluster, None, token))
+        self._visit(ScreenLocation(noun, token.cluster, None, token))
 
     def show_client(self, name: str) -> None:
         """Select a client on the current screen, if that lists clients; nothing without a name."""
@@ -190,7 +190,7 @@ class HsmctlApp(SessionApp):
     def action_context(self, names: str = "") -> None:
         """Switch to these contexts; without a name, list them."""
         if names:
-            self._switch(_split_names(names), ())
+            self._switch_contexts(_split_names(names), ())
             return
         choices = ""
         if self.other_contexts:
@@ -201,7 +201,7 @@ class HsmctlApp(SessionApp):
         """Switch to these regions of the current context; without a name, show the current one."""
         if names:
             context = self.session.connection.context.name or None
-            self._switch((context,), _split_names(names))
+            self._switch_contexts((context,), _split_names(names))
         else:
             message = f"current region: {self.session.fleet.region}; to switch, type :region NAME, or A,B, or {ALL}"
             self.notify(message, markup=False)
@@ -240,14 +240,14 @@ class HsmctlApp(SessionApp):
 
         if not isinstance(self.screen, QuitWindow):
             window = QuitWindow(runs, self.background_commands.titles)
-            self.push_screen(window, self._quit_answered)
+            self.push_screen(window, self._exit_if_confirmed)
 
-    def _quit_answered(self, quits: bool | None) -> None:  # noqa: FBT001 - Textual's
+    def _exit_if_confirmed(self, quits: bool | None) -> None:  # noqa: FBT001 - Textual's
         if quits:
             self.exit()
 
     @work(group="move", exclusive=True, description="")
-    async def _switch(self, contexts: Sequence[str | None], regions: Sequence[str]) -> None:
+    async def _switch_contexts(self, contexts: Sequence[str | None], regions: Sequence[str]) -> None:
         """Open other contexts or regions on a thread, then close all screens and list their clusters.
 
         None in `contexts` stands for the current context. Changes are forbidden there until the user types `:arm`.
@@ -295,7 +295,7 @@ class HsmctlApp(SessionApp):
         """Import all screens on a thread, so that the first `:` command need not wait for the imports."""
         start(commands_by_screen)
 
-    def _visit(self, location: Location) -> None:
+    def _visit(self, location: ScreenLocation) -> None:
         """Show a screen. The stack holds the fleet screen and at most one other, so that one is replaced."""
         self._start_on = ""
         source = self.current_screen
@@ -328,7 +328,7 @@ class HsmctlApp(SessionApp):
         if target.is_mounted:
             target.come_back()
 
-    def _screen_at(self, location: Location) -> BaseScreen | None:
+    def _screen_at(self, location: ScreenLocation) -> BaseScreen | None:
         """Return the screen for a location; warn and return None if it needs a cluster and has none.
 
         Screens are cached with their data and cursor, so that switching tabs reads nothing again. The screen of a
@@ -345,7 +345,7 @@ class HsmctlApp(SessionApp):
         screen_type = screen_class(noun)
         if token and noun in (KEY.name, SYNC.name):
             key = f"{screen_type.__name__} {id(token.session)} token {token.name}"
-            return self._kept_screen(key, noun, lambda: screen_type(token.session, token))
+            return self._cached_screen(key, noun, lambda: screen_type(token.session, token))
         needs_cluster = issubclass(screen_type, ClusterOrTokenScreen)
         if needs_cluster and cluster is None:
             self.notify(f"Select a cluster first, or type :{noun} NAME", severity="warning", markup=False)
@@ -359,12 +359,12 @@ class HsmctlApp(SessionApp):
             if cluster:
                 key += f" {cluster.cluster_id}"
         if noun != HSM.name:
-            return self._kept_screen(key, noun, lambda: screen_type(*arguments))
+            return self._cached_screen(key, noun, lambda: screen_type(*arguments))
         screen: BaseScreen = screen_type(*arguments, item or "")
         screen.noun = noun
         return screen
 
-    def _kept_screen(self, key: str, noun: str, create_screen: Callable[[], BaseScreen]) -> BaseScreen:
+    def _cached_screen(self, key: str, noun: str, create_screen: Callable[[], BaseScreen]) -> BaseScreen:
         """Return the screen that is cached under `key`; create and install it on first use."""
         if key not in self._screens_by_key:
             screen = create_screen()

@@ -11,7 +11,7 @@ import pytest
 from support.listeners import is_listening
 from support.suite.selection import FOUR_JOBS, LEFT_OUT, TESTS
 
-from hsmctl.lab.client.host import reserved_port
+from hsmctl.lab.client.host import reserve_port
 
 ENVIRONMENT = {"PATH": os.defpath, "PYTHONPATH": str(TESTS), "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
 CONTAINED = (sys.executable, "-m", "support.suite.contained_run")
@@ -94,7 +94,7 @@ def test_a_server_is_not_ready_before_it_listens(tmp_path):
 
 
 def test_a_port_is_kept_for_the_server_that_is_to_use_it():
-    address = ("127.0.0.1", reserved_port())
+    address = ("127.0.0.1", reserve_port())
     with socket.socket() as other_program, pytest.raises(OSError, match="already in use"):
         other_program.bind(address)
     with socket.create_server(address) as server:

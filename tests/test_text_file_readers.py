@@ -11,14 +11,14 @@ from support.command_run import hsmctl
 from support.world import World, customer_ca
 
 from hsmctl.access.io.client_certificate import ClientCertificates
-from hsmctl.base.settings.editor import editing
+from hsmctl.base.settings.editor import edit_config
 from hsmctl.base.settings.loader import read
 from hsmctl.cluster.io.approval_bundle import FileBundles
 from hsmctl.cluster.io.cluster_ca import CustomerCas
 from hsmctl.lab_client.commands.scenario import scenario_text
 from hsmctl.lab_client.scenario import parse
 from hsmctl.net.commands.options import read_json
-from hsmctl.sync.commands.baseline_file import load
+from hsmctl.sync.commands.baseline_file import load_baseline
 
 
 def bundle(path: Path) -> Callable[[], object]:
@@ -28,17 +28,17 @@ def bundle(path: Path) -> Callable[[], object]:
 
 def baseline(path: Path) -> Callable[[], object]:
     hsmctl(World(), "sync", "check", "--save-baseline", str(path))
-    return lambda: load(path)
+    return lambda: load_baseline(path)
 
 
 def anchor(path: Path) -> Callable[[], object]:
     path.write_text(customer_ca())
-    return lambda: ClientCertificates().anchor(str(path))
+    return lambda: ClientCertificates().read_anchor(str(path))
 
 
 def customer_certificate(path: Path) -> Callable[[], object]:
     path.write_text(customer_ca())
-    return lambda: CustomerCas(path).own()
+    return lambda: CustomerCas(path).read_local_ca()
 
 
 def scenario(path: Path) -> Callable[[], object]:
@@ -55,7 +55,7 @@ def default_context(path: Path) -> Callable[[], object]:
     path.write_text('# Überlast\n[context.prod]\nregion = "eu-central-1"\n')
 
     def chosen() -> object:
-        with editing(path) as file:
+        with edit_config(path) as file:
             file.set_default("prod")
         return read(path)
 

@@ -49,7 +49,7 @@ class AdminPlans(Service):
         with self.connection.console.open(access.cluster_id, access.host) as console:
             users = console.users()
             preconditions = change_obstacles(console, access.admin, role, typed_commands(steps), effects.service)
-            preconditions += self._preconditions.check_on(console, access, effects)
+            preconditions += self._preconditions.check_with_console(console, access, effects)
             if effects.loses:
                 quorum_values, _tokens = console.quorum()
                 warnings += spare_warnings(users, quorum_values, effects.loses)

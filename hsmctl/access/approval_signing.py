@@ -49,7 +49,7 @@ class ApprovalSigner(Service):
         if not replaced:
             self._check_key(bundle, name, fingerprint(signing_key.public_key))
         role = Role.CRYPTO_USER if bundle.service in (KEY_MANAGEMENT, KEY_USAGE) else Role.ADMIN
-        signed_bundle = bundle.signed(name, role, signing_key.sign(bundle.digest))
+        signed_bundle = bundle.with_signature(name, role, signing_key.sign(bundle.digest))
         FileBundles().write(path, signed_bundle)
         return signed_bundle
 

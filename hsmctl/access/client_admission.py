@@ -25,7 +25,7 @@ from hsmctl.base.evidence import Ok
 from hsmctl.base.findings import FindingLevel
 from hsmctl.base.polling import Wait
 from hsmctl.base.settings.hints import config_unset
-from hsmctl.base.text_format import some
+from hsmctl.base.text_format import list_names
 from hsmctl.base.time_limit import end_of_limit, seconds_left
 from hsmctl.change.operations import Playbook, Runner
 from hsmctl.change.rules.inputs import Inputs
@@ -35,14 +35,14 @@ from hsmctl.change.rules.plan import Effect, Plan, Step
 from hsmctl.change.rules.uses import Uses
 from hsmctl.cluster.admission import Admissions
 from hsmctl.cluster.io.security_groups import AwsClusterGroups
-from hsmctl.cluster.rules.admission import InboundRule, depends_on, is_admitted, is_for
+from hsmctl.cluster.rules.admission import InboundRule, is_admitted, is_rule_for_host, may_need_rule
 from hsmctl.connection import Service
 from hsmctl.host.rules.probe import ProbeAnswer, probe_targets
 from hsmctl.net.collect import NetCollector
 from hsmctl.net.endpoints import Endpoints, without_absent_hsms
 from hsmctl.net.explain import explain, load
 from hsmctl.net.probe import NetProbes
-from hsmctl.net.rules.endpoint import named_client
+from hsmctl.net.rules.endpoint import parse_client_source
 from hsmctl.net.rules.finding import FindingCode, NetFinding
 from hsmctl.state.remember import remember_hosts
 from hsmctl.state.rules.observation import Subject, Topic
@@ -96,9 +96,9 @@ class ClientAdmissions(Service):
             )
         setup = self.use(ClientSetups).plan_set_up(cluster, host, ca, pair)
         if peers:
-            new_peers: tuple[str, ...] | None = self.use(AwsClusterGroups).not_admitted(cluster, peers)
+            new_peers: tuple[str, ...] | None = self.use(AwsClusterGroups).peers_without_rule(cluster, peers)
         else:
-            new_peers = self.use(Admissions).peers_of(cluster, host)
+            new_peers = self.use(Admissions).missing_peers(cluster, host)
         inputs = AdmissionInputs(cluster=cluster_id, host=host, peers=new_peers or ())
         steps = list(setup.steps)
         if new_peers:
@@ -147,7 +147,7 @@ class ClientAdmissions(Service):
     def _split_revocable_rules(self, cluster: Cluster, host: str) -> tuple[list[InboundRule], list[str]]:
         """Return the host's rules that can be taken back, and why each of its other rules stays."""
         admissions = self.use(Admissions)
-        rules = self.use(AwsClusterGroups).inbound(cluster)
+        rules = self.use(AwsClusterGroups).inbound_rules(cluster)
         origins = admissions.origins(host)
         other_names = [entry.name for entry in self.connection.context_of(cluster).clients if entry.name != host]
         other_origins = {name: admissions.origins(name) for name in other_names}
@@ -155,10 +155,12 @@ class ClientAdmissions(Service):
         revocable = []
         kept_reasons = []
         for rule in rules:
-            if not is_for(rule, host, origins):
+            if not is_rule_for_host(rule, host, origins):
                 continue
             other_peers = [other.peer for other in remaining if other is not rule]
-            dependent_hosts = [name for name in other_names if depends_on(other_origins[name], rule.peer, other_peers)]
+            dependent_hosts = [
+                name for name in other_names if may_need_rule(other_origins[name], rule.peer, other_peers)
+            ]
             if reason := _reason_to_keep(rule, cluster, dependent_hosts):
                 kept_reasons.append(reason)
             else:
@@ -193,7 +195,7 @@ class ClientAdmissions(Service):
         """Return the setting that lists the host for this cluster; None if it is already one of its hosts."""
         if host in self.connection.host_names(cluster, [host]):
             return None
-        section = own_section(self.context, cluster, self.account.described)
+        section = own_section(self.context, cluster, self.account.describe_clusters)
         return NewSettings(
             about=f"{host} as a host of the cluster", values={"clients": host}, section=section, add=True
         )
@@ -206,7 +208,7 @@ class ClientAdmissions(Service):
         source = next((entry.source for entry in self.context.clients if entry.name == host), "")
         if not source:
             return [], ""
-        client = named_client(source, host)
+        client = parse_client_source(source, host)
         endpoints = Endpoints(cluster=without_absent_hsms(cluster), clients=(client,), families=client.families or (4,))
         try:
             collection = self.use(NetCollector).collect(endpoints)
@@ -291,7 +293,7 @@ def _reason_to_keep(rule: InboundRule, cluster: Cluster, dependent_hosts: Sequen
     if not rule.is_own:
         return f"hsmctl did not add the rule for {rule.peer}"
     if dependent_hosts:
-        return f"{some(dependent_hosts)} may need the rule for {rule.peer}"
+        return f"{list_names(dependent_hosts)} may need the rule for {rule.peer}"
     return ""
 
 

@@ -23,13 +23,13 @@ from hsmctl.aws.cluster_section import own_section
 from hsmctl.base.command import SAME_CLUSTER, Command, OptionValue
 from hsmctl.base.errors import Conflict, HsmctlError, Unreachable
 from hsmctl.base.evidence import Outcome
-from hsmctl.base.fanout import each, within
+from hsmctl.base.fanout import fan_out, run_within
 from hsmctl.base.findings import FindingLevel
-from hsmctl.base.text_format import counted, some
+from hsmctl.base.text_format import list_names, pluralize
 from hsmctl.cluster.certificate_notes import CertificateNotes
 from hsmctl.cluster.key_availability import KeyAvailability, has_single_hsm
 from hsmctl.cluster.parked import ParkedClusters
-from hsmctl.cluster.rules.client_addresses import refusal
+from hsmctl.cluster.rules.client_addresses import outdated_addresses_message
 from hsmctl.connection import Service
 from hsmctl.host.rules.client_check import (
     AVAILABILITY,
@@ -47,7 +47,7 @@ from hsmctl.host.rules.client_check import (
 from hsmctl.host.rules.mtls import NO_CERTIFICATE
 from hsmctl.host.rules.probe import LOCAL
 from hsmctl.host.rules.reported import connected_hsms
-from hsmctl.host.rules.serving import NotServed, hsm_addresses, serving
+from hsmctl.host.rules.serving import NotServed, hsm_addresses, judge_serving
 from hsmctl.net.expected_clients import ExpectedClients
 from hsmctl.net.probe import NetProbes
 from hsmctl.state.recall import recall_if_readable
@@ -89,9 +89,9 @@ class ClientChecks(Service):
             connect_until = None
             if connect:  # the test ends early, so that a connection that hangs does not cost the other findings
                 connect_until = deadline - seconds / 10
-            return self.check_state(cluster, self.connection.clients.look(host), connect_until=connect_until)
+            return self.check_state(cluster, self.connection.clients.inspect(host), connect_until=connect_until)
 
-        return each(host_names, check_host, clock=self.clock, deadline=deadline)
+        return fan_out(host_names, check_host, clock=self.clock, deadline=deadline)
 
     def check_state(
         self, cluster: Cluster, state: ClientState, *, connect_until: float | None
@@ -140,7 +140,7 @@ class ClientChecks(Service):
         """Compare the files of a host with the cluster, without a connection to an HSM."""
         expiries = {path: self.ca_expiry(pem, cluster) for path, pem in state.ca_files.items()}
         trusted = {path: expires_at for path, expires_at in expiries.items() if expires_at}
-        others = [other for other in self.account.described() if other.cluster_id != cluster.cluster_id]
+        others = [other for other in self.account.describe_clusters() if other.cluster_id != cluster.cluster_id]
         foreign = {address: other.cluster_id for other in others for address in hsm_addresses(other)}
         expected = ExpectedClient(
             cluster_id=cluster.cluster_id,
@@ -158,12 +158,12 @@ class ClientChecks(Service):
         own_addresses = hsm_addresses(cluster)
         if any(own_addresses & configured_addresses(component) for component in state.components):
             return ()
-        clusters = self.account.described()
+        clusters = self.account.describe_clusters()
         configurations = [component.configuration for component in state.components if component.configuration]
         return tuple(
             other
             for other in clusters
-            if any(serving(configuration, other, clusters).serves for configuration in configurations)
+            if any(judge_serving(configuration, other, clusters).serves for configuration in configurations)
         )
 
     def remember_left_clusters(self, state: ClientState) -> None:
@@ -178,7 +178,7 @@ class ClientChecks(Service):
     def unlist_command(self, cluster: Cluster, host: str) -> str:
         """Return the command that takes a host off a cluster's list in the context."""
         others = [entry.name for entry in self.connection.context_of(cluster).clients if entry.name != host]
-        section = own_section(self.context, cluster, self.account.described)
+        section = own_section(self.context, cluster, self.account.describe_clusters)
         return section.command({"clients": ",".join(others) or "[]"})
 
     def customer_cas(self, cluster: Cluster | str | None) -> CustomerCas:
@@ -190,7 +190,7 @@ class ClientChecks(Service):
     def ca_expiry(self, pem: str, cluster: Cluster) -> datetime | None:
         """Return when the CA expires; None if it is not the cluster's."""
         try:
-            return self.customer_cas(cluster).ends(pem, cluster)
+            return self.customer_cas(cluster).expires_at(pem, cluster)
         except Conflict:
             return None
 
@@ -209,7 +209,7 @@ class ClientChecks(Service):
             if finding.what == "addresses":
                 sentences.setdefault(addresses_subject, [])
                 if finding.component == "cli" and finding.level is FindingLevel.WARN:
-                    sentences[addresses_subject].append(refusal(host, finding.says))
+                    sentences[addresses_subject].append(outdated_addresses_message(host, finding.says))
         serves_another = any(finding.what == OTHER_CLUSTER for finding in findings)
         is_host_of_cluster = bool(self.connection.host_names(cluster, (host,)))
         if not is_host_of_cluster or (serves_another and not self.use(ExpectedClients).is_listed_for(cluster, host)):
@@ -243,7 +243,7 @@ class ClientChecks(Service):
             return *findings, connection
         read = partial(self._certificate_findings, cluster, state, is_connected=is_connected)
         try:
-            rejections = within(read, "trust anchors", clock=self.clock, deadline=deadline)
+            rejections = run_within(read, "trust anchors", clock=self.clock, deadline=deadline)
         except HsmctlError:  # the connection test has said what is known
             return *findings, connection
         reported = {finding.component for finding in findings if finding.what == CERTIFICATE}
@@ -260,10 +260,10 @@ class ClientChecks(Service):
         policies = self.use(MtlsPolicies)
         policy = policies.current(cluster)
         if policy is None:  # no host connects, so only a certificate's own faults are known
-            all_problems = policies.trust(state, cluster.cluster_id, None).problems
+            all_problems = policies.judge_certificates(state, cluster.cluster_id, None).problems
             problems = {component: why for component, why in all_problems.items() if why != NO_CERTIFICATE}
         elif policy.anchors:
-            problems = dict(policies.trust(state, cluster.cluster_id, policy.anchors).problems)
+            problems = dict(policies.judge_certificates(state, cluster.cluster_id, policy.anchors).problems)
         else:
             return []
         is_enforced = None
@@ -290,7 +290,9 @@ class ClientChecks(Service):
         """
         served_ids = [other.cluster_id for other in served]
         check = Command("client check", host, cluster=served_ids[0])
-        move: str = own_section(self.context, served[0], self.account.described).command({"clients": host}, add=True)
+        move: str = own_section(self.context, served[0], self.account.describe_clusters).command(
+            {"clients": host}, add=True
+        )
         if self.use(ExpectedClients).is_listed_for(cluster, host):
             move += " and " + self.unlist_command(cluster, host)
         return ClientFinding(
@@ -298,7 +300,7 @@ class ClientChecks(Service):
             component="host",
             what=OTHER_CLUSTER,
             level=FindingLevel.BAD,
-            says=f"serves {some(served_ids)}, not {cluster.cluster_id}",
+            says=f"serves {list_names(served_ids)}, not {cluster.cluster_id}",
             fix="give it to that cluster: " + move + ", and check it with: " + check,
         )
 
@@ -320,7 +322,7 @@ class ClientChecks(Service):
         origin: dict[str, OptionValue] = {"--local": True} if host == LOCAL else {"--client": host}
         probe = Command("net probe", cluster=SAME_CLUSTER, options=origin)
         try:
-            connected = within(connect, "cloudhsm-cli", clock=self.clock, deadline=deadline)
+            connected = run_within(connect, "cloudhsm-cli", clock=self.clock, deadline=deadline)
         except HsmctlError as error:
             fix = error.hint
             if any(other.component == "cli" and _is_setup_error(other) for other in findings):
@@ -331,7 +333,7 @@ class ClientChecks(Service):
                 return finding(level=FindingLevel.BAD, says=f"not tried: {error.why}", fix=fix)
             return finding(level=FindingLevel.BAD, says=f"cloudhsm-cli cannot connect: {error.why or error}", fix=fix)
         if has_tunnel and connected:
-            return finding(level=FindingLevel.OK, says=f"connected to {counted(connected, 'HSM')} through the tunnel")
+            return finding(level=FindingLevel.OK, says=f"connected to {pluralize(connected, 'HSM')} through the tunnel")
         says = f"connected to {connected_hsms(connected, len(cluster.active_hsms))}"
         if connected >= len(cluster.active_hsms):
             if connected < cluster.member_count:

@@ -28,12 +28,12 @@ from hsmctl.access.client_steps import (
     EntryInputs,
     address_step,
     ca_files_of,
-    check_result,
+    certificate_steps,
+    final_check_step,
     fix_steps,
     install_ca_step,
-    set_certificate,
     switch_step,
-    with_silent_hosts,
+    with_unreachable_hosts,
     writes_addresses,
 )
 from hsmctl.access.key_packages import KeyPackages
@@ -43,8 +43,8 @@ from hsmctl.aws.cluster_section import own_section
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict, Denied, HsmctlError, Unreachable, UsageError
 from hsmctl.base.evidence import Failed, Outcome
-from hsmctl.base.fanout import each
-from hsmctl.base.text_format import some
+from hsmctl.base.fanout import fan_out
+from hsmctl.base.text_format import list_names
 from hsmctl.change.rules.plan import Plan, Precondition, Step
 from hsmctl.change.rules.uses import absolute
 from hsmctl.cluster.rules.client_ownership import Ownership, ownership
@@ -90,7 +90,7 @@ class ClientSetups(Service):
         """
         state = self._read_changeable_host(host)
         if pair:
-            pair = pair.on(host)
+            pair = pair.absolute_on_host(host)
         steps = self._configure_steps(cluster, state, pair, may_switch=may_switch)
         plan = self._plan(cluster, state, f"configure the CloudHSM client of {host}", steps, pair)
         if pair or self.ownership().serves_only_others(state, cluster.cluster_id):
@@ -109,13 +109,15 @@ class ClientSetups(Service):
         Raises:
             Conflict: the host serves another cluster, or for the reasons of `plan_configure` and `plan_install_ca`.
         """
-        state = self.connection.clients.look(host)
+        state = self.connection.clients.inspect(host)
         owners = self.ownership()
         if owners.serves_only_others(state, cluster.cluster_id):
             switch = Command("client configure", host, cluster=cluster.cluster_id)
             why = "its applications would lose that cluster"
             raise Conflict(
-                f"{host} serves {some(sorted(owners.clusters_of(state)))}", why, "to switch it first: " + switch
+                f"{host} serves {list_names(sorted(owners.configured_cluster_ids(state)))}",
+                why,
+                "to switch it first: " + switch,
             )
         ca_paths = dict.fromkeys(
             path for component in state.components for path in ca_files_of(component, cluster.cluster_id)
@@ -129,7 +131,7 @@ class ClientSetups(Service):
             steps += [install_ca_step(state, path, pem) for path in untrusted_paths]
         findings = self.use(ClientChecks).configuration_findings(cluster, state)
         if pair:
-            pair = pair.on(host)
+            pair = pair.absolute_on_host(host)
         if pair or any(finding.fix and finding.what in FIXED_BY_ADDRESSES for finding in findings):
             _check_no_tunnel(cluster, findings)
             steps += self._configure_steps(cluster, state, pair)
@@ -165,14 +167,14 @@ class ClientSetups(Service):
 
         def plan_or_warning(host: str) -> Plan | str:
             if not hosts:
-                state = self.connection.clients.look(host)
+                state = self.connection.clients.inspect(host)
                 if owners.serves_only_others(state, cluster.cluster_id):
                     return f"{host} is left out, because it serves another cluster"
                 if keeps_tunnels and state.has_tunnel:
                     return f"{host} is left out, because it uses a tunnel; name it to connect without the tunnel"
             return plan_one(host)
 
-        outcomes = dict(each(names, plan_or_warning, clock=self.clock))
+        outcomes = dict(fan_out(names, plan_or_warning, clock=self.clock))
         steps: list[Step] = []
         warnings = []
         obstacles = []
@@ -195,7 +197,7 @@ class ClientSetups(Service):
                 warnings += outcome.value.warnings
                 obstacles += outcome.value.preconditions
         if unreachable_hosts:
-            steps[-1] = with_silent_hosts(steps[-1], unreachable_hosts, cluster.cluster_id)
+            steps[-1] = with_unreachable_hosts(steps[-1], unreachable_hosts, cluster.cluster_id)
         if not steps and not obstacles:
             why = "; ".join(warnings) or "no host needs a change"
             raise Conflict("nothing to change", why, Command("client check", cluster=cluster.cluster_id))
@@ -211,7 +213,7 @@ class ClientSetups(Service):
 
     def ownership(self) -> Ownership:
         """Return the lookup of which cluster has, or last had, each HSM address."""
-        return ownership(self.account.described(), self.journal.summary().addresses)
+        return ownership(self.account.describe_clusters(), self.journal.summary().addresses)
 
     def plan_fix(self, cluster: Cluster, host: str, ca: str = "", wheels: str = "") -> Plan:
         """Plan to fix every finding that hsmctl can fix, and to install the packages for key operations.
@@ -221,14 +223,14 @@ class ClientSetups(Service):
         Args:
             wheels: A folder with the wheels of those packages; empty to download them.
         """
-        state = self.connection.clients.look(host)
+        state = self.connection.clients.inspect(host)
         findings = self.use(ClientChecks).configuration_findings(cluster, state)
         to_fix = {finding.what for finding in findings if finding.fix}
         pem = self._read_customer_ca(ca, cluster) if "CA" in to_fix else ""
         if to_fix.intersection(FIXED_BY_ADDRESSES):
             _check_no_tunnel(cluster, findings)
             self._configurable_components(cluster, state)  # raises if addresses cannot be written
-        steps = fix_steps(state, findings, _addresses(cluster, state), pem, cluster.cluster_id)
+        steps = fix_steps(state, findings, _addresses_by_component(cluster, state), pem, cluster.cluster_id)
         if steps:
             _check_changeable(state)
         title = f"fix the CloudHSM client of {host}"
@@ -278,13 +280,13 @@ class ClientSetups(Service):
         """
         customer_cas = self.use(ClientChecks).customer_cas(cluster)
         try:
-            pem = customer_cas.own(absolute(path))
-            customer_cas.ends(pem, cluster)
+            pem = customer_cas.read_local_ca(absolute(path))
+            customer_cas.expires_at(pem, cluster)
         except Conflict:
             anchor = self.connection.initializations.document(cluster.cluster_id, ANCHOR)
             if path or not anchor:
                 raise
-            customer_cas.ends(anchor, cluster)
+            customer_cas.expires_at(anchor, cluster)
             return anchor
         return pem
 
@@ -294,7 +296,7 @@ class ClientSetups(Service):
         Raises:
             Denied: the login cannot change its files.
         """
-        state = self.connection.clients.look(host)
+        state = self.connection.clients.inspect(host)
         _check_changeable(state)
         return state
 
@@ -304,7 +306,7 @@ class ClientSetups(Service):
         """Return the steps that write the addresses, and any client certificate, with the configure tools."""
         if pair:
             self._check_pair(state.host, pair)
-        addresses = _addresses(cluster, state)
+        addresses = _addresses_by_component(cluster, state)
         steps: list[Step] = []
         for component in self._configurable_components(cluster, state, may_switch=may_switch):
             if pair and len(cluster_entries(component)) > 1:
@@ -315,7 +317,7 @@ class ClientSetups(Service):
                 steps.append(switch_step(state.host, component, old_id, cluster.cluster_id, own_addresses))
             else:
                 steps.append(address_step(state.host, component, cluster.cluster_id, own_addresses))
-            steps += set_certificate(state.host, component.name, pair)
+            steps += certificate_steps(state.host, component.name, pair)
         return steps
 
     def _configurable_components(
@@ -338,7 +340,7 @@ class ClientSetups(Service):
             configuration = component.configuration
             if configuration is None or not configuration.clusters:
                 continue
-            if len(configuration.clusters) > 1 and not configuration.of(cluster.cluster_id):
+            if len(configuration.clusters) > 1 and not configuration.entry_for(cluster.cluster_id):
                 why = "it is configured for several clusters, so the configure tool does not accept addresses"
                 raise Conflict(f"{state.host}: {component.path}", why, _MULTI_CLUSTER_FIX)
             other_id = _other_cluster_id(component, cluster.cluster_id)
@@ -376,8 +378,8 @@ class ClientSetups(Service):
     ) -> Plan:
         """Build the plan for one host from its steps, adding a final check and the warnings."""
         sets_addresses = any(map(writes_addresses, steps))
-        addresses = _addresses(cluster, state) if sets_addresses else {}
-        check = check_result(state.host, addresses, pair, cluster.cluster_id)
+        addresses = _addresses_by_component(cluster, state) if sets_addresses else {}
+        check = final_check_step(state.host, addresses, pair, cluster.cluster_id)
         warnings = []
         if {step.action for step in steps} != {AccessAction.INSTALL_PACKAGES}:
             warnings.append("running applications keep the old configuration until they are restarted")
@@ -388,7 +390,9 @@ class ClientSetups(Service):
         edits = [EntryInputs.of(step.inputs) for step in steps if step.action == AccessAction.EDIT_ADDRESSES]
         served_ids += sorted({edit.replaces for edit in edits if edit.replaces} - {*served_ids})
         if served_ids:
-            warnings.insert(0, f"{state.host} serves {some(served_ids)} now; its applications may lose that cluster")
+            warnings.insert(
+                0, f"{state.host} serves {list_names(served_ids)} now; its applications may lose that cluster"
+            )
             warnings += self._host_list_advice(state.host, cluster, served_ids)
         return Plan(
             title=f"{title} for {cluster.cluster_id}",
@@ -404,13 +408,15 @@ class ClientSetups(Service):
 
     def _host_list_advice(self, host: str, cluster: Cluster, old_ids: Sequence[str]) -> Iterator[str]:
         """Yield the commands that move a host in the context from its old clusters to this one."""
-        for old_cluster in self.account.described():
+        for old_cluster in self.account.describe_clusters():
             if old_cluster.cluster_id in old_ids and self.use(ExpectedClients).is_listed_for(old_cluster, host):
                 yield f"afterwards, to take {host} off the hosts of {old_cluster.cluster_id}: " + self.use(
                     ClientChecks
                 ).unlist_command(old_cluster, host)
         if not self.connection.host_names(cluster, (host,)):
-            add = own_section(self.context, cluster, self.account.described).command({"clients": host}, add=True)
+            add = own_section(self.context, cluster, self.account.describe_clusters).command(
+                {"clients": host}, add=True
+            )
             yield f"afterwards, to list {host} as a host of {cluster.cluster_id}: " + add
 
 
@@ -444,7 +450,7 @@ def _unplannable_host_check(host: str, error: HsmctlError, planned_hosts: Sequen
     return Precondition(what=what, problem=f"{host} cannot be changed", holds=False, why=str(error), fix=fix)
 
 
-def _addresses(cluster: Cluster, state: ClientState) -> Mapping[str, tuple[str, ...]]:
+def _addresses_by_component(cluster: Cluster, state: ClientState) -> Mapping[str, tuple[str, ...]]:
     """Return the HSMs' addresses for each component; one that has none gets the IP version of the others."""
     configured = {
         component.name: sorted(configured_addresses(component, cluster.cluster_id) - {UNCONFIGURED})

@@ -23,7 +23,7 @@ from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict, Partial, UsageError
 from hsmctl.base.key_recognition import holds_key
 from hsmctl.base.polling import Wait
-from hsmctl.base.text_format import some
+from hsmctl.base.text_format import list_names
 from hsmctl.change.operations import Playbook, Runner
 from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.operation import StepResults
@@ -42,7 +42,7 @@ class CertificatePaths:
     certificate: str
     key: str
 
-    def on(self, host: str) -> CertificatePaths:
+    def absolute_on_host(self, host: str) -> CertificatePaths:
         """Return the absolute paths, because applications read them in any folder.
 
         Raises:
@@ -113,7 +113,7 @@ class NamedInputs(Inputs):
     ca: str = ""
 
 
-def set_addresses(host: str, component: str, addresses: Sequence[str]) -> Step:
+def set_addresses_step(host: str, component: str, addresses: Sequence[str]) -> Step:
     """Return the step that runs a component's configure tool to replace all addresses with these."""
     return _configure_tool_step(host, component, "-a", *addresses)
 
@@ -121,7 +121,7 @@ def set_addresses(host: str, component: str, addresses: Sequence[str]) -> Step:
 def address_step(host: str, component: Component, cluster_id: str, addresses: Sequence[str]) -> Step:
     """Return the step that writes a cluster's addresses and keeps the entries of other clusters."""
     if len(cluster_entries(component)) <= 1:
-        return set_addresses(host, component.name, addresses)
+        return set_addresses_step(host, component.name, addresses)
     path = _path_for_plan(host, component.path)
     inputs = EntryInputs(host=host, path=path, cluster=cluster_id, addresses=tuple(addresses))
     return _step(AccessAction.EDIT_ADDRESSES, f"write {' '.join(addresses)} for {cluster_id} into {path}", inputs)
@@ -138,7 +138,7 @@ def switch_step(host: str, component: Component, old_id: str, cluster_id: str, a
     return _step(AccessAction.EDIT_ADDRESSES, says, inputs)
 
 
-def set_certificate(host: str, component: str, pair: CertificatePaths | None) -> tuple[Step, ...]:
+def certificate_steps(host: str, component: str, pair: CertificatePaths | None) -> tuple[Step, ...]:
     """Return the step that sets a component's client certificate; no step if `pair` is None."""
     if pair is None:
         return ()
@@ -170,7 +170,7 @@ def client_uses(step: Step, _: StepResults) -> Uses:
     return Uses(files=tuple(files), clients=(inputs.host,))
 
 
-def check_result(
+def final_check_step(
     host: str,
     addresses_by_component: Mapping[str, Sequence[str]],
     pair: CertificatePaths | None,
@@ -278,7 +278,7 @@ class _UnreachableHostInputs(Inputs):
     """The cluster's id."""
 
 
-def with_silent_hosts(last_step: Step, hosts: Sequence[str], cluster_id: str) -> Step:
+def with_unreachable_hosts(last_step: Step, hosts: Sequence[str], cluster_id: str) -> Step:
     """Return a plan's last step with a record of the hosts that were left out for not answering."""
     silent = _UnreachableHostInputs(silent_hosts=json.dumps(hosts), silent_hosts_of=cluster_id)
     return replace(last_step, inputs={**last_step.inputs, **silent.stored()})
@@ -289,7 +289,7 @@ def _check_no_host_left_out(plan: Plan, _: StepResults) -> None:
     silent = _UnreachableHostInputs.of(plan.steps[-1].inputs if plan.steps else {})
     if hosts := json.loads(silent.silent_hosts):
         fix = "when they run again: " + Command("client fix", *hosts, cluster=silent.silent_hosts_of)
-        raise Partial(f"{some(hosts)} did not answer", "only the other hosts were changed", fix)
+        raise Partial(f"{list_names(hosts)} did not answer", "only the other hosts were changed", fix)
 
 
 class ClientSteps(Service):
@@ -330,13 +330,13 @@ class ClientSteps(Service):
     def _restrict_file_mode(self, step: Step, _: StepResults) -> Wait[StepResults]:
         file = FileInputs.of(step.inputs)
         yield f"changing the mode of {file.path} on {file.host}"
-        self.connection.clients.close_file(file.host, file.path)
+        self.connection.clients.restrict_write_access(file.host, file.path)
         return {}
 
     def _install_ca(self, step: Step, results: StepResults) -> Wait[StepResults]:
         file = FileInputs.of(step.inputs)
         yield f"writing {file.path} on {file.host}"
-        pem = file.pem or self.use(ClientChecks).customer_cas(results.get("cluster_id")).own(file.ca or "")
+        pem = file.pem or self.use(ClientChecks).customer_cas(results.get("cluster_id")).read_local_ca(file.ca or "")
         self.connection.clients.install_ca(file.host, file.path, pem)
         return {}
 
@@ -348,7 +348,7 @@ class ClientSteps(Service):
         """
         yield "checking the configuration"
         expected = CheckInputs.of(step.inputs)
-        state = self.connection.clients.look(expected.host)
+        state = self.connection.clients.inspect(expected.host)
         self.use(ExpectedClients).remember(state)
         self.use(ClientChecks).remember_left_clusters(state)
         if expected.certificate:

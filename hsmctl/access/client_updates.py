@@ -20,15 +20,15 @@ from functools import partial
 
 from hsmctl.access.actions import AccessAction
 from hsmctl.access.client_setup import ClientSetups
-from hsmctl.access.client_steps import CertificatePaths, ClientSteps, address_step, set_certificate
+from hsmctl.access.client_steps import CertificatePaths, ClientSteps, address_step, certificate_steps
 from hsmctl.access.recheck import Rechecks
 from hsmctl.aws.cluster import Cluster, Hsm, usual_address
 from hsmctl.base.command import SAME_CLUSTER, Command, OptionAdvice, waive
 from hsmctl.base.errors import HsmctlError, Partial, Unreachable
 from hsmctl.base.evidence import Failed
-from hsmctl.base.fanout import each
+from hsmctl.base.fanout import fan_out
 from hsmctl.base.polling import Wait
-from hsmctl.base.text_format import some
+from hsmctl.base.text_format import list_names
 from hsmctl.change.operation_run import Run
 from hsmctl.change.operations import Playbook, Runner
 from hsmctl.change.rules.client_options import ALLOW_STALE
@@ -50,7 +50,7 @@ from hsmctl.net.expected_clients import ExpectedClients
 from hsmctl.state.recall import recall_if_readable
 from hsmctl.state.remember import remember_hosts
 from hsmctl.state.rules.observation import Subject, Topic
-from hsmctl.state.rules.open_problems import unclosed
+from hsmctl.state.rules.open_problems import unclosed_problems
 from hsmctl.sync.removal_check import RemovalCheck
 from hsmctl.sync.rules.last_copy import LastCopyInputs
 
@@ -101,10 +101,10 @@ class PlanChoice:
     updating: Plan
     leaving_alone: Plan
 
-    def allowing_stale(self, reason: str) -> Plan:
+    def updating_plan(self, reason: str) -> Plan:
         """Return the updating plan; with a reason, it accepts hosts that cannot be updated."""
         inputs = replace(ReportInputs.of(self.updating.steps[-1].inputs), allow_stale=reason)
-        return _with_last_inputs(self.updating, inputs).waiving({ALLOW_STALE: reason})
+        return _with_last_inputs(self.updating, inputs).with_waivers({ALLOW_STALE: reason})
 
 
 @dataclass(frozen=True, slots=True)
@@ -190,12 +190,12 @@ class ClientUpdates(Service):
             what="a client host can check the keys before each deletion",
             problem="no client host could check the keys before the last deletions",
             holds=False,
-            why=f"the addresses on {some(names)} are those of HSMs that are deleted before",
+            why=f"the addresses on {list_names(names)} are those of HSMs that are deleted before",
             fix="first run " + _configure_command(names, cluster),
         )
         return replace(plan, preconditions=(*plan.preconditions, obstacle))
 
-    def added_to(self, playbook: Playbook) -> Playbook:
+    def extend_playbook(self, playbook: Playbook) -> Playbook:
         """Return the cluster playbook, extended by the update step and by the final report on the hosts."""
         update = Runner(self._update, lambda _, __: None, uses=_update_uses)
         runners = {**playbook.runners, AccessAction.UPDATE_CLIENTS: update}
@@ -213,7 +213,7 @@ class ClientUpdates(Service):
 
     def _read_and_classify_hosts(self, cluster: Cluster) -> _ClassifiedHosts:
         names = self._host_names(cluster)
-        outcomes = dict(each(names, self._read_host_with_retry, clock=self.clock))
+        outcomes = dict(fan_out(names, self._read_host_with_retry, clock=self.clock))
         owners = self.use(ClientSetups).ownership()
         hosts = _ClassifiedHosts()
         for name in names:
@@ -228,9 +228,9 @@ class ClientUpdates(Service):
     def _read_host_with_retry(self, host: str) -> ClientState:
         """Read a host, with one retry: a lost connection must not leave it out of the whole change."""
         try:
-            return self.connection.clients.look(host)
+            return self.connection.clients.inspect(host)
         except Unreachable:
-            return self.connection.clients.look(host)
+            return self.connection.clients.inspect(host)
 
     def _with_listed_ownership(self, owners: Ownership, state: ClientState, cluster: Cluster) -> Ownership:
         """Count a host's unknown addresses as this cluster's, if the settings list the host only for it.
@@ -241,7 +241,7 @@ class ClientUpdates(Service):
         section_names = [
             name for name, section in self.context.cluster.items() if state.host in (section.clients or ())
         ]
-        if section_names != [cluster.cluster_id] or owners.clusters_of(state):
+        if section_names != [cluster.cluster_id] or owners.configured_cluster_ids(state):
             return owners
         return replace(owners, former=dict.fromkeys(_configured_addresses(state), cluster.cluster_id))
 
@@ -253,12 +253,12 @@ class ClientUpdates(Service):
         """
         inputs = UpdateInputs.of(step.inputs)
         names = json.loads(inputs.hosts)
-        yield f"configuring {some(names)}"
+        yield f"configuring {list_names(names)}"
         cluster = self.account.cluster(results["cluster_id"])
         work = partial(
             self._update_host, cluster, _remaining_hsms(cluster, inputs.leaving), self.use(ClientSetups).ownership()
         )
-        outcomes = dict(each(names, work, clock=self.clock))
+        outcomes = dict(fan_out(names, work, clock=self.clock))
         errors = {name: outcome.error for name, outcome in outcomes.items() if isinstance(outcome, Failed)}
         if errors:
             failed_names = sorted(errors)
@@ -267,7 +267,7 @@ class ClientUpdates(Service):
                 + Command("client check", *failed_names, cluster=cluster.cluster_id)
                 + " reports, and resume the operation"
             )
-            raise Partial(f"{some(failed_names)} could not be updated", str(errors[failed_names[0]]), fix)
+            raise Partial(f"{list_names(failed_names)} could not be updated", str(errors[failed_names[0]]), fix)
         return {}
 
     def _update_host(self, cluster: Cluster, hsms: Sequence[Hsm], owners: Ownership, host: str) -> None:
@@ -276,7 +276,7 @@ class ClientUpdates(Service):
         Whether a configure tool keeps the client certificate when it gets addresses is UNCONFIRMED.
         """
         client_steps = self.use(ClientSteps)
-        state = self.connection.clients.look(host)
+        state = self.connection.clients.inspect(host)
         own_entries = _entries_with_own_tool(
             self._with_listed_ownership(owners, state, cluster).entries(state, cluster.cluster_id)
         )
@@ -286,7 +286,7 @@ class ClientUpdates(Service):
         for own_entry in outdated:
             addresses = expected_addresses(hsms, own_entry.entry.addresses)
             client_steps.run(address_step(host, own_entry.component, cluster.cluster_id, addresses))
-        written = _entries_with_own_tool(owners.entries(self.connection.clients.look(host), cluster.cluster_id))
+        written = _entries_with_own_tool(owners.entries(self.connection.clients.inspect(host), cluster.cluster_id))
         written_by_path = {own_entry.component.path: own_entry for own_entry in written}
         for own_entry in outdated:
             written_entry = written_by_path.get(own_entry.component.path)
@@ -294,7 +294,7 @@ class ClientUpdates(Service):
                 raise Partial(f"{host}: {own_entry.component.path}", "it still has other addresses")
             if own_entry.entry.client_certificate and not written_entry.entry.client_certificate:
                 pair = CertificatePaths(own_entry.entry.client_certificate, own_entry.entry.client_key)
-                client_steps.run(*set_certificate(host, own_entry.component.name, pair))
+                client_steps.run(*certificate_steps(host, own_entry.component.name, pair))
 
     def _run_and_report(self, run: Run, step: Step, results: StepResults) -> Wait[StepResults]:
         """Run a step; if it is the last of its plan, then read the hosts and add a report to its results.
@@ -357,7 +357,7 @@ class ClientUpdates(Service):
         """Tell `status` about hosts without a valid address, and clear what an update or a new HSM has fixed."""
         history = self.connection.history
         now = self.clock.now()
-        problems = unclosed(recall_if_readable(history, cluster.cluster_id, now).observations)
+        problems = unclosed_problems(recall_if_readable(history, cluster.cluster_id, now).observations)
         was_stranded = {problem.finding.name for problem in problems if problem.finding.cause == STRANDED}
         outdated = _outdated_hosts(hosts, hsms)
         fixed = [host for host in hosts.entries if host not in outdated or host in was_stranded]
@@ -376,7 +376,7 @@ def _check_no_host_left_behind(plan: Plan, results: StepResults) -> None:
         names = json.loads(results[_LEFT_BEHIND])
         configure = Command("client configure", *names, cluster=plan.cluster_id)
         raise Partial(
-            f"no valid HSM address was found on {some(names)}",
+            f"no valid HSM address was found on {list_names(names)}",
             f"the HSMs of {plan.cluster_id} are ready, but not every client host could be updated",
             "for hosts of this cluster, run " + configure + f"; to accept this next time, add {ALLOW_STALE} REASON",
         )
@@ -423,7 +423,7 @@ def _classify(hosts: _ClassifiedHosts, state: ClientState, cluster: Cluster, own
             hosts.unread[state.host] = component.damage_on(state.host)
         elif component.configuration is None:
             hosts.unread[state.host] = HsmctlError(component.path, component.problem)
-    cluster_ids = owners.clusters_of(state)
+    cluster_ids = owners.configured_cluster_ids(state)
     may_serve = cluster.cluster_id in cluster_ids or (not cluster_ids and _configured_addresses(state))
     if may_serve and state.has_tunnel:
         hosts.tunneled.append(state.host)
@@ -576,7 +576,7 @@ def _with_stale_host_warnings(plan: Plan, cluster: Cluster, hosts: _ClassifiedHo
         f"{', '.join(stranded)} will have NO VALID HSM ADDRESS, so applications cannot start there; "
         + _update_advice(stranded, cluster)
     )
-    title = f"{plan.title}, leaving {some(stranded)} without a valid HSM address"
+    title = f"{plan.title}, leaving {list_names(stranded)} without a valid HSM address"
     return replace(plan, title=title, warnings=(warning, *plan.warnings))
 
 

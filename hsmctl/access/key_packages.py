@@ -18,9 +18,9 @@ from pathlib import Path
 from hsmctl.access.actions import AccessAction
 from hsmctl.base.errors import Conflict, DeviceError, HsmctlError, Unreachable
 from hsmctl.base.evidence import Failed
-from hsmctl.base.fanout import each
+from hsmctl.base.fanout import fan_out
 from hsmctl.base.polling import Wait
-from hsmctl.base.text_format import some
+from hsmctl.base.text_format import list_names
 from hsmctl.change.operations import Runner
 from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.operation import StepResults
@@ -82,7 +82,7 @@ class KeyPackages(Service):
         """
         deadline = self.clock.monotonic() + seconds
         check_host = partial(self._check_host, cluster_id, deadline)
-        outcomes = dict(each(hosts, check_host, clock=self.clock, deadline=deadline))
+        outcomes = dict(fan_out(hosts, check_host, clock=self.clock, deadline=deadline))
         results = []
         for host in hosts:
             outcome = outcomes[host]
@@ -101,11 +101,11 @@ class KeyPackages(Service):
             HsmctlError: a host has no Python that wheels are pinned for, or the wheels cannot be had.
         """
         pythons = {host: self._inspect_python(host) for host in hosts}
-        steps = {host: self._step(host, python, folder) for host, python in pythons.items() if python.problem}
+        steps = {host: self._install_step(host, python, folder) for host, python in pythons.items() if python.problem}
         if not steps:
-            raise Conflict("nothing to change", f"python-pkcs11 is installed on {some(hosts) or 'every host'}")
+            raise Conflict("nothing to change", f"python-pkcs11 is installed on {list_names(hosts) or 'every host'}")
         return Plan(
-            title=f"prepare {some(tuple(steps))} for key operations",
+            title=f"prepare {list_names(tuple(steps))} for key operations",
             region="",
             account="",
             made_at=self.clock.now(),
@@ -122,7 +122,7 @@ class KeyPackages(Service):
         except NoPython:
             return ()
         if python.has_library and python.problem and python.wheel_set:
-            return (self._step(host, python, folder),)
+            return (self._install_step(host, python, folder),)
         return ()
 
     def _check_host(self, cluster_id: str, deadline: float, host: str) -> KeyOperations:
@@ -131,7 +131,7 @@ class KeyPackages(Service):
         except NoPython as error:
             return KeyOperations(host=host, possible=False, says=error.why, fix=error.hint)
         if not python.has_library:
-            says = f"it has no {some(self._library_paths(host))}"
+            says = f"it has no {list_names(self._library_paths(host))}"
             return KeyOperations(host=host, possible=False, says=says, fix="install that PKCS#11 library there")
         if python.problem:
             fix = install_packages_command(host) if python.wheel_set else _manual_install_advice(host, python)
@@ -166,7 +166,7 @@ class KeyPackages(Service):
         cli = next((client.cli for client in self.context.clients if client.name == host), "")
         return modules or [library_beside(cli)]
 
-    def _step(self, host: str, python: HostPython, folder: str) -> Step:
+    def _install_step(self, host: str, python: HostPython, folder: str) -> Step:
         """Return the installation step. The wheels are fetched now, so that no operation starts without them."""
         inputs = _InstallInputs(host=host, wheels=absolute(folder) or None)
         wheel_set = _wheel_set(host, python)

@@ -136,7 +136,7 @@ class MutualTls(AdminPlans):
                 self._register, self._find_registered, uses=_with_anchor_file(admin_uses)
             ),
             AccessAction.DEREGISTER_ANCHOR: as_admin(self._deregister, self._find_deregistered, uses=admin_uses),
-            AccessAction.CHECK_ANCHOR: Runner(self._check, uses=_with_anchor_file(host_uses)),
+            AccessAction.CHECK_ANCHOR: Runner(self._check_coverage, uses=_with_anchor_file(host_uses)),
             AccessAction.SET_ENFORCEMENT: as_admin(self._enforce, lambda _, __: None, uses=admin_uses),
         }
         return Playbook(runners, {**self._preconditions.readers, **self._enforcement_readers}, self._rechecking)
@@ -148,7 +148,7 @@ class MutualTls(AdminPlans):
     @contextmanager
     def _rechecking(self) -> Iterator[Mapping[str, Reader]]:
         """Provide the readers for one round of checking every precondition again."""
-        with self._preconditions.looking() as readers:
+        with self._preconditions.shared_readers() as readers:
             yield {**readers, **self._enforcement_readers}
 
     def state(self, cluster: Cluster, host: str | None = None) -> MtlsState:
@@ -166,7 +166,7 @@ class MutualTls(AdminPlans):
                 hosts=self._certificate_problems(cluster.cluster_id, anchors),
             )
 
-    def _anchors(self, cluster: Cluster, host: str) -> tuple[Anchor, ...]:
+    def _read_anchors(self, cluster: Cluster, host: str) -> tuple[Anchor, ...]:
         with self.connection.console.open(cluster.cluster_id, host) as console:
             return console.anchors()
 
@@ -178,8 +178,8 @@ class MutualTls(AdminPlans):
             Conflict: two other anchors are registered already.
         """
         path = absolute(path)
-        certificate = _certificate_checker().anchor(path)
-        registered_pems = {anchor.certificate.strip() for anchor in self._anchors(cluster, access.host)}
+        certificate = _certificate_checker().read_anchor(path)
+        registered_pems = {anchor.certificate.strip() for anchor in self._read_anchors(cluster, access.host)}
         if certificate.strip() not in registered_pems and len(registered_pems) >= MAX_ANCHORS:
             raise Conflict(
                 "the trust anchor limit is reached",
@@ -200,7 +200,7 @@ class MutualTls(AdminPlans):
             Conflict: there is no such anchor, or it is the only one and mTLS is enforced.
             Unreachable: it is the only one, and reading whether mTLS is enforced has failed.
         """
-        certificates = {anchor.reference: anchor.certificate for anchor in self._anchors(cluster, access.host)}
+        certificates = {anchor.reference: anchor.certificate for anchor in self._read_anchors(cluster, access.host)}
         if reference not in certificates:
             raise Conflict(
                 f"no trust anchor {reference}",
@@ -267,7 +267,7 @@ class MutualTls(AdminPlans):
         warnings = ("connections without a client certificate are dropped immediately",)
         plan = self._plan(cluster, access, "enforce mutual TLS", (step,), _EFFECTS, warnings)
         host_checks: tuple[Precondition, ...] = ()
-        if anchors := tuple(anchor.certificate for anchor in self._anchors(cluster, access.host)):
+        if anchors := tuple(anchor.certificate for anchor in self._read_anchors(cluster, access.host)):
             host_checks = self.use(MtlsGuard).check_policy(cluster, MtlsPolicy(anchors=anchors, is_enforced=True))
         return replace(plan, preconditions=(*plan.preconditions, *enforcement_checks, *host_checks, sources))
 
@@ -296,7 +296,7 @@ class MutualTls(AdminPlans):
         if key == ADMIN:
             with self.connection.console.open(cluster.cluster_id, host) as console:
                 return admin_problem(console.users())
-        anchors = self._anchors(cluster, host)
+        anchors = self._read_anchors(cluster, host)
         if key == ANCHORS:
             return missing_anchors(anchors)
         if key == LASTING:
@@ -337,12 +337,12 @@ class MutualTls(AdminPlans):
 
     def _expiry(self, certificate: str) -> datetime | None:
         try:
-            return _certificate_checker().ends(certificate)
+            return _certificate_checker().expires_at(certificate)
         except UsageError:
             return None
 
     def _register(self, step: Step, _: StepResults) -> Wait[StepResults]:
-        certificate = self._certificate(step)
+        certificate = self._step_certificate(step)
 
         def act(session: CliSession, approval: Approval | None) -> None:
             session.register_anchor(certificate, approval)
@@ -352,19 +352,19 @@ class MutualTls(AdminPlans):
 
     def _find_registered(self, step: Step, _: StepResults) -> StepResults | None:
         """Tell a resumed operation whether every HSM has the trust anchor: empty results if so, else None."""
-        anchor = self._anchor(step)
+        anchor = self._find_step_anchor(step)
         if anchor and anchor.coverage == FULL:
             return {}
         return None
 
-    def _check(self, step: Step, _: StepResults) -> Wait[StepResults]:
+    def _check_coverage(self, step: Step, _: StepResults) -> Wait[StepResults]:
         """Check that every HSM has the anchor.
 
         Raises:
             Partial: an HSM lacks it.
         """
         yield "checking the coverage"
-        anchor = self._anchor(step)
+        anchor = self._find_step_anchor(step)
         if anchor is None or anchor.coverage != FULL:
             state = f"coverage {anchor.coverage}" if anchor else "not registered"
             raise Partial(
@@ -402,13 +402,13 @@ class MutualTls(AdminPlans):
         yield from self.use(Admins).act(step, QuorumTopic.CLUSTER, act)
         return {"mtls_enforcement": reported_levels[0]}
 
-    def _certificate(self, step: Step) -> str:
+    def _step_certificate(self, step: Step) -> str:
         inputs = AnchorInputs.of(step.inputs)
-        return inputs.certificate or _certificate_checker().anchor(inputs.path or "")
+        return inputs.certificate or _certificate_checker().read_anchor(inputs.path or "")
 
-    def _anchor(self, step: Step) -> Anchor | None:
+    def _find_step_anchor(self, step: Step) -> Anchor | None:
         """Return the registered anchor with the step's certificate, or None."""
-        pem = self._certificate(step).strip()
+        pem = self._step_certificate(step).strip()
         return next((anchor for anchor in self._read_and_note_anchors(step) if anchor.certificate.strip() == pem), None)
 
     def _read_and_note_anchors(self, step: Step) -> tuple[Anchor, ...]:

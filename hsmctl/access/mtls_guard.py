@@ -19,7 +19,7 @@ from hsmctl.aws.cluster import Backup, Cluster
 from hsmctl.base.command import Blank, Command, waive
 from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.base.evidence import Failed, Grade, Ok
-from hsmctl.base.fanout import each
+from hsmctl.base.fanout import fan_out
 from hsmctl.change.rules.plan import Plan, Precondition
 from hsmctl.cluster.clusters import Clusters
 from hsmctl.connection import Service
@@ -46,18 +46,18 @@ class MtlsGuard(Service):
         policies = self.use(MtlsPolicies)
 
         def judge_host(host: str) -> HostTrust:
-            state = self.connection.clients.look(host)
+            state = self.connection.clients.inspect(host)
             if self.use(ClientChecks).other_served_clusters(cluster, state):
                 return HostTrust(host=host)
-            trust = policies.trust(state, cluster.cluster_id, new_policy.anchors)
+            trust = policies.judge_certificates(state, cluster.cluster_id, new_policy.anchors)
             if before and trust.problems:
-                earlier_problems = policies.trust(state, cluster.cluster_id, before.anchors).problems
+                earlier_problems = policies.judge_certificates(state, cluster.cluster_id, before.anchors).problems
                 new_problems = {name: why for name, why in trust.problems.items() if name not in earlier_problems}
                 return replace(trust, problems=new_problems)
             return trust
 
         hosts = self.connection.host_names(cluster, self.connection.clients.names())
-        outcomes = dict(each(hosts, judge_host, clock=self.clock))
+        outcomes = dict(fan_out(hosts, judge_host, clock=self.clock))
         trusts = []
         for host in hosts:
             outcome = outcomes[host]
@@ -68,12 +68,12 @@ class MtlsGuard(Service):
         without_login = [entry.name for entry in self.connection.context_of(cluster).clients if entry.name not in hosts]
         if without_login or any(trust.problems or trust.unread for trust in trusts):
             new_policy = policies.with_enforcement(cluster, new_policy)
-        checks = _preconditions(trusts, new_policy)
+        checks = _connectivity_preconditions(trusts, new_policy)
         if new_policy.is_enforced is not False:  # a host that is down now would be cut off when it returns
             fix = "find out why it cannot be read: " + Command("client check", cluster=cluster.cluster_id)
             checks = tuple(replace(check, holds=False, fix=fix) if check.unknown else check for check in checks)
         unreadable = [HostTrust(host=host, unread="hsmctl has no login there") for host in without_login]
-        return (*map(waivable, checks), *_preconditions(unreadable, new_policy))
+        return (*map(allow_unreachable_waiver, checks), *_connectivity_preconditions(unreadable, new_policy))
 
     def check_host(self, cluster: Cluster, state: ClientState, new_path: str = "") -> tuple[Precondition, ...]:
         """Check a host that joins a cluster, or that gets the certificate at `new_path` on the host."""
@@ -84,10 +84,10 @@ class MtlsGuard(Service):
         if policy is None or policy.is_derived:
             checks = self._check_unconnected(cluster, state, policy, new_path)
         elif policy.anchors:
-            trust = policies.trust(state, cluster.cluster_id, policy.anchors, new_path)
+            trust = policies.judge_certificates(state, cluster.cluster_id, policy.anchors, new_path)
             if trust.problems:
                 policy = policies.with_enforcement(cluster, policy)
-            checks = _preconditions([trust], policy)
+            checks = _connectivity_preconditions([trust], policy)
         else:
             return ()
         if not new_path:
@@ -108,30 +108,30 @@ class MtlsGuard(Service):
         policies = self.use(MtlsPolicies)
         doubt = ""
         if new_path:
-            own_trust = policies.trust(state, cluster.cluster_id, None, new_path)
+            own_trust = policies.judge_certificates(state, cluster.cluster_id, None, new_path)
             if own_trust.problems:
-                return _preconditions([own_trust], None)
+                return _connectivity_preconditions([own_trust], None)
             doubt = "no host could read the trust anchors"
         if derived and derived.anchors and derived.is_enforced is not False:
-            doubt = policies.trust(state, cluster.cluster_id, derived.anchors, new_path).reason or doubt
-        return _preconditions([HostTrust(host=state.host, unread=doubt)], None)
+            doubt = policies.judge_certificates(state, cluster.cluster_id, derived.anchors, new_path).reason or doubt
+        return _connectivity_preconditions([HostTrust(host=state.host, unread=doubt)], None)
 
     def check_restore(self, backup: Backup, states: Iterable[ClientState]) -> tuple[Precondition, ...]:
         """Check hosts against the trust anchors and the enforcement that come back with a backup."""
         policies = self.use(MtlsPolicies)
-        policy = policies.of_backup(backup)
+        policy = policies.policy_of_backup(backup)
         original_id = backup.source_cluster or backup.cluster_id
-        if policy is None and policies.should_answer(original_id):
+        if policy is None and policies.should_have_readable_anchors(original_id):
             why = f"the trust anchors of {original_id} could not be read"
             return (Precondition(what="the backup's mutual TLS accepts the hosts", holds=True, unknown=True, why=why),)
         if policy is None or not policy.anchors:
             return ()
-        trusts = [policies.trust(state, original_id, policy.anchors) for state in states]
+        trusts = [policies.judge_certificates(state, original_id, policy.anchors) for state in states]
         fix = (
             "restore a newer backup, or give the host a certificate of a CA that was registered when this one was "
             "taken; run there: configure-cli --client-cert-hsm-tls-file FILE --client-key-hsm-tls-file FILE"
         )
-        return tuple(replace(check, fix=fix) for check in _preconditions(trusts, policy))
+        return tuple(replace(check, fix=fix) for check in _connectivity_preconditions(trusts, policy))
 
     def add_restore_warnings(self, plan: Plan, backup_id: str) -> Plan:
         """Return the plan with a warning about the original cluster's hosts that a restore would reject.
@@ -149,18 +149,18 @@ class MtlsGuard(Service):
             hosts = self.connection.host_names(cluster_id, self.connection.clients.names())
         except (Conflict, UsageError):  # the cluster is gone, and its settings are found by its name
             return
-        outcomes = dict(each(hosts, self.connection.clients.look, clock=self.clock))
+        outcomes = dict(fan_out(hosts, self.connection.clients.inspect, clock=self.clock))
         yield from (outcome.value for outcome in map(outcomes.get, hosts) if isinstance(outcome, Ok))
 
 
-def waivable(check: Precondition) -> Precondition:
+def allow_unreachable_waiver(check: Precondition) -> Precondition:
     """Let the option --allow-unreachable waive a failed check, for a command that has this option."""
     if check.holds:
         return check
     return replace(check, waiver=ALLOW_UNREACHABLE, fix=check.fix + ", or " + waive(ALLOW_UNREACHABLE, "add"))
 
 
-def _preconditions(trusts: Sequence[HostTrust], policy: MtlsPolicy | None) -> tuple[Precondition, ...]:
+def _connectivity_preconditions(trusts: Sequence[HostTrust], policy: MtlsPolicy | None) -> tuple[Precondition, ...]:
     """Return a failed precondition for the hosts that would be cut off, and one for those in doubt.
 
     `policy` is None if it is unknown. Unless it says whether mTLS is enforced, a rejected certificate cuts its host

@@ -47,7 +47,7 @@ class MtlsPolicies(Service):
         """
         if cluster.hsm_type == _TYPE_WITHOUT_MTLS:
             return MtlsPolicy(anchors=(), is_enforced=False)
-        if policy := self.account.once(("trust anchors", cluster.cluster_id), partial(self._read_policy, cluster)):
+        if policy := self.account.read_once(("trust anchors", cluster.cluster_id), partial(self._read_policy, cluster)):
             return policy
         earlier = None
         if cluster.source_backup_id:
@@ -63,30 +63,30 @@ class MtlsPolicies(Service):
     def is_enforced(self, cluster: Cluster) -> bool | None:
         """Return whether mTLS is enforced, read with a crypto user's stored password; None if that fails."""
         read = partial(self.use(EvidenceChecks).policies, cluster, may_prompt=False)
-        level = self.account.once(("mTLS enforcement", cluster.cluster_id), read).enforcement
+        level = self.account.read_once(("mTLS enforcement", cluster.cluster_id), read).enforcement
         if level not in tuple(MtlsEnforcement):
             return None
         return level == MtlsEnforcement.CLUSTER
 
-    def of_backup(self, backup: Backup) -> MtlsPolicy | None:
+    def policy_of_backup(self, backup: Backup) -> MtlsPolicy | None:
         """Return the policy that a cluster restored from a backup has; None if it is unknown."""
         original_id = backup.source_cluster or backup.cluster_id
         taken_at = backup.created or self.clock.now()
         changes = list(self._journal_changes(original_id))
         earlier_changes = [change for change in changes if change.at <= taken_at]
         later_changes = [change for change in changes if change.at > taken_at]
-        originals = [cluster for cluster in self.account.described() if cluster.cluster_id == original_id]
+        originals = [cluster for cluster in self.account.describe_clusters() if cluster.cluster_id == original_id]
         current_policy = self._read_policy(originals[0]) if originals else None
         if current_policy is None:
             return _apply_changes(None, earlier_changes)
         return _undo_changes(self.with_enforcement(originals[0], current_policy), later_changes, earlier_changes)
 
-    def should_answer(self, cluster_id: str) -> bool:
+    def should_have_readable_anchors(self, cluster_id: str) -> bool:
         """Return whether a cluster can have trust anchors, and has an HSM from which to read them."""
-        originals = [cluster for cluster in self.account.described() if cluster.cluster_id == cluster_id]
+        originals = [cluster for cluster in self.account.describe_clusters() if cluster.cluster_id == cluster_id]
         return any(cluster.active_hsms and cluster.hsm_type != _TYPE_WITHOUT_MTLS for cluster in originals)
 
-    def trust(
+    def judge_certificates(
         self, state: ClientState, cluster_id: str, anchors: Sequence[str] | None, new_path: str = ""
     ) -> HostTrust:
         """Judge the certificate of each SDK component of a host, because each has its own configuration.
@@ -112,7 +112,7 @@ class MtlsPolicies(Service):
             except _READ_ERRORS as error:
                 unread = str(error)
             else:
-                problems_by_path[path] = ClientCertificates().rejection(pem, anchors, self.clock.now())
+                problems_by_path[path] = ClientCertificates().rejection_reason(pem, anchors, self.clock.now())
         problems = {
             component: problems_by_path[path] for component, path in paths.items() if problems_by_path.get(path)
         }
@@ -140,7 +140,7 @@ class MtlsPolicies(Service):
             backup = self.use(Clusters).backup(backup_id)
         except _READ_ERRORS:  # it has expired
             return None
-        return self.of_backup(backup)
+        return self.policy_of_backup(backup)
 
     def _journal_changes(self, cluster_id: str) -> Iterator[_PolicyChange]:
         """Yield what the journal has of a cluster's trust anchors and enforcement, oldest first."""

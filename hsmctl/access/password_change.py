@@ -29,7 +29,7 @@ from hsmctl.base.fix import Fix
 from hsmctl.base.polling import Wait
 from hsmctl.base.secret import Secret
 from hsmctl.base.settings.hints import PASSWORD_SOURCE
-from hsmctl.base.text_format import some
+from hsmctl.base.text_format import list_names
 from hsmctl.change.operations import Runner
 from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.operation import Operation, StepResults, StepState
@@ -130,7 +130,7 @@ class PasswordChanges(Service):
         if password is None:
             if not any(step.inputs.get("sink") for step in plan.steps):  # no step generates one
                 return plan
-            risk = f"{passwords.says(place, name)} is empty, so this gives {name} a new password."
+            risk = f"{passwords.describe_place(place, name)} is empty, so this gives {name} a new password."
             command = places.own_place_command(cluster, name, stored.moved_to or PASSWORD_SOURCE)
             fix = Fix(says="name the place that has the current one", command=command)
             return self._with_confirmation(plan, cluster, name, risk, fix)
@@ -154,7 +154,10 @@ class PasswordChanges(Service):
             risk = f"this sets the stored password of {name}, which the HSMs have refused. {stored.history}"
             return self._with_confirmation(plan, cluster, name, risk, stored.fix)
         if newer_password != password and (owners := places.other_owners(cluster, name, source)):
-            risk = f"this sets the password in {passwords.says(place, name)}, which may be that of {some(owners)}."
+            risk = (
+                f"this sets the password in {passwords.describe_place(place, name)}, "
+                f"which may be that of {list_names(owners)}."
+            )
             fix = Fix(says="store this cluster's password in a place of its own", command=stored.name_place)
             return self._with_confirmation(plan, cluster, name, risk, fix)
         if may_be_old:
@@ -167,7 +170,7 @@ class PasswordChanges(Service):
         applications = f"Applications that log in to {cluster.name or cluster.cluster_id} as {name}"
         warning = f"{risk} {applications} with another password would be refused"
         if hosts := [client.name for client in self.connection.context_of(cluster).clients]:
-            warning += f" (client hosts: {some(hosts)})"
+            warning += f" (client hosts: {list_names(hosts)})"
         warnings = (*plan.warnings, warning, "to avoid that, first " + str(fix))
         return replace(plan, warnings=warnings, confirmed_by=plan.confirmation)
 
@@ -178,7 +181,7 @@ class PasswordChanges(Service):
         """
         if place:
             with suppress(Conflict, UsageError):
-                return self.use(Passwords).saved(place, name, cluster)
+                return self.use(Passwords).read_saved(place, name, cluster)
         return None
 
     def runners(self) -> Mapping[str, Runner]:
@@ -210,7 +213,7 @@ class PasswordChanges(Service):
 
         def check_differs() -> None:
             if TypedInputs.of(step.inputs).must_differ:
-                list(self._check_typed_differs(step, passwords.typed(user.name, cluster_id)))
+                list(self._check_typed_differs(step, passwords.prompt_for_new(user.name, cluster_id)))
 
         yield from self.use(Admins).secrets(step, operation)
         for secret in passwords.new_secrets(user.sink, user.name, cluster_id):
@@ -223,7 +226,9 @@ class PasswordChanges(Service):
             return (yield from self._pending_password(step, earlier_results))
         # In the plans of earlier versions, the step that sets a pending password also saves it.
         cluster_id = AdminAccess.of(step.inputs).cluster_id
-        return (yield from self.use(Passwords).provided(user.sink, user.name, cluster_id, pending=bool(user.rotate)))
+        return (
+            yield from self.use(Passwords).obtain_password(user.sink, user.name, cluster_id, pending=bool(user.rotate))
+        )
 
     def _plan_rotation(
         self, cluster: Cluster, access: AdminAccess, user: RoleInputs, setting_steps: tuple[Step, ...], place: str
@@ -258,7 +263,7 @@ class PasswordChanges(Service):
         says = f"replace the old password in {storage.says}"
         steps.append(access.step(AccessAction.PROMOTE_PASSWORD, says, Effect.CHANGE, inputs))
         preconditions = []
-        unfinished_step = rotation.setting_of_pending(storage)
+        unfinished_step = rotation.find_step_that_set_pending(storage)
         if unfinished_step and unfinished_step.state is StepState.DONE and _is_own_password(access, user.name):
             preconditions.append(_unfinished_rotation_check(user.name, storage))
         elif unfinished_step:
@@ -287,7 +292,9 @@ class PasswordChanges(Service):
         warnings = []
         usual_place = passwords.place_of(self.use(PasswordPlaces).source(cluster, user.name), user.name)
         if usual_place not in ("", place):
-            warning = f"the context still reads the old password from {passwords.says(usual_place, user.name)}"
+            warning = (
+                f"the context still reads the old password from {passwords.describe_place(usual_place, user.name)}"
+            )
             if place:
                 warning += "; afterwards, run: " + self.use(PasswordPlaces).own_place_command(cluster, user.name, place)
             warnings.append(warning)
@@ -298,7 +305,7 @@ class PasswordChanges(Service):
             setting_steps = tuple(replace(step, inputs={**step.inputs, **must_differ}) for step in setting_steps)
         if not place or not passwords.has(place, user.name, cluster):
             return PasswordPlan(steps=setting_steps, warnings=tuple(warnings))
-        where = passwords.says(place, user.name)
+        where = passwords.describe_place(place, user.name)
         says = f"check that the password in {where} is not the current one"
         if not _is_own_password(access, user.name):
             if not self._may_be_current(cluster, user.name, place):
@@ -321,7 +328,7 @@ class PasswordChanges(Service):
         passwords = self.use(Passwords)
         if passwords.operations_that_set(place):
             return True
-        return self._is_stored_in_context(cluster, name, passwords.saved(place, name, cluster))
+        return self._is_stored_in_context(cluster, name, passwords.read_saved(place, name, cluster))
 
     def _is_stored_in_context(self, cluster: Cluster | str, name: str, password: Secret) -> bool:
         """Return whether the context stores this password for a user."""
@@ -341,7 +348,7 @@ class PasswordChanges(Service):
         user = RoleInputs.of(step.inputs)
         access = AdminAccess.of(step.inputs)
         passwords = self.use(Passwords)
-        password = passwords.saved(user.sink, user.name, access.cluster_id)
+        password = passwords.read_saved(user.sink, user.name, access.cluster_id)
         if _is_own_password(access, user.name):
             is_current = password == self.use(Admins).password(access)
         else:
@@ -350,7 +357,7 @@ class PasswordChanges(Service):
         if is_current:
             raise Conflict(
                 f"the password of {user.name} was not changed",
-                f"{passwords.says(user.sink, user.name)} holds the current one",
+                f"{passwords.describe_place(user.sink, user.name)} holds the current one",
                 "put a new password there, or give --sink an empty place",
             )
         return {}
@@ -398,7 +405,7 @@ class PasswordChanges(Service):
 
     def _pending_password(self, step: Step, earlier_results: StepResults) -> Wait[Secret]:
         suffix = RotationInputs.of(step.inputs).copy_suffix
-        return self.use(PasswordRotation).staged(self._storage(step), earlier_results[FINGERPRINT], suffix)
+        return self.use(PasswordRotation).read_staged(self._storage(step), earlier_results[FINGERPRINT], suffix)
 
     def _save_pending_password(self, step: Step, earlier_results: StepResults) -> Wait[StepResults]:
         self.use(PasswordRotation).check_not_overtaken(self._storage(step), RotationInputs.of(step.inputs).copy_suffix)
@@ -472,7 +479,7 @@ class PasswordChanges(Service):
         if FINGERPRINT in earlier_results:
             password = yield from self._pending_password(step, earlier_results)
         else:
-            password = yield from self.use(Passwords).visible(storage.pending(), storage.pending().read)
+            password = yield from self.use(Passwords).wait_until_visible(storage.pending(), storage.pending().read)
         results: StepResults = {}
         is_replaced = holds(storage, password)
         if not is_replaced:
@@ -502,7 +509,7 @@ class PasswordChanges(Service):
         user = RoleInputs.of(step.inputs)
         if user.rotate:
             return self._storage(step).pending().says
-        return self.use(Passwords).says(user.sink, user.name)
+        return self.use(Passwords).describe_place(user.sink, user.name)
 
 
 def log_out_advice(name: str, role: Role) -> str:

@@ -23,10 +23,10 @@ from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.operation import Operation, StepResults
 from hsmctl.change.rules.plan import Effect, Plan, Step
 from hsmctl.change.rules.step_secret import StepSecret
-from hsmctl.cluster.approvals import registration
+from hsmctl.cluster.approvals import registration_results
 from hsmctl.cluster.change_preconditions import ChangeEffects, admin_uses
 from hsmctl.host.approval import AdminAccess, Approval
-from hsmctl.host.rules.key_place import planned_key
+from hsmctl.host.rules.key_place import normalize_key_place
 from hsmctl.host.rules.quorum import QuorumToken, QuorumTopic, QuorumValues, approvals, check_value
 from hsmctl.host.rules.user import HsmUser, Role, find
 from hsmctl.key.admins import Admins
@@ -93,12 +93,14 @@ class Quorums(AdminPlans):
             AccessAction.REGISTER_APPROVER: Runner(
                 self._register, lambda _, __: None, uses=admin_uses, secrets=self._registration_secrets
             ),
-            AccessAction.SET_QUORUM: Runner(self._set, self._is_set, uses=admin_uses, secrets=admin_secrets),
+            AccessAction.SET_QUORUM: Runner(
+                self._set_value, self._find_value_set, uses=admin_uses, secrets=admin_secrets
+            ),
             AccessAction.DELETE_TOKENS: Runner(
-                self._delete, lambda _, __: None, uses=admin_uses, secrets=admin_secrets
+                self._delete_tokens, lambda _, __: None, uses=admin_uses, secrets=admin_secrets
             ),
         }
-        return Playbook(runners, self._preconditions.readers, self._preconditions.looking)
+        return Playbook(runners, self._preconditions.readers, self._preconditions.shared_readers)
 
     def state(self, cluster: Cluster, host: str | None = None) -> QuorumState:
         """Read quorum values, approvers and open tokens, without a login.
@@ -128,7 +130,7 @@ class Quorums(AdminPlans):
         with self.connection.console.open(cluster.cluster_id, access.host) as console:
             user = find(console.users(), access.admin)
         role = Role.CRYPTO_USER if user.role == Role.CRYPTO_USER else Role.ADMIN
-        key = planned_key(key)
+        key = normalize_key_place(key)
         signing_keys = self.use(UserSigningKeys)
         access = signing_keys.registration_access(access, user, key)
         says = f"register {key} as the approval key of {access.admin}"
@@ -179,14 +181,14 @@ class Quorums(AdminPlans):
         yield from self.use(Admins).act(
             step, None, lambda session, _: session.register_approver(signing_key), approver.role
         )
-        return registration(access.cluster_id, access.admin.lower(), signing_key.public_key)
+        return registration_results(access.cluster_id, access.admin.lower(), signing_key.public_key)
 
     def _registration_secrets(self, step: Step, operation: Operation) -> Iterator[StepSecret]:
         approver = ApproverInputs.of(step.inputs)
         yield self.use(Admins).key_secret(approver.key)
         yield from self.use(Admins).secrets(step, operation, approver.role)
 
-    def _set(self, step: Step, _: StepResults) -> Wait[StepResults]:
+    def _set_value(self, step: Step, _: StepResults) -> Wait[StepResults]:
         inputs = QuorumValueInputs.of(step.inputs)
 
         def act(session: CliSession, approval: Approval | None) -> None:
@@ -195,7 +197,7 @@ class Quorums(AdminPlans):
         yield from self.use(Admins).act(step, QuorumTopic.QUORUM, act)
         return inputs.results
 
-    def _is_set(self, step: Step, _: StepResults) -> StepResults | None:
+    def _find_value_set(self, step: Step, _: StepResults) -> StepResults | None:
         """Return the step's results if the value is already set, and None if the step must run."""
         inputs = QuorumValueInputs.of(step.inputs)
         with self._open_console(step) as console:
@@ -204,7 +206,7 @@ class Quorums(AdminPlans):
             return inputs.results
         return None
 
-    def _delete(self, step: Step, _: StepResults) -> Wait[StepResults]:
+    def _delete_tokens(self, step: Step, _: StepResults) -> Wait[StepResults]:
         everybody = bool(TokenDeletionInputs.of(step.inputs).everybody)
         yield from self.use(Admins).act(step, None, lambda session, _: session.delete_tokens(everybody=everybody))
         return {}

@@ -12,18 +12,18 @@ from functools import partial
 
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.command import Command
-from hsmctl.base.text_format import some
+from hsmctl.base.text_format import list_names
 from hsmctl.change.operations import Playbook
 from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.interlock import SafetyCheck
 from hsmctl.change.rules.operation import StepResults
 from hsmctl.change.rules.plan import Plan, Precondition, Step
 from hsmctl.cluster.rules.actions import ClusterAction
-from hsmctl.cluster.rules.hsm_steps import HsmCreation, deletions_from
+from hsmctl.cluster.rules.hsm_steps import HsmCreation, remaining_deletions
 from hsmctl.cluster.rules.safety_checks import existing_hsms, has_keys, remaining_hsms
 from hsmctl.cluster.safety_checks import Waivers
 from hsmctl.connection import Service
-from hsmctl.net.client_paths import ClientPaths
+from hsmctl.net.client_paths import ClientPathReader
 from hsmctl.net.rules.last_path import ClientPath, no_client_cut_off
 
 
@@ -51,7 +51,7 @@ class ReachCheck(Service):
         if new_zones:
             paths = self._paths_to_all_zones(cluster)
         else:
-            paths = self.use(ClientPaths).of_cluster(cluster)
+            paths = self.use(ClientPathReader).read_paths(cluster)
         all_leaving = [hsm_id for step in plan.steps for hsm_id in _leaving_hsm_ids(step, plan)]
         steps = list(plan.steps)
         for index, step in enumerate(plan.steps):
@@ -65,19 +65,21 @@ class ReachCheck(Service):
 
     def added_to(self, playbook: Playbook) -> Playbook:
         """Teach a playbook to repeat this check, and to add it to every deletion that lacks it."""
-        return playbook.guarding(ClusterAction.DELETE_HSM, SafetyCheck.REACH, self._recheck, _add_missing_check)
+        return playbook.with_required_check(
+            ClusterAction.DELETE_HSM, SafetyCheck.REACH, self._recheck, _add_missing_check
+        )
 
     def _paths_to_all_zones(self, cluster: Cluster) -> list[ClientPath]:
         """Read the clients' paths to every zone of the cluster, once for the choice of zones and for the check."""
-        read = partial(self.use(ClientPaths).of_cluster, cluster, cluster.subnets)
-        return self.account.once(("paths to all zones", cluster.cluster_id), read)
+        read = partial(self.use(ClientPathReader).read_paths, cluster, cluster.subnets)
+        return self.account.read_once(("paths to all zones", cluster.cluster_id), read)
 
     def _recheck(self, planned: Precondition, results: StepResults) -> Precondition:
         cluster = self.account.cluster(results["cluster_id"])
         leaving = _ReachInputs.of(planned.inputs).leaving
         if planned.waived or not _needs_check(cluster, leaving, ()):
             return replace(planned, holds=True)
-        paths = self.use(ClientPaths).of_cluster(cluster)
+        paths = self.use(ClientPathReader).read_paths(cluster)
         return no_client_cut_off(cluster.cluster_id, paths, leaving, remaining_hsms(cluster, leaving))
 
 
@@ -93,7 +95,7 @@ def _needs_check(cluster: Cluster, leaving: Sequence[str], new_zones: Sequence[s
 
 def _leaving_hsm_ids(step: Step, plan: Plan) -> tuple[str, ...]:
     """Return the HSMs that this step and the later ones delete; none for another kind of step."""
-    return tuple(deletion.hsm for deletion in deletions_from(step, plan))
+    return tuple(deletion.hsm for deletion in remaining_deletions(step, plan))
 
 
 def _new_zones(steps: Sequence[Step]) -> list[str]:
@@ -106,7 +108,7 @@ def _zone_warnings(cluster: Cluster, paths: Sequence[ClientPath], zones: Sequenc
     for zone in zones:
         if blocked_paths := [path for path in paths if zone in path.blocked_zones]:
             first_path = blocked_paths[0]
-            names = some([path.client for path in blocked_paths])
+            names = list_names([path.client for path in blocked_paths])
             explain = Command("net explain", cluster=cluster.cluster_id, options={"--client": first_path.client})
             why = first_path.blocked_zones[zone]
             yield f"{names} will not reach a new HSM in {zone}: {why}; for the fix see " + explain

@@ -19,13 +19,13 @@ from hsmctl.connection import Service, is_stored
 from hsmctl.host.rules.probe import probe_targets
 from hsmctl.net.probe import NetProbes
 from hsmctl.state.recall import recall_if_readable
-from hsmctl.state.rules.observation import Finding, Topic
-from hsmctl.state.rules.open_problems import unclosed
+from hsmctl.state.rules.observation import StoredFinding, Topic
+from hsmctl.state.rules.open_problems import unclosed_problems
 from hsmctl.sync.checks import SyncChecks
 from hsmctl.sync.evidence_check import EvidenceChecks
 from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel
 
-EVERYTHING = tuple(Topic)
+ALL_TOPICS = tuple(Topic)
 _REPAIRABLE_TOPICS = {
     "client": (Topic.CLIENT, Topic.ADDRESSES, Topic.LOGIN, Topic.CHECK),
     "key": (Topic.KEYS,),
@@ -97,11 +97,11 @@ class Rechecks(Service):
             return False
         return all(is_stored(context.passwords.get(user.lower())) for user in context.crypto_users)
 
-    def _open_findings(self, cluster_id: str) -> list[Finding]:
+    def _open_findings(self, cluster_id: str) -> list[StoredFinding]:
         memory = recall_if_readable(self.connection.history, cluster_id, self.clock.now())
-        return [problem.finding for problem in unclosed(memory.observations)]
+        return [problem.finding for problem in unclosed_problems(memory.observations)]
 
-    def _probe(self, cluster: Cluster, findings: Sequence[Finding]) -> None:
+    def _probe(self, cluster: Cluster, findings: Sequence[StoredFinding]) -> None:
         """Repeat the network probe from the clients whose last probe failed."""
         clients = sorted({finding.name for finding in findings if finding.subject.topic is Topic.PROBE})
         deadline = end_of_limit(self.clock)
@@ -109,7 +109,7 @@ class Rechecks(Service):
             self.use(NetProbes).probe(clients, probe_targets(cluster), deadline=deadline, cluster_id=cluster.cluster_id)
         )
 
-    def _check_clients(self, cluster: Cluster, findings: Sequence[Finding]) -> None:
+    def _check_clients(self, cluster: Cluster, findings: Sequence[StoredFinding]) -> None:
         """Check the client hosts that have a problem."""
         hosts_with_problems = {
             finding.name for finding in findings if finding.subject.topic in (Topic.CLIENT, Topic.ADDRESSES)
@@ -119,7 +119,7 @@ class Rechecks(Service):
             list(self.use(ClientChecks).check(cluster, hosts, seconds=seconds_left(), connect=True))
 
 
-def _names_key_with_problem(plan: Plan, findings: Sequence[Finding]) -> bool:
+def _names_key_with_problem(plan: Plan, findings: Sequence[StoredFinding]) -> bool:
     """Return whether the plan names a key with a problem. Listing all keys after every change would be slow."""
     # A step names its key by the key-reference, or by the label, as text or in hex.
     step_inputs = {text for step in plan.steps for text in step.inputs.values() if text}

@@ -24,7 +24,7 @@ from hsmctl.access.password_change import PasswordChanges, log_out_advice, setti
 from hsmctl.access.user_inputs import CoverageInputs, CreationInputs, DeletionInputs, RoleInputs, UserInputs
 from hsmctl.access.user_keys import add_key_checks
 from hsmctl.access.user_settings import UserSettings
-from hsmctl.access.user_signing_keys import UserSigningKeys, enrolment_command, losses
+from hsmctl.access.user_signing_keys import UserSigningKeys, enrolment_command, lost_access_results
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import Conflict, Denied, DeviceError, Partial, UsageError
@@ -38,20 +38,30 @@ from hsmctl.change.rules.plan import Effect, Plan, Step
 from hsmctl.change.rules.step_secret import StepSecret
 from hsmctl.cluster.change_preconditions import ChangeEffects, admin_uses, host_uses
 from hsmctl.host.approval import AdminAccess
-from hsmctl.host.rules.key_place import planned_key
+from hsmctl.host.rules.key_place import normalize_key_place
 from hsmctl.host.rules.quorum import QuorumTopic, registration_command
-from hsmctl.host.rules.user import FULL, INCONSISTENT, KMS_USER, HsmUser, Role, Trouble, check_name, find, with_retired
-from hsmctl.key.admins import Act, Admins
+from hsmctl.host.rules.user import (
+    FULL,
+    INCONSISTENT,
+    KMS_USER,
+    HsmUser,
+    Role,
+    UserDefect,
+    check_name,
+    find,
+    with_retired,
+)
+from hsmctl.key.admins import AdminAction, Admins
 from hsmctl.password.passwords import Passwords
 from hsmctl.password.places import PasswordPlaces
 from hsmctl.state.remember import remember_deletion
-from hsmctl.state.rules.observation import Finding
+from hsmctl.state.rules.observation import StoredFinding
 from hsmctl.sync.evidence_check import EvidenceChecks
 from hsmctl.sync.key_listing import KeyListings
 from hsmctl.sync.rules.evidence.cluster_evidence import ClusterEvidence
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport, judge
 
-AGAIN = timedelta(minutes=15)
+RECHECK_COVERAGE_AFTER = timedelta(minutes=15)
 """How long after a change the operator should check the coverage again. An HSM that is added in the meantime gets its
 users from an earlier snapshot."""
 _PASSWORD_SETTING_ACTIONS = (AccessAction.CREATE_USER, AccessAction.CHANGE_PASSWORD, AccessAction.REMOVE_MFA)
@@ -105,20 +115,20 @@ class UserAccounts(AdminPlans):
             **password_changes.runners(),
             **self.use(UserSigningKeys).runners(),
             AccessAction.REMOVE_MFA: Runner(
-                self._disenrol, self._find_disenrollment, uses=setting_uses, secrets=password_changes.secrets
+                self._remove_mfa, self._find_mfa_removal, uses=setting_uses, secrets=password_changes.secrets
             ),
-            AccessAction.CHECK_USER: Runner(self._check, uses=host_uses),
+            AccessAction.CHECK_USER: Runner(self._check_coverage, uses=host_uses),
         }
         return Playbook(
             runners,
             self._preconditions.readers,
-            self._preconditions.looking,
-            starting=self._starting,
+            self._preconditions.shared_readers,
+            starting=self._read_admin_password_first,
             risk=_deletion_risk,
             check_result=_check_deleted,
         )
 
-    def _starting(self, plan: Plan) -> Plan:
+    def _read_admin_password_first(self, plan: Plan) -> Plan:
         """Read the admin's password before a plan starts that can save a password, and return the plan.
 
         If the admin's password is not available, the plan thus fails before anything is saved.
@@ -189,7 +199,7 @@ class UserAccounts(AdminPlans):
         place = self.use(Passwords).place(name, sink, cluster)
         reuse_warnings = self.use(PasswordPlaces).reuse_warnings(cluster, name, place)
         if role is Role.CRYPTO_USER:
-            plan = replace(plan, settings=self.use(UserSettings).after_creation(cluster, name, place))
+            plan = replace(plan, settings=self.use(UserSettings).settings_after_creation(cluster, name, place))
         return replace(plan, warnings=(*plan.warnings, *reuse_warnings))
 
     def plan_delete(self, cluster: Cluster, access: AdminAccess, name: str) -> Plan:
@@ -198,13 +208,13 @@ class UserAccounts(AdminPlans):
         Raises:
             Conflict: there is no such user.
         """
-        user = self._find(cluster, access, name)
+        user = self._require_user(cluster, access, name)
         steps = (*_delete_steps(access, user), _check_step(access, user.name, gone=True))
         effects = ChangeEffects(user=user.name, loses=user.name, service=QuorumTopic.USER)
         plan = self._plan(cluster, access, f"delete user {user.name}", steps, effects)
         settings = self.use(UserSettings)
-        warnings = (*plan.warnings, *settings.unused_places(cluster, user.name))
-        plan = replace(plan, settings=settings.after_deletion(cluster, user.name), warnings=warnings)
+        warnings = (*plan.warnings, *settings.unused_settings_advice(cluster, user.name))
+        plan = replace(plan, settings=settings.settings_after_deletion(cluster, user.name), warnings=warnings)
         if not user.may_own_keys:
             return plan
         return add_key_checks(plan, user.name, self.use(KeyListings).list(cluster, access.host))
@@ -217,11 +227,11 @@ class UserAccounts(AdminPlans):
 
         Raises Conflict if there is no such user, or HSMs disagree about its role.
         """
-        user = self._find(cluster, access, name)
+        user = self._require_user(cluster, access, name)
         self.use(PasswordPlaces).check_sink(cluster, user.name, sink)
         change = self.use(PasswordChanges).plan(cluster, access, user, _password_steps(access, user), sink)
         title = f"change the password of {user.name}"
-        steps = self._keeping_access(cluster, access, user, change.steps, sink)
+        steps = self._with_access_restored(cluster, access, user, change.steps, sink)
         plan = self._user_plan(cluster, access, title, steps, _effects_on_approver(user))
         return replace(
             plan,
@@ -235,10 +245,10 @@ class UserAccounts(AdminPlans):
         Raises:
             Conflict: there is no such user, or it is not locked.
         """
-        user = self._find(cluster, access, name)
+        user = self._require_user(cluster, access, name)
         if user.locked == "false":
             raise Conflict(f"user {user.name}", "it is not locked", Command("user list", cluster=SAME_CLUSTER))
-        steps = self._keeping_access(cluster, access, user, _password_steps(access, user))
+        steps = self._with_access_restored(cluster, access, user, _password_steps(access, user))
         return self._repair_plan(cluster, access, f"unlock {user.name}", steps, _effects_on_approver(user))
 
     def plan_enrol(self, cluster: Cluster, access: AdminAccess, name: str, key: str) -> Plan:
@@ -252,7 +262,7 @@ class UserAccounts(AdminPlans):
         user = find(users, name)
         if user.name == KMS_USER:
             raise Denied(f"user {KMS_USER}", "KMS cannot use a user who ever had MFA", "enable MFA for other users")
-        key = planned_key(key)
+        key = normalize_key_place(key)
         signing_keys = self.use(UserSigningKeys)
         steps = (*signing_keys.enrolment_steps(access, user, _require_role(user), key), _check_step(access, user.name))
         plan = self._user_plan(cluster, access, f"enable MFA for {user.name}", steps, _effects_on_approver(user))
@@ -266,7 +276,7 @@ class UserAccounts(AdminPlans):
         Raises:
             Conflict: there is no such user, or it has no MFA.
         """
-        user = self._find(cluster, access, name)
+        user = self._require_user(cluster, access, name)
         if not user.mfa:
             raise Conflict(f"user {user.name}", "MFA is not enabled", Command("user list", cluster=SAME_CLUSTER))
         remove = self._with_password_place(_remove_mfa_step(access, user), "", cluster)
@@ -283,9 +293,9 @@ class UserAccounts(AdminPlans):
         users = self.list(cluster, access.host).users
         user = find(users, name)
         _check_admin_is_healthy(users, access.admin)
-        if Trouble.ROLE in user.troubles and role is None:
+        if UserDefect.ROLE in user.troubles and role is None:
             raise UsageError(f"user {user.name}", "its role differs between HSMs", "give the correct role with --role")
-        steps = self._keeping_access(cluster, access, user, _repair_steps(access, user, role))
+        steps = self._with_access_restored(cluster, access, user, _repair_steps(access, user, role))
         return self._repair_plan(cluster, access, f"repair user {user.name}", steps, _effects_on_approver(user))
 
     def plan_replicate(self, cluster: Cluster, access: AdminAccess, name: str) -> Plan:
@@ -297,7 +307,7 @@ class UserAccounts(AdminPlans):
         """
         users = self.list(cluster, access.host).users
         user = find(users, name)
-        if Trouble.COVERAGE not in user.troubles:
+        if UserDefect.COVERAGE not in user.troubles:
             raise Conflict(
                 f"user {user.name}", "every connected HSM has it", Command("user list", cluster=SAME_CLUSTER)
             )
@@ -305,7 +315,7 @@ class UserAccounts(AdminPlans):
         steps = (_replicate_step(access, user.name, _require_role(user)), _access_check_step(access, user))
         return self._repair_plan(cluster, access, f"replicate user {user.name}", steps, ChangeEffects(user=user.name))
 
-    def _find(self, cluster: Cluster, access: AdminAccess, name: str) -> HsmUser:
+    def _require_user(self, cluster: Cluster, access: AdminAccess, name: str) -> HsmUser:
         return find(self.list(cluster, access.host).users, name)
 
     def _repair_plan(
@@ -323,7 +333,7 @@ class UserAccounts(AdminPlans):
         warnings = (*_login_warnings(steps), *_loss_warnings(steps), *_kms_warnings(effects))
         return self._plan(cluster, access, title, steps, with_quorum, warnings)
 
-    def _keeping_access(
+    def _with_access_restored(
         self, cluster: Cluster, access: AdminAccess, user: HsmUser, steps: Sequence[Step], sink: str = ""
     ) -> tuple[Step, ...]:
         """Return the steps that set a password, followed by those that restore access, and a final check.
@@ -341,14 +351,16 @@ class UserAccounts(AdminPlans):
         name = inputs.name
         role = inputs.role
         cluster_id = AdminAccess.of(step.inputs).cluster_id
-        if not inputs.current and self._user(step) is None:
+        if not inputs.current and self._read_step_user(step) is None:
             password = yield from self.use(PasswordChanges).new_password(step, earlier_results)
         elif inputs.sink:
-            password = self.use(Passwords).saved(inputs.sink, name, cluster_id)
+            password = self.use(Passwords).read_saved(inputs.sink, name, cluster_id)
         else:
             yield f"{name} already exists on some HSMs: using its current password, so that it is the same on all"
-            password = self.connection.asked(Prompt(PromptKind.CURRENT_PASSWORD, name), cluster_id)
-        yield from self._as_admin(step, lambda session, approval: session.create_user(name, role, password, approval))
+            password = self.connection.secret_for_change(Prompt(PromptKind.CURRENT_PASSWORD, name), cluster_id)
+        yield from self._run_as_admin(
+            step, lambda session, approval: session.create_user(name, role, password, approval)
+        )
         return {"user": name}
 
     def _creation_secrets(self, step: Step, operation: Operation) -> Iterator[StepSecret]:
@@ -357,15 +369,15 @@ class UserAccounts(AdminPlans):
         yield from self.use(Admins).secrets(step, operation)
         if inputs.sink:
             return
-        if inputs.current or (operation.changed and self._user(step) is not None):
+        if inputs.current or (operation.changed and self._read_step_user(step) is not None):
             prompt = Prompt(PromptKind.CURRENT_PASSWORD, inputs.name)
-            yield StepSecret(read=partial(self.connection.asked, prompt, cluster_id), is_new=True)
+            yield StepSecret(read=partial(self.connection.secret_for_change, prompt, cluster_id), is_new=True)
         else:
             yield from self.use(Passwords).new_secrets("", inputs.name, cluster_id)
 
     def _find_creation(self, step: Step, _: StepResults) -> StepResults | None:
         """Return the step's results if every HSM has the user; with None the step creates it on the others."""
-        user = self._user(step)
+        user = self._read_step_user(step)
         if user and user.coverage == FULL:
             return {"user": user.name}
         return None
@@ -373,45 +385,45 @@ class UserAccounts(AdminPlans):
     def _delete(self, step: Step, results: StepResults) -> Wait[StepResults]:
         user = DeletionInputs.of(step.inputs)
         try:
-            yield from self._as_admin(
+            yield from self._run_as_admin(
                 step, lambda session, approval: session.delete_user(user.name, user.role, approval)
             )
         except DeviceError as error:
             # Each HSM decides by itself, so the others may have deleted the user.
-            remaining = self._user(step)
+            remaining = self._read_step_user(step)
             if remaining is not None and (remaining.coverage == FULL or remaining.role != user.role):
                 raise
             return {_REFUSAL: error.why}
 
-        def is_deleted(finding: Finding) -> bool:
+        def is_deleted(finding: StoredFinding) -> bool:
             return finding.owner == user.name.lower()
 
         remember_deletion(self.connection.history, results["cluster_id"], self.clock.now(), is_deleted)
         return {}
 
     def _find_deletion(self, step: Step, _: StepResults) -> StepResults | None:
-        user = self._user(step)
+        user = self._read_step_user(step)
         if user is None:
             return {}
         if user.role in (DeletionInputs.of(step.inputs).role, INCONSISTENT):
             return None
         return {}  # only the user with the other role remains
 
-    def _disenrol(self, step: Step, earlier_results: StepResults) -> Wait[StepResults]:
+    def _remove_mfa(self, step: Step, earlier_results: StepResults) -> Wait[StepResults]:
         user = RoleInputs.of(step.inputs)
         password = yield from self.use(PasswordChanges).new_password(step, earlier_results)
-        yield from self._as_admin(
+        yield from self._run_as_admin(
             step, lambda session, approval: session.deregister_mfa(user.name, user.role, password, approval)
         )
         return {"user": user.name}
 
-    def _find_disenrollment(self, step: Step, _: StepResults) -> StepResults | None:
-        user = self._user(step)
+    def _find_mfa_removal(self, step: Step, _: StepResults) -> StepResults | None:
+        user = self._read_step_user(step)
         if user and not user.mfa:
             return {"user": user.name}
         return None
 
-    def _check(self, step: Step, _: StepResults) -> Wait[StepResults]:
+    def _check_coverage(self, step: Step, _: StepResults) -> Wait[StepResults]:
         """Check that the user is now on every HSM. What a deletion has left is judged by `_check_deleted`.
 
         Raises:
@@ -419,7 +431,7 @@ class UserAccounts(AdminPlans):
         """
         inputs = CoverageInputs.of(step.inputs)
         yield "checking the coverage"
-        user = self._user(step)
+        user = self._read_step_user(step)
         lost_access: StepResults = {}
         if user is None:
             if not inputs.gone:
@@ -429,15 +441,17 @@ class UserAccounts(AdminPlans):
             if not inputs.gone and user.coverage != FULL:
                 raise _missed_change_error(inputs.name, f"coverage {user.coverage}")
             coverage = user.coverage
-            lost_access = losses(user, had_mfa=bool(inputs.had_mfa), was_approver=bool(inputs.was_approver))
-        recheck_at = self.clock.now() + AGAIN
+            lost_access = lost_access_results(
+                user, had_mfa=bool(inputs.had_mfa), was_approver=bool(inputs.was_approver)
+            )
+        recheck_at = self.clock.now() + RECHECK_COVERAGE_AFTER
         return {"coverage": coverage, "look_again_at": f"{recheck_at:%Y-%m-%d %H:%M} UTC", **lost_access}
 
-    def _as_admin(self, step: Step, act: Act) -> Wait[None]:
+    def _run_as_admin(self, step: Step, act: AdminAction) -> Wait[None]:
         """Log the admin in, collect approvals if needed, and run the change in the same session."""
         yield from self.use(Admins).act(step, QuorumTopic.USER, act)
 
-    def _user(self, step: Step) -> HsmUser | None:
+    def _read_step_user(self, step: Step) -> HsmUser | None:
         """Return the user as it is now; None if it does not exist."""
         name = UserInputs.of(step.inputs).name
         with self._open_console(step) as console:
@@ -453,7 +467,7 @@ class UserAccounts(AdminPlans):
         if not place:
             return step
         how = "the password in" if passwords.has(place, user.name, cluster) else "a new password, saved first in"
-        says = f"{step.says}, with {how} {passwords.says(place, user.name)}"
+        says = f"{step.says}, with {how} {passwords.describe_place(place, user.name)}"
         return replace(step, says=says, inputs={**step.inputs, "sink": place})
 
 
@@ -505,16 +519,16 @@ def _deletion_risk(operation: Operation) -> str:
 
 def _is_locked(user: HsmUser) -> bool:
     """Return whether the user is locked on at least one HSM."""
-    return Trouble.LOCKED in user.troubles or Trouble.LOCKED_SOMEWHERE in user.troubles
+    return UserDefect.LOCKED in user.troubles or UserDefect.LOCKED_SOMEWHERE in user.troubles
 
 
 def _repair_steps(access: AdminAccess, user: HsmUser, role: Role | None) -> Sequence[Step]:
     """Return the steps for the first problem of the user. They repair the others as well."""
-    if Trouble.ROLE in user.troubles and role is not None:
+    if UserDefect.ROLE in user.troubles and role is not None:
         # Delete only the user with the wrong role: the correct one may own keys, and then it cannot be deleted.
         wrong_role = Role.ADMIN if role is Role.CRYPTO_USER else Role.CRYPTO_USER
         return (_delete_step(access, user.name, wrong_role), _replicate_step(access, user.name, role))
-    if Trouble.COVERAGE in user.troubles:
+    if UserDefect.COVERAGE in user.troubles:
         return (_replicate_step(access, user.name, _require_role(user)),)
     if user.mfa == INCONSISTENT:
         return (_remove_mfa_step(access, user),)

@@ -10,7 +10,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 from hsmctl.base.command import SAME_CLUSTER, Command
-from hsmctl.base.text_format import counted, some
+from hsmctl.base.text_format import list_names, pluralize
 from hsmctl.change.rules.plan import Plan, Precondition
 from hsmctl.sync.rules.key_listing import ClusterKeyListing
 
@@ -29,7 +29,7 @@ def add_key_checks(plan: Plan, user: str, listing: ClusterKeyListing) -> Plan:
             owns_none,
             holds=False,
             problem=f"{user} owns keys, so CloudHSM would refuse the deletion",
-            why=f"{counted(len(owned), 'key')}: {some(owned)}",
+            why=f"{pluralize(len(owned), 'key')}: {list_names(owned)}",
             fix="delete them first; see " + Command("key list", cluster=SAME_CLUSTER, options={"--crypto-user": user}),
         )
         preconditions += (refusal,)
@@ -41,5 +41,7 @@ def add_key_checks(plan: Plan, user: str, listing: ClusterKeyListing) -> Plan:
             counts = "CloudWatch counts no unlisted key, but its counts lack the keys of the last minutes."
         warnings += (f"CloudHSM refuses the deletion if {user} owns keys, which is unknown: {unlisted.why}. {counts}",)
     if shared:
-        warnings += (f"applications that log in as {user} lose {counted(len(shared), 'shared key')}: {some(shared)}",)
+        warnings += (
+            f"applications that log in as {user} lose {pluralize(len(shared), 'shared key')}: {list_names(shared)}",
+        )
     return replace(plan, preconditions=preconditions, warnings=warnings)

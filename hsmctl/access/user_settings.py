@@ -20,7 +20,7 @@ from hsmctl.password.places import PasswordPlaces
 class UserSettings(Service):
     """Finds the settings for the plans of `user create` and `user delete`."""
 
-    def after_creation(self, cluster: Cluster, name: str, place: str) -> NewSettings | None:
+    def settings_after_creation(self, cluster: Cluster, name: str, place: str) -> NewSettings | None:
         """Return the settings that let checks log in as a new user; None if no change is needed.
 
         Args:
@@ -39,7 +39,7 @@ class UserSettings(Service):
         values = self.use(PasswordPlaces).settings(cluster, section, name, place)
         return NewSettings(about=f"the place of {name}'s password", values=values, section=section)
 
-    def after_deletion(self, cluster: Cluster, name: str) -> NewSettings | None:
+    def settings_after_deletion(self, cluster: Cluster, name: str) -> NewSettings | None:
         """Return the setting `crypto_users` without this user; None if it does not name the user.
 
         A check is incomplete if that setting names a user whom the cluster lacks.
@@ -50,7 +50,7 @@ class UserSettings(Service):
             return None
         return self._settings(cluster, "the remaining crypto users", {"crypto_users": ",".join(remaining)})
 
-    def unused_places(self, cluster: Cluster, name: str) -> tuple[str, ...]:
+    def unused_settings_advice(self, cluster: Cluster, name: str) -> tuple[str, ...]:
         """Return advice to remove the settings for a deleted user's password and key.
 
         A setting that other clusters may share is left out.

@@ -30,12 +30,12 @@ from hsmctl.change.rules.new_settings import NewSettings
 from hsmctl.change.rules.operation import Operation, StepResults
 from hsmctl.change.rules.plan import Effect, Step
 from hsmctl.change.rules.step_secret import StepSecret
-from hsmctl.cluster.approvals import enrolment, fingerprint, registered_keys, registration
+from hsmctl.cluster.approvals import fingerprint, mfa_enrolment_results, registered_keys, registration_results
 from hsmctl.connection import Service
 from hsmctl.host.approval import AdminAccess, Approval
-from hsmctl.host.rules.key_place import planned_key
+from hsmctl.host.rules.key_place import normalize_key_place
 from hsmctl.host.rules.quorum import QuorumTopic, registration_command
-from hsmctl.host.rules.user import ENABLED, INCONSISTENT, HsmUser, Role, Trouble, find
+from hsmctl.host.rules.user import ENABLED, INCONSISTENT, HsmUser, Role, UserDefect, find
 from hsmctl.key.admins import Admins
 from hsmctl.password.passwords import Passwords
 
@@ -133,7 +133,7 @@ class UserSigningKeys(Service):
         """Return the place of a user's key, from --admin-key or the context; empty if neither names it."""
         if access.admin.lower() == name and access.admin_key:
             return access.admin_key
-        return planned_key(self.connection.context_of(access.cluster_id).admin_keys.get(name, ""))
+        return normalize_key_place(self.connection.context_of(access.cluster_id).admin_keys.get(name, ""))
 
     def _usable_key(self, access: AdminAccess, name: str) -> str:
         """Return the place of a user's key; empty if it is not named, cannot be read, or is known to be outdated."""
@@ -172,20 +172,20 @@ class UserSigningKeys(Service):
         user = MfaInputs.of(step.inputs)
         key = self.use(Admins).signing_key(user.key)
         password = yield from self._user_password(step, earlier_results)
-        replaces_approval_key = bool(user.replaces and self._user(step).quorum)
+        replaces_approval_key = bool(user.replaces and self._read_step_user(step).quorum)
 
         def enrol(session: CliSession, approval: Approval | None) -> None:
             session.register_mfa(user.name, user.role, password, key, approval, change_quorum=replaces_approval_key)
 
         yield from self.use(Admins).act(step, QuorumTopic.USER, enrol)
-        return enrolment(AdminAccess.of(step.inputs).cluster_id, user.name, key.public_key)
+        return mfa_enrolment_results(AdminAccess.of(step.inputs).cluster_id, user.name, key.public_key)
 
     def _find_enrolment(self, step: Step, _: StepResults) -> StepResults | None:
         """Return the step's results if the user has MFA now, and None if the step must run.
 
         The HSMs do not show which key the user has, so the replacement of a key is always repeated.
         """
-        user = self._user(step)
+        user = self._read_step_user(step)
         if user.mfa == ENABLED and not MfaInputs.of(step.inputs).replaces:
             return {"user": user.name}
         return None
@@ -193,21 +193,23 @@ class UserSigningKeys(Service):
     def _renew_registration(self, step: Step, earlier_results: StepResults) -> Wait[StepResults]:
         """Register the user as an approver again, unless the registration has survived with the same key."""
         user = MfaInputs.of(step.inputs)
-        if self._user(step).quorum == ENABLED and not user.replaces:
+        if self._read_step_user(step).quorum == ENABLED and not user.replaces:
             return {}
         key = self.use(Admins).signing_key(user.key)
         password = yield from self._user_password(step, earlier_results)
         yield from self.use(Admins).act(
             step, None, lambda session, _: session.register_approver(key), user.role, password=password
         )
-        return registration(AdminAccess.of(step.inputs).cluster_id, user.name, key.public_key)
+        return registration_results(AdminAccess.of(step.inputs).cluster_id, user.name, key.public_key)
 
     def _user_password(self, step: Step, earlier_results: StepResults) -> Wait[Secret]:
         """Return the password that the step's user has by now."""
         user = MfaInputs.of(step.inputs)
         if user.after_setting:
             return (yield from self.use(PasswordChanges).new_password(step, earlier_results))
-        return self.connection.asked(Prompt(PromptKind.PASSWORD, user.name), AdminAccess.of(step.inputs).cluster_id)
+        return self.connection.secret_for_change(
+            Prompt(PromptKind.PASSWORD, user.name), AdminAccess.of(step.inputs).cluster_id
+        )
 
     def _enrolment_secrets(self, step: Step, operation: Operation) -> Iterator[StepSecret]:
         yield from self.use(Admins).secrets(step, operation)
@@ -222,15 +224,15 @@ class UserSigningKeys(Service):
             yield from self.use(Passwords).new_secrets(user.sink, user.name, cluster_id)
         else:
             prompt = Prompt(PromptKind.PASSWORD, user.name)
-            yield StepSecret(read=partial(self.connection.asked, prompt, cluster_id), is_new=True)
+            yield StepSecret(read=partial(self.connection.secret_for_change, prompt, cluster_id), is_new=True)
 
-    def _user(self, step: Step) -> HsmUser:
+    def _read_step_user(self, step: Step) -> HsmUser:
         access = AdminAccess.of(step.inputs)
         with self.connection.console.open(access.cluster_id, access.host) as console:
             return find(console.users(), MfaInputs.of(step.inputs).name)
 
 
-def losses(user: HsmUser, *, had_mfa: bool, was_approver: bool) -> dict[str, str]:
+def lost_access_results(user: HsmUser, *, had_mfa: bool, was_approver: bool) -> dict[str, str]:
     """Return step results that say whether a change has cost the user its MFA or its registration."""
     results = {}
     if had_mfa and user.mfa != ENABLED:
@@ -244,7 +246,7 @@ def restoring_command(results: Mapping[str, str]) -> Command | None:
     """Return the command that restores what `lost_access_results` reported; None if nothing was lost."""
     name = results.get("user", "")
     if results.get("mfa") == INCONSISTENT:
-        return Trouble.MFA.repair(name)
+        return UserDefect.MFA.repair(name)
     if "mfa" in results:
         return enrolment_command(name)
     if "registration" in results:

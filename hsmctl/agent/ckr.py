@@ -166,7 +166,7 @@ class DirectCalls:
         return list(info)
 
 
-class _Attribute(ctypes.Structure):
+class _CkAttribute(ctypes.Structure):
     """CK_ATTRIBUTE."""
 
     _fields_ = (("code", WORD), ("value", ctypes.c_char_p), ("length", WORD))
@@ -174,7 +174,9 @@ class _Attribute(ctypes.Structure):
 
 def _template(attributes: Mapping[int, bytes]) -> object:
     """Return the attributes as a C array of CK_ATTRIBUTE."""
-    return (_Attribute * len(attributes))(*(_Attribute(code, value, len(value)) for code, value in attributes.items()))
+    return (_CkAttribute * len(attributes))(
+        *(_CkAttribute(code, value, len(value)) for code, value in attributes.items())
+    )
 
 
 def numbers(text: str) -> dict[str, int]:

@@ -42,9 +42,9 @@ _VALUES = numbers("""
 """)
 """The other attributes that are read, CKA_*. A key's CKA_VALUE is never read, as it may be in the clear. The class
 comes last: if its buffer is untouched after a call, the library stopped at an earlier attribute."""
-_ROOM = 1024
+_BUFFER_BYTES = 1024
 """Buffer size for each attribute in bytes, enough for most."""
-_BUFFER_SIZES = {name: _WORD_BYTES if name in ("key_type", "value_len", "class") else _ROOM for name in _VALUES}
+_BUFFER_SIZES = {name: _WORD_BYTES if name in ("key_type", "value_len", "class") else _BUFFER_BYTES for name in _VALUES}
 """The buffer size of each attribute. Numbers get exactly their size, because NSS refuses larger buffers."""
 _UNTOUCHED = b"\xff" * _WORD_BYTES
 """The bytes that are put into the buffer of the class, to see whether the library overwrites them."""
@@ -289,7 +289,7 @@ def _classify(values: tuple[bytes | None, ...]) -> tuple[int | None, int | None,
     Args:
         values: The raw class, key type, value length and EC parameters.
     """
-    object_class, key_type, length = map(_number, values[:3])
+    object_class, key_type, length = map(_decode_number, values[:3])
     if values[3] in _ED25519:  # CloudHSM reports CKK_EC
         key_type = _CKK_EDWARDS
     elif key_type == CKK_CLOUDHSM_ML_DSA:
@@ -299,7 +299,7 @@ def _classify(values: tuple[bytes | None, ...]) -> tuple[int | None, int | None,
     return object_class, key_type, 8 * (length or 0), kind, parts
 
 
-def _number(value: bytes | None) -> int | None:
+def _decode_number(value: bytes | None) -> int | None:
     """Decode a CK_ULONG attribute; None if it is missing or has another length."""
     if value and len(value) == _WORD_BYTES:
         return int.from_bytes(value, sys.byteorder)

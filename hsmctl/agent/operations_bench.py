@@ -30,20 +30,20 @@ _YES = b"\1"
 _CKA_TOKEN = 0x001
 
 
-class _Attribute(NamedTuple):
+class _TemplateEntry(NamedTuple):
     """One attribute of a template: its CKA_* number and its raw value."""
 
     number: int
     value: bytes
 
 
-_SESSION_KEY = (_Attribute(_CKA_TOKEN, _NO), _Attribute(0x002, _YES))
+_SESSION_KEY = (_TemplateEntry(_CKA_TOKEN, _NO), _TemplateEntry(0x002, _YES))
 """CKA_TOKEN false, CKA_PRIVATE true."""
-_SECRET = (*_SESSION_KEY, _Attribute(0x103, _YES), _Attribute(0x162, _NO))
+_SECRET = (*_SESSION_KEY, _TemplateEntry(0x103, _YES), _TemplateEntry(0x162, _NO))
 """The attributes of `_SESSION_KEY`, with CKA_SENSITIVE true and CKA_EXTRACTABLE false."""
-_ENCRYPT = _Attribute(0x104, _YES)
-_SIGN = _Attribute(0x108, _YES)
-_VERIFY = _Attribute(0x10A, _YES)
+_ENCRYPT = _TemplateEntry(0x104, _YES)
+_SIGN = _TemplateEntry(0x108, _YES)
+_VERIFY = _TemplateEntry(0x10A, _YES)
 _SECRET_KEYS = {"aes": (0x1080, _ENCRYPT), "generic": (0x350, _SIGN)}
 """By kind of key, its mechanism (CKM_AES_KEY_GEN or CKM_GENERIC_SECRET_KEY_GEN) and its usage attribute."""
 
@@ -59,7 +59,7 @@ def bench_key(module: Module, session: ModuleSession, args: Mapping[str, Any]) -
     handle = WORD()
     if kind in _SECRET_KEYS and size.isdecimal():
         mechanism, use = _SECRET_KEYS[kind]
-        template = (*_SECRET, use, _Attribute(0x161, bytes(WORD(int(size) // 8))))
+        template = (*_SECRET, use, _TemplateEntry(0x161, bytes(WORD(int(size) // 8))))
         _generate(module, "C_GenerateKey", session, mechanism, [template], handle)
     else:
         mechanism, domain = _pair_parameters(kind, size)
@@ -101,14 +101,14 @@ def bench(module: Module, session: ModuleSession, args: Mapping[str, Any]) -> di
 BENCHES: Mapping[str, TokenOperation] = {"bench-key": bench_key, "bench": bench}
 
 
-def _pair_parameters(kind: str, size: str) -> tuple[int, tuple[_Attribute, ...]]:
+def _pair_parameters(kind: str, size: str) -> tuple[int, tuple[_TemplateEntry, ...]]:
     """Return the mechanism that generates such a key pair, and the attributes for its size or curve."""
     if kind == "rsa" and size.isdecimal():
-        return 0x0000, (_Attribute(0x121, bytes(WORD(int(size)))), _Attribute(0x122, b"\x01\x00\x01"))
+        return 0x0000, (_TemplateEntry(0x121, bytes(WORD(int(size)))), _TemplateEntry(0x122, b"\x01\x00\x01"))
     if kind == "ec" and size in CURVES:
-        return 0x1040, (_Attribute(0x180, CURVES[size]),)
+        return 0x1040, (_TemplateEntry(0x180, CURVES[size]),)
     if kind == "ed25519":
-        return 0x1055, (_Attribute(0x180, ED25519),)
+        return 0x1055, (_TemplateEntry(0x180, ED25519),)
     raise Refused("CKR_ARGUMENTS_BAD", f"cannot measure a key of kind {kind} and size {size}")
 
 
@@ -117,7 +117,7 @@ def _generate(
     name: str,
     session: ModuleSession,
     mechanism: int,
-    templates: list[tuple[_Attribute, ...]],
+    templates: list[tuple[_TemplateEntry, ...]],
     *handles: ctypes.c_ulong,
 ) -> None:
     """Call C_GenerateKey or C_GenerateKeyPair in the conversation's own session; the keys disappear with it."""

@@ -26,7 +26,7 @@ from hsmctl.agent.operations_token import (
     bytes_argument,
     find_one,
     open_session,
-    packed,
+    pack_template,
     template,
 )
 
@@ -80,7 +80,9 @@ def create(module: Module, session: ModuleSession, args: Mapping[str, Any]) -> d
     attributes = {**template(args.get("template") or {}), **template({"token": True})}
     if (args.get("template") or {}).get("class") == CERTIFICATE:
         return {
-            "keys": module.reader(session).page([module.direct.create_certificate(session.handle, packed(attributes))])
+            "keys": module.reader(session).page(
+                [module.direct.create_certificate(session.handle, pack_template(attributes))]
+            )
         }
     with open_session(module, session) as token:
         unsupported_uses = absent_uses(token, (args.get("template") or {}).get("key_type"))

@@ -19,7 +19,7 @@ from hsmctl.agent.operations_token import (
     find_one,
     has_names,
     open_session,
-    packed,
+    pack_template,
     search_template,
     template,
 )
@@ -111,7 +111,7 @@ def change(module: Module, session: ModuleSession, args: Mapping[str, Any]) -> d
     any_equal = not {"label", "id"}.isdisjoint(new_attributes)
     if reference.get("class") == CERTIFICATE:
         handle = find_handle(module, session, reference, any_equal=any_equal)
-        module.direct.change_certificate(session.handle, handle, packed(template(new_attributes)))
+        module.direct.change_certificate(session.handle, handle, pack_template(template(new_attributes)))
         return {"keys": [reader.read(handle)]}
     with open_session(module, session) as token:
         token_object = find_one(token, reader, reference, any_equal=any_equal)

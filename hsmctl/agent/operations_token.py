@@ -130,7 +130,7 @@ def template(raw: Mapping[str, Any]) -> Template:
     return values
 
 
-def packed(wanted: Template) -> dict[int, bytes]:
+def pack_template(wanted: Template) -> dict[int, bytes]:
     """Convert a template of python-pkcs11 to raw values by CKA_* number, as the C interface takes them."""
     return {int(attribute): _attribute_mapper().pack_attribute(attribute, value) for attribute, value in wanted.items()}
 

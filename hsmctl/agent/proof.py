@@ -47,7 +47,7 @@ def prove(
     handles = module.find(session) if args.get("among") is None else _find_named(module, session, args["among"])
     size = 1 if prover.pause else BATCH
     for start in range(0, len(handles), size):
-        yield prover.proved(handles[start : start + size])
+        yield prover.list_with_proofs(handles[start : start + size])
 
 
 LISTINGS: Mapping[str, Listing] = {"prove": prove}
@@ -160,7 +160,7 @@ class _Prover:
             raise Refused("CKR_ARGUMENTS_BAD", f"a nonce of {len(self._nonce)} bytes, {self.pause} s between two keys")
         self._nonce_hmac = hmac.new(self._nonce, digestmod="sha256")
 
-    def proved(self, handles: list[int]) -> list[dict[str, Any]]:
+    def list_with_proofs(self, handles: list[int]) -> list[dict[str, Any]]:
         """Return the objects as they are listed, with their proofs; those that are gone are left out."""
         keys = zip(handles, self._reader.each(handles))  # noqa: B905 - `strict` is newer than Python 3.9
         return [{**key, "proof": self._proof(handle, key)} for handle, key in keys if key]

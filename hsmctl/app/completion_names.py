@@ -21,10 +21,10 @@ from click import Context
 from click.shell_completion import CompletionItem
 
 from hsmctl.base.errors import HsmctlError
-from hsmctl.base.fanout import within
+from hsmctl.base.fanout import run_within
 from hsmctl.base.private_files import write_private
 from hsmctl.base.settings.loader import LAB, config_path, folders, read
-from hsmctl.base.text_format import brief, printable
+from hsmctl.base.text_format import printable, short_label
 from hsmctl.change.rules.operation import OperationState
 from hsmctl.cli.session import Session
 from hsmctl.key.keys import Keys
@@ -49,7 +49,7 @@ Names = Iterable[tuple[str, str]]
 """Names, each with a short description."""
 
 
-def offered(context: Context, kind: str, typed: str) -> list[CompletionItem]:
+def complete_names(context: Context, kind: str, typed: str) -> list[CompletionItem]:
     """Return the names of a kind that begin with the typed text, as far as they are found in time.
 
     Args:
@@ -67,13 +67,13 @@ def offered(context: Context, kind: str, typed: str) -> list[CompletionItem]:
     with suppress(HsmctlError):
         if kind in _FROM_AWS:
             _ = session.connection.aws.plane  # importing the AWS SDK takes time that is no waiting
-        within(find, kind, clock=clock, deadline=deadline)
+        run_within(find, kind, clock=clock, deadline=deadline)
     earlier_items = typed[: typed.rfind(",") + 1] if kind == "contexts" else ""
     descriptions = {
         earlier_items + name: description for name, description in tuple(names) if _HARMLESS.fullmatch(name)
     }
     return [
-        CompletionItem(name, help=printable(brief(description)))
+        CompletionItem(name, help=printable(short_label(description)))
         for name, description in descriptions.items()
         if name.startswith(typed)
     ]
@@ -171,7 +171,7 @@ _FROM_AWS = frozenset({"cluster", "hsm", "replica", "key"})
 """The kinds that can need a request to AWS."""
 
 
-class _Cluster(NamedTuple):
+class _ClusterNames(NamedTuple):
     """The names that can be completed for one cluster: its id, its Name tag and the ids of its HSMs."""
 
     cluster_id: str
@@ -179,7 +179,7 @@ class _Cluster(NamedTuple):
     hsms: Sequence[str]
 
 
-def _known_clusters(connection: Connection) -> Sequence[_Cluster]:
+def _known_clusters(connection: Connection) -> Sequence[_ClusterNames]:
     """Return the context's clusters. Except in the lab, they are cached in a file for a few minutes."""
     context = connection.context
     now = connection.clock.now()
@@ -189,9 +189,9 @@ def _known_clusters(connection: Connection) -> Sequence[_Cluster]:
     )
     cache = {} if context.conveniences.free_reads else _read_cache(path)
     if cache_key in cache and now - datetime.fromisoformat(cache[cache_key]["at"]) < _FRESH:
-        return [_Cluster(*cached_cluster) for cached_cluster in cache[cache_key]["clusters"]]
+        return [_ClusterNames(*cached_cluster) for cached_cluster in cache[cache_key]["clusters"]]
     clusters = [
-        _Cluster(cluster.cluster_id, cluster.name, [hsm.hsm_id for hsm in cluster.hsms])
+        _ClusterNames(cluster.cluster_id, cluster.name, [hsm.hsm_id for hsm in cluster.hsms])
         for cluster in connection.account.clusters()
     ]
     if not context.conveniences.free_reads:

@@ -12,7 +12,7 @@ from datetime import datetime, timedelta
 from functools import partial
 
 from hsmctl.base.errors import HsmctlError
-from hsmctl.base.fanout import within
+from hsmctl.base.fanout import run_within
 from hsmctl.base.time_limit import deadline_for_extras
 from hsmctl.change.rules.plan import Plan
 from hsmctl.cluster.rules.drift import (
@@ -21,9 +21,9 @@ from hsmctl.cluster.rules.drift import (
     changes_cluster,
     cluster_drift,
     managed_warning,
-    reconciliation,
+    reconciliation_advice,
     tagged_tool,
-    tool_in,
+    tool_named_in,
 )
 from hsmctl.connection import Service
 from hsmctl.kms.io.keys import AwsKmsKeys
@@ -47,7 +47,7 @@ class Drift(Service):
     def read_ahead(self) -> None:
         """Start reading CloudTrail's CreateCluster events in the background, unless the context names the tool."""
         if not self.context.managed_by:
-            self.account.ahead(("calls", "CreateCluster"), partial(self._read_events, "CreateCluster"))
+            self.account.prefetch(("calls", "CreateCluster"), partial(self._read_events, "CreateCluster"))
 
     def add_drift_warnings(self, plan: Plan) -> Plan:
         """Return the plan with warnings of drift, or with a warning that the check failed."""
@@ -57,7 +57,7 @@ class Drift(Service):
             return plan
         deadline = deadline_for_extras(self.clock)
         try:
-            drift_warnings = within(
+            drift_warnings = run_within(
                 lambda: tuple(self._warnings(plan)), "CloudTrail", clock=self.clock, deadline=deadline
             )
         except HsmctlError as error:
@@ -75,11 +75,11 @@ class Drift(Service):
         }
         for name, read in readers.items():
             if tool := _unless_hsmctl(read(name)):
-                yield from (managed_warning(name.rpartition("/")[2], tool), reconciliation(tool))
+                yield from (managed_warning(name.rpartition("/")[2], tool), reconciliation_advice(tool))
 
     def _tool_of_cluster(self, cluster_id: str) -> ManagingTool | None:
         if configured_tool := self.context.managed_by:
-            return ManagingTool(tool_in(configured_tool) or configured_tool, "managed_by in the context")
+            return ManagingTool(tool_named_in(configured_tool) or configured_tool, "managed_by in the context")
         cluster = self.account.cluster(cluster_id)
         return tagged_tool(cluster.tags) or self._creating_tool("CreateCluster", cluster_id, cluster.created)
 
@@ -108,22 +108,22 @@ class Drift(Service):
             operation: The API call that creates the resource, such as CreateKey.
             name: The id or ARN of the resource.
         """
-        calls = self.account.once(("calls", operation), partial(self._read_events, operation))
+        calls = self.account.read_once(("calls", operation), partial(self._read_events, operation))
         events = list(calls.events)
         if calls.cut and created:
             events += (
                 self.use(AwsCloudTrail)
-                .of_operation(operation, created - _CREATION_MARGIN, created + _CREATION_MARGIN)
+                .operation_events(operation, created - _CREATION_MARGIN, created + _CREATION_MARGIN)
                 .events
             )
         for event in events:
-            if name in event.mentions and (tool := tool_in(f"{event.agent} {event.invoked_by}")):
+            if name in event.mentions and (tool := tool_named_in(f"{event.agent} {event.invoked_by}")):
                 return ManagingTool(tool, f"it called {operation}")
         return None
 
     def _read_events(self, operation: str) -> CloudTrailEvents:
         now = self.clock.now()
-        return self.use(AwsCloudTrail).of_operation(operation, now - HISTORY, now)
+        return self.use(AwsCloudTrail).operation_events(operation, now - HISTORY, now)
 
 
 def _unless_hsmctl(tool: ManagingTool | None) -> ManagingTool | None:

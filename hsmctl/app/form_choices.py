@@ -12,7 +12,7 @@ from dataclasses import replace
 
 from hsmctl.app.form_fields import Field, FieldKind, FieldValues, Form, Pick, first
 from hsmctl.aws.cluster import Cluster
-from hsmctl.token.rules.cloudhsm import CloudHsm
+from hsmctl.token.rules.cloudhsm import CloudHsmToken
 from hsmctl.token.rules.key import SIZES, KeyKind, KeySpec
 from hsmctl.token.rules.key_purpose import USE_WORDS, purposes_of
 from hsmctl.token.rules.replica import Replica
@@ -116,4 +116,4 @@ def _can_generate(cluster: Cluster | None, kind: KeyKind, *, lab: bool) -> bool:
         return True
     replica = Replica(name=cluster.cluster_id, hsm_type=cluster.hsm_type, address="tls:" if lab else "")
     spec = KeySpec(kind=kind, size=SIZES[kind][0], label=b"", key_id=b"")
-    return CloudHsm(replica, lambda: cluster.mode == "FIPS").generating(spec) is None
+    return CloudHsmToken(replica, lambda: cluster.mode == "FIPS").generate_limit(spec) is None

@@ -101,7 +101,7 @@ class Field:
         """Return all values that can be picked."""
         return self.picks or tuple(map(Pick, self.choices))
 
-    def choosing(self, picks: Sequence[Pick], suggested: str = "") -> Field:
+    def as_choice(self, picks: Sequence[Pick], suggested: str = "") -> Field:
         """Return a copy of the field as a single choice among `picks`, with `suggested` or the first selected."""
         choices = tuple(pick.value for pick in picks)
         selected = suggested or next(iter(choices), "")
@@ -176,7 +176,7 @@ def first(values: FieldValues, name: str) -> str:
     return next(iter(values.get(name, ())), "")
 
 
-def settled(layout: Layout, initial_values: FieldValues) -> Form:
+def prepare_initial_form(layout: Layout, initial_values: FieldValues) -> Form:
     """Return the form as it opens: with these values, and with the presets of all other fields."""
     form = layout(initial_values)
     for _ in form.fields:  # a suggestion may depend on those before it
@@ -217,7 +217,7 @@ class FormAnswer:
     """The result to show instead of `lines`; None if the command has no summary."""
 
 
-def words(form: Form, filled: FieldValues) -> tuple[str, ...]:
+def command_arguments(form: Form, filled: FieldValues) -> tuple[str, ...]:
     """Return the arguments that follow the verb. A value is never read as an option.
 
     Raises:
@@ -226,7 +226,9 @@ def words(form: Form, filled: FieldValues) -> tuple[str, ...]:
     for field in form.fields:
         if field.required and not any(filled.get(field.name, ())):
             raise UsageError(field.label, "a value is required", field.help)
-    options = [word for field in form.fields if field.option for word in _option(field, filled.get(field.name, ()))]
+    options = [
+        word for field in form.fields if field.option for word in _option_words(field, filled.get(field.name, ()))
+    ]
     values = [value for field in form.fields if not field.option for value in filled.get(field.name, ()) if value]
     if any(value.startswith("-") for value in values):
         return (*options, "--", *values)
@@ -241,7 +243,7 @@ def command_line(form: Form, filled: FieldValues, begin: Sequence[str] = ()) -> 
     """
     placeholders = {field.name: (_placeholder(field),) for field in form.fields if field.required}
     entered = {name: values for name, values in filled.items() if any(values)}
-    return shlex.join(("hsmctl", *begin, *form.path, *words(form, {**placeholders, **entered})))
+    return shlex.join(("hsmctl", *begin, *form.path, *command_arguments(form, {**placeholders, **entered})))
 
 
 def _placeholder(field: Field) -> str:
@@ -251,7 +253,7 @@ def _placeholder(field: Field) -> str:
     return (field.option.removeprefix("--") or field.name).upper()
 
 
-def _option(field: Field, values: Sequence[str]) -> Iterator[str]:
+def _option_words(field: Field, values: Sequence[str]) -> Iterator[str]:
     """Yield the words that pass these values to an option. Empty values and the default are left out."""
     if field.kind is FieldKind.FLAG:
         yield from (field.option for _ in values[:1])

@@ -19,10 +19,10 @@ from typing import TYPE_CHECKING, TypeVar
 import click
 
 from hsmctl.app.cluster_clients import check_clients
-from hsmctl.app.form_fields import Field, FieldKind, FieldValues, Form, FormAnswer, ResultSummary, words
+from hsmctl.app.form_fields import Field, FieldKind, FieldValues, Form, FormAnswer, ResultSummary, command_arguments
 from hsmctl.app.form_labels import field_help, field_label, form_title
 from hsmctl.app.plans import blocked_zones, end_if_parked, playbook_of, with_guards, with_warnings
-from hsmctl.app.root import MODULES, complaint
+from hsmctl.app.root import MODULES, to_usage_error
 from hsmctl.base.errors import Conflict, HsmctlError, UsageError
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import printable
@@ -31,7 +31,7 @@ from hsmctl.cli.output import Output
 from hsmctl.cli.parameters import Completed, OutputPath, current_names, is_rare
 from hsmctl.cli.session import Session, shell_context_of_ui
 from hsmctl.cli.verb import Noun, Shared, Verb
-from hsmctl.cli.view import Origin, View
+from hsmctl.cli.view import AnswerOrigin, View
 
 if TYPE_CHECKING:
     from hsmctl.connection import Connection
@@ -53,7 +53,7 @@ class _FormOutput(Output):
     remarks: list[str] = attribute(default_factory=list)
 
     def answer(
-        self, view: View[T], document: T, origin: Origin, now: datetime, warnings: tuple[str, ...], code: int
+        self, view: View[T], document: T, origin: AnswerOrigin, now: datetime, warnings: tuple[str, ...], code: int
     ) -> int:
         self.document = self.runnable(document)
         if self.risk:
@@ -79,7 +79,9 @@ def form(path: Sequence[str]) -> Form:
         path=tuple(path),
         title=form_title(path),
         help=(command.help or "").partition("\n\n")[0].replace("\n", " "),
-        fields=tuple(_field(parameter) for name, parameter in own_parameters.items() if name not in _HANDLED_BY_UI),
+        fields=tuple(
+            _make_field(parameter) for name, parameter in own_parameters.items() if name not in _HANDLED_BY_UI
+        ),
         changes="break_glass" in own_parameters,
         plans="confirm" in own_parameters,
     )
@@ -127,14 +129,14 @@ def fill(connection: Connection, form: Form, filled: FieldValues) -> FormAnswer:
     session.connection = session.without_context = connection
     session.hand_over = plans.append
     session.out.shell_context = lambda: replace(shell_context_of_ui(connection.context), typed=session.typed_command)
-    arguments = [*(_break_glass_option(connection, form)), *words(form, filled)]
+    arguments = [*(_break_glass_option(connection, form)), *command_arguments(form, filled)]
     try:
         with command.make_context(" ".join(("hsmctl", *form.path)), arguments, obj=session) as context:
             code = int(command.invoke(context) or 0)
     except click.exceptions.Exit as end:
         code = end.exit_code
     except click.ClickException as error:
-        raise complaint(error) from error
+        raise to_usage_error(error) from error
     except HsmctlError as error:
         error.hint = session.out.runnable(error.hint)
         raise
@@ -174,7 +176,7 @@ def _find_command(path: Sequence[str]) -> Verb:
     return command
 
 
-def _field(parameter: click.Parameter) -> Field:
+def _make_field(parameter: click.Parameter) -> Field:
     """Make a field from a command's parameter. One that reads standard input by default becomes required."""
     is_option = isinstance(parameter, click.Option)
     default = parameter.default if isinstance(parameter.default, str) and parameter.default != "-" else ""

@@ -8,7 +8,7 @@ from collections.abc import Iterator, Sequence
 from hsmctl.app.form_fields import ResultSummary
 from hsmctl.base.command import commands_in
 from hsmctl.base.marks import Mark
-from hsmctl.base.text_format import brief, counted, counted_of, some, user_names
+from hsmctl.base.text_format import count_of_total, list_names, pluralize, short_label, user_names
 from hsmctl.key.commands.inventory import KeyInventory
 from hsmctl.key.commands.lint import KeyLint, LintRow
 
@@ -25,7 +25,7 @@ def inventory_summary(inventory: KeyInventory) -> ResultSummary:
     is_whole = inventory.key_scope is None or inventory.key_scope.complete
     return ResultSummary(
         mark=Mark.REPORTED if is_whole else Mark.UNPROVEN,
-        headline=f"Counted {counted_of(len(inventory.keys), inventory.total, 'object')}",
+        headline=f"Counted {count_of_total(len(inventory.keys), inventory.total, 'object')}",
         facts=_scope_facts(inventory),
         table=table if counts else (),
     )
@@ -39,12 +39,12 @@ def lint_summary(lint: KeyLint) -> ResultSummary:
     findings = [*map(_advice, rows_by_finding.values()), *_unchecked_rules(lint), *_accepted_findings(lint)]
     passed_count = sum(rule.outcome == "kept" for rule in lint.rules)
     facts = [
-        ("Checked", counted_of(lint.keys, lint.total, "object")),
+        ("Checked", count_of_total(lint.keys, lint.total, "object")),
         *_scope_facts(lint),
-        ("Passed", f"{passed_count} of {counted(len(lint.rules), 'rule')}"),
+        ("Passed", f"{passed_count} of {pluralize(len(lint.rules), 'rule')}"),
     ]
     if lint.findings:
-        headline = f"Advice on {counted(len({row.key for row in lint.findings}), 'key')}"
+        headline = f"Advice on {pluralize(len({row.key for row in lint.findings}), 'key')}"
         notes = ["In the list of keys, f fixes a finding and w accepts it."]
         return ResultSummary(mark=Mark.ATTENTION, headline=headline, facts=facts, findings=findings, notes=notes)
     if lint.unjudged:
@@ -64,20 +64,22 @@ def _scope_facts(report: KeyInventory | KeyLint) -> list[tuple[str, str]]:
 
 def _advice(rows: Sequence[LintRow]) -> ResultSummary:
     """Return one finding, which all these rows have."""
-    names = [brief(row.label or row.key) for row in rows]
+    names = [short_label(row.label or row.key) for row in rows]
     finding = rows[0]
     if len(rows) == 1:
         facts = [("Why", finding.why), ("Next", finding.fix)]
         return ResultSummary(mark=Mark.ATTENTION, headline=f"{names[0]} {finding.saw}", facts=facts)
-    headline = f"Each of {counted(len(rows), 'key')} {finding.saw}"
-    return ResultSummary(mark=Mark.ATTENTION, headline=headline, facts=[("Keys", some(names)), ("Why", finding.why)])
+    headline = f"Each of {pluralize(len(rows), 'key')} {finding.saw}"
+    return ResultSummary(
+        mark=Mark.ATTENTION, headline=headline, facts=[("Keys", list_names(names)), ("Why", finding.why)]
+    )
 
 
 def _unchecked_rules(lint: KeyLint) -> Iterator[ResultSummary]:
     requirements = {rule.rule: rule.says for rule in lint.rules}
     for row in lint.unjudged:
         if row.examples:
-            headline = f"Not checked for {counted(row.keys, 'key')}: {requirements[row.rule]}"
+            headline = f"Not checked for {pluralize(row.keys, 'key')}: {requirements[row.rule]}"
             facts = [("Why", row.why), ("Next", _without_waivers(row.next_step))]
             yield ResultSummary(mark=Mark.UNPROVEN, headline=headline, facts=facts)
     unlisted = next((row for row in lint.unjudged if not row.examples), None)

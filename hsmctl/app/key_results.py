@@ -14,7 +14,7 @@ from pathlib import Path
 from hsmctl.app.form_fields import ResultSummary
 from hsmctl.app.key_reports import inventory_summary, lint_summary
 from hsmctl.base.marks import Mark
-from hsmctl.base.text_format import counted
+from hsmctl.base.text_format import pluralize
 from hsmctl.key.commands.access_options import sharing_lines
 from hsmctl.key.commands.data_key import DataKeyFiles
 from hsmctl.key.commands.derive import KeyDerived
@@ -123,9 +123,9 @@ def _summarize_written_file(document: object) -> ResultSummary | None:
         ]
     elif isinstance(document, KeyWritten):
         facts += [("Other keys", ", ".join(document.other_keys)), ("Format", document.format)]
-        facts.append(("Size", counted(document.bytes, "byte")))
+        facts.append(("Size", pluralize(document.bytes, "byte")))
     else:
-        facts += [("Algorithm", document.algorithm.upper()), ("Size", counted(document.bytes, "byte"))]
+        facts += [("Algorithm", document.algorithm.upper()), ("Size", pluralize(document.bytes, "byte"))]
     if not document.written_to:
         return ResultSummary(headline="Ready to copy or save", facts=facts, document=public_text or "")
     path = Path(document.written_to).absolute()

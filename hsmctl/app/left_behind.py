@@ -22,7 +22,7 @@ from hsmctl.aws.cluster import Backup, ClusterState
 from hsmctl.base.clock import Clock
 from hsmctl.base.command import Command
 from hsmctl.base.errors import HsmctlError
-from hsmctl.base.fanout import within
+from hsmctl.base.fanout import run_within
 from hsmctl.base.time_limit import deadline_for_extras
 from hsmctl.change.operation_run import Playbook
 from hsmctl.change.rules.interlock import SafetyCheck
@@ -77,7 +77,7 @@ def left_behind(operation: Operation, price: Decimal | None, context: str) -> tu
         context: The name of the context, for the suggested commands.
     """
     rules = _Leftovers(operation, price, context)
-    return tuple(dict.fromkeys(rules.of_drill() if drill_of(operation) else rules.of_steps()))
+    return tuple(dict.fromkeys(rules.list_for_drill() if drill_of(operation) else rules.list_for_steps()))
 
 
 def left_behind_lines(things: Sequence[LeftBehind]) -> Iterator[str]:
@@ -102,7 +102,7 @@ class _Leftovers:
     price: Decimal | None
     context: str
 
-    def of_steps(self) -> Iterator[LeftBehind]:
+    def list_for_steps(self) -> Iterator[LeftBehind]:
         """Yield what each step leaves behind, last step first. Deletions leave nothing."""
         rules: Mapping[str, Callable[[StepRecord], LeftBehind | None]] = {
             ClusterAction.CREATE_CLUSTER: self._cluster,
@@ -134,7 +134,7 @@ class _Leftovers:
             if thing:
                 yield replace(thing, certain=done)
 
-    def of_drill(self) -> Iterator[LeftBehind]:
+    def list_for_drill(self) -> Iterator[LeftBehind]:
         """Yield the parts of a drill that have not been deleted yet."""
         first = self.operation.steps[0]
         cluster_id = {**first.step.inputs, **self.operation.found}.get("temporary_cluster")
@@ -394,7 +394,7 @@ Copies = Callable[[str, str], Sequence[Backup]]
 """A function that lists the copies of a backup, given the backup's id and the target region."""
 
 
-def with_ids(operation: Operation, playbook: Callable[[], Playbook], copies: Copies, clock: Clock) -> Operation:
+def add_ids_from_aws(operation: Operation, playbook: Callable[[], Playbook], copies: Copies, clock: Clock) -> Operation:
     """Ask AWS for the ids that uncertain steps did not record, and return the operation with those steps done.
 
     Nothing is changed in AWS or written to the journal.
@@ -411,7 +411,7 @@ def with_ids(operation: Operation, playbook: Callable[[], Playbook], copies: Cop
         else:
             continue
         with suppress(HsmctlError):  # the step then stays uncertain
-            if results := within(find_results, "AWS", clock=clock, deadline=deadline):
+            if results := run_within(find_results, "AWS", clock=clock, deadline=deadline):
                 steps[index] = replace(record, state=StepState.DONE, found=results)
     return replace(operation, steps=tuple(steps))
 

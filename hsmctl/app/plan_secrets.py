@@ -24,7 +24,7 @@ from hsmctl.key.planned_tokens import PlannedTokens
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Question:
+class SecretQuestion:
     """A secret that must be typed."""
 
     prompt: Prompt
@@ -33,10 +33,10 @@ class Question:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Refusal:
+class RefusedAnswer:
     """Why the answer to a question was not accepted."""
 
-    question: Question
+    question: SecretQuestion
     error: HsmctlError
 
 
@@ -57,20 +57,20 @@ class PlanSecrets:
         self._connection = connection.for_change()
         self._connection.use(PlannedTokens).use_planned_host(operation.plan)
         self._operation = operation
-        self._secrets: dict[Question, StepSecret] = {}
+        self._secrets: dict[SecretQuestion, StepSecret] = {}
         self.playbook: Playbook = playbook_of(self._connection, operation.plan.noun)
         """Runs the operation with the accepted answers."""
 
-    def questions(self) -> tuple[Question, ...]:
+    def questions(self) -> tuple[SecretQuestion, ...]:
         """Return a question for each secret that the unfinished steps would prompt for."""
         for secret in self._needed_secrets():
             prompt = self._prompt_of(secret)
             is_known = any(question.prompt == prompt for question in self._secrets)
             if prompt is not None and not is_known:
-                self._secrets[Question(prompt=prompt, is_new=secret.is_new)] = secret
+                self._secrets[SecretQuestion(prompt=prompt, is_new=secret.is_new)] = secret
         return tuple(self._secrets)
 
-    def accept(self, answers: Mapping[Question, Secret]) -> Refusal | None:
+    def accept(self, answers: Mapping[SecretQuestion, Secret]) -> RefusedAnswer | None:
         """Keep the answers for the operation and return None, or discard them and return the first refusal.
 
         No login is tried until every answer has been read without an error.
@@ -81,25 +81,25 @@ class PlanSecrets:
             self._connection.passwords.discard(answers.values())
         return refusal
 
-    def _read_answers(self, answers: Mapping[Question, Secret]) -> Refusal | None:
+    def _read_answers(self, answers: Mapping[SecretQuestion, Secret]) -> RefusedAnswer | None:
         """Read each secret with its answer in place of the prompt, which caches it; return the first refusal."""
         for question, answer in answers.items():
             self._connection.ask = partial(self._answer, answer)
             try:
                 self._secrets[question].read()
             except HsmctlError as error:
-                return Refusal(question=question, error=error)
+                return RefusedAnswer(question=question, error=error)
             finally:
                 self._connection.ask = self._ask
         return None
 
-    def _test_answers(self, answers: Mapping[Question, Secret]) -> Refusal | None:
+    def _test_answers(self, answers: Mapping[SecretQuestion, Secret]) -> RefusedAnswer | None:
         """Test each secret, for example by a login, and return the first refusal."""
         for question in answers:
             try:
                 self._secrets[question].test()
             except HsmctlError as error:
-                return Refusal(question=question, error=error)
+                return RefusedAnswer(question=question, error=error)
         return None
 
     def _prompt_of(self, secret: StepSecret) -> Prompt | None:
@@ -125,7 +125,7 @@ class PlanSecrets:
 
     def _needed_secrets(self) -> Iterator[StepSecret]:
         """Yield the secrets of the unfinished steps, and for a resumed operation the logins to its tokens."""
-        operation = self.playbook.upgraded(self._operation)
+        operation = self.playbook.upgrade_steps(self._operation)
         for record in operation.left:
             runner = self.playbook.runners.get(record.step.action)
             if runner is None:
@@ -146,5 +146,5 @@ class PlanSecrets:
         replica = partial(connection.replica, name, self._operation.plan.cluster_id)
         return StepSecret(
             read=lambda: connection.login(replica()),
-            test=lambda: connection.token_opener.look([replica()], seconds_left(), lambda _, __: None),
+            test=lambda: connection.token_opener.read([replica()], seconds_left(), lambda _, __: None),
         )

@@ -73,14 +73,14 @@ _NEXT_BY_NOUN: Mapping[str, Command] = {
 """The command to suggest after a plan that has none of the actions in `_NEXT_BY_ACTION`."""
 
 
-def next_command(session: Session, plan: Plan, found: Mapping[str, str]) -> str:
+def next_command(session: Session, plan: Plan, step_results: Mapping[str, str]) -> str:
     """Return the command that shows or continues the work of a finished plan.
 
     Args:
         step_results: The results of the plan's steps, such as the id of a new cluster.
     """
     actions = {step.action: step for step in plan.steps}
-    cluster = found.get("cluster_id", plan.cluster_id or "")
+    cluster = step_results.get("cluster_id", plan.cluster_id or "")
     command = next(
         (command for action, command in _NEXT_BY_ACTION.items() if action in actions), _NEXT_BY_NOUN[plan.noun]
     )
@@ -96,15 +96,17 @@ def next_command(session: Session, plan: Plan, found: Mapping[str, str]) -> str:
     elif plan.noun == "user":
         from hsmctl.access.user_signing_keys import restoring_command
 
-        command = restoring_command(found) or command
+        command = restoring_command(step_results) or command
     elif plan.noun == "client" and not plan.account:
         command = Command("token list", cluster=None)
     elif plan.subject == "clients" and plan.noun == "client":
         command = Command("client check", cluster=plan.steps[-1].inputs["cluster"])
     elif command is _NEXT_BY_NOUN["client"]:
-        command = command.changed(plan.subject.removeprefix("client-"), cluster=plan.steps[-1].inputs.get("cluster"))
+        command = command.with_changes(
+            plan.subject.removeprefix("client-"), cluster=plan.steps[-1].inputs.get("cluster")
+        )
     if "copy-backup" in actions:
-        command = command.changed(options={"--region": actions["copy-backup"].inputs["region"]})
+        command = command.with_changes(options={"--region": actions["copy-backup"].inputs["region"]})
     return for_cluster(command, cluster)
 
 
@@ -149,7 +151,7 @@ def with_warnings(connection: Connection, plan: Plan) -> Plan:
     would reject.
     """
     from hsmctl.app.drift import Drift
-    from hsmctl.integration.rules.deletion_warnings import with_service_warnings
+    from hsmctl.integration.rules.deletion_warnings import add_service_warnings
     from hsmctl.status.timeline import Timelines
 
     plan = connection.use(Timelines).add_activity_warnings(connection.use(Drift).add_drift_warnings(plan))
@@ -157,7 +159,7 @@ def with_warnings(connection: Connection, plan: Plan) -> Plan:
         from hsmctl.access.mtls_guard import MtlsGuard
 
         plan = connection.use(MtlsGuard).add_restore_warnings(plan, backup_id)
-    return with_service_warnings(plan, connection.journal.summary)
+    return add_service_warnings(plan, connection.journal.summary)
 
 
 def with_guards(connection: Connection, plan: Plan, waivers: Waivers) -> Plan:
@@ -210,7 +212,7 @@ def with_clients(connection: Connection, plan: Plan, options: ClientOptions) -> 
     if choice is None:
         return plan
     if options.update or (options.update is None and connection.context.update_clients):
-        return choice.allowing_stale(options.allow_stale)
+        return choice.updating_plan(options.allow_stale)
     return choice.leaving_alone
 
 
@@ -220,12 +222,12 @@ def leaves_behind(connection: Connection, operation: Operation, *, ask_aws: bool
     Args:
         ask_aws: Whether to ask AWS for the ids that the journal did not record.
     """
-    from hsmctl.app.left_behind import left_behind, with_ids
+    from hsmctl.app.left_behind import add_ids_from_aws, left_behind
     from hsmctl.cluster.io.backups import AwsBackups
 
     plan = operation.plan
     with suppress(HsmctlError):  # a context without AWS
         if ask_aws and plan.account and plan.region == connection.account.region:
             playbook = partial(playbook_of, connection, plan.noun)
-            operation = with_ids(operation, playbook, connection.use(AwsBackups).copies, connection.clock)
+            operation = add_ids_from_aws(operation, playbook, connection.use(AwsBackups).copies, connection.clock)
     return left_behind(operation, connection.context.price_per_hour, connection.context.name)

@@ -232,7 +232,7 @@ def run(
     try:
         code = _invoke(arguments, session)
         out.flush()
-        session.name_skipped_hosts()
+        session.warn_of_skipped_hosts()
     except KeyboardInterrupt:
         return out.error(HsmctlError("interrupted"), ExitCode.INTERRUPTED, lab=session.names_lab)
     except HsmctlError as error:
@@ -251,9 +251,9 @@ def run(
 def _invoke(arguments: Sequence[str], session: Session) -> int:
     """Parse and run the command; exceptions of click become exit codes or errors of hsmctl."""
     if "_HSMCTL_COMPLETE" in os.environ:
-        from hsmctl.app.completion_names import offered
+        from hsmctl.app.completion_names import complete_names
 
-        session.complete = offered
+        session.complete = complete_names
         root.main(prog_name="hsmctl", obj=session)
     try:
         with root.make_context("hsmctl", list(arguments), obj=session) as context:
@@ -264,7 +264,7 @@ def _invoke(arguments: Sequence[str], session: Session) -> int:
         session.out.text_on_stderr(_short_help() if error.ctx.command is root else error.format_message())
         return ExitCode.USAGE
     except click.ClickException as error:
-        raise complaint(error, arguments) from error
+        raise to_usage_error(error, arguments) from error
     return int(code or ExitCode.OK)
 
 
@@ -288,7 +288,7 @@ def _short_help() -> str:
     return "\n".join(lines)
 
 
-def complaint(error: click.ClickException, arguments: Sequence[str] = ()) -> UsageError:
+def to_usage_error(error: click.ClickException, arguments: Sequence[str] = ()) -> UsageError:
     """Convert an error of click into a `UsageError`, with a suggestion if a word looks mistyped."""
     context = error.ctx if isinstance(error, click.UsageError) else None
     path = context.command_path if context else "hsmctl"

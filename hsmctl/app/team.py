@@ -14,7 +14,7 @@ from datetime import datetime, timedelta
 from hsmctl.base.command import Command
 from hsmctl.base.errors import Conflict, HsmctlError
 from hsmctl.base.settings.hints import STATE_URL, config_set
-from hsmctl.base.text_format import counted, instant
+from hsmctl.base.text_format import instant, pluralize
 from hsmctl.connection import Service
 from hsmctl.state.io.journal_lines import DAMAGE_ACCEPTED
 from hsmctl.state.local_state import LocalState
@@ -53,14 +53,14 @@ class TeamStatus:
             "bucket": f"private, encrypted with {self.kms_key}" if self.kms_key else "cannot be used",
             "this machine": self.machine,
             "locks": "unknown" if self.locks is None else f"{sum(not lock.expired for lock in self.locks)} held",
-            "not sent": counted(self.unsent, "record") if self.unsent else "",
+            "not sent": pluralize(self.unsent, "record") if self.unsent else "",
             "offline": f"allowed until {instant(self.offline_until)}" if self.offline_until else "",
         }
         return [(name, value) for name, value in facts.items() if value]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class JournalVerdict:
+class JournalVerification:
     """The result of checking the hashes of a journal."""
 
     journal: str
@@ -108,12 +108,12 @@ class Team(Service):
         """Refuse changes again while the bucket fails."""
         self._shared_state.bucket.set_offline(None)
 
-    def verify(self) -> JournalVerdict:
+    def verify(self) -> JournalVerification:
         """Read the whole journal and check its hashes."""
         if isinstance(self.connection.state, LocalState):
             return _verify_file(self.connection.state)
         chain, records = self.connection.state.log.verify()
-        return JournalVerdict(
+        return JournalVerification(
             journal=self.connection.state.bucket.url,
             records=len(records),
             machines=tuple(chain.machines.values()),
@@ -121,7 +121,7 @@ class Team(Service):
             accepted=_describe_acceptances(records),
         )
 
-    def accept(self, reason: str) -> JournalVerdict:
+    def accept(self, reason: str) -> JournalVerification:
         """Record that the damage of the shared journal is known, so that changes are possible again."""
         check_reason(reason)
         self.connection.check_may_write()
@@ -155,13 +155,13 @@ class Team(Service):
         )
 
 
-def _verify_file(state: LocalState) -> JournalVerdict:
+def _verify_file(state: LocalState) -> JournalVerification:
     """Verify the journal file of a machine without a shared state."""
     journal = state.journal
     journal.discard_summary()
     problems = {line: f"a line before line {line} was changed or deleted" for line in journal.broken()}
     problems |= {line: f"line {line} cannot be read" for line in journal.unreadable()}
-    return JournalVerdict(
+    return JournalVerification(
         journal=str(journal.path),
         records=journal.summary().record_count,
         machines=(),

@@ -22,9 +22,9 @@ from hsmctl.base.cluster_names import ClusterNames
 from hsmctl.base.command import Command
 from hsmctl.base.errors import Conflict, HsmctlError
 from hsmctl.base.evidence import Failed
-from hsmctl.base.fanout import each as in_parallel
+from hsmctl.base.fanout import fan_out as in_parallel
 from hsmctl.base.settings import Context
-from hsmctl.base.text_format import some
+from hsmctl.base.text_format import list_names
 
 T = TypeVar("T")
 
@@ -65,7 +65,7 @@ class Account:
         Raises:
             Denied: AWS refuses the credentials, or they belong to another account.
         """
-        return self.once("caller", self._identity.caller)
+        return self.read_once("caller", self._identity.caller)
 
     def location(self, regions: str = "") -> str:
         """Describe where clusters were searched for: the region (or `regions`) and the account."""
@@ -74,7 +74,7 @@ class Account:
             account = self.caller().account
         location = f"{regions or self.region}, account {account}"
         if self._context_cluster_ids:
-            location += f", among the context's clusters ({some(self._context_cluster_ids)})"
+            location += f", among the context's clusters ({list_names(self._context_cluster_ids)})"
         return location
 
     def listed_so_far(self) -> tuple[Cluster, ...] | None:
@@ -85,7 +85,7 @@ class Account:
                 return tuple(answer.result())
         return None
 
-    def described(self, ids: Sequence[str] = ()) -> tuple[Cluster, ...]:
+    def describe_clusters(self, ids: Sequence[str] = ()) -> tuple[Cluster, ...]:
         """Return the clusters with these ids, or all of the region, including deleted ones.
 
         Unknown ids are left out. A cached listing that includes the ids is reused.
@@ -96,7 +96,7 @@ class Account:
             (listed_ids for listed_ids in listings if not listed_ids or (ids and set(ids) <= set(listed_ids))),
             tuple(ids),
         )
-        clusters = self.once(("clusters", *requested_ids), lambda: self._aws.plane.clusters(requested_ids))
+        clusters = self.read_once(("clusters", *requested_ids), lambda: self._aws.plane.clusters(requested_ids))
         names = {cluster.cluster_id: cluster.name for cluster in clusters if cluster.state is not ClusterState.DELETED}
         with self._lock:
             is_complete = self.names.is_complete or requested_ids in ((), self._context_cluster_ids)
@@ -107,37 +107,37 @@ class Account:
         """Return the clusters with these ids, by default those of the context, without deleted ones."""
         return tuple(
             cluster
-            for cluster in self.described(ids or self._context_cluster_ids)
+            for cluster in self.describe_clusters(ids or self._context_cluster_ids)
             if cluster.state is not ClusterState.DELETED
         )
 
     def cluster(self, cluster_id: str) -> Cluster:
         """Return the cluster with this id, or raise Conflict if the region has none."""
-        clusters = self.described([cluster_id])
+        clusters = self.describe_clusters([cluster_id])
         if not clusters:
             raise Conflict(
                 f"{cluster_id} not found", f"no such cluster in {self.region}", Command("cluster list", cluster=None)
             )
         return clusters[0]
 
-    def anywhere(self, cluster_id: str) -> Cluster:
+    def find_in_any_region(self, cluster_id: str) -> Cluster:
         """Return the cluster with this id, in this region or in another one, where clones often are."""
-        if clusters := self.described([cluster_id]):
+        if clusters := self.describe_clusters([cluster_id]):
             return clusters[0]
-        return self.once(("elsewhere", cluster_id), lambda: self._search_other_regions(cluster_id))
+        return self.read_once(("elsewhere", cluster_id), lambda: self._search_other_regions(cluster_id))
 
-    def with_neighbors(self, cluster_id: str) -> tuple[Cluster, tuple[Cluster, ...]]:
+    def cluster_and_neighbors(self, cluster_id: str) -> tuple[Cluster, tuple[Cluster, ...]]:
         """Return a cluster, and all clusters of the current region and of that cluster's region.
 
         The context's list of clusters does not limit the result.
         """
-        clusters = self.described()
+        clusters = self.describe_clusters()
         for cluster in clusters:
             if cluster.cluster_id == cluster_id:
                 return cluster, clusters
-        cluster = self.anywhere(cluster_id)
+        cluster = self.find_in_any_region(cluster_id)
         region = cluster.region
-        clusters_there = self.once(("clusters in", region), lambda: self._aws.plane_in(region, 2).clusters())
+        clusters_there = self.read_once(("clusters in", region), lambda: self._aws.plane_in(region, 2).clusters())
         return cluster, (*clusters, *clusters_there)
 
     def _search_other_regions(self, cluster_id: str) -> Cluster:
@@ -152,13 +152,13 @@ class Account:
             elif outcome.value:
                 return outcome.value[0]
         why = "it is in none of the regions" + (
-            f"; could not read {some(sorted(unread_regions))}" if unread_regions else ""
+            f"; could not read {list_names(sorted(unread_regions))}" if unread_regions else ""
         )
         raise Conflict(
             f"{cluster_id} not found", why, Command("cluster list", cluster=None, options={"--regions": "all"})
         )
 
-    def only(self, cluster_id: str | None) -> Cluster:
+    def cluster_or_only(self, cluster_id: str | None) -> Cluster:
         """Return the cluster with this id or, for None, the context's only cluster.
 
         A restore test's temporary cluster counts only if there is no other. Raises Conflict unless exactly one fits.
@@ -178,14 +178,14 @@ class Account:
             raise Conflict(f"{len(clusters)} clusters in {self.region}", ids_and_names(clusters), fix)
         return clusters[0]
 
-    def with_hsm(self, hsm_name: str | None, cluster_id: str | None) -> Cluster:
+    def cluster_of_hsm(self, hsm_name: str | None, cluster_id: str | None) -> Cluster:
         """Return the cluster `cluster_id`, or else the context's cluster that has this HSM.
 
         Args:
             hsm_name: The HSM's id, address or network interface. Without it, the context must have only one cluster.
         """
         if cluster_id is not None or hsm_name is None:
-            return self.only(cluster_id)
+            return self.cluster_or_only(cluster_id)
         clusters = self.clusters()
         owners = [
             cluster
@@ -197,11 +197,11 @@ class Account:
         if not owners and len(clusters) > 1:
             why = f"no cluster in {self.location()} has it"
             raise Conflict(f"no HSM {hsm_name}", why, Command("hsm list", cluster=None))
-        return self.only(None)
+        return self.cluster_or_only(None)
 
     def backups(self, cluster_id: str) -> tuple[Backup, ...]:
         """Return the cluster's backups, newest first."""
-        backups = self.once(("backups", cluster_id), lambda: self._aws.plane.backups(cluster_id))
+        backups = self.read_once(("backups", cluster_id), lambda: self._aws.plane.backups(cluster_id))
         return tuple(sorted(backups, key=lambda backup: str(backup.created), reverse=True))
 
     def keep_answers(self) -> None:
@@ -214,25 +214,25 @@ class Account:
         with self._lock:
             self._cache = None
 
-    def once(self, question: Hashable, read: Callable[[], T]) -> T:
+    def read_once(self, question: Hashable, read: Callable[[], T]) -> T:
         """Call `read` and return its result. With the cache on, reuse the result or error for `question`."""
         return self._get_or_start(question, read, background=False).result()
 
-    def ahead(self, question: Hashable, read: Callable[[], object]) -> None:
+    def prefetch(self, question: Hashable, read: Callable[[], object]) -> None:
         """Start `read` in the background for a later `read_once`. Does nothing if the cache is off."""
         if self._cache is not None:
-            self._aws.ask_now()
+            self._aws.prompt_for_mfa()
             self._get_or_start(question, read, background=True)
 
     def has_asked(self, question: Hashable) -> bool:
         """Return whether the answer to `question` is cached or on its way."""
         return question in (self._cache or ())
 
-    def clusters_ahead(self, ids: Sequence[str] = ()) -> None:
+    def prefetch_clusters(self, ids: Sequence[str] = ()) -> None:
         """Start to read these clusters, or the context's, so that they arrive while the caller is checked."""
         requested_ids = tuple(ids or self._context_cluster_ids)
         if not self.has_asked(("clusters",)):
-            self.ahead(("clusters", *requested_ids), lambda: self._aws.plane.clusters(requested_ids))
+            self.prefetch(("clusters", *requested_ids), lambda: self._aws.plane.clusters(requested_ids))
 
     def _get_or_start(self, question: Hashable, read: Callable[[], T], *, background: bool) -> Future[T]:
         """Return the cached future for `question`, or start `read` and return its future."""

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 
 from botocore.credentials import DeferredRefreshableCredentials
 
-from hsmctl.aws.errors import translated
+from hsmctl.aws.errors import aws_errors
 
 if TYPE_CHECKING:
     from mypy_boto3_sts import STSClient
@@ -34,7 +34,7 @@ class AssumedRole(DeferredRefreshableCredentials):
         return self
 
     def _assume(self) -> dict[str, str]:
-        with translated("sts:AssumeRole"):
+        with aws_errors("sts:AssumeRole"):
             credentials = self._sts.assume_role(**self._request)["Credentials"]
         return {
             "access_key": credentials["AccessKeyId"],

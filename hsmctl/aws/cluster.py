@@ -18,7 +18,7 @@ from hsmctl.aws.iam_policy import DRILL_TAG
 from hsmctl.base.command import Command
 from hsmctl.base.errors import Conflict, ExitCode
 from hsmctl.base.marks import Mark
-from hsmctl.base.scale import Level, OpenScale
+from hsmctl.base.scale import NagiosState, OpenScale
 
 
 class ClusterState(OpenScale):
@@ -27,7 +27,7 @@ class ClusterState(OpenScale):
     CREATE_IN_PROGRESS = "create_in_progress", Mark.PENDING
     UNINITIALIZED = "uninitialized", Mark.PENDING
     INITIALIZE_IN_PROGRESS = "initialize_in_progress", Mark.PENDING
-    INITIALIZED = "initialized", Mark.BAD, Level.CRITICAL, ExitCode.NO
+    INITIALIZED = "initialized", Mark.BAD, NagiosState.CRITICAL, ExitCode.NO
     """Until it is activated, anyone who can reach an HSM can take control of it."""
     ACTIVE = "active", Mark.REPORTED
     UPDATE_IN_PROGRESS = "update_in_progress", Mark.PENDING
@@ -35,7 +35,7 @@ class ClusterState(OpenScale):
     ROLLBACK_IN_PROGRESS = "rollback_in_progress", Mark.PENDING
     DELETE_IN_PROGRESS = "delete_in_progress", Mark.PENDING
     DELETED = "deleted", Mark.PENDING
-    DEGRADED = "degraded", Mark.BAD, Level.CRITICAL, ExitCode.NO
+    DEGRADED = "degraded", Mark.BAD, NagiosState.CRITICAL, ExitCode.NO
     PENDING_ROLLBACK = "pending_rollback", Mark.PENDING
 
     @property
@@ -62,7 +62,7 @@ class HsmState(OpenScale):
 
     CREATE_IN_PROGRESS = "create_in_progress", Mark.PENDING
     ACTIVE = "active", Mark.REPORTED
-    DEGRADED = "degraded", Mark.BAD, Level.CRITICAL, ExitCode.NO
+    DEGRADED = "degraded", Mark.BAD, NagiosState.CRITICAL, ExitCode.NO
     DELETE_IN_PROGRESS = "delete_in_progress", Mark.PENDING
     DELETED = "deleted", Mark.PENDING
     """AWS lists a deleted HSM for a while."""
@@ -78,8 +78,8 @@ class BackupState(OpenScale):
 
     CREATE_IN_PROGRESS = "create_in_progress", Mark.PENDING
     READY = "ready", Mark.REPORTED
-    DELETED = "deleted", Mark.BAD, Level.CRITICAL, ExitCode.NO
-    PENDING_DELETION = "pending_deletion", Mark.ATTENTION, Level.WARNING, ExitCode.NO
+    DELETED = "deleted", Mark.BAD, NagiosState.CRITICAL, ExitCode.NO
+    PENDING_DELETION = "pending_deletion", Mark.ATTENTION, NagiosState.WARNING, ExitCode.NO
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -270,7 +270,7 @@ def is_id(text: str) -> bool:
     return text.startswith("cluster-")
 
 
-def called(text: str, clusters: Sequence[Cluster]) -> Cluster:
+def find_cluster(text: str, clusters: Sequence[Cluster]) -> Cluster:
     """Return the cluster with this id or name. Raises Conflict if none has it, or several have this name."""
     matches = [cluster for cluster in clusters if text in (cluster.cluster_id, cluster.name)]
     if len(matches) == 1:

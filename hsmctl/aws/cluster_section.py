@@ -14,7 +14,7 @@ from hsmctl.aws.cluster import Cluster, ClusterState, existing_clusters
 from hsmctl.base.settings import Context
 from hsmctl.base.settings.clusters import ID_PREFIX
 from hsmctl.base.settings.hints import NAME, SECTION_NAME, ClusterSection, config_unset
-from hsmctl.base.text_format import some
+from hsmctl.base.text_format import list_names
 
 
 def new_section(context: Context, cluster: Cluster) -> ClusterSection:
@@ -46,7 +46,7 @@ def section_if_needed(context: Context, cluster: Cluster, account: Account) -> C
     has_section = cluster.cluster_id in context.cluster or cluster.name in context.cluster
     if not has_section and len(account.clusters()) == 1:
         return None
-    return own_section(context, cluster, account.described)
+    return own_section(context, cluster, account.describe_clusters)
 
 
 def unmatched_sections(context: Context, clusters: Sequence[Cluster] | None) -> tuple[str, ...]:
@@ -58,7 +58,7 @@ def unmatched_sections(context: Context, clusters: Sequence[Cluster] | None) -> 
     if clusters is None:
         return ()
     existing = existing_clusters(clusters)
-    names = some([cluster.name or cluster.cluster_id for cluster in existing]) or "none"
+    names = list_names([cluster.name or cluster.cluster_id for cluster in existing]) or "none"
     warnings = []
     for key in context.cluster:
         if any(cluster.cluster_id == key for cluster in existing):
@@ -68,7 +68,7 @@ def unmatched_sections(context: Context, clusters: Sequence[Cluster] | None) -> 
             warning = f"the section cluster.{key} matches no cluster here, so its settings were not used"
             warnings.append(f"{warning} (clusters: {names}); " + _unmatched_hint(context, key, existing))
         elif all(cluster.cluster_id in context.cluster for cluster in named_clusters):
-            by_id = some([f"cluster.{cluster.cluster_id}" for cluster in named_clusters])
+            by_id = list_names([f"cluster.{cluster.cluster_id}" for cluster in named_clusters])
             warnings.append(f"the section cluster.{key} was not used, because {by_id} applies; move its settings there")
     return tuple(warnings)
 

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 from hsmctl.aws import control_plane as answers
 from hsmctl.aws.cluster import Backup, BackupState, Certificates, Cluster, ClusterState, Hsm, HsmState
-from hsmctl.aws.errors import translated
+from hsmctl.aws.errors import aws_errors
 
 if TYPE_CHECKING:
     from mypy_boto3_cloudhsmv2 import CloudHSMV2Client
@@ -65,13 +65,13 @@ class ControlPlane:
 
     def _describe_clusters(self, ids: Sequence[str]) -> tuple[Cluster, ...]:
         filters = {"clusterIds": list(ids)} if ids else {}
-        with translated("cloudhsm:DescribeClusters"):
+        with aws_errors("cloudhsm:DescribeClusters"):
             responses = pages(self._read_client.describe_clusters, Filters=filters)
             return tuple(answers.cluster(raw, self.region) for page in responses for raw in page["Clusters"])
 
     def _describe_backups(self, cluster_id: str | None) -> tuple[Backup, ...]:
         filters = {"clusterIds": [cluster_id]} if cluster_id else {}
-        with translated("cloudhsm:DescribeBackups"):
+        with aws_errors("cloudhsm:DescribeBackups"):
             responses = pages(self._read_client.describe_backups, Filters=filters)
             return tuple(answers.backup(raw) for page in responses for raw in page["Backups"])
 
@@ -100,31 +100,31 @@ class ControlPlane:
             request["SourceBackupId"] = source_backup
         if retention_days is not None:
             request["BackupRetentionPolicy"] = {"Type": "DAYS", "Value": str(retention_days)}
-        with translated("cloudhsm:CreateCluster"):
+        with aws_errors("cloudhsm:CreateCluster"):
             return answers.cluster(self._change_client.create_cluster(**request)["Cluster"], self.region)
 
     def create_hsm(self, cluster_id: str, zone: str, address: str | None = None) -> Hsm:
         """Start to create an HSM; the result already has its id and address."""
         address_argument: dict[str, Any] = {"IpAddress": address} if address else {}
-        with translated("cloudhsm:CreateHsm"):
+        with aws_errors("cloudhsm:CreateHsm"):
             answer = self._change_client.create_hsm(ClusterId=cluster_id, AvailabilityZone=zone, **address_argument)
             return answers.hsm(answer["Hsm"])
 
     def initialize(self, cluster_id: str, signed_certificate: str, trust_anchor: str) -> None:
         """Initialize the cluster with the signed certificate and the customer CA's certificate, both PEM."""
-        with translated("cloudhsm:InitializeCluster"):
+        with aws_errors("cloudhsm:InitializeCluster"):
             self._change_client.initialize_cluster(
                 ClusterId=cluster_id, SignedCert=signed_certificate, TrustAnchor=trust_anchor
             )
 
     def delete_hsm(self, cluster_id: str, hsm_id: str) -> None:
         """Start the deletion of an HSM."""
-        with translated("cloudhsm:DeleteHsm"):
+        with aws_errors("cloudhsm:DeleteHsm"):
             self._change_client.delete_hsm(ClusterId=cluster_id, HsmId=hsm_id)
 
     def delete_cluster(self, cluster_id: str) -> None:
         """Start the deletion of a cluster without HSMs."""
-        with translated("cloudhsm:DeleteCluster"):
+        with aws_errors("cloudhsm:DeleteCluster"):
             self._change_client.delete_cluster(ClusterId=cluster_id)
 
     @cached_property
@@ -136,23 +136,23 @@ class ControlPlane:
         return self._new_client_for_changes()
 
 
-def pages(operation: Callable[..., Page], marker: str = "NextToken", /, **asked: object) -> Iterator[Page]:
+def pages(operation: Callable[..., Page], marker: str = "NextToken", /, **request: object) -> Iterator[Page]:
     """Call a boto3 operation repeatedly, and yield each page. boto3's own paginators take too long to load.
 
     Args:
         marker: The name of the pagination token, in both the request and the response.
     """
     while True:
-        page = operation(**asked)
+        page = operation(**request)
         yield page
         if not page.get(marker):
             return
-        asked[marker] = page[marker]
+        request[marker] = page[marker]
 
 
-def rows(operation: Callable[..., Mapping[str, Any]], member: str, /, **asked: object) -> list[Any]:
+def rows(operation: Callable[..., Mapping[str, Any]], member: str, /, **request: object) -> list[Any]:
     """Return the list `member` of all pages as one list. A short or empty page need not be the last."""
-    return [row for page in pages(operation, **asked) for row in page.get(member, ())]
+    return [row for page in pages(operation, **request) for row in page.get(member, ())]
 
 
 def cluster(raw: ClusterTypeDef, region: str) -> Cluster:

@@ -15,10 +15,10 @@ from typing import TYPE_CHECKING
 from hsmctl.aws.connection_errors import proxy_error
 from hsmctl.aws.foreign_answers import not_from_aws
 from hsmctl.base.aws_profiles import invalid_aws_file
-from hsmctl.base.command import SAME_CLUSTER, Blank, Command, joined
+from hsmctl.base.command import SAME_CLUSTER, Blank, Command, join_text
 from hsmctl.base.errors import Conflict, Denied, HsmctlError, Unreachable, UsageError
 from hsmctl.base.extras import package_install_command
-from hsmctl.base.progress import awaited
+from hsmctl.base.progress import waiting_on
 
 if TYPE_CHECKING:
     from botocore.exceptions import ClientError
@@ -108,7 +108,7 @@ class KmsStateRefusal(Conflict):
 
 
 @contextmanager
-def translated(action: str) -> Iterator[None]:
+def aws_errors(action: str) -> Iterator[None]:
     """Convert boto3's exceptions in the `with` block to hsmctl's errors, and record the wait as progress.
 
     Raises Denied if IAM or AWS refused the credentials, and Conflict if the service refused the request. Raises
@@ -122,10 +122,10 @@ def translated(action: str) -> Iterator[None]:
     from botocore.parsers import ResponseParserError
 
     try:
-        with awaited(action):
+        with waiting_on(action):
             yield
     except boto.ClientError as error:
-        raise refusal(action, error, str(error.response.get(FIX, _CREDENTIALS_HINT))) from error
+        raise convert_client_error(action, error, str(error.response.get(FIX, _CREDENTIALS_HINT))) from error
     except boto.PartialCredentialsError as error:
         raise Denied("no AWS credentials", one_line(error), "add what is missing") from error
     except boto.ConfigParseError as error:
@@ -176,11 +176,11 @@ def _iam_hint(action: str) -> str:
     from hsmctl.aws.iam_policy import roles_allowing
 
     roles = [role.value for role in roles_allowing(action)] or [Blank("POLICY")]
-    policies = joined(" or ", (Command("iam policy", role, cluster=None) for role in roles))
+    policies = join_text(" or ", (Command("iam policy", role, cluster=None) for role in roles))
     return f"allow {action} in IAM, or ask the account's administrator to; for the whole policy: " + policies
 
 
-def refusal(action: str, error: ClientError, renewal: str) -> HsmctlError:
+def convert_client_error(action: str, error: ClientError, renewal: str) -> HsmctlError:
     """Return hsmctl's error for an AWS error response. `renewal` is the hint on how to get new credentials."""
     code = error.response["Error"]["Code"]
     why = error.response["Error"].get("Message", "").rstrip(".")

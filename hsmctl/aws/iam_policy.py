@@ -47,7 +47,7 @@ class PolicyRole(StrEnum):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Statement:
+class IamStatement:
     """One statement of a policy."""
 
     sid: str
@@ -68,7 +68,7 @@ class PolicyScope:
     tag: str = ""
     """Tag key that a backup or a new cluster must have; by default none."""
 
-    def tagged(self, owner: str) -> Mapping[str, Mapping[str, str]]:
+    def tag_condition(self, owner: str) -> Mapping[str, Mapping[str, str]]:
         """Return the condition that `owner`, which is `Request` or `Resource`, has the tag; empty without one."""
         if self.tag:
             return {"StringLike": {f"aws:{owner}Tag/{self.tag}": "*"}}
@@ -82,7 +82,7 @@ class PolicyScope:
         return (self.arn("cluster", self.cluster),)
 
     @property
-    def in_region(self) -> Mapping[str, Mapping[str, str]]:
+    def region_condition(self) -> Mapping[str, Mapping[str, str]]:
         """The condition that limits a statement to the region when `clusters` is `*`; otherwise empty."""
         if self.cluster == "*" and self.region != "*":
             return {"StringLike": {"aws:RequestedRegion": self.region}}
@@ -93,7 +93,7 @@ class PolicyScope:
         return f"arn:{self.partition}:cloudhsm:{self.region}:{self.account}:{kind}/{name}"
 
 
-PUBLISH_METRICS = Statement(
+PUBLISH_METRICS = IamStatement(
     sid="MetricsPublish",
     actions=("cloudwatch:PutMetricData",),
     conditions={"StringEquals": {"cloudwatch:namespace": OWN_NAMESPACE}},
@@ -142,7 +142,7 @@ _HSM_DEPENDENTS = (
 """The EC2 actions that CloudHSM performs with the caller's permissions when it creates or deletes an HSM."""
 
 
-def policy(role: PolicyRole, scope: PolicyScope) -> tuple[Statement, ...]:
+def policy(role: PolicyRole, scope: PolicyScope) -> tuple[IamStatement, ...]:
     """Return the statements of a role's policy."""
     return {
         PolicyRole.VIEWER: _viewer_policy,
@@ -150,10 +150,10 @@ def policy(role: PolicyRole, scope: PolicyScope) -> tuple[Statement, ...]:
         PolicyRole.SCALER: _scaler_policy,
         PolicyRole.PROVISIONER: _provisioner_policy,
         PolicyRole.BACKUP: _backup_policy,
-        PolicyRole.KMS: _kms,
+        PolicyRole.KMS: _kms_policy,
         PolicyRole.DRILL: _drill_policy,
         PolicyRole.BREAK_GLASS: _break_glass_policy,
-        PolicyRole.NETWORK: _network,
+        PolicyRole.NETWORK: _network_policy,
     }[role](scope)
 
 
@@ -165,45 +165,45 @@ def roles_allowing(action: str) -> list[PolicyRole]:
     return roles
 
 
-def _network(_: PolicyScope) -> tuple[Statement, ...]:
+def _network_policy(_: PolicyScope) -> tuple[IamStatement, ...]:
     return (
-        Statement(sid="NetworkRead", actions=_NETWORK_READ_ACTIONS),
-        Statement(sid="LinkHistoryRead", actions=("cloudwatch:GetMetricData",)),
+        IamStatement(sid="NetworkRead", actions=_NETWORK_READ_ACTIONS),
+        IamStatement(sid="LinkHistoryRead", actions=("cloudwatch:GetMetricData",)),
     )
 
 
-def account_statements(role: PolicyRole, role_arns: Sequence[str]) -> Iterator[Statement]:
+def account_statements(role: PolicyRole, role_arns: Sequence[str]) -> Iterator[IamStatement]:
     """Yield the statement that lets a role assume `role_arns`, to read networks of other accounts."""
     if role_arns and role is not PolicyRole.BACKUP:
-        yield Statement(sid="OtherAccounts", actions=("sts:AssumeRole",), resources=tuple(role_arns))
+        yield IamStatement(sid="OtherAccounts", actions=("sts:AssumeRole",), resources=tuple(role_arns))
 
 
-def _viewer_policy(scope: PolicyScope) -> tuple[Statement, ...]:
+def _viewer_policy(scope: PolicyScope) -> tuple[IamStatement, ...]:
     logs = f"arn:{scope.partition}:logs:{scope.region}:{scope.account}:log-group:/aws/cloudhsm/*"
     return (
-        Statement(sid="CloudHsmRead", actions=("cloudhsm:DescribeBackups", "cloudhsm:DescribeClusters")),
-        Statement(
+        IamStatement(sid="CloudHsmRead", actions=("cloudhsm:DescribeBackups", "cloudhsm:DescribeClusters")),
+        IamStatement(
             sid="CloudHsmSharing", actions=("cloudhsm:GetResourcePolicy",), resources=(scope.arn("backup", "*"),)
         ),
-        Statement(sid="NetworkRead", actions=(*_NETWORK_READ_ACTIONS, "ec2:DescribeVpcEndpointServices")),
-        Statement(sid="KmsRead", actions=READ),
-        Statement(sid="HealthRead", actions=("cloudwatch:GetMetricData",)),
-        Statement(
+        IamStatement(sid="NetworkRead", actions=(*_NETWORK_READ_ACTIONS, "ec2:DescribeVpcEndpointServices")),
+        IamStatement(sid="KmsRead", actions=READ),
+        IamStatement(sid="HealthRead", actions=("cloudwatch:GetMetricData",)),
+        IamStatement(
             sid="AuditLogRead",
             actions=("logs:DescribeLogStreams", "logs:FilterLogEvents"),
             resources=(logs, f"{logs}:*"),
         ),
-        Statement(
+        IamStatement(
             sid="DependentsRead",
             actions=("cloudtrail:LookupEvents", "kms:DescribeCustomKeyStores", "servicequotas:ListServiceQuotas"),
         ),
     )
 
 
-def _auditor_policy(scope: PolicyScope) -> tuple[Statement, ...]:
+def _auditor_policy(scope: PolicyScope) -> tuple[IamStatement, ...]:
     return (
         *_viewer_policy(scope),
-        Statement(
+        IamStatement(
             sid="IamRead",
             actions=(
                 "iam:GenerateCredentialReport",
@@ -212,7 +212,7 @@ def _auditor_policy(scope: PolicyScope) -> tuple[Statement, ...]:
                 "iam:GetCredentialReport",
             ),
         ),
-        Statement(
+        IamStatement(
             sid="RecordsRead",
             actions=(
                 "cloudtrail:DescribeTrails",
@@ -234,38 +234,45 @@ def _auditor_policy(scope: PolicyScope) -> tuple[Statement, ...]:
     )
 
 
-def _scaler_policy(scope: PolicyScope) -> tuple[Statement, ...]:
+def _scaler_policy(scope: PolicyScope) -> tuple[IamStatement, ...]:
     return (
         *_viewer_policy(scope),
-        Statement(
-            sid="HsmCreate", actions=("cloudhsm:CreateHsm",), resources=scope.clusters, conditions=scope.in_region
+        IamStatement(
+            sid="HsmCreate",
+            actions=("cloudhsm:CreateHsm",),
+            resources=scope.clusters,
+            conditions=scope.region_condition,
         ),
-        Statement(sid="HsmDelete", actions=("cloudhsm:DeleteHsm",)),
-        Statement(sid="HsmNetwork", actions=_HSM_DEPENDENTS),
+        IamStatement(sid="HsmDelete", actions=("cloudhsm:DeleteHsm",)),
+        IamStatement(sid="HsmNetwork", actions=_HSM_DEPENDENTS),
     )
 
 
-def _provisioner_policy(scope: PolicyScope) -> tuple[Statement, ...]:
+def _provisioner_policy(scope: PolicyScope) -> tuple[IamStatement, ...]:
     service = {"StringEquals": {"iam:AWSServiceName": "cloudhsm.amazonaws.com"}}
     role = f"arn:{scope.partition}:iam::{scope.account}:role/aws-service-role/cloudhsm.amazonaws.com/*"
-    on_clusters = partial(Statement, resources=scope.clusters, conditions=scope.in_region)
+    on_clusters = partial(IamStatement, resources=scope.clusters, conditions=scope.region_condition)
     return (
         *_scaler_policy(scope),
-        Statement(sid="ClusterCreate", actions=("cloudhsm:CreateCluster",), conditions=scope.tagged("Request")),
+        IamStatement(
+            sid="ClusterCreate", actions=("cloudhsm:CreateCluster",), conditions=scope.tag_condition("Request")
+        ),
         on_clusters(sid="ClusterClaim", actions=("cloudhsm:InitializeCluster",)),
         on_clusters(sid="ClusterTag", actions=("cloudhsm:TagResource",)),
-        Statement(
+        IamStatement(
             sid="ClusterUntag", actions=("cloudhsm:UntagResource",), resources=(scope.arn("cluster", scope.cluster),)
         ),
-        Statement(sid="ClientRemove", actions=("ec2:RevokeSecurityGroupIngress",)),
-        Statement(sid="ServiceRole", actions=("iam:CreateServiceLinkedRole",), resources=(role,), conditions=service),
+        IamStatement(sid="ClientRemove", actions=("ec2:RevokeSecurityGroupIngress",)),
+        IamStatement(
+            sid="ServiceRole", actions=("iam:CreateServiceLinkedRole",), resources=(role,), conditions=service
+        ),
     )
 
 
-def _backup_policy(scope: PolicyScope) -> tuple[Statement, ...]:
+def _backup_policy(scope: PolicyScope) -> tuple[IamStatement, ...]:
     return (
-        Statement(sid="BackupRead", actions=("cloudhsm:DescribeBackups", "cloudhsm:DescribeClusters")),
-        Statement(
+        IamStatement(sid="BackupRead", actions=("cloudhsm:DescribeBackups", "cloudhsm:DescribeClusters")),
+        IamStatement(
             sid="BackupKeep",
             actions=(
                 "cloudhsm:CopyBackupToRegion",
@@ -279,37 +286,37 @@ def _backup_policy(scope: PolicyScope) -> tuple[Statement, ...]:
                 "cloudhsm:UntagResource",
             ),
             resources=(scope.arn("backup", "*"),),
-            conditions=scope.tagged("Resource"),
+            conditions=scope.tag_condition("Resource"),
         ),
     )
 
 
-def _kms(scope: PolicyScope) -> tuple[Statement, ...]:
+def _kms_policy(scope: PolicyScope) -> tuple[IamStatement, ...]:
     service = {"StringEquals": {"iam:AWSServiceName": "cks.kms.amazonaws.com"}}
     aliases = f"arn:{scope.partition}:kms:{scope.region}:{scope.account}:alias/*"
     return (
         *_viewer_policy(scope),
-        Statement(sid="KeyStores", actions=STORES),
+        IamStatement(sid="KeyStores", actions=STORES),
         *_kms_key_statements("KmsKeys", KEYS),
-        Statement(
+        IamStatement(
             sid="KmsTagNewKeys",
             actions=("kms:TagResource",),
             conditions={"ForAllValues:StringEquals": {"aws:TagKeys": REQUEST_TAG}},
         ),
-        Statement(sid="KmsAliases", actions=("kms:CreateAlias",), resources=(aliases,)),
-        Statement(sid="KmsServiceRole", actions=("iam:CreateServiceLinkedRole",), conditions=service),
+        IamStatement(sid="KmsAliases", actions=("kms:CreateAlias",), resources=(aliases,)),
+        IamStatement(sid="KmsServiceRole", actions=("iam:CreateServiceLinkedRole",), conditions=service),
     )
 
 
-def _kms_key_statements(sid: str, actions: tuple[str, ...]) -> tuple[Statement, ...]:
+def _kms_key_statements(sid: str, actions: tuple[str, ...]) -> tuple[IamStatement, ...]:
     """Return the statements for the keys of key stores and imported keys, and for no other KMS key."""
     return tuple(
-        Statement(sid=sid + kind, actions=actions, conditions={"StringEquals": {"kms:KeyOrigin": origin}})
+        IamStatement(sid=sid + kind, actions=actions, conditions={"StringEquals": {"kms:KeyOrigin": origin}})
         for kind, origin in (("OfStores", "AWS_CLOUDHSM"), ("Imported", "EXTERNAL"))
     )
 
 
-def _drill_policy(scope: PolicyScope) -> tuple[Statement, ...]:
+def _drill_policy(scope: PolicyScope) -> tuple[IamStatement, ...]:
     """Return the policy for restore tests, which may change only clusters that have the drill tag.
 
     CreateCluster with a tag also needs TagResource, and no condition key limits that to new clusters.
@@ -325,30 +332,34 @@ def _drill_policy(scope: PolicyScope) -> tuple[Statement, ...]:
             for statement in _provisioner_policy(scope)
             if statement.sid in ("HsmDelete", "HsmNetwork", "ServiceRole")
         ),
-        Statement(sid="DrillCreate", actions=creates, conditions=drill_scope.tagged("Request")),
-        Statement(sid="DrillChange", actions=changes, resources=clusters, conditions=drill_scope.tagged("Resource")),
-        Statement(sid="DrillRemove", actions=("cloudhsm:DeleteBackup", "cloudhsm:ListTags", "ec2:DeleteSecurityGroup")),
+        IamStatement(sid="DrillCreate", actions=creates, conditions=drill_scope.tag_condition("Request")),
+        IamStatement(
+            sid="DrillChange", actions=changes, resources=clusters, conditions=drill_scope.tag_condition("Resource")
+        ),
+        IamStatement(
+            sid="DrillRemove", actions=("cloudhsm:DeleteBackup", "cloudhsm:ListTags", "ec2:DeleteSecurityGroup")
+        ),
     )
 
 
-def _break_glass_policy(scope: PolicyScope) -> tuple[Statement, ...]:
+def _break_glass_policy(scope: PolicyScope) -> tuple[IamStatement, ...]:
     return (
         *_viewer_policy(scope),
-        Statement(
+        IamStatement(
             sid="DestroyCluster",
             actions=("cloudhsm:DeleteCluster", "cloudhsm:ModifyCluster"),
             resources=(scope.arn("cluster", scope.cluster),),
         ),
-        Statement(sid="DestroyHsm", actions=("cloudhsm:DeleteHsm", "ec2:DeleteNetworkInterface")),
-        Statement(
+        IamStatement(sid="DestroyHsm", actions=("cloudhsm:DeleteHsm", "ec2:DeleteNetworkInterface")),
+        IamStatement(
             sid="DestroyBackup",
             actions=("cloudhsm:DeleteBackup",),
             resources=(scope.arn("backup", "*"),),
-            conditions=scope.tagged("Resource"),
+            conditions=scope.tag_condition("Resource"),
         ),
-        Statement(sid="DestroyKeyStore", actions=("kms:DeleteCustomKeyStore",)),
+        IamStatement(sid="DestroyKeyStore", actions=("kms:DeleteCustomKeyStore",)),
         *_kms_key_statements("DestroyKmsKeys", ("kms:ScheduleKeyDeletion",)),
-        Statement(sid="DestroyGroup", actions=("ec2:DeleteSecurityGroup",)),
+        IamStatement(sid="DestroyGroup", actions=("ec2:DeleteSecurityGroup",)),
     )
 
 
@@ -364,7 +375,7 @@ _DANGEROUS = (
 )
 
 
-def network_statements(granted: Sequence[Statement], networks: Sequence[str]) -> Iterator[Statement]:
+def network_statements(granted: Sequence[IamStatement], networks: Sequence[str]) -> Iterator[IamStatement]:
     """Yield a statement that denies the dangerous granted actions, except from these CIDRs and VPCs.
 
     Calls that CloudHSM makes to EC2 for the caller come from AWS's own addresses, so they are exempt (IAM user guide,
@@ -377,7 +388,7 @@ def network_statements(granted: Sequence[Statement], networks: Sequence[str]) ->
     if vpcs := tuple(network for network in networks if network.startswith("vpc-")):
         conditions["StringNotEquals"] = {"aws:SourceVpc": vpcs}
     if actions and networks:
-        yield Statement(sid="OwnNetworkOnly", effect="Deny", actions=actions, conditions=conditions)
+        yield IamStatement(sid="OwnNetworkOnly", effect="Deny", actions=actions, conditions=conditions)
 
 
 _BUCKET = ("s3:GetBucketAcl", "s3:GetBucketPolicyStatus", "s3:GetEncryptionConfiguration", "s3:ListBucket")
@@ -385,7 +396,7 @@ _BUCKET = ("s3:GetBucketAcl", "s3:GetBucketPolicyStatus", "s3:GetEncryptionConfi
 _READERS = (PolicyRole.VIEWER, PolicyRole.AUDITOR)
 
 
-def state_statements(role: PolicyRole, scope: PolicyScope, url: StateUrl, kms_key: str) -> Iterator[Statement]:
+def state_statements(role: PolicyRole, scope: PolicyScope, url: StateUrl, kms_key: str) -> Iterator[IamStatement]:
     """Yield the statements that a role needs for the team's shared state in S3.
 
     Read-only roles may write only the results of their sync checks, not the journal or locks.
@@ -393,18 +404,18 @@ def state_statements(role: PolicyRole, scope: PolicyScope, url: StateUrl, kms_ke
     bucket = f"arn:{scope.partition}:s3:::{url.bucket}"
     folder = f"{bucket}/{url.prefix}"
     put = ("s3:PutObject",)
-    yield Statement(sid="StateBucket", actions=_BUCKET, resources=(bucket,))
-    yield Statement(sid="StateRead", actions=("s3:GetObject",), resources=(f"{folder}*",))
-    yield Statement(sid="StateChecks", actions=put, resources=(f"{folder}checks/*",))
+    yield IamStatement(sid="StateBucket", actions=_BUCKET, resources=(bucket,))
+    yield IamStatement(sid="StateRead", actions=("s3:GetObject",), resources=(f"{folder}*",))
+    yield IamStatement(sid="StateChecks", actions=put, resources=(f"{folder}checks/*",))
     if role not in _READERS:
         only_new = {"Null": {"s3:if-none-match": "false"}}
-        yield Statement(sid="StateJournal", actions=put, resources=(f"{folder}journal/*",), conditions=only_new)
-        yield Statement(sid="StateLocks", actions=put, resources=(f"{folder}locks/*",))
+        yield IamStatement(sid="StateJournal", actions=put, resources=(f"{folder}journal/*",), conditions=only_new)
+        yield IamStatement(sid="StateLocks", actions=put, resources=(f"{folder}locks/*",))
     # The encryption context names the bucket if it uses S3 Bucket Keys, and otherwise the object.
     for sid, arn in (("StateBucketKey", bucket), ("StateObjectKeys", f"{folder}*")):
         through_s3 = {"StringLike": {"kms:ViaService": "s3.*", "kms:EncryptionContext:aws:s3:arn": arn}}
         actions = ("kms:Decrypt", "kms:GenerateDataKey")
-        yield Statement(sid=sid, actions=actions, resources=(kms_key,), conditions=through_s3)
+        yield IamStatement(sid=sid, actions=actions, resources=(kms_key,), conditions=through_s3)
 
 
 REQUEST_TAG = "hsmctl:request"

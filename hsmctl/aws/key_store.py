@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import ExitCode
 from hsmctl.base.marks import Mark
-from hsmctl.base.scale import Level, OpenScale
+from hsmctl.base.scale import NagiosState, OpenScale
 
 
 class KeyStoreState(OpenScale):
@@ -21,8 +21,8 @@ class KeyStoreState(OpenScale):
     CONNECTED = "connected", Mark.REPORTED
     CONNECTING = "connecting", Mark.PENDING
     DISCONNECTING = "disconnecting", Mark.PENDING
-    DISCONNECTED = "disconnected", Mark.ATTENTION, Level.WARNING, ExitCode.NO
-    FAILED = "failed", Mark.BAD, Level.CRITICAL, ExitCode.NO
+    DISCONNECTED = "disconnected", Mark.ATTENTION, NagiosState.WARNING, ExitCode.NO
+    FAILED = "failed", Mark.BAD, NagiosState.CRITICAL, ExitCode.NO
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
-from hsmctl.aws.errors import translated
+from hsmctl.aws.errors import aws_errors
 from hsmctl.aws.key_store import KeyStore
 
 if TYPE_CHECKING:
@@ -25,7 +25,7 @@ class AwsKeyStores:
         """
         stores: list[KeyStore] = []
         request: dict[str, Any] = {}
-        with translated("kms:DescribeCustomKeyStores"):
+        with aws_errors("kms:DescribeCustomKeyStores"):
             while True:
                 answer = self._aws().client("kms").describe_custom_key_stores(**request)
                 stores += [_parse_store(raw) for raw in answer["CustomKeyStores"] if raw.get("CloudHsmClusterId")]

@@ -39,11 +39,11 @@ class MfaCodes:
             if not re.fullmatch(r"[0-9]{6}", code):
                 raise UsageError(prompt, "a code has 6 digits", "type the code that the device shows")
         except HsmctlError as error:
-            self.failed(device, error)
+            self.record_failure(device, error)
             raise
         return code
 
-    def failed(self, device: str, error: HsmctlError) -> None:
+    def record_failure(self, device: str, error: HsmctlError) -> None:
         """Remember the error, and raise it from now on instead of prompting for the device's code."""
         self._failures[device] = error
 

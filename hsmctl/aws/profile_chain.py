@@ -22,7 +22,7 @@ class ProfileChain:
     """The settings by name; the last profile is the source of the credentials."""
 
     @classmethod
-    def of(cls, name: str, all_profiles: Mapping[str, Mapping[str, Any]]) -> Self:
+    def from_profile(cls, name: str, all_profiles: Mapping[str, Mapping[str, Any]]) -> Self:
         """Build the chain that begins with the profile `name`."""
         profiles = {name: all_profiles.get(name, {})}
         while "role_arn" in profiles[name]:
@@ -59,7 +59,7 @@ class ProfileChain:
             return f"check the source of the credentials of profile {self.source} in ~/.aws/config"
         return "choose a profile that has credentials, or make one: aws configure sso, or aws configure"
 
-    def after_refusal(self, method: str) -> str:
+    def refusal_hint(self, method: str) -> str:
         """Return the hint for refused credentials. `method` is botocore's name for their origin."""
         if method == "env":
             return "renew AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and AWS_SESSION_TOKEN, or unset them"

@@ -13,7 +13,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
-from hsmctl.aws.errors import DENIED, IamDenial, translated
+from hsmctl.aws.errors import DENIED, IamDenial, aws_errors
 from hsmctl.aws.secret_formats import password_in, with_password
 from hsmctl.base.command import AwsCommand, Command
 from hsmctl.base.errors import Conflict, Denied, UsageError
@@ -82,7 +82,7 @@ class AwsPassword:
         field = self._source.json_field
         return f"{self._source.kind}:{self._name}" + (f"#{field}" if field else "")
 
-    def required(self) -> Secret:
+    def read_required(self) -> Secret:
         """Return the password as `read` does, but raise UsageError if there is none."""
         if (password := self.read()) is None:
             why = f"it does not exist in {self._region}, or has no value"
@@ -142,7 +142,7 @@ class AwsPassword:
 
     def replacement_warnings(self) -> tuple[str, ...]:
         """Return a warning if IAM hides the KMS key of a parameter."""
-        if not self._is_parameter or self._description() is not None:
+        if not self._is_parameter or self._parameter_metadata() is not None:
             return ()
         return (
             f"could not read the KMS key of {self.says}, so the new password is encrypted with aws/ssm, which every "
@@ -188,7 +188,7 @@ class AwsPassword:
 
     def _put_parameter(self, value: str, *, overwrite: bool) -> None:
         """Write the parameter with its KMS key and tier. Without KeyId, AWS overwrites it using aws/ssm."""
-        description = self._current._description() or {}
+        description = self._current._parameter_metadata() or {}
         request = {"Name": self._name_to_write(), "Value": value, "Type": "SecureString", "Overwrite": overwrite}
         if description.get("KeyId"):
             request["KeyId"] = description["KeyId"]
@@ -196,7 +196,7 @@ class AwsPassword:
             request["Tier"] = "Advanced"
         self._call("PutParameter", **request)
 
-    def _description(self) -> dict[str, Any] | None:
+    def _parameter_metadata(self) -> dict[str, Any] | None:
         """Return the KMS key and tier of the parameter, which GetParameter does not tell; None if IAM hides them."""
         name = self._name_to_write()
         with suppress(Denied):
@@ -288,7 +288,7 @@ class AwsPassword:
         from botocore.exceptions import ClientError
 
         service = str(self._source.kind)
-        with translated(f"{service}:{operation}"):
+        with aws_errors(f"{service}:{operation}"):
             try:
                 return getattr(self._aws.client(service, self._region), xform_name(operation))(**request)
             except ClientError as error:

@@ -23,14 +23,14 @@ from typing import TYPE_CHECKING, Any, TypeVar, cast
 from hsmctl import __version__
 from hsmctl.aws.connection_errors import ca_bundle_in_use, tls_error
 from hsmctl.aws.control_plane import ControlPlane as ControlPlane
-from hsmctl.aws.errors import translated
+from hsmctl.aws.errors import aws_errors
 from hsmctl.aws.foreign_answers import iam_action, refuse_foreign
 from hsmctl.aws.silence import SHORTEST_WAIT, Silences
 from hsmctl.base.errors import Denied, HsmctlError, UsageError
-from hsmctl.base.loopback import NAME_EMULATOR, is_loopback
+from hsmctl.base.loopback import EMULATOR_ENDPOINT_HINT, is_loopback
 from hsmctl.base.progress import PROGRESS
 from hsmctl.base.secret import Prompt, Secret
-from hsmctl.base.time_limit import SILENCE_SECONDS, current_limit, patience, seconds_left
+from hsmctl.base.time_limit import SILENCE_SECONDS, answer_timeout, current_limit, seconds_left
 
 if TYPE_CHECKING:
     from boto3.session import Session as Boto3Session
@@ -155,7 +155,7 @@ class Aws:
         self._explain_refusal = explain_refusal
         self._sign_in: SignIn | None = None
         self._role: AssumedRole | None = None
-        self._local = emulator or (endpoint_url is not None and is_loopback(endpoint_url))
+        self._is_emulator = emulator or (endpoint_url is not None and is_loopback(endpoint_url))
         self._creation_lock = RLock()  # boto3 can create clients in only one thread at a time
         self._clients: dict[tuple[str, str, bool], object] = {}
         self._count_lock = Lock()
@@ -177,7 +177,7 @@ class Aws:
             profile=profile,
             region=self._named_region() or None,
             endpoint_url=self._endpoint_url,
-            emulator=self._local,
+            emulator=self._is_emulator,
             role_folder=self._role_folder,
             tries=self._tries,
             ask=self._ask,
@@ -193,14 +193,14 @@ class Aws:
         session._role = AssumedRole(self.client("sts"), arn, external_id)
         return session
 
-    def ask_now(self) -> None:
+    def prompt_for_mfa(self) -> None:
         """Ask for an MFA code now if one is needed, before a time limit runs or threads send requests.
 
         A failure is left to the first request, which raises it without asking again.
         """
         if self._access_key_id is not None:
             return
-        with suppress(HsmctlError), translated("AWS configuration"):
+        with suppress(HsmctlError), aws_errors("AWS configuration"):
             from hsmctl.aws.sign_in import chain_of
 
             with self._creation_lock:
@@ -211,11 +211,11 @@ class Aws:
     def regions(self) -> list[str]:
         """Return the regions with CloudHSM in the session's partition that the account has enabled."""
         current_region = self._named_region()
-        with translated("AWS configuration"):
+        with aws_errors("AWS configuration"):
             partition = self._session.get_partition_for_region(current_region) if current_region else "aws"
             sdk_regions = list(self._boto3.get_available_regions("cloudhsmv2", partition_name=partition))
         try:
-            with translated("ec2:DescribeRegions"):
+            with aws_errors("ec2:DescribeRegions"):
                 answer = self.client("ec2", current_region or sdk_regions[0]).describe_regions()
         except HsmctlError:
             # Without this permission the regions that are not enabled fail one by one.
@@ -223,17 +223,17 @@ class Aws:
         enabled = {region["RegionName"] for region in answer["Regions"]}
         return [region for region in sdk_regions if region in enabled] or sdk_regions
 
-    def changing(self) -> CloudHSMV2Client:
+    def cloudhsm_for_changes(self) -> CloudHSMV2Client:
         """Return a cloudhsmv2 client for changes, which repeats a request only if AWS throttled it."""
         return self._new_change_client()
 
-    def changing_client(self, service: str) -> Any:  # noqa: ANN401 - boto3 makes its classes
+    def client_for_changes(self, service: str) -> Any:  # noqa: ANN401 - boto3 makes its classes
         """Return a service's client for changes, which repeats a request only if AWS throttled it."""
         return self._cached_client(service, self.plane.region, changes=True)
 
     def plane_in(self, region: str, tries: int) -> ControlPlane:
         """Return the CloudHSM control plane of another region, for reading."""
-        client = self._connect("cloudhsmv2", region, self._endpoint_url if self._local else None, tries)
+        client = self._connect("cloudhsmv2", region, self._endpoint_url if self._is_emulator else None, tries)
         return ControlPlane(lambda: region, lambda: cast("CloudHSMV2Client", client), self._new_change_client)
 
     def identity(self, account_id: str | None = None) -> StsIdentity:
@@ -247,11 +247,11 @@ class Aws:
     def _cached_client(self, service: str, region: str, *, changes: bool) -> object:
         """Return the one client for this service, region and use. A custom endpoint applies only if it is a lab."""
         key = (service, region, changes)
-        endpoint_url = self._endpoint_url if self._local else None
+        endpoint_url = self._endpoint_url if self._is_emulator else None
         with self._creation_lock:
             if key not in self._clients and changes:
                 self._clients[key] = ThrottlingRetry(
-                    self._connect(service, region, endpoint_url, 1, patience(_CHANGE_SECONDS))
+                    self._connect(service, region, endpoint_url, 1, answer_timeout(_CHANGE_SECONDS))
                 )
             elif key not in self._clients:
                 self._clients[key] = self._connect(service, region, endpoint_url, self._tries)
@@ -260,14 +260,14 @@ class Aws:
     def quick_client(self, service: str) -> BaseClient:
         """Return a client that gives up early, for a service without which a command can go on."""
         seconds = max(SHORTEST_WAIT, min(_SHORTEST_TRY, (_rest_of_timeout() or _CHANGE_SECONDS) / 8))
-        return self._connect(service, self._region, self._endpoint_url if self._local else None, 2, seconds)
+        return self._connect(service, self._region, self._endpoint_url if self._is_emulator else None, 2, seconds)
 
     def _connect(
         self, service: str, region: str | None, endpoint_url: str | None, tries: int, seconds: float | None = None
     ) -> BaseClient:
         """Create a client. `seconds` limits each try; with None, the command's time limit decides."""
         secret = self._secret_access_key
-        with translated(service), self._creation_lock:
+        with aws_errors(service), self._creation_lock:
             client: BaseClient = self._boto3.client(
                 service,
                 region_name=region,
@@ -280,7 +280,7 @@ class Aws:
         if seconds is None:
             self._silences.watch(client, tries)
         if self._sign_in:
-            client.meta.events.register_first("needs-retry.*.*", self._sign_in.after_answer)  # type: ignore[arg-type]
+            client.meta.events.register_first("needs-retry.*.*", self._sign_in.retry_if_renewed)  # type: ignore[arg-type]
         return self._guard_client(service, client)
 
     def _guard_client(self, service: str, client: BaseClient) -> BaseClient:
@@ -320,7 +320,7 @@ class Aws:
         options["config"] = config
         options["region_name"] = options.get("region_name") or self._region
         client = create(service, **options)
-        if self._local and self._endpoint_url and not is_loopback(client.meta.endpoint_url):
+        if self._is_emulator and self._endpoint_url and not is_loopback(client.meta.endpoint_url):
             client = create(service, **options, endpoint_url=self._endpoint_url)
         self._silences.watch(client, self._tries)
         return self._guard_client(service, client)
@@ -337,10 +337,10 @@ class Aws:
 
         The address may have come from AWS_ENDPOINT_URL_* or a profile, which the settings do not check.
         """
-        if self._local and not is_loopback(endpoint_url):
+        if self._is_emulator and not is_loopback(endpoint_url):
             why = "the context has emulator = true, but the endpoint is not localhost"
-            raise UsageError(f"{service} at {endpoint_url}", why, NAME_EMULATOR)
-        if not self._local and is_loopback(endpoint_url):
+            raise UsageError(f"{service} at {endpoint_url}", why, EMULATOR_ENDPOINT_HINT)
+        if not self._is_emulator and is_loopback(endpoint_url):
             raise UsageError(
                 f"{service} at {endpoint_url}",
                 "the endpoint is localhost, not AWS",
@@ -387,18 +387,18 @@ class Aws:
         """Return the region from the settings, the environment or the profile; empty if none has one."""
         if self._region is not None:
             return self._region
-        with translated("AWS configuration"):
+        with aws_errors("AWS configuration"):
             return self._session.get_config_variable("region") or ""
 
     def _new_change_client(self) -> CloudHSMV2Client:
-        return cast("CloudHSMV2Client", ThrottlingRetry(self._cloudhsm(1, patience(_CHANGE_SECONDS))))
+        return cast("CloudHSMV2Client", ThrottlingRetry(self._cloudhsm(1, answer_timeout(_CHANGE_SECONDS))))
 
     def _cloudhsm(self, tries: int, seconds: float | None = None) -> CloudHSMV2Client:
         return cast("CloudHSMV2Client", self._connect("cloudhsmv2", self._region, self._endpoint_url, tries, seconds))
 
     def _sts(self) -> STSClient:
         # A remote endpoint, such as a VPC endpoint, serves only CloudHSM; the lab's endpoint serves all services.
-        endpoint_url = self._endpoint_url if self._local else None
+        endpoint_url = self._endpoint_url if self._is_emulator else None
         return cast("STSClient", self._connect("sts", self._region, endpoint_url, self._tries))
 
     def _read_within_timeout(self, read: Callable[[], Answer]) -> Answer:
@@ -408,11 +408,13 @@ class Aws:
         """
         if current_limit().typed is None:
             return read()
-        self.ask_now()
+        self.prompt_for_mfa()
         from hsmctl.base.clock import SystemClock
-        from hsmctl.base.fanout import within
+        from hsmctl.base.fanout import run_within
 
-        return within(read, "AWS", clock=SystemClock(), deadline=time.monotonic() + max(SHORTEST_WAIT, seconds_left()))
+        return run_within(
+            read, "AWS", clock=SystemClock(), deadline=time.monotonic() + max(SHORTEST_WAIT, seconds_left())
+        )
 
     def _config(self, tries: int, seconds: float | None) -> Config:
         """Return short timeouts and limited retries, without options that would change a custom endpoint."""
@@ -429,10 +431,10 @@ class Aws:
             retries={"mode": "adaptive", "total_max_attempts": tries},
             user_agent_extra=f"hsmctl/{__version__}",
         )
-        if self._endpoint_url is None and not self._local:
+        if self._endpoint_url is None and not self._is_emulator:
             return config
         custom = Config(inject_host_prefix=False, use_fips_endpoint=False, use_dualstack_endpoint=False)
-        return config.merge(custom).merge(Config(proxies={}) if self._local else Config())
+        return config.merge(custom).merge(Config(proxies={}) if self._is_emulator else Config())
 
 
 def _rest_of_timeout() -> float | None:
@@ -485,7 +487,7 @@ class StsIdentity:
         return caller
 
     def _ask(self) -> GetCallerIdentityResponseTypeDef:
-        with translated("sts:GetCallerIdentity"):
+        with aws_errors("sts:GetCallerIdentity"):
             return self._client.get_caller_identity()
 
     @cached_property

@@ -17,7 +17,16 @@ from botocore import exceptions as boto
 from botocore.credentials import Credentials, ReadOnlyCredentials, RefreshableCredentials
 from botocore.session import Session
 
-from hsmctl.aws.errors import DENIED, EXPIRED, EXPIRED_OR_SKEWED, FIX, UNKNOWN_KEY, one_line, refusal, translated
+from hsmctl.aws.errors import (
+    DENIED,
+    EXPIRED,
+    EXPIRED_OR_SKEWED,
+    FIX,
+    UNKNOWN_KEY,
+    aws_errors,
+    convert_client_error,
+    one_line,
+)
 from hsmctl.aws.mfa_codes import MFA_CODES
 from hsmctl.aws.profile_chain import ProfileChain
 from hsmctl.aws.role_cache import RoleCache
@@ -25,7 +34,7 @@ from hsmctl.base.clock import SystemClock
 from hsmctl.base.errors import Denied, HsmctlError, UsageError
 from hsmctl.base.evidence import Failed
 from hsmctl.base.fanout import FanOut
-from hsmctl.base.progress import awaited
+from hsmctl.base.progress import waiting_on
 from hsmctl.base.secret import Prompt, Secret
 from hsmctl.base.time_limit import LONG_SILENCE_SECONDS, deadline_for_answer, timed_out
 
@@ -55,9 +64,9 @@ class SignIn(Credentials):
         self._lock = RLock()
         self._chain = ProfileChain({"default": {}})
         self._loaded: Credentials | None = None
-        self._sent = local()
+        self._last_request = local()
         """The access key with which this thread signed its last request."""
-        self._typed_for = ""
+        self._prompted_device = ""
         """The MFA device whose code was typed in the current attempt."""
         self._failure: tuple[float, HsmctlError] | None = None
         """When the last attempt failed, and why."""
@@ -75,17 +84,17 @@ class SignIn(Credentials):
         with self._lock:
             if self._failure and self._failure[0] > began:
                 raise self._failure[1]
-            self._typed_for = ""
+            self._prompted_device = ""
             try:
-                credentials = self._current()
+                credentials = self._load_or_refresh()
             except HsmctlError as error:
                 self._loaded = None
                 self._failure = (time.monotonic(), error)
                 raise
-            self._sent.access_key = credentials.access_key
+            self._last_request.access_key = credentials.access_key
             return credentials
 
-    def after_answer(self, response: tuple[Any, dict[str, Any]] | None, attempts: int, **_: object) -> int | None:
+    def retry_if_renewed(self, response: tuple[Any, dict[str, Any]] | None, attempts: int, **_: object) -> int | None:
         """Handle botocore's event `needs-retry`: repeat a refused request if there are newer credentials.
 
         That is safe for changes too, because AWS has not accepted the request. Returns the seconds to wait before the
@@ -99,45 +108,45 @@ class SignIn(Credentials):
         if not may_have_expired and code not in UNKNOWN_KEY:
             return None
         with self._lock:
-            answer[FIX] = self._chain.after_refusal(self.method)
+            answer[FIX] = self._chain.refusal_hint(self.method)
             # A region that is not enabled also rejects the key; that must not rerun a credential_process.
             if attempts > 1 or not (may_have_expired or self.method in _FROM_FILES):
                 return None
-            refused_key = self._sent.access_key
+            refused_key = self._last_request.access_key
             self._loaded = None
             if self.get_frozen_credentials().access_key == refused_key:
                 return None
         return 0
 
-    def _current(self) -> ReadOnlyCredentials:
+    def _load_or_refresh(self) -> ReadOnlyCredentials:
         if self._loaded is None:
-            with self._explained():
+            with self._sign_in_errors():
                 self._loaded = self._load()
         if not self._chain.needs_mfa:
             if isinstance(self._loaded, RefreshableCredentials) and self._loaded.refresh_needed():
-                return self._in_time(self._loaded.get_frozen_credentials)
-            with self._explained():
+                return self._run_with_timeout(self._loaded.get_frozen_credentials)
+            with self._sign_in_errors():
                 return self._loaded.get_frozen_credentials()
         with MFA_CODES.turn:
             try:
-                return self._with_mfa(self._loaded)
+                return self._refresh_with_mfa(self._loaded)
             except HsmctlError as error:
-                if self._typed_for:
-                    MFA_CODES.failed(self._typed_for, error)
+                if self._prompted_device:
+                    MFA_CODES.record_failure(self._prompted_device, error)
                 raise
 
-    def _in_time(self, get: Callable[[], T]) -> T:
+    def _run_with_timeout(self, get: Callable[[], T]) -> T:
         """Run `get` on another thread, and give up after a long silence.
 
         botocore would wait for ever for a credential_process, which may itself be waiting for a person.
         """
 
         def get_or_explain(_: str) -> T:
-            with self._explained():
+            with self._sign_in_errors():
                 return get()
 
         what = "the AWS credentials"
-        with awaited(what):
+        with waiting_on(what):
             attempt = FanOut([what], get_or_explain, SystemClock())
             for _, outcome in attempt.outcomes(deadline_for_answer(silence=LONG_SILENCE_SECONDS)):
                 if isinstance(outcome, Failed):
@@ -145,9 +154,9 @@ class SignIn(Credentials):
                 return outcome.value
             raise timed_out(what, silence=LONG_SILENCE_SECONDS, fix="run the profile's credential_process by hand")
 
-    def _with_mfa(self, loaded: Credentials) -> ReadOnlyCredentials:
+    def _refresh_with_mfa(self, loaded: Credentials) -> ReadOnlyCredentials:
         """Return the credentials of a role with MFA. botocore cannot refresh them, so they are reloaded."""
-        with self._explained():
+        with self._sign_in_errors():
             try:
                 return loaded.get_frozen_credentials()
             except boto.RefreshWithMFAUnsupportedError:
@@ -161,7 +170,9 @@ class SignIn(Credentials):
         roles.cache = self._roles
         roles._prompter = self._mfa_code
         # With MFA the work stays on this thread, where the code is typed.
-        credentials = session.get_credentials() if self._chain.needs_mfa else self._in_time(session.get_credentials)
+        credentials = (
+            session.get_credentials() if self._chain.needs_mfa else self._run_with_timeout(session.get_credentials)
+        )
         if credentials is None:
             raise boto.NoCredentialsError
         self.method = credentials.method
@@ -171,13 +182,13 @@ class SignIn(Credentials):
         """Prompt for an MFA code. `question` is botocore's own prompt, which names the device."""
         device = question.removeprefix("Enter MFA code for ").removesuffix(": ")
         code = MFA_CODES.code(device, self._ask)
-        self._typed_for = device
+        self._prompted_device = device
         return code
 
     @contextmanager
-    def _explained(self) -> Iterator[None]:
+    def _sign_in_errors(self) -> Iterator[None]:
         """Translate the errors of getting credentials, with the command that helps this profile."""
-        with translated("AWS sign-in"):
+        with aws_errors("AWS sign-in"):
             try:
                 yield
             except boto.ClientError as error:
@@ -187,7 +198,7 @@ class SignIn(Credentials):
             except (boto.SSOError, boto.TokenRetrievalError, boto.LoginError) as error:
                 raise Denied("not logged in to AWS", one_line(error), self._chain.renewal) from error
             except _UNTRANSLATED as error:
-                raise Denied("no AWS credentials", *self._problem(error)) from error
+                raise Denied("no AWS credentials", *self._explain_load_error(error)) from error
 
     def _refusal(self, error: boto.ClientError) -> HsmctlError:
         """Return the error for a refusal by STS or IAM Identity Center."""
@@ -196,7 +207,7 @@ class SignIn(Credentials):
         if code == "ForbiddenException":
             hint = f"check sso_account_id and sso_role_name of profile {self._chain.source}"
             return Denied("IAM Identity Center denied the role", why, hint)
-        if code in DENIED and self._typed_for:
+        if code in DENIED and self._prompted_device:
             hint = "wait for the next code, as each works once; else check mfa_serial and the role's trust policy"
             return Denied("sts:AssumeRole denied", why, hint)
         if code in DENIED:
@@ -204,9 +215,9 @@ class SignIn(Credentials):
             return Denied("sts:AssumeRole denied", why, hint)
         if code == "ValidationError":
             return UsageError("sts:AssumeRole refused", why, _CORRECT_PROFILE)
-        return refusal("sts:AssumeRole", error, self._chain.renewal)
+        return convert_client_error("sts:AssumeRole", error, self._chain.renewal)
 
-    def _problem(self, error: Exception) -> tuple[str, str]:
+    def _explain_load_error(self, error: Exception) -> tuple[str, str]:
         """Return why a profile's credentials cannot be loaded, and the fix."""
         match error:
             case OSError():
@@ -223,4 +234,6 @@ class SignIn(Credentials):
 
 def chain_of(session: Session) -> ProfileChain:
     """Return the chain of profiles with which a session signs in."""
-    return ProfileChain.of(session.get_config_variable("profile") or "default", session.full_config["profiles"])
+    return ProfileChain.from_profile(
+        session.get_config_variable("profile") or "default", session.full_config["profiles"]
+    )

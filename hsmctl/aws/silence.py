@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any
 
 from hsmctl.aws.foreign_answers import iam_action
 from hsmctl.base.errors import TimedOut
-from hsmctl.base.time_limit import DEAD_FOR_SECONDS, SILENCE_SECONDS, current_limit, patience, timed_out
+from hsmctl.base.time_limit import DEAD_FOR_SECONDS, SILENCE_SECONDS, answer_timeout, current_limit, timed_out
 
 if TYPE_CHECKING:
     from botocore.awsrequest import AWSPreparedRequest
@@ -76,7 +76,7 @@ class Silences:
         limit = current_limit()
         if limit.typed is None:
             return SILENCE_SECONDS if self._has_answered else self._first_answer_seconds
-        silence = patience() if self._has_answered else SILENCE_SECONDS
+        silence = answer_timeout() if self._has_answered else SILENCE_SECONDS
         return min(silence, max(SHORTEST_WAIT, _SHARE_OF_LIMIT * limit.left))
 
     def _after_try(

@@ -35,7 +35,7 @@ def time_limit_error() -> Unreachable:
 
 
 @contextmanager
-def stopped_after(seconds: float) -> Iterator[None]:
+def stop_after(seconds: float) -> Iterator[None]:
     """Interrupt the `with` block after `seconds`, and raise Unreachable in that case."""
     try:
         with alarm(seconds, _TimeIsUp):

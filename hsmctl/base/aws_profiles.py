@@ -14,7 +14,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from hsmctl.base.errors import UsageError
-from hsmctl.base.home_paths import at_home
+from hsmctl.base.home_paths import expand_home
 
 _PROMPTING_KEYS = ("mfa_serial", "credential_process")
 """The settings with which signing in to a profile may prompt on the terminal."""
@@ -38,21 +38,21 @@ def aws_profiles(environ: Mapping[str, str]) -> set[str]:
 
     Raises UsageError if AWS's tools cannot read one of the files.
     """
-    return {"default", *_profiles(environ)}
+    return {"default", *_read_profiles(environ)}
 
 
-def described_profiles(environ: Mapping[str, str]) -> tuple[AwsProfile, ...]:
+def describe_profiles(environ: Mapping[str, str]) -> tuple[AwsProfile, ...]:
     """Return a description of each profile, in the order of the files.
 
     Raises UsageError if AWS's tools cannot read one of the files.
     """
-    profiles = _profiles(environ)
+    profiles = _read_profiles(environ)
     return tuple(
         AwsProfile(
             name=name,
             region=settings.get("region", ""),
             endpoint_url=settings.get("endpoint_url", ""),
-            sign_in=_sign_in(settings),
+            sign_in=_describe_sign_in(settings),
             prompts=any(
                 key in source_settings for key in _PROMPTING_KEYS for source_settings in _source_chain(name, profiles)
             ),
@@ -61,15 +61,15 @@ def described_profiles(environ: Mapping[str, str]) -> tuple[AwsProfile, ...]:
     )
 
 
-def _profiles(environ: Mapping[str, str]) -> dict[str, dict[str, str]]:
+def _read_profiles(environ: Mapping[str, str]) -> dict[str, dict[str, str]]:
     """Return the settings of both files by profile name. The credentials file overrides the other."""
     home = Path(environ.get("HOME") or Path.home())
-    config = at_home(environ.get("AWS_CONFIG_FILE") or home / ".aws/config")
-    credentials = at_home(environ.get("AWS_SHARED_CREDENTIALS_FILE") or home / ".aws/credentials")
+    config = expand_home(environ.get("AWS_CONFIG_FILE") or home / ".aws/config")
+    credentials = expand_home(environ.get("AWS_SHARED_CREDENTIALS_FILE") or home / ".aws/credentials")
     key_sections = _read_sections(credentials)
     profiles = dict[str, dict[str, str]]()
     for name, settings in (
-        *((_profile(section), values) for section, values in _read_sections(config).items()),
+        *((_profile_name(section), values) for section, values in _read_sections(config).items()),
         *key_sections.items(),
     ):
         if name:
@@ -85,7 +85,7 @@ def _source_chain(name: str, profiles: Mapping[str, Mapping[str, str]]) -> Itera
         name = settings.get("source_profile", "")
 
 
-def _sign_in(settings: Mapping[str, str]) -> str:
+def _describe_sign_in(settings: Mapping[str, str]) -> str:
     if "role_arn" in settings:
         return "role, MFA" if "mfa_serial" in settings else "role"
     if "sso_account_id" in settings:
@@ -117,7 +117,7 @@ def _read_sections(path: Path) -> dict[str, Mapping[str, str]]:
     return {name: parser[name] for name in parser.sections()}
 
 
-def _profile(section: str) -> str:
+def _profile_name(section: str) -> str:
     """Return the NAME of a section `[profile NAME]` or `[default]`; empty for any other section."""
     if section == "default":
         return section

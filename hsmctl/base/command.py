@@ -88,10 +88,10 @@ class Advice(str):
     """The plain strings and commands that make up the text; empty if it is a single piece."""
 
     def __add__(self, other: str) -> str:
-        return joined("", (self, other))
+        return join_text("", (self, other))
 
     def __radd__(self, other: str) -> str:
-        return joined("", (other, self))
+        return join_text("", (other, self))
 
     def __str__(self) -> str:
         return self
@@ -138,7 +138,7 @@ class Command(Advice):
         command.context = context
         return command
 
-    def changed(
+    def with_changes(
         self,
         *arguments: str,
         cluster: str | None = None,
@@ -161,7 +161,7 @@ class Command(Advice):
         A `key` or `token` command also inherits the --on and --crypto-user that the operator typed.
         """
         if self.context is not None and self.context.options == context.options:
-            return self.changed(context=context)  # which may know the cluster's name by now
+            return self.with_changes(context=context)  # which may know the cluster's name by now
         if self.context is not None:
             return self
         typed = context.typed
@@ -169,8 +169,8 @@ class Command(Advice):
             return self._repeat(typed, context)
         if typed is not None and typed.takes_token and self.takes_token:
             token_options = {option: typed.options[option] for option in _TOKEN_OPTIONS if option in typed.options}
-            return self.changed(options={**token_options, **self.options}, context=context)
-        return self.changed(context=context)
+            return self.with_changes(options={**token_options, **self.options}, context=context)
+        return self.with_changes(context=context)
 
     def _repeat(self, typed: Command, context: ShellContext) -> Command:
         """Return the command that the operator typed, with this command's arguments and options applied.
@@ -184,7 +184,7 @@ class Command(Advice):
             options.pop(_CONFIRM, None)
         elif _CONFIRM not in options:
             arguments = typed.arguments or arguments
-        return typed.changed(*arguments, cluster=self.cluster, options=options, context=context)
+        return typed.with_changes(*arguments, cluster=self.cluster, options=options, context=context)
 
     @property
     def takes_token(self) -> bool:
@@ -277,7 +277,7 @@ def begins_with_aws(text: str) -> bool:
     return isinstance(parts_of(text)[0], AwsCommand)
 
 
-def joined(separator: str, texts: Iterable[str]) -> str:
+def join_text(separator: str, texts: Iterable[str]) -> str:
     """Join the non-empty texts like `str.join`, but keep track of the commands in them."""
     parts: list[str] = []
     for text in filter(None, texts):
@@ -317,12 +317,12 @@ def advice_in_one_line(text: str) -> str:
             parts.append(" # " + part[clause.end() :])
         else:
             parts.append(part)
-    return joined("", parts)
+    return join_text("", parts)
 
 
 def change_commands(text: str, change: Callable[[Command], str]) -> str:
     """Return the text with each of its commands of hsmctl changed."""
-    return joined("", (change(part) if isinstance(part, Command) else part for part in parts_of(text)))
+    return join_text("", (change(part) if isinstance(part, Command) else part for part in parts_of(text)))
 
 
 def for_cluster(text: str, cluster: str | None) -> str:
@@ -330,7 +330,7 @@ def for_cluster(text: str, cluster: str | None) -> str:
 
     def name_cluster(command: Command) -> Command:
         if command.cluster == SAME_CLUSTER:
-            return command.changed(cluster=cluster)
+            return command.with_changes(cluster=cluster)
         return command
 
     return change_commands(text, name_cluster)
@@ -340,7 +340,7 @@ def fill_blank(text: str, blank: str, value: str) -> str:
     """Return the text with `value` in place of the placeholder `blank` in its commands' arguments."""
 
     def fill(command: Command) -> Command:
-        return command.changed(
+        return command.with_changes(
             *(value if isinstance(word, Blank) and word == blank else word for word in command.arguments)
         )
 
@@ -350,7 +350,7 @@ def fill_blank(text: str, blank: str, value: str) -> str:
 def in_context(text: str, context: ShellContext) -> str:
     """Return the text with commands that can be pasted into a shell; those that have a context keep it."""
     parts = (part.in_context(context) if isinstance(part, Command | AwsCommand) else part for part in parts_of(text))
-    return joined("", parts)
+    return join_text("", parts)
 
 
 def _words(

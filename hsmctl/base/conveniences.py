@@ -45,7 +45,7 @@ class Conveniences:
 
 
 ORDINARY = Conveniences()
-OF_THE_LAB = Conveniences(
+LAB_CONVENIENCES = Conveniences(
     poll_seconds=0.05,
     request_grace_seconds=90.0,
     first_answer_seconds=8.0,

@@ -148,7 +148,7 @@ class DeviceError(HsmctlError):
         return self.ckr in ("CKR_DEVICE_ERROR", "CKR_DEVICE_REMOVED", "CKR_SESSION_CLOSED")
 
 
-def described(description: Mapping[str, Any]) -> HsmctlError:
+def restore_error(description: Mapping[str, Any]) -> HsmctlError:
     """Rebuild an error from the result of `HsmctlError.describe`. The exit code selects its class."""
     kinds: tuple[type[HsmctlError], ...] = (UsageError, Unreachable, Denied, Conflict, Partial, DeviceError)
     kind = next((kind for kind in kinds if kind.exit_code == description.get("exit_code")), HsmctlError)
@@ -163,7 +163,7 @@ def reason(error: Exception) -> str:
 
 
 @contextmanager
-def explained(path: Path, cannot: str) -> Iterator[None]:
+def file_errors(path: Path, cannot: str) -> Iterator[None]:
     """Convert an OSError from reading or writing a file into an error of hsmctl.
 
     Raises Denied if permission is missing, and Unreachable for any other cause, such as a full disk.

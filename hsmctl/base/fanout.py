@@ -15,7 +15,7 @@ from typing import Generic, TypeVar
 from hsmctl.base.clock import Clock
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.evidence import Failed, Ok, Outcome
-from hsmctl.base.progress import PROGRESS, Activity, current_activity, followed
+from hsmctl.base.progress import PROGRESS, Activity, current_activity, record_activity
 from hsmctl.base.time_limit import end_of_limit, timed_out
 
 WORKERS = 32
@@ -61,7 +61,7 @@ class FanOut(Generic[Target, Value]):
             del self.waiting[index]
             yield index, outcome
 
-    def late(self, index: int) -> Failed:
+    def timeout_at(self, index: int) -> Failed:
         """Return the timeout outcome for the target at this index. Its error says how far the work got."""
         return Failed(timed_out(str(self._targets[index]), activity=self._activities[index]))
 
@@ -72,11 +72,11 @@ class FanOut(Generic[Target, Value]):
                 index = self._unstarted.get_nowait()
             except queue.Empty:
                 return
-            with followed(self._activities[index]):
-                self._answers.put((index, _outcome(self._work, self._targets[index])))
+            with record_activity(self._activities[index]):
+                self._answers.put((index, _capture_outcome(self._work, self._targets[index])))
 
 
-def each(
+def fan_out(
     targets: Sequence[Target], work: Callable[[Target], Value], *, clock: Clock, deadline: float | None = None
 ) -> Iterator[tuple[Target, Outcome[Value]]]:
     """Run `work` on all targets in parallel, and yield each target with its outcome as it arrives.
@@ -93,10 +93,10 @@ def each(
             PROGRESS.debug("%d of %d answered", len(targets) - len(running.waiting), len(targets))
         yield targets[index], outcome
     for index, target in running.waiting.items():
-        yield target, running.late(index)
+        yield target, running.timeout_at(index)
 
 
-def within(work: Callable[[], Value], what: str, *, clock: Clock, deadline: float | None = None) -> Value:
+def run_within(work: Callable[[], Value], what: str, *, clock: Clock, deadline: float | None = None) -> Value:
     """Run `work` on another thread, and return its result if it arrives by `deadline` (see `fan_out`).
 
     Otherwise raises Unreachable, and abandons the thread.
@@ -104,18 +104,18 @@ def within(work: Callable[[], Value], what: str, *, clock: Clock, deadline: floa
     Args:
         what: Names the work in the timeout error.
     """
-    ((_, outcome),) = each([what], lambda _: work(), clock=clock, deadline=deadline)
+    ((_, outcome),) = fan_out([what], lambda _: work(), clock=clock, deadline=deadline)
     if isinstance(outcome, Failed):
         raise outcome.error
     return outcome.value
 
 
-def late(target: object) -> Failed:
+def timeout_outcome(target: object) -> Failed:
     """Return the outcome of a target that did not answer in time."""
     return Failed(timed_out(str(target), activity=Activity()))
 
 
-def _outcome(work: Callable[[Target], Value], target: Target) -> Outcome[Value] | BaseException:
+def _capture_outcome(work: Callable[[Target], Value], target: Target) -> Outcome[Value] | BaseException:
     """Run the work and return its outcome. An unexpected exception is returned, or the thread would lose it."""
     try:
         return Ok(work(target))

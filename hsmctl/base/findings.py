@@ -11,7 +11,7 @@ from dataclasses import dataclass
 
 from hsmctl.base.errors import ExitCode
 from hsmctl.base.marks import Mark
-from hsmctl.base.scale import Level, Scale
+from hsmctl.base.scale import NagiosState, Scale
 
 
 class FindingLevel(Scale):
@@ -20,9 +20,9 @@ class FindingLevel(Scale):
     Unlike a severity, it also says that the item passed or could not be checked.
     """
 
-    BAD = "bad", Mark.BAD, Level.CRITICAL, ExitCode.NO
-    UNKNOWN = "unknown", Mark.UNREADABLE, Level.UNKNOWN, ExitCode.PARTIAL
-    WARN = "warn", Mark.ATTENTION, Level.WARNING
+    BAD = "bad", Mark.BAD, NagiosState.CRITICAL, ExitCode.NO
+    UNKNOWN = "unknown", Mark.UNREADABLE, NagiosState.UNKNOWN, ExitCode.PARTIAL
+    WARN = "warn", Mark.ATTENTION, NagiosState.WARNING
     OK = "ok", Mark.REPORTED
 
     @classmethod
@@ -31,15 +31,15 @@ class FindingLevel(Scale):
         return min(levels, key=lambda level: level.rank, default=default)
 
 
-class Severity(Scale):
+class RuleSeverity(Scale):
     """How much a rule of `posture` or `key lint` matters, worst first.
 
     It belongs to the rule, whether or not the rule passes.
     """
 
-    CRITICAL = "critical", Mark.BAD, Level.CRITICAL
-    HIGH = "high", Mark.BAD, Level.CRITICAL
-    MEDIUM = "medium", Mark.ATTENTION, Level.WARNING
+    CRITICAL = "critical", Mark.BAD, NagiosState.CRITICAL
+    HIGH = "high", Mark.BAD, NagiosState.CRITICAL
+    MEDIUM = "medium", Mark.ATTENTION, NagiosState.WARNING
     LOW = "low", Mark.ATTRIBUTES
 
 

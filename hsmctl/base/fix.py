@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from hsmctl.base.command import Command, joined
+from hsmctl.base.command import Command, join_text
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -22,7 +22,7 @@ class Fix:
     """What the command does, in a few words, if its name does not say so."""
 
     @classmethod
-    def of_hint(cls, hint: str) -> Fix:
+    def from_hint(cls, hint: str) -> Fix:
         """Convert an error's hint, which is either one command or a sentence."""
         if isinstance(hint, Command):
             return cls(command=hint)
@@ -33,7 +33,7 @@ class Fix:
 
     def __str__(self) -> str:
         """Return the sentence and the command as one text, in which the command is still a `Command`."""
-        return joined(": ", (self.says, self.command))
+        return join_text(": ", (self.says, self.command))
 
 
 NO_FIX = Fix()

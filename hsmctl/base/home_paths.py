@@ -6,7 +6,7 @@ import os
 from pathlib import Path
 
 
-def at_home(text: str | Path) -> Path:
+def expand_home(text: str | Path) -> Path:
     """Replace a leading `~` or `~user` with the home folder. As in a shell, an unknown `~user` stays."""
     try:
         return Path(os.path.expanduser(text))  # noqa: PTH111 - Path.expanduser fails for an unknown user

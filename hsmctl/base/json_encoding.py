@@ -9,7 +9,7 @@ from datetime import UTC, datetime
 from enum import Enum, IntEnum
 
 
-def encoded(value: object) -> object:
+def json_value(value: object) -> object:
     """Convert a value recursively to the types that `json.dumps` accepts.
 
     Bytes become hex, times RFC 3339 in UTC, and enumerations their value in lower case. Fields and keys keep their
@@ -23,18 +23,18 @@ def encoded(value: object) -> object:
         case None | str() | int() | float():
             return value
         case tuple() | list():
-            return [encoded(element) for element in value]
+            return [json_value(element) for element in value]
         case _ if is_dataclass(value) and not isinstance(value, type):
-            return {field.name: encoded(getattr(value, field.name)) for field in fields(value)}
+            return {field.name: json_value(getattr(value, field.name)) for field in fields(value)}
         case bytes():
             return value.hex()
         case datetime():
             return value.astimezone(UTC).isoformat().replace("+00:00", "Z")
         case Mapping():
-            return {str(name): encoded(element) for name, element in value.items()}
+            return {str(name): json_value(element) for name, element in value.items()}
     raise TypeError(f"no JSON for {type(value).__name__}")
 
 
-def indented(value: object) -> str:
+def json_text(value: object) -> str:
     """Return the value as JSON text that is indented by two spaces."""
-    return json.dumps(encoded(value), indent=2)
+    return json.dumps(json_value(value), indent=2)

@@ -13,7 +13,7 @@ from urllib.parse import urlsplit
 from hsmctl.base.errors import UsageError
 from hsmctl.base.settings import Context, ContextKind
 
-NAME_EMULATOR = "set endpoint_url as hsmctl lab context prints it, or remove emulator to use AWS"
+EMULATOR_ENDPOINT_HINT = "set endpoint_url as hsmctl lab context prints it, or remove emulator to use AWS"
 
 
 def is_loopback(url: str) -> bool:
@@ -45,7 +45,7 @@ def check_endpoint(context: Context) -> None:
         )
     if context.emulator and context.endpoint_url is not None and not is_local:
         why = f"it has emulator = true, but its endpoint {context.endpoint_url} is not localhost"
-        raise UsageError(f"context {context.name}", why, NAME_EMULATOR)
+        raise UsageError(f"context {context.name}", why, EMULATOR_ENDPOINT_HINT)
     if context.environment is ContextKind.AWS and is_local:
         raise UsageError(
             f"context {context.name}" if context.name else "AWS configuration",

@@ -84,7 +84,7 @@ SIGNATURE = FileKind(earlier=rb"((.{32}){8,32}|\x30\x81?.\x02.{40,140})\Z")
 
 
 @contextmanager
-def protecting(inputs: Iterable[Path], environ: Mapping[str, str], stdout: TextIO | None = None) -> Iterator[None]:
+def protect_inputs(inputs: Iterable[Path], environ: Mapping[str, str], stdout: TextIO | None = None) -> Iterator[None]:
     """Declare the running command's input files for the `with` block, so that no output replaces them.
 
     Args:

@@ -12,7 +12,7 @@ from fnmatch import fnmatch
 from pathlib import Path
 
 from hsmctl.base.errors import HsmctlError
-from hsmctl.base.home_paths import at_home
+from hsmctl.base.home_paths import expand_home
 
 _STATE_PATTERNS = (
     *("breaker.*", "completion.json", "history.sqlite*", "journal.jsonl*", "network-*.json", "ui.json", "ui.log"),
@@ -53,7 +53,7 @@ def _named_files(configuration: Path) -> Iterator[Path]:
     with suppress(HsmctlError):
         for text in _all_strings(toml_document(config_text(configuration), str(configuration))):
             with suppress(RuntimeError, ValueError):  # not a path
-                yield _real_path(configuration.parent / at_home(text))
+                yield _real_path(configuration.parent / expand_home(text))
 
 
 def _all_strings(value: object) -> Iterator[str]:

@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from hsmctl.base.errors import UsageError
-from hsmctl.base.text_file import decoded, read_bytes
+from hsmctl.base.text_file import decode_text, read_bytes
 
 _BOUNDARY = re.compile(r"-----(BEGIN|END) ([A-Z0-9#. ]{1,40})-----")
 _HEADER = re.compile(r"(?:Proc-Type|DEK-Info): *[\w,-]+", re.ASCII)
@@ -42,7 +42,7 @@ class PemBlock(NamedTuple):
 
 def text_of(data: bytes) -> str:
     """Decode a file's content as text; return an empty string if it is binary."""
-    text = decoded(data, "the file", strict=False).replace("\xa0", " ").rstrip("\0\x1a")
+    text = decode_text(data, "the file", strict=False).replace("\xa0", " ").rstrip("\0\x1a")
     return "" if _CONTROL.search(text) else text
 
 
@@ -65,7 +65,7 @@ def read_certificates(path: Path) -> str:
     data = read_bytes(path)
     blocks = [PemBlock("CERTIFICATE", data)] if _DER_CERTIFICATE.match(data) else pem_blocks(data, str(path))
     if not blocks:
-        return decoded(data, str(path), strict=False)
+        return decode_text(data, str(path), strict=False)
     certificates = "".join(block.pem.decode() for block in blocks if "CERTIFICATE" in block.label)
     if not certificates:
         is_bundle = blocks[0].label == "PKCS7"

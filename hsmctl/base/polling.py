@@ -12,7 +12,7 @@ from typing import TypeVar
 
 from hsmctl.base.clock import Clock
 from hsmctl.base.errors import Unreachable
-from hsmctl.base.time_limit import patience
+from hsmctl.base.time_limit import answer_timeout
 
 T = TypeVar("T")
 
@@ -23,7 +23,7 @@ Wait = Generator[str, None, T]
 """Yields a description of each state that was seen; returns the final value."""
 
 
-def until(
+def poll_until(
     look: Callable[[], T],
     done: Callable[[T], bool],
     says: Callable[[T], str],
@@ -41,7 +41,7 @@ def until(
         says: Describes a state, for the progress messages and the timeout error.
         every: The longest pause in seconds. Pauses start short and grow, so that a quick change is seen at once.
     """
-    seconds = patience(limit.total_seconds())
+    seconds = answer_timeout(limit.total_seconds())
     deadline = clock.monotonic() + seconds
     pause = min(_FIRST_PAUSE, every)
     while not done(value := look()):

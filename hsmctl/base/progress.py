@@ -17,7 +17,7 @@ from typing import TypeVar
 
 from hsmctl.base.clock import Clock
 from hsmctl.base.errors import TimedOut
-from hsmctl.base.text_format import counted_of, lasting
+from hsmctl.base.text_format import count_of_total, elapsed_text
 
 T = TypeVar("T")
 
@@ -52,14 +52,14 @@ class Tally:
     @property
     def says(self) -> str:
         """The progress as text: `read 4,000 of 10,000 keys`."""
-        return f"read {counted_of(len(self.items), self.total, self._noun)}"
+        return f"read {count_of_total(len(self.items), self.total, self._noun)}"
 
     @property
     def with_estimate(self) -> str:
         """The progress as text, followed by the estimated remaining time if that is known."""
         if self.seconds_to_go is None or self.seconds_to_go < 1:
             return self.says
-        return f"{self.says}, about {lasting(timedelta(seconds=self.seconds_to_go))} left"
+        return f"{self.says}, about {elapsed_text(timedelta(seconds=self.seconds_to_go))} left"
 
 
 class Activity:
@@ -70,7 +70,7 @@ class Activity:
 
     def __init__(self, outer: Activity | None = None) -> None:
         self._entries: list[str | Tally] = []
-        self._with_outer: tuple[Activity, ...] = (self, *outer._with_outer) if outer else (self,)
+        self._self_and_outer: tuple[Activity, ...] = (self, *outer._self_and_outer) if outer else (self,)
 
     @property
     def waiting_for(self) -> str:
@@ -90,9 +90,9 @@ class Activity:
         return max(listings, key=len, default=[])
 
     @contextmanager
-    def opened(self, entry: str | Tally) -> Iterator[None]:
+    def track(self, entry: str | Tally) -> Iterator[None]:
         """Record a wait or listing during the `with` block, in this activity and all enclosing ones."""
-        for activity in self._with_outer:
+        for activity in self._self_and_outer:
             activity._entries.append(entry)
         stays_open = False
         try:
@@ -102,7 +102,7 @@ class Activity:
             raise
         finally:
             if not stays_open:
-                for activity in self._with_outer:
+                for activity in self._self_and_outer:
                     activity._entries.remove(entry)
 
 
@@ -115,7 +115,7 @@ def current_activity() -> Activity:
 
 
 @contextmanager
-def followed(activity: Activity | None = None) -> Iterator[Activity]:
+def record_activity(activity: Activity | None = None) -> Iterator[Activity]:
     """Record the waits and listings of the `with` block in an activity, and yield that activity.
 
     By default it is a new one, nested in the current activity.
@@ -129,22 +129,22 @@ def followed(activity: Activity | None = None) -> Iterator[Activity]:
 
 
 @contextmanager
-def awaited(what: str) -> Iterator[None]:
+def waiting_on(what: str) -> Iterator[None]:
     """Record what the `with` block waits for, such as `cloudhsm-cli on app1`, for a timeout error."""
-    with current_activity().opened(what):
+    with current_activity().track(what):
         yield
 
 
 @contextmanager
-def tallied(noun: str, clock: Clock) -> Iterator[Tally]:
+def track_listing(noun: str, clock: Clock) -> Iterator[Tally]:
     """Yield a `Tally` to which the `with` block adds the pages of a listing. `noun` names one item."""
     tally = Tally(noun, clock)
-    with current_activity().opened(tally):
+    with current_activity().track(tally):
         yield tally
 
 
 @contextmanager
-def reported_if_slow(message: str) -> Iterator[None]:
+def report_if_slow(message: str) -> Iterator[None]:
     """Show the message as progress if the `with` block takes longer than `_SLOW_SECONDS`."""
     timer = threading.Timer(_SLOW_SECONDS, PROGRESS.debug, ("%s", message))
     timer.daemon = True

@@ -28,7 +28,7 @@ _FUZZY = "-f"
 _COMPARISON = re.compile(r"[<>=]")
 
 
-class Condition(NamedTuple):
+class FilterTerm(NamedTuple):
     """A term `property:value`, which the caller must test itself."""
 
     name: str
@@ -63,7 +63,7 @@ class Filter:
     """A parsed filter; the empty filter keeps all rows."""
 
     terms: tuple[_Term, ...] = ()
-    conditions: tuple[Condition, ...] = ()
+    conditions: tuple[FilterTerm, ...] = ()
     """The terms about properties; `keeps` and `selects` do not test them."""
     unfinished: tuple[str, ...] = ()
     """The terms without a value, which have no effect."""
@@ -81,7 +81,7 @@ class Filter:
             if word[0].strip() == _FUZZY:
                 continue
             if word["column"] in properties and word["column"] not in names:
-                conditions.append(Condition(word["column"], word["quoted"] or word["bare"] or "", not word["not"]))
+                conditions.append(FilterTerm(word["column"], word["quoted"] or word["bare"] or "", not word["not"]))
                 continue
             term = _parse_term(word, names, properties, fuzzy=fuzzy)
             if term.needle:
@@ -104,8 +104,8 @@ class Filter:
             random: The numbers of the columns whose values any text can match by chance, such as ids. They are searched
                 only by a term that names the column.
         """
-        whole = searchable(cells)
-        meaningful = searchable(cell for number, cell in enumerate(cells) if number not in random)
+        whole = searchable_text(cells)
+        meaningful = searchable_text(cell for number, cell in enumerate(cells) if number not in random)
         return all(term.keeps(meaningful if term.column is None else whole) for term in self.terms)
 
     def names_column(self, column: int) -> bool:
@@ -123,7 +123,7 @@ class Filter:
         return bool(self.terms or self.conditions)
 
 
-def searchable(cells: Iterable[str]) -> str:
+def searchable_text(cells: Iterable[str]) -> str:
     """Return the cells of a row as one string to search: in lower case, with one line for each column."""
     return "\n".join(cells).lower()
 

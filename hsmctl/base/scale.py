@@ -13,7 +13,7 @@ from hsmctl.base.errors import ExitCode
 from hsmctl.base.marks import Mark
 
 
-class Level(IntEnum):
+class NagiosState(IntEnum):
     """The state of a check for monitoring systems, and its exit code, as Nagios plugins define them.
 
     Every severity and verdict maps to one of these.
@@ -32,13 +32,17 @@ class Scale(StrEnum):
     """
 
     mark: Mark
-    level: Level
+    level: NagiosState
     exit_code: ExitCode
     rank: int
     """The position of the member in its scale, from 0. Each scale says whether it begins with the worst."""
 
     def __new__(
-        cls, word: str, mark: Mark = Mark.UNREADABLE, level: Level = Level.OK, exit_code: ExitCode = ExitCode.OK
+        cls,
+        word: str,
+        mark: Mark = Mark.UNREADABLE,
+        level: NagiosState = NagiosState.OK,
+        exit_code: ExitCode = ExitCode.OK,
     ) -> Self:
         """Make a member whose value is the word alone."""
         member = str.__new__(cls, word)
@@ -64,7 +68,7 @@ class OpenScale(Scale):
         member._name_ = "UNKNOWN"
         member._value_ = value
         member.mark = Mark.UNREADABLE
-        member.level = Level.UNKNOWN
+        member.level = NagiosState.UNKNOWN
         member.exit_code = ExitCode.PARTIAL
         member.rank = len(cls)
         return member

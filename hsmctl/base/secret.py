@@ -21,11 +21,11 @@ from typing import Self, assert_never, final
 from weakref import WeakValueDictionary
 
 from hsmctl.base.errors import Denied, Unreachable, UsageError
-from hsmctl.base.home_paths import at_home
+from hsmctl.base.home_paths import expand_home
 from hsmctl.base.password_flaws import looks_like_json, stray_characters
-from hsmctl.base.text_file import decoded, read_limited
+from hsmctl.base.text_file import decode_text, read_limited
 from hsmctl.base.text_format import shell_word
-from hsmctl.base.time_limit import SILENCE_SECONDS, more_time, patience
+from hsmctl.base.time_limit import SILENCE_SECONDS, answer_timeout, more_time
 
 _MASK = "•••"
 _ENCRYPTING_BACKENDS = frozenset({"SecretService", "libsecret", "kwallet", "macOS", "Windows"})
@@ -119,7 +119,7 @@ class Prompt(str):
         prompt.cluster = cluster
         return prompt
 
-    def repeated(self) -> Prompt:
+    def for_confirmation(self) -> Prompt:
         """Return the prompt that asks for the same secret a second time."""
         return Prompt(self.kind, self.owner, again=True, cluster=self.cluster)
 
@@ -128,10 +128,10 @@ class SecretCache:
     """Remembers secrets by source and prompt, so that the operator is not asked twice."""
 
     def __init__(self) -> None:
-        self._known: dict[tuple[Source, str], Secret] = {}
+        self._secrets: dict[tuple[Source, str], Secret] = {}
         self._descriptor_lock = threading.Lock()
 
-    def of(self, source: Source, prompt: Prompt, ask: Callable[[Prompt], Secret]) -> Secret:
+    def get_or_read(self, source: Source, prompt: Prompt, ask: Callable[[Prompt], Secret]) -> Secret:
         """Return the cached secret, or read it from its source.
 
         The prompt is part of the cache key and names the user, so two users never share a secret. A stored secret is
@@ -142,24 +142,24 @@ class SecretCache:
         is_descriptor = source.kind is SourceKind.FD
         key = (source, "" if is_descriptor else prompt)
         with self._descriptor_lock if is_descriptor else nullcontext():
-            cached = self._known.get(key)
+            cached = self._secrets.get(key)
             if cached is None or (cached.was_refused and source.kind not in _READ_ONCE):
                 secret = read_secret(source, lambda: ask(prompt), name=str(prompt))
                 if source.kind is not SourceKind.PROMPT:
                     secret.source = source
-                self._known[key] = secret
-            return self._known[key]
+                self._secrets[key] = secret
+            return self._secrets[key]
 
     def move(self, old: Source, new: Source) -> None:
         """File the cached secrets of the source `old` under the source `new`."""
-        for source, prompt in tuple(self._known):
+        for source, prompt in tuple(self._secrets):
             if source == old:
-                self._known[new, prompt] = self._known.pop((old, prompt))
+                self._secrets[new, prompt] = self._secrets.pop((old, prompt))
 
     def copy(self) -> SecretCache:
         """Return a cache that begins with the same secrets."""
         cache = SecretCache()
-        cache._known = dict(self._known)
+        cache._secrets = dict(self._secrets)
         return cache
 
     def forget_refused(self) -> bool:
@@ -167,23 +167,23 @@ class SecretCache:
 
         Returns whether there were any.
         """
-        typed = [secret for (source, _), secret in tuple(self._known.items()) if source.kind is SourceKind.PROMPT]
+        typed = [secret for (source, _), secret in tuple(self._secrets.items()) if source.kind is SourceKind.PROMPT]
         refused = [secret for secret in typed if secret.was_refused]
         self.discard(refused)
         return bool(refused)
 
     def discard(self, secrets: Collection[Secret]) -> None:
         """Drop exactly these `Secret` objects. An equal secret of another user stays."""
-        for key, cached in tuple(self._known.items()):
+        for key, cached in tuple(self._secrets.items()):
             if any(cached is secret for secret in secrets):
-                self._known.pop(key, None)
+                self._secrets.pop(key, None)
 
     def forget(self) -> None:
         """Drop all secrets, because the change has ended or a secret was refused."""
-        self._known.clear()
+        self._secrets.clear()
 
     def __repr__(self) -> str:
-        return f"Answers({len(self._known)})"
+        return f"Answers({len(self._secrets)})"
 
 
 _LIVE: WeakValueDictionary[int, Secret] = WeakValueDictionary()
@@ -287,7 +287,7 @@ def read_secret(
             service, user = source.where
             return _from_keyring(service, user)
         case SourceKind.COMMAND:
-            return _from_command(source, patience(seconds))
+            return _from_command(source, answer_timeout(seconds))
         case _:
             assert_never(source.kind)
 
@@ -304,7 +304,7 @@ def parse_source(raw: object, what: str, folder: Path) -> Source:
         case {"prompt": True, **rest} if not rest:
             return Source(SourceKind.PROMPT)
         case {"file": str(path), **rest} if path and not rest:
-            return Source(SourceKind.FILE, (str(folder / at_home(path)),))
+            return Source(SourceKind.FILE, (str(folder / expand_home(path)),))
         case {"fd": int(number), **rest} if not isinstance(number, bool) and number >= 0 and not rest:
             return Source(SourceKind.FD, (str(number),))
         case {"keyring": [str(service), str(user)], **rest} if not rest:
@@ -433,7 +433,7 @@ def _from_command(source: Source, seconds: float) -> Secret:
         raise UsageError(words[0], error.strerror or str(error), "correct the command in the context") from error
     if run.returncode:
         raise Denied(words[0], f"failed with exit code {run.returncode}", "run the command yourself to see why")
-    line = decoded(run.stdout, words[0]).partition("\n")[0]
+    line = decode_text(run.stdout, words[0]).partition("\n")[0]
     if source.exact:
         return _nonempty_secret(line, words[0])
     what = f"the output of {words[0]}"
@@ -447,7 +447,7 @@ def _from_text(raw: bytes, what: str) -> Secret:
     """Return the secret in a text file: one line, without a byte-order mark and line ends."""
     source = f"{EXACT_PREFIX}cat {shell_word(what)}"
     if_correct = f"if it is correct as it is, {_SET_SOURCE} {shell_word(source)}"
-    return _validate_secret(decoded(raw, what).rstrip("\n"), what, if_correct)
+    return _validate_secret(decode_text(raw, what).rstrip("\n"), what, if_correct)
 
 
 def _validate_secret(value: str, what: str, if_correct: str) -> Secret:

@@ -22,7 +22,7 @@ from hsmctl.base.command import (
     OptionAdvice,
     OptionValue,
     for_cluster,
-    joined,
+    join_text,
     option_values,
     parts_of,
 )
@@ -53,7 +53,7 @@ def restore_advice(record: Mapping[str, Any], cluster: str | None = None) -> Map
         cluster: The cluster for the commands that were stored without one (`SAME_CLUSTER`).
     """
     try:
-        texts = [joined("", map(_decode_part, parts)) for parts in record[_FIELD]]
+        texts = [join_text("", map(_decode_part, parts)) for parts in record[_FIELD]]
     except (AttributeError, KeyError, TypeError, ValueError):
         return record
     advice_by_text: dict[str, str] = {text: for_cluster(text, cluster) for text in texts if isinstance(text, Advice)}
@@ -125,7 +125,7 @@ def stored_commands(stored: str) -> str:
     """
     if isinstance(stored, Advice) or not _LINE.fullmatch(stored):
         return stored
-    return joined(" or ", map(_parse_command, _CHOICE.split(stored)))
+    return join_text(" or ", map(_parse_command, _CHOICE.split(stored)))
 
 
 def _parse_command(line: str) -> Command:

@@ -38,7 +38,7 @@ def read_text(path: Path, largest: int = LARGEST) -> str:
 
     Raises OSError if it cannot be read, and UsageError if it exceeds `largest` bytes or is not UTF-8 or UTF-16.
     """
-    return decoded(read_bytes(path, largest), str(path))
+    return decode_text(read_bytes(path, largest), str(path))
 
 
 def read_bytes(path: Path, largest: int = LARGEST) -> bytes:
@@ -61,7 +61,7 @@ def read_limited(stream: BinaryIO, name: str, largest: int = LARGEST) -> bytes:
     return data
 
 
-def decoded(data: bytes, name: str, *, strict: bool = True) -> str:
+def decode_text(data: bytes, name: str, *, strict: bool = True) -> str:
     """Decode a file's content, drop its byte-order mark, and convert all line ends to newlines.
 
     Raises UsageError if the encoding is not UTF-8 or UTF-16.

@@ -9,8 +9,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from datetime import UTC, datetime, timedelta
 
-_LABEL = 64
-_WORD = 480
+_LABEL_WIDTH = 64
+_LONGEST_WORD = 480
 """The length above which a word is cut. It exceeds any URI with a label that CloudHSM accepts (127 bytes)."""
 
 
@@ -49,16 +49,16 @@ def clock_time(now: datetime, moment: datetime) -> str:
     return f"{moment:%m-%d %H:%M}"
 
 
-def counted(number: int, noun: str) -> str:
+def pluralize(number: int, noun: str) -> str:
     """Format the number and its noun: `1 key`, `1,204 keys`."""
     return f"{number:,} {noun}{'' if number == 1 else 's'}"
 
 
-def counted_of(number: int, total: int | None, noun: str) -> str:
+def count_of_total(number: int, total: int | None, noun: str) -> str:
     """Format a number with its noun, and with the total if that is known: `5 of 12 objects`."""
     if total is None:
-        return counted(number, noun)
-    return f"{number:,} of {counted(total, noun)}"
+        return pluralize(number, noun)
+    return f"{number:,} of {pluralize(total, noun)}"
 
 
 def exact_size(size: int) -> str:
@@ -66,16 +66,16 @@ def exact_size(size: int) -> str:
     for unit, name in ((1024 * 1024, "MiB"), (1024, "KiB")):
         if size and not size % unit:
             return f"{size // unit:,} {name}"
-    return counted(size, "byte")
+    return pluralize(size, "byte")
 
 
-def numbered(noun: str, numbers: Sequence[int], most: int = 3) -> str:
+def list_numbers(noun: str, numbers: Sequence[int], most: int = 3) -> str:
     """Format the noun and the first of its numbers: `line 4`, `lines 4, 7, 9 and 12 more`."""
     more = f" and {len(numbers) - most:,} more" if len(numbers) > most else ""
     return f"{noun}{'' if len(numbers) == 1 else 's'} {', '.join(map(str, numbers[:most]))}{more}"
 
 
-def shortened(name: str, width: int) -> str:
+def shorten(name: str, width: int) -> str:
     """Return the name in at most `width` characters, cut in the middle, because ids differ at both ends."""
     if len(name) <= width:
         return name
@@ -83,21 +83,21 @@ def shortened(name: str, width: int) -> str:
     return f"{name[:head]}…{name[len(name) - (width - 1 - head) :]}"
 
 
-def brief(label: str) -> str:
+def short_label(label: str) -> str:
     """Return a label shortened for tables and sentences; labels can have thousands of characters."""
-    return shortened(label, _LABEL)
+    return shorten(label, _LABEL_WIDTH)
 
 
-def some(names: Sequence[str]) -> str:
+def list_names(names: Sequence[str]) -> str:
     """List the first three names and say how many more there are: `a, b, c and 2 more`."""
-    return printable(", ".join(map(brief, names[:3]))) + (f" and {len(names) - 3:,} more" if names[3:] else "")
+    return printable(", ".join(map(short_label, names[:3]))) + (f" and {len(names) - 3:,} more" if names[3:] else "")
 
 
-def clipped(line: str) -> str:
+def clip_long_words(line: str) -> str:
     """Return the line with very long words, such as URIs with long labels, cut in the middle."""
-    if len(line) <= _WORD:
+    if len(line) <= _LONGEST_WORD:
         return line
-    return " ".join(shortened(word, _WORD) for word in line.split(" "))
+    return " ".join(shorten(word, _LONGEST_WORD) for word in line.split(" "))
 
 
 def user_names(users: Sequence[str]) -> str:
@@ -142,7 +142,7 @@ def _in_dollar_quotes(char: str) -> str:
     return "".join(f"\\{byte:03o}" for byte in encoded)
 
 
-def lasting(time: timedelta) -> str:
+def elapsed_text(time: timedelta) -> str:
     """Format a length of time more precisely than `duration` does: `0.4 s`, `12 s`, `5 min`, `1 h 20 min`."""
     seconds = time.total_seconds()
     if seconds < 60:

@@ -75,7 +75,7 @@ def current_limit() -> TimeLimit:
 
 
 @contextmanager
-def limited_by(limit: TimeLimit) -> Iterator[None]:
+def apply_limit(limit: TimeLimit) -> Iterator[None]:
     """Put a time limit in force for the `with` block."""
     reset_token = _IN_FORCE.set(limit)
     try:
@@ -97,7 +97,7 @@ def end_of_limit(clock: Clock) -> float:
     return clock.monotonic() + seconds_left()
 
 
-def patience(silence: float = SILENCE_SECONDS) -> float:
+def answer_timeout(silence: float = SILENCE_SECONDS) -> float:
     """Return how many seconds to wait for one answer or state: `silence`, or the rest of a longer --timeout.
 
     A --timeout never shortens it, so that there is time to clean up after the limit.
@@ -110,7 +110,7 @@ def patience(silence: float = SILENCE_SECONDS) -> float:
 
 def deadline_for_answer(deadline: float = math.inf, silence: float = SILENCE_SECONDS) -> float:
     """Return the `time.monotonic` at which `answer_timeout` ends, or `deadline` if that is earlier."""
-    return min(deadline, time.monotonic() + patience(silence))
+    return min(deadline, time.monotonic() + answer_timeout(silence))
 
 
 def deadline_for_extras(clock: Clock, deadline: float | None = None) -> float:
@@ -123,7 +123,7 @@ def deadline_for_extras(clock: Clock, deadline: float | None = None) -> float:
     """
     now = clock.monotonic()
     seconds = seconds_left() if deadline is None else deadline - now
-    return now + min(patience(), max(0.0, seconds) / 2)
+    return now + min(answer_timeout(), max(0.0, seconds) / 2)
 
 
 def timed_out(what: str, *, silence: float | None = None, fix: str = "", activity: Activity | None = None) -> TimedOut:

@@ -33,7 +33,7 @@ from hsmctl.change.rules.precondition import WAITS_FOR
 from hsmctl.change.rules.step_secret import StepSecret
 from hsmctl.change.rules.uses import Uses
 from hsmctl.change.storage import Journal
-from hsmctl.change.surroundings import Surroundings
+from hsmctl.change.surroundings import NameMeanings
 
 _logger = logging.getLogger(__name__)
 
@@ -93,7 +93,7 @@ class Playbook:
     """The functions that check preconditions again, by `Precondition.key`."""
     looking: Callable[[], AbstractContextManager[Mapping[str, Reader]]] | None = None
     """Opens readers that share their connections for one round of checks; if None, `readers` are used."""
-    surroundings: Surroundings = field(default_factory=Surroundings)
+    surroundings: NameMeanings = field(default_factory=NameMeanings)
     """What the names of hosts, tokens and settings refer to in this process; `app/plans.py` sets it."""
     starting: Callable[[Plan], Plan] = lambda plan: plan
     """Gives the steps what was typed when the plan was confirmed, such as the reason for waiving a check.
@@ -109,7 +109,9 @@ class Playbook:
     check_result: Callable[[Plan, StepResults], None] = lambda _, __: None
     """Raises Partial if a finished operation has not achieved all that was asked; there is nothing to resume then."""
 
-    def guarding(self, action: str, key: str, reader: Reader, add_check: Callable[[Step, Plan], Step]) -> Playbook:
+    def with_required_check(
+        self, action: str, key: str, reader: Reader, add_check: Callable[[Step, Plan], Step]
+    ) -> Playbook:
         """Return a playbook in which no step of `action` runs without the check `key`, whoever planned it.
 
         Args:
@@ -132,16 +134,16 @@ class Playbook:
         steps = (record.step for record in operation.left if record.step.action in self.runners)
         return [self.runners[step.action].uses(step, operation.found) for step in steps]
 
-    def resumable(self, operation: Operation) -> Operation:
+    def prepare_resume(self, operation: Operation) -> Operation:
         """Return the operation with its steps upgraded, after checking that it may be resumed in this process.
 
         Raises Conflict if a remaining step would use other files, hosts or tokens than were planned.
         """
-        upgraded = self.upgraded(operation)
+        upgraded = self.upgrade_steps(operation)
         self.surroundings.check(upgraded, self.uses(upgraded))
         return upgraded
 
-    def upgraded(self, operation: Operation) -> Operation:
+    def upgrade_steps(self, operation: Operation) -> Operation:
         """Return the operation with each step completed by its runner's `upgrade`."""
         records = []
         for record in operation.steps:
@@ -151,7 +153,7 @@ class Playbook:
             records.append(record)
         return replace(operation, steps=tuple(records))
 
-    def look(self) -> AbstractContextManager[Mapping[str, Reader]]:
+    def open_readers(self) -> AbstractContextManager[Mapping[str, Reader]]:
         """Return a context manager that yields the readers for one round of checks."""
         if self.looking:
             return self.looking()
@@ -304,7 +306,7 @@ class OperationRun:
             preconditions = (*self.operation.plan.preconditions, *preconditions)
         try:
             self._check_state(step, results.get("cluster_id"))
-            with self.playbook.look() as readers:
+            with self.playbook.open_readers() as readers:
                 for position, precondition in enumerate(preconditions):
                     is_recent = position in check_times and began - check_times[position] < _CHECKS_REPEATED
                     if precondition.key and not is_recent:

@@ -19,7 +19,7 @@ from hsmctl.aws.session import Caller
 from hsmctl.base.clock import Clock
 from hsmctl.base.command import Command
 from hsmctl.base.errors import Conflict, Denied, UsageError
-from hsmctl.base.text_format import numbered, shell_word
+from hsmctl.base.text_format import list_numbers, shell_word
 from hsmctl.change.operation_run import OperationRun
 from hsmctl.change.operation_run import Playbook as Playbook
 from hsmctl.change.operation_run import Reader as Reader
@@ -68,7 +68,7 @@ class Operations:
             operation = new_operation(self.new_id(), plan)
             plan = replace(plan, meanings=playbook.surroundings.meanings(plan, playbook.uses(operation)))
             self._record(operation, "operation-started", caller=caller.arn, break_glass=break_glass, plan=plan)
-            yield from self._new_run(playbook.upgraded(operation), playbook).events()
+            yield from self._new_run(playbook.upgrade_steps(operation), playbook).events()
 
     def resume(self, operation_id: str, playbook: Playbook, *, confirmed: bool) -> Iterator[Event]:
         """Continue an open operation at its first unfinished step.
@@ -85,13 +85,13 @@ class Operations:
         caller = self._verify_caller(operation.plan)
         self._check_region(operation.plan)
         with self.locks.hold(operation.plan.target):
-            operation = playbook.resumable(self.open_one(operation_id))
+            operation = playbook.prepare_resume(self.find_open(operation_id))
             if operation.destructive and not confirmed:
                 hint = f"--confirm {shell_word(operation.confirmation)}"
                 raise UsageError(operation_id, "an unfinished step is destructive and must be confirmed again", hint)
             playbook.resuming(operation)
             self._record(operation, "operation-resumed", caller=caller.arn, break_glass=break_glass)
-            yield from self._new_run(playbook.upgraded(self.open_one(operation_id)), playbook).events()
+            yield from self._new_run(playbook.upgrade_steps(self.find_open(operation_id)), playbook).events()
 
     def abandon(self, operation_id: str, reason: str) -> Operation:
         """Close an open operation without undoing anything.
@@ -102,7 +102,7 @@ class Operations:
         """
         self.guard()
         with self.locks.hold(self.find(operation_id).plan.target):
-            operation = self.open_one(operation_id)
+            operation = self.find_open(operation_id)
             self._record(operation, "operation-abandoned", reason=reason)
         return self.find(operation_id)
 
@@ -141,7 +141,7 @@ class Operations:
             f"no operation {operation_id}", why, Command("operation list", cluster=None, options={"--all": True})
         )
 
-    def open_one(self, operation_id: str) -> Operation:
+    def find_open(self, operation_id: str) -> Operation:
         """Return the open operation with this id.
 
         Raises Conflict if the operation is not open.
@@ -170,14 +170,14 @@ class Operations:
         If the journal is damaged, a warning is added, because such an operation may be missing.
         """
         preconditions = (*map(self._blocking_precondition, self.open_on(plan)), *plan.preconditions)
-        return replace(plan, preconditions=preconditions, warnings=(*plan.warnings, *self.lost()))
+        return replace(plan, preconditions=preconditions, warnings=(*plan.warnings, *self.damage_warnings()))
 
-    def lost(self) -> tuple[str, ...]:
+    def damage_warnings(self) -> tuple[str, ...]:
         """Return a warning if lines of the journal are damaged, so that operations may be missing; else nothing."""
         damaged_lines = self.journal.damaged()
         if not damaged_lines:
             return ()
-        what = f"the journal is damaged in {numbered('line', damaged_lines)}"
+        what = f"the journal is damaged in {list_numbers('line', damaged_lines)}"
         return (f"{what}: an open operation may be missing; see " + Command("doctor", cluster=None),)
 
     def holder(self, operation: Operation) -> int | None:

@@ -17,7 +17,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from hsmctl.base.errors import Denied, HsmctlError, Partial, explained
+from hsmctl.base.errors import Denied, HsmctlError, Partial, file_errors
 from hsmctl.base.polling import Wait
 from hsmctl.base.settings import Context, Settings
 from hsmctl.base.settings.clusters import unassigned_clients
@@ -53,24 +53,24 @@ class SavedContext(Inputs):
         path = settings.lab_home / "context.toml" if name == LAB else config_path(environ)
         return cls(file=str(path.absolute()), context=name)
 
-    def check(self, new: NewSettings) -> None:
+    def check(self, new_settings: NewSettings) -> None:
         """Raise an error unless the settings can be saved; nothing is written."""
         from hsmctl.base.settings.editor import ConfigFile
 
         path = Path(self.file)
-        with explained(path, "read"):
+        with file_errors(path, "read"):
             mode = path.stat().st_mode
         if not (stat.S_ISREG(mode) and mode & stat.S_IWUSR and os.access(path.resolve().parent, os.W_OK)):
             raise Denied(self.file, "it cannot be changed", "omit --save")
-        self._edit(ConfigFile(path, config_text(path)), new)
+        self._edit(ConfigFile(path, config_text(path)), new_settings)
 
-    def save(self, new: NewSettings) -> None:
+    def save(self, new_settings: NewSettings) -> None:
         """Write the settings."""
-        from hsmctl.base.settings.editor import editing
+        from hsmctl.base.settings.editor import edit_config
 
-        self.check(new)  # the editor would create a missing file
-        with editing(Path(self.file)) as file:
-            self._edit(file, new)
+        self.check(new_settings)  # the editor would create a missing file
+        with edit_config(Path(self.file)) as file:
+            self._edit(file, new_settings)
 
     def _edit(self, file: ConfigFile, new_settings: NewSettings) -> None:
         if new_settings.removes and new_settings.section:

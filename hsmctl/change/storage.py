@@ -16,7 +16,7 @@ from datetime import datetime
 from typing import Protocol
 
 from hsmctl.base.errors import HsmctlError
-from hsmctl.change.rules.summary import Summary
+from hsmctl.change.rules.summary import JournalSummary
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -52,7 +52,7 @@ class Journal(Protocol):
         """Write one record durably."""
         ...
 
-    def summary(self) -> Summary:
+    def summary(self) -> JournalSummary:
         """Return the open operations and the other records that still matter, without reading all records."""
         ...
 

@@ -21,7 +21,7 @@ THIS_MACHINE = "this machine"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Surroundings:
+class NameMeanings:
     """Functions that say what the name of a client host, token or setting refers to in this process.
 
     Each meaning is a text without secrets, and empty for an unknown name. One that ends with `THIS_MACHINE` refers to

@@ -22,7 +22,7 @@ from hsmctl.cli.session import Session
 from hsmctl.cli.verb import passphrase_file_option
 from hsmctl.host.approval import AdminAccess
 from hsmctl.host.bundle_file import BUNDLE
-from hsmctl.host.rules.key_place import planned_key
+from hsmctl.host.rules.key_place import normalize_key_place
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -41,18 +41,18 @@ class AdminOptions:
     def resolve(self, session: Session) -> tuple[Cluster, AdminAccess]:
         """Return the cluster, and the access to it through --client or the first host that serves it."""
         connection = session.connection
-        cluster = connection.account.only(self.cluster)
-        host = self.client or connection.console.speaker(cluster.cluster_id)
+        cluster = connection.account.cluster_or_only(self.cluster)
+        host = self.client or connection.console.chosen_host(cluster.cluster_id)
         return cluster, self.access(session, cluster.cluster_id, host)
 
     def access(self, session: Session, cluster_id: str, host: str) -> AdminAccess:
         """Return how the admin reaches a cluster through a host, with the typed key or else the context's."""
         admin_keys = session.connection.context_of(cluster_id).admin_keys
-        admin_key = self.admin_key or planned_key(admin_keys.get(self.admin.lower(), ""))
+        admin_key = self.admin_key or normalize_key_place(admin_keys.get(self.admin.lower(), ""))
         return AdminAccess(cluster_id=cluster_id, host=host, admin=self.admin, admin_key=admin_key, bundle=self.bundle)
 
 
-def through(*, approved: bool = True, admin: bool = True) -> Callable[[Callable[..., int]], Callable[..., int]]:
+def admin_options(*, approved: bool = True, admin: bool = True) -> Callable[[Callable[..., int]], Callable[..., int]]:
     """Return a decorator that adds these options to a command, which gets them as its parameter `reach`.
 
     Args:
@@ -75,7 +75,7 @@ def through(*, approved: bool = True, admin: bool = True) -> Callable[[Callable[
                 cluster=cluster,
                 client=client,
                 admin=admin,
-                admin_key=planned_key(admin_key),
+                admin_key=normalize_key_place(admin_key),
                 bundle=absolute(bundle),
             )
             if reach.bundle:

@@ -23,7 +23,7 @@ import click
 
 from hsmctl.base.command import Command
 from hsmctl.base.errors import Denied, ExitCode, HsmctlError, UsageError
-from hsmctl.base.text_format import clipped, lasting, shell_word
+from hsmctl.base.text_format import clip_long_words, elapsed_text, shell_word
 from hsmctl.change.rules.client_options import ALLOW_STALE, ClientOptions
 from hsmctl.change.rules.event import Event, OperationFinished, OperationStarted, StepDone, StepProgress, StepStarted
 from hsmctl.change.rules.interlock import SafetyCheck
@@ -154,7 +154,7 @@ def run_change(
         reads_ahead: Whether to start at once the reads that the plan's warnings and safety checks need. Use it only if
             the plan is certain to concern a cluster.
     """
-    begin(session, options, reads_ahead=reads_ahead)
+    begin_change(session, options, reads_ahead=reads_ahead)
     connection = session.connection
     plan = make()
     if session.hand_over is not None:
@@ -175,15 +175,15 @@ def run_change(
     check_preconditions(displayed_plan)
     if plan.destructive:
         why = confirmation_reason(plan.steps)
-        confirm(clipped(plan.title), plan.confirmation, options.confirm, why, plan.confirming_ids)
+        confirm(clip_long_words(plan.title), plan.confirmation, options.confirm, why, plan.confirming_ids)
     elif plan.confirmed_by:
-        confirm(clipped(plan.title), plan.confirmation, options.confirm, "it changes the cluster")
+        confirm(clip_long_words(plan.title), plan.confirmation, options.confirm, "it changes the cluster")
     events = connection.operations.apply(plan, session.playbook(connection, plan.noun))
     if finish is not None:
         return finish(plan, events)
     finished = run_with_progress(session, events)
     warnings = settle_settings(session, plan, save=False)
-    return session.show(CHANGE, completed(session, finished, plan), region=plan.region, warnings=warnings)
+    return session.show(CHANGE, change_result(session, finished, plan), region=plan.region, warnings=warnings)
 
 
 def _say_plan(session: Session, plan: Plan) -> None:
@@ -195,7 +195,7 @@ def _say_plan(session: Session, plan: Plan) -> None:
     else:
         lines = short_plan_lines(runnable_plan, names, left_out=runnable_plan.unmet[:1])
     for line in lines:
-        session.out.say(clipped(line))
+        session.out.say(clip_long_words(line))
 
 
 def _add_settings_step_or_advice(session: Session, options: ChangeOptions, plan: Plan) -> Plan:
@@ -233,12 +233,12 @@ def settle_settings(session: Session, plan: Plan, *, save: bool) -> tuple[str, .
     return ()
 
 
-def completed(session: Session, finished: OperationFinished, plan: Plan) -> CompletedChange:
+def change_result(session: Session, finished: OperationFinished, plan: Plan) -> CompletedChange:
     """Return the result of a change, with the command to run next."""
     return change_document(finished, plan, session.next_command(session, plan, finished.found))
 
 
-def begin(session: Session, options: ChangeOptions, *, reads_ahead: bool = False) -> None:
+def begin_change(session: Session, options: ChangeOptions, *, reads_ahead: bool = False) -> None:
     """Refuse a change that the context or the account does not allow, before a plan is made."""
     connection = session.connection
     connection.break_glass = options.break_glass
@@ -289,14 +289,14 @@ def run_with_progress(
     reporter = _ProgressReporter(session, headings)
     try:
         for event in events:
-            reporter.tell(event)
+            reporter.report_event(event)
             if isinstance(event, OperationFinished):
                 return event
     except KeyboardInterrupt:
-        reporter.say_how_to_follow("interrupted; requests already sent to AWS continue")
+        reporter.say_how_to_resume("interrupted; requests already sent to AWS continue")
         raise
     except HsmctlError:
-        reporter.say_how_to_follow("not finished")
+        reporter.say_how_to_resume("not finished")
         raise
     finally:
         if isinstance(events, Generator):
@@ -305,7 +305,7 @@ def run_with_progress(
     raise HsmctlError("the operation ended without a result")
 
 
-def waited(session: Session, states: Generator[str, None, T]) -> T:
+def wait_with_progress(session: Session, states: Generator[str, None, T]) -> T:
     """Run a waiting generator to its end, print each new state that it yields, and return its result.
 
     Raises Unreachable if the time limit has passed.
@@ -341,7 +341,7 @@ class _ProgressReporter:
     _shown_at: timedelta = field(default_factory=timedelta)
     """How long the current step had been running when that message was shown."""
 
-    def tell(self, event: Event) -> None:
+    def report_event(self, event: Event) -> None:
         """Print the line for one event of the operation, if it needs one."""
         match event:
             case OperationStarted(operation_id, plan):
@@ -392,7 +392,7 @@ class _ProgressReporter:
             operation = connection.operations.find(self.operation_id)
             self.session.out.risk = self.session.playbook(connection, self._plan.noun).risk(operation)
 
-    def say_how_to_follow(self, why: str) -> None:
+    def say_how_to_resume(self, why: str) -> None:
         """If the operation is still open, say how to resume it."""
         operations = self.session.connection.operations
         if self.operation_id and operations.find(self.operation_id).state is OperationState.OPEN:
@@ -405,7 +405,7 @@ class _ProgressReporter:
             self._say(f"  step {number:,} of {len(self._plan.steps):,}")
 
     def _say(self, line: str) -> None:
-        self.session.out.say(clipped(self.session.out.runnable(line)))
+        self.session.out.say(clip_long_words(self.session.out.runnable(line)))
 
 
 def _duration_note(elapsed: timedelta, usual: timedelta | None) -> str:
@@ -413,8 +413,8 @@ def _duration_note(elapsed: timedelta, usual: timedelta | None) -> str:
     if elapsed.total_seconds() < 1:
         return ""
     if usual:
-        return f" ({lasting(elapsed)}, usually {lasting(usual)})"
-    return f" ({lasting(elapsed)})"
+        return f" ({elapsed_text(elapsed)}, usually {elapsed_text(usual)})"
+    return f" ({elapsed_text(elapsed)})"
 
 
 OPTIONS: Mapping[str, tuple[SafetyCheck, ...]] = {

@@ -14,7 +14,7 @@ from datetime import timedelta
 from hsmctl.base.cluster_names import ClusterNames
 from hsmctl.base.command import advice_lines
 from hsmctl.base.marks import Mark
-from hsmctl.base.text_format import clipped, lasting
+from hsmctl.base.text_format import clip_long_words, elapsed_text
 from hsmctl.change.rules.event import OperationFinished
 from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step, finality
 from hsmctl.change.rules.plan_checks import fold_checks
@@ -230,7 +230,7 @@ def _closing_lines(plan: PlanShown) -> Iterator[str]:
 def _step_line(step: StepRow) -> str:
     text = f"{step.number} {step.says}"
     if step.usual_seconds:
-        text += f" (usually {lasting(timedelta(seconds=step.usual_seconds))})"
+        text += f" (usually {elapsed_text(timedelta(seconds=step.usual_seconds))})"
     if step.effect == Effect.DESTROY:
         return f"{Mark.ATTENTION.glyph} {text} ({finality(step.undo_days, step.undone_by)})"
     return f"  {text}"
@@ -263,7 +263,7 @@ def plan_view(plan: Plan, runnable: Callable[[Plan], Plan]) -> View[PlanShown]:
         if page.wide:
             yield from _dry_run_lines(document, page)
             return
-        yield from map(clipped, short_plan_lines(runnable(summarize_plan(plan)), page.clusters))
+        yield from map(clip_long_words, short_plan_lines(runnable(summarize_plan(plan)), page.clusters))
         yield _how_to_apply(document)
         if is_summarized(plan):
             yield "To list every key, add -o wide"

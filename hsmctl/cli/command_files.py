@@ -1,7 +1,7 @@
 """Keeps a command from overwriting its own input files.
 
-`verb` runs every command inside `checked_files`, which finds the input and output files among the command's parameters.
-The rules for output files are in `base/output_files.py`.
+`verb` runs every command inside `guard_command_files`, which finds the input and output files among the command's
+parameters. The rules for output files are in `base/output_files.py`.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from pathlib import Path
 import click
 
 from hsmctl.base.errors import UsageError
-from hsmctl.base.output_files import STANDARD_OUTPUT, FileKind, check_outputs, protecting
+from hsmctl.base.output_files import STANDARD_OUTPUT, FileKind, check_outputs, protect_inputs
 from hsmctl.cli.parameters import Completed, OutputPath
 from hsmctl.cli.session import Session
 
@@ -23,7 +23,7 @@ _PATH_ONLY_OPTIONS = ("-out", "--bundle", "--file")
 
 
 @contextmanager
-def checked_files(ctx: click.Context, session: Session) -> Iterator[None]:
+def guard_command_files(ctx: click.Context, session: Session) -> Iterator[None]:
     """Check the command's output files, and protect its input files while it runs.
 
     Outputs are the parameters of type `OutputPath`. Any other path or free text counts as a possible input, which
@@ -45,14 +45,14 @@ def checked_files(ctx: click.Context, session: Session) -> Iterator[None]:
             inputs += paths
     environ = session.environ or os.environ
     if all(path != STANDARD_OUTPUT for path, _ in outputs):
-        with protecting(inputs, environ):
+        with protect_inputs(inputs, environ):
             check_outputs(*outputs)
             yield
         return
     stdout = session.out.stdout
     session.out.stdout = session.out.stderr
     try:
-        with protecting(inputs, environ, stdout):
+        with protect_inputs(inputs, environ, stdout):
             check_outputs(*outputs)
             yield
     finally:

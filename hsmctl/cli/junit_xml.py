@@ -11,13 +11,14 @@ from collections.abc import Mapping, Sequence
 from datetime import datetime
 from xml.etree.ElementTree import Element, SubElement, indent, tostring
 
+from hsmctl.base.scale import NagiosState
 from hsmctl.base.text_format import printable
-from hsmctl.cli.view import Case, Check, Level, Origin
+from hsmctl.cli.view import AnswerOrigin, Case, MonitoringResult
 
-_TAGS = {Level.CRITICAL: "failure", Level.WARNING: "failure", Level.UNKNOWN: "error"}
+_TAGS = {NagiosState.CRITICAL: "failure", NagiosState.WARNING: "failure", NagiosState.UNKNOWN: "error"}
 
 
-def junit_xml(name: str, check: Check, origin: Origin, now: datetime) -> str:
+def junit_xml(name: str, check: MonitoringResult, origin: AnswerOrigin, now: datetime) -> str:
     """Return the XML document of a check; its first test case is the verdict.
 
     Args:

@@ -30,8 +30,8 @@ def key_replicas(session: Session, cluster_id: str | None, user: str = "") -> tu
         raise no_token_error(context, cluster_id, missing)
     account = session.account()
     if session.reads_once:
-        account.described()  # one request serves both the library's check and the lookup below
-    return session.connection.key_replicas(account.only(cluster_id), user)
+        account.describe_clusters()  # one request serves both the library's check and the lookup below
+    return session.connection.key_replicas(account.cluster_or_only(cluster_id), user)
 
 
 def use_only_host(session: Session, host: str, replicas: Sequence[Replica], user: str) -> tuple[Replica, ...]:
@@ -59,7 +59,7 @@ def use_only_host(session: Session, host: str, replicas: Sequence[Replica], user
         raise UsageError(
             f"cannot use --client {host}", "the token is not on that host", "name a cluster with --cluster"
         )
-    return connection.key_replicas(connection.account.anywhere(cluster_ids.pop()), user)
+    return connection.key_replicas(connection.account.find_in_any_region(cluster_ids.pop()), user)
 
 
 def token_or_cluster(session: Session, name: str) -> str:

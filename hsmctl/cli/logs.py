@@ -31,7 +31,7 @@ class RedactingFormatter(logging.Formatter):
         return "\n".join(map(printable, redacted(super().format(record)).split("\n")))
 
 
-class _Handler(logging.StreamHandler[TextIO]):
+class _LogHandler(logging.StreamHandler[TextIO]):
     """Writes a record after erasing the progress line, so that the two do not mix."""
 
     def emit(self, record: logging.LogRecord) -> None:
@@ -49,7 +49,7 @@ def configure(verbosity: int, stream: TextIO) -> None:
     root = logging.getLogger()
     for old_handler in [handler for handler in root.handlers if isinstance(handler.formatter, RedactingFormatter)]:
         root.removeHandler(old_handler)
-    handler = _Handler(stream)
+    handler = _LogHandler(stream)
     handler.setFormatter(RedactingFormatter("%(levelname)s %(name)s: %(message)s"))
     root.addHandler(handler)
     root.setLevel(logging.WARNING)

@@ -21,9 +21,9 @@ def show_page(session: Session, name: str) -> int:
     """Print a page of the manual, or a named section."""
     text = manual_text(name)
     if session.out.stdout.isatty():
-        from hsmctl.cli.markdown_text import rendered
+        from hsmctl.cli.markdown_text import render_markdown
 
-        text = rendered(text, min(shutil.get_terminal_size().columns - 1, USUAL_WIDTH))
+        text = render_markdown(text, min(shutil.get_terminal_size().columns - 1, USUAL_WIDTH))
     return show_text(session, text)
 
 
@@ -34,7 +34,7 @@ def show_text(session: Session, text: str) -> int:
     """
     LINE.end()
     out = session.out
-    text = out.adapted(text.removesuffix("\n"))
+    text = out.adapt_to_stdout(text.removesuffix("\n"))
     if out.stdout.isatty() and text.count("\n") + 1 >= shutil.get_terminal_size().lines:
         with alarm_paused():
             click.echo_via_pager(text)

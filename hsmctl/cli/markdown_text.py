@@ -22,7 +22,7 @@ _NARROWEST = 20
 """A table column is not shrunk below this width."""
 
 
-def rendered(markdown: str, columns: int) -> str:
+def render_markdown(markdown: str, columns: int) -> str:
     """Return the text laid out for a terminal of this width, with ANSI escape sequences for its styles."""
     tree = SyntaxTreeNode(MarkdownIt("commonmark").enable("table").parse(markdown))
     blocks = [list(_block_lines(node, columns)) for node in tree.children]

@@ -26,13 +26,14 @@ import click
 from hsmctl.base.cluster_names import ClusterNames
 from hsmctl.base.command import ShellContext, advice_lines
 from hsmctl.base.errors import DeviceError, ExitCode, HsmctlError, Unreachable, UsageError
-from hsmctl.base.json_encoding import encoded, indented
+from hsmctl.base.json_encoding import json_text, json_value
 from hsmctl.base.marks import Mark
-from hsmctl.base.text_format import clipped, printable
+from hsmctl.base.scale import NagiosState
+from hsmctl.base.text_format import clip_long_words, printable
 from hsmctl.cli.progress_line import LINE
 from hsmctl.cli.suggestions import with_runnable_commands
 from hsmctl.cli.table import Heading
-from hsmctl.cli.view import Check, Level, Origin, Page, View
+from hsmctl.cli.view import AnswerOrigin, MonitoringResult, Page, View
 
 T = TypeVar("T")
 
@@ -103,7 +104,7 @@ class Output:
             _compile_query(self.query)
 
     def answer(
-        self, view: View[T], document: T, origin: Origin, now: datetime, warnings: tuple[str, ...], code: int
+        self, view: View[T], document: T, origin: AnswerOrigin, now: datetime, warnings: tuple[str, ...], code: int
     ) -> int:
         """Write the document in the chosen format, and return `code`, or the Nagios state for `-o nagios`."""
         if self.risk and self.format in (Format.TABLE, Format.WIDE):
@@ -127,12 +128,12 @@ class Output:
 
                 self.write(junit_xml(view.name, _verdict(view, document), origin, now))
             case Format.JSON | Format.JSONL if self.query is not None:
-                self._write_matches(_compile_query(self.query)(encoded(document)))
+                self._write_matches(_compile_query(self.query)(json_value(document)))
             case Format.JSON:
-                self.write(indented(envelope(view, document, origin, now, warnings)))
+                self.write(json_text(envelope(view, document, origin, now, warnings)))
             case Format.JSONL:
                 for element in view.items(document):
-                    self.write(json.dumps(encoded(element)))
+                    self.write(json.dumps(json_value(element)))
             case Format.NAME:
                 self.text(view.names(document))
                 self._warn(warnings)
@@ -154,7 +155,7 @@ class Output:
         return with_runnable_commands(document, self.shell_context(), self.cluster, in_one_line=in_one_line)
 
     @contextmanager
-    def diverted(self, stream: BinaryIO) -> Iterator[None]:
+    def redirect_to(self, stream: BinaryIO) -> Iterator[None]:
         """Write answers to this stream instead of standard output."""
         original_stdout = self.stdout
         self.stdout = io.TextIOWrapper(stream, "utf-8", newline="\n")
@@ -205,7 +206,7 @@ class Output:
             return nullcontext()
         return LINE.shown(title, self.stderr, self._line_adapter(self.stderr))
 
-    def adapted(self, text: str) -> str:
+    def adapt_to_stdout(self, text: str) -> str:
         """Return a text of hsmctl's own without the styles and characters that standard output does not support."""
         from hsmctl.cli.terminal_text import ascii_only
 
@@ -234,14 +235,14 @@ class Output:
         if self.format is Format.NAGIOS:
             if hint:
                 message += f", next: {hint}"
-            self._status(Level.UNKNOWN, message, {}, lab=lab)
-            return Level.UNKNOWN
+            self._write_nagios_line(NagiosState.UNKNOWN, message, {}, lab=lab)
+            return NagiosState.UNKNOWN
         if self.format in (Format.JSON, Format.JSONL):
             fields = {"code": _error_code(error, code), "message": message, "hint": hint or None, "exit": int(code)}
             self.stderr.write(json.dumps({"error": fields}) + "\n")
             return code
         self.say_risk()
-        self.say(clipped(f"hsmctl: {self.runnable(str(error))}"))
+        self.say(clip_long_words(f"hsmctl: {self.runnable(str(error))}"))
         if hint:
             self._say_hint(hint)
         return code
@@ -278,7 +279,7 @@ class Output:
             for element in matches:
                 self.write(json.dumps(element))
         else:
-            self.write(indented(matches))
+            self.write(json_text(matches))
 
     def _write_table(self, view: View[T], document: T, now: datetime) -> None:
         """Write a table or details; if there is nothing to show, say so on standard error."""
@@ -290,11 +291,11 @@ class Output:
         )
         self.text(line for line in lines if self.headings or not isinstance(line, Heading))
 
-    def _write_nagios_result(self, check: Check, *, lab: bool) -> int:
-        self._status(check.level, check.says, check.figures, lab=lab)
+    def _write_nagios_result(self, check: MonitoringResult, *, lab: bool) -> int:
+        self._write_nagios_line(check.level, check.says, check.figures, lab=lab)
         return check.level
 
-    def _status(self, level: Level, says: str, figures: Mapping[str, int], *, lab: bool) -> None:
+    def _write_nagios_line(self, level: NagiosState, says: str, figures: Mapping[str, int], *, lab: bool) -> None:
         """Write a Nagios line; `|` separates the performance data, so it cannot be part of the text."""
         line = f"{self.service} {level.name} - {says}".replace("|", "/")
         if lab:
@@ -357,7 +358,9 @@ def _escape_controls(line: str) -> str:
     return printable(line.expandtabs())
 
 
-def envelope(view: View[T], document: T, origin: Origin, now: datetime, warnings: tuple[str, ...]) -> dict[str, object]:
+def envelope(
+    view: View[T], document: T, origin: AnswerOrigin, now: datetime, warnings: tuple[str, ...]
+) -> dict[str, object]:
     """Return the JSON object that wraps an answer with its schema, time, origin and warnings."""
     return {
         "schema": f"hsmctl/{view.schema}",
@@ -402,7 +405,7 @@ def _error_code(error: HsmctlError, code: int) -> str:
     return ExitCode(code).name.lower()
 
 
-def _verdict(view: View[T], document: T) -> Check:
+def _verdict(view: View[T], document: T) -> MonitoringResult:
     """Return the document's result for the monitoring formats, which only checks have."""
     if view.check is None:
         raise UsageError(view.schema, "it is not a check", "-o json")

@@ -110,7 +110,7 @@ class ProgramLine(click.Argument):
     def __init__(self, names: Sequence[str]) -> None:
         super().__init__(names, nargs=-1, required=False, metavar="[-- COMMAND...]")
 
-    def take_off(self, ctx: click.Context, words: Sequence[str]) -> list[str]:
+    def split_off_program(self, ctx: click.Context, words: Sequence[str]) -> list[str]:
         """Store the words after `--` in the click context, and return the words before it."""
         own_words = list(takewhile(lambda word: word != "--", words))
         ctx.meta[_PROGRAM_LINE] = words[len(own_words) + 1 :]
@@ -171,7 +171,7 @@ def named_for_help(option: click.Option) -> click.Option:
     return renamed
 
 
-def other_way(parameters: Sequence[click.Parameter]) -> click.Parameter | None:
+def alternative_parameter(parameters: Sequence[click.Parameter]) -> click.Parameter | None:
     """Return a second parameter for the cluster or the output file: an option for an argument, or the reverse.
 
     An added argument comes last, so a command with optional or repeated arguments gets none. Return None if there is no

@@ -18,7 +18,7 @@ from typing import TextIO
 
 from hsmctl.base.marks import Mark
 from hsmctl.base.progress import PROGRESS
-from hsmctl.base.text_format import lasting
+from hsmctl.base.text_format import elapsed_text
 
 _QUIET_SECONDS = 1.0
 """How long a command must be silent before the line appears."""
@@ -56,7 +56,7 @@ class ProgressLine(logging.Handler):
         self._record = None
         self._silent_since = time.monotonic()
         PROGRESS.addHandler(self)
-        threading.Thread(target=self._run, args=(title, stream, adapt), daemon=True).start()
+        threading.Thread(target=self._redraw_loop, args=(title, stream, adapt), daemon=True).start()
         try:
             yield
         finally:
@@ -83,7 +83,7 @@ class ProgressLine(logging.Handler):
                 self._erase()
                 self._stream = None
 
-    def _run(self, title: str, stream: TextIO, adapt: Callable[[str], str]) -> None:
+    def _redraw_loop(self, title: str, stream: TextIO, adapt: Callable[[str], str]) -> None:
         """Redraw the line at intervals, until it is ended or shown on another stream."""
         began = time.monotonic()
         while self._stream is stream:
@@ -92,7 +92,7 @@ class ProgressLine(logging.Handler):
                 now = time.monotonic()
                 is_silent = not self._hidden_depth and now - self._silent_since >= _QUIET_SECONDS
                 if self._stream is stream and is_silent and _may_draw_on(stream):
-                    text = f"{Mark.PENDING.glyph} {title} ({lasting(timedelta(seconds=int(now - began)))})"
+                    text = f"{Mark.PENDING.glyph} {title} ({elapsed_text(timedelta(seconds=int(now - began)))})"
                     if self._record:
                         text += f": {self._record.getMessage()}"
                     width = os.get_terminal_size(stream.fileno()).columns or 80

@@ -10,17 +10,18 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from datetime import datetime
 
+from hsmctl.base.scale import NagiosState
 from hsmctl.base.text_format import printable
-from hsmctl.cli.view import Check, Level, Origin
+from hsmctl.cli.view import AnswerOrigin, MonitoringResult
 
 _LEVELS = "0 ok, 1 warning, 2 critical, 3 unknown"
-_BEST_FIRST = (Level.OK, Level.WARNING, Level.UNKNOWN, Level.CRITICAL)
+_BEST_FIRST = (NagiosState.OK, NagiosState.WARNING, NagiosState.UNKNOWN, NagiosState.CRITICAL)
 
 _Samples = Mapping[tuple[tuple[str, str], ...], float]
 """The values of one metric by their escaped labels, so that each series occurs once."""
 
 
-def exposition(name: str, check: Check, origin: Origin, now: datetime) -> Iterator[str]:
+def exposition(name: str, check: MonitoringResult, origin: AnswerOrigin, now: datetime) -> Iterator[str]:
     """Yield the metrics of a check: its level, its figures, each case's level and durations, and the time.
 
     Args:
@@ -49,7 +50,7 @@ def exposition(name: str, check: Check, origin: Origin, now: datetime) -> Iterat
     yield from _metric_lines(f"{prefix}_time_seconds", "Time of the check, in Unix time.", {(): now.timestamp()})
 
 
-def _case_levels(check: Check, common_labels: Mapping[str, str]) -> _Samples:
+def _case_levels(check: MonitoringResult, common_labels: Mapping[str, str]) -> _Samples:
     """Return the level of each case; of two cases with the same labels, the worse one counts."""
     levels: dict[tuple[tuple[str, str], ...], float] = {}
     for case in sorted(check.cases, key=lambda case: _BEST_FIRST.index(case.level)):

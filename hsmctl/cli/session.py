@@ -23,11 +23,11 @@ from hsmctl.base.errors import Conflict, ExitCode, HsmctlError
 from hsmctl.base.secret import Prompt, PromptKind, Secret, Source, SourceKind, read_secret
 from hsmctl.base.settings import Context, ContextKind, Flags, Settings
 from hsmctl.base.settings.hints import FILE, PASSWORD_SOURCE, config_set, set_token
-from hsmctl.base.settings.loader import LAB, chosen, folders, load
+from hsmctl.base.settings.loader import LAB, folders, load, selected_context
 from hsmctl.cli.logs import configure
 from hsmctl.cli.output import Format, Output
 from hsmctl.cli.secret_prompt import AT_TERMINAL, ask, ask_mfa_code
-from hsmctl.cli.view import Origin, View
+from hsmctl.cli.view import AnswerOrigin, View
 from hsmctl.connection import Connection, is_stored
 
 if TYPE_CHECKING:
@@ -110,15 +110,15 @@ class Session:
             UsageError: the configuration or the options are invalid.
             Conflict: the lab was chosen and does not exist.
         """
-        return self.connected(load(self.flags, self.environ))
+        return self.open_connection(load(self.flags, self.environ))
 
-    def elsewhere(self, context: str) -> Connection:
+    def connection_to(self, context: str) -> Connection:
         """Return the connection for another context, for commands that read several contexts.
 
         Raises:
             UsageError: there is no such context.
         """
-        return self.connected(load(replace(self.flags, context=context, lab=context == "lab"), self.environ))
+        return self.open_connection(load(replace(self.flags, context=context, lab=context == "lab"), self.environ))
 
     def locations(self, regions: Iterable[tuple[str, str]]) -> str:
         """Return a text that names the account and regions of these pairs of context name and region.
@@ -130,29 +130,29 @@ class Session:
             regions_by_context.setdefault(context, []).append(region)
         locations = []
         for context, names in regions_by_context.items():
-            connection = self.elsewhere(context) if context else self.connection
+            connection = self.connection_to(context) if context else self.connection
             locations.append(connection.account.location(", ".join(names)))
         return "; ".join(locations)
 
-    def in_region(self, connection: Connection, region: str) -> Connection:
+    def connection_in_region(self, connection: Connection, region: str) -> Connection:
         """Return the connection for the same context in another region."""
         context = replace(connection.context, region=region)
-        return self.connected(replace(connection.settings, context=context))
+        return self.open_connection(replace(connection.settings, context=context))
 
     @cached_property
     def without_context(self) -> Connection:
         """Return the connection without a context, for the clock and for a lab that may not exist."""
-        return self.connected(folders(self.environ))
+        return self.open_connection(folders(self.environ))
 
     @property
     def local_state(self) -> Connection:
         """Return a connection without a context, for the local state folder that the chosen context uses."""
         if settings := self._emulator_settings:
-            return self.connected(replace(settings, context=Context()))
+            return self.open_connection(replace(settings, context=Context()))
         return self.without_context
 
     @property
-    def stored(self) -> Connection:
+    def state_connection(self) -> Connection:
         """Return the connection for reading stored holds and earlier checks.
 
         It is that of the chosen context if this can be loaded, and otherwise one for the state on this machine.
@@ -169,11 +169,11 @@ class Session:
     def flags(self) -> Flags:
         """Return the typed options that choose or change the context."""
         return Flags(
-            context=self._text("context"),
+            context=self._option_text("context"),
             lab="lab" in self.typed,
-            profile=self._text("profile"),
-            region=self._text("region"),
-            endpoint_url=self._text("endpoint_url"),
+            profile=self._option_text("profile"),
+            region=self._option_text("region"),
+            endpoint_url=self._option_text("endpoint_url"),
         )
 
     def shell_context(self) -> ShellContext:
@@ -213,7 +213,9 @@ class Session:
         """
         if "connection" in vars(self):
             return self.connection.context.environment is ContextKind.LAB
-        return self.flags.lab or chosen(self.flags, self.environ) == LAB or self._emulator_settings is not None
+        return (
+            self.flags.lab or selected_context(self.flags, self.environ) == LAB or self._emulator_settings is not None
+        )
 
     @cached_property
     def _emulator_settings(self) -> Settings | None:
@@ -232,9 +234,9 @@ class Session:
         Args:
             may_check: Whether the command is a check, and so supports the monitoring formats.
         """
-        self.out.query = self._text("query")
+        self.out.query = self._option_text("query")
         default_format = Format.TABLE if self.out.query is None else Format.JSON
-        self.out.format = Format(self._text("output") or default_format)
+        self.out.format = Format(self._option_text("output") or default_format)
         self.out.colour = "no_color" not in self.typed
         self.out.headings = "no_headers" not in self.typed
         self.out.check(may_check=may_check)
@@ -243,7 +245,7 @@ class Session:
 
     def log_to(self, stream: TextIO) -> None:
         """Write log records to the stream."""
-        configure(int(self._text("verbose") or 0), stream)
+        configure(int(self._option_text("verbose") or 0), stream)
 
     def check_account(self, cluster_id: str | None = None) -> None:
         """Check that the credentials belong to the account of the context, before a verdict or a change.
@@ -258,20 +260,20 @@ class Session:
             return
         account = self.account()
         if cluster_id:
-            account.clusters_ahead([cluster_id])
+            account.prefetch_clusters([cluster_id])
         elif not context.tokens:
-            account.clusters_ahead(())
+            account.prefetch_clusters(())
         self._account = account.caller().account
 
     def ask_for_mfa(self, context_names: Sequence[str]) -> None:
         """Ask now for the MFA codes that these contexts need, or the current one; errors are left to the command."""
         with suppress(HsmctlError):
-            connections = [self.elsewhere(name) for name in context_names] or [self.connection]
+            connections = [self.connection_to(name) for name in context_names] or [self.connection]
             for connection in connections:
                 context = connection.context
                 has_only_tokens = context.tokens and not (context.profile or context.account_id)
                 if context.access_key_id is None and not has_only_tokens:
-                    connection.aws.ask_now()
+                    connection.aws.prompt_for_mfa()
 
     def account(self) -> Account:
         """Return the context's AWS account; with `reads_once`, it caches answers until something is changed."""
@@ -297,11 +299,11 @@ class Session:
         context = self.connection.context
         account = self._account or context.account_id
         shown_region = region or context.region
-        origin = Origin(environment=context.environment, account=account, region=shown_region)
+        origin = AnswerOrigin(environment=context.environment, account=account, region=shown_region)
         warnings += self.connection.skip_notices.take()
         return self.out.answer(view, document, origin, self.connection.clock.now(), warnings, code)
 
-    def name_skipped_hosts(self) -> None:
+    def warn_of_skipped_hosts(self) -> None:
         """Warn on standard error of the skipped client hosts that the answer has not mentioned."""
         if "connection" in vars(self):
             for notice in self.connection.skip_notices.take():
@@ -317,7 +319,7 @@ class Session:
     ) -> int:
         """Print an answer that needs no context, such as the version, and return the exit code."""
         own_environment = ContextKind.LAB if self.names_lab else ContextKind.AWS
-        origin = Origin(environment=environment or own_environment, account=None, region=None)
+        origin = AnswerOrigin(environment=environment or own_environment, account=None, region=None)
         return self.out.answer(view, document, origin, self.without_context.clock.now(), warnings, code)
 
     def cluster_id(self, text: str) -> str:
@@ -327,12 +329,12 @@ class Session:
             Conflict: no cluster has this name, or several do.
             Unreachable: AWS did not answer within the time limit.
         """
-        from hsmctl.aws.cluster import called, is_id  # the first frame of the terminal UI needs neither module
-        from hsmctl.base.fanout import within
+        from hsmctl.aws.cluster import find_cluster, is_id  # the first frame of the terminal UI needs neither module
+        from hsmctl.base.fanout import run_within
 
         if is_id(text):
             return text
-        return called(text, within(self.account().clusters, "AWS", clock=self.connection.clock)).cluster_id
+        return find_cluster(text, run_within(self.account().clusters, "AWS", clock=self.connection.clock)).cluster_id
 
     def trailing_cluster(self, names: Sequence[str]) -> str | None:
         """Return the cluster's id if there are two names and the second is a cluster; otherwise None."""
@@ -366,7 +368,7 @@ class Session:
         if not names and cluster_id is None and not connection.context.conveniences.hsms_are_tokens:
             return connection.token_replicas()
         if not names:
-            return connection.replicas(connection.account.only(cluster_id))
+            return connection.replicas(connection.account.cluster_or_only(cluster_id))
         return self._find_replicas(cluster_id, names)
 
     def _find_replicas(self, cluster_id: str | None, names: Sequence[str]) -> tuple[Replica, ...]:
@@ -385,7 +387,7 @@ class Session:
                     replicas += connection.replicas(cluster)
         elif cluster_ids := {name for name in missing_names if name.startswith("cluster-")}:
             for name in sorted(cluster_ids - {replica.cluster_id for replica in replicas}):
-                tokens = connection.key_replicas(connection.account.anywhere(name))
+                tokens = connection.key_replicas(connection.account.find_in_any_region(name))
                 replicas += [token for token in tokens if token.cluster_id]
         elif plain_names and not replicas:
             raise Conflict(
@@ -397,15 +399,15 @@ class Session:
         named_cluster_ids = {replica.cluster_id for replica in replicas} & set(plain_names)
         replica_names = [name for name in plain_names if name not in named_cluster_ids]
         replica_names += [replica.name for replica in replicas if replica.cluster_id in named_cluster_ids]
-        return (*named(replicas, replica_names), *(_unlisted_token(name) for name in names if "=" in name))
+        return (*replicas_named(replicas, replica_names), *(_unlisted_token(name) for name in names if "=" in name))
 
-    def _text(self, name: str) -> str | None:
+    def _option_text(self, name: str) -> str | None:
         """Return the value of a shared option as text; None if it was not typed."""
         if name in self.typed:
             return str(self.typed[name])
         return None
 
-    def connected(self, settings: Settings) -> Connection:
+    def open_connection(self, settings: Settings) -> Connection:
         """Return a new connection for these settings, which prompts through this session."""
         if self.connect is not None:
             return self.connect(settings, self.ask)
@@ -420,7 +422,7 @@ class Session:
         """
         if prompt.kind is PromptKind.MFA_CODE:
             return ask_mfa_code(prompt)
-        file = self._text("passphrase_file")
+        file = self._option_text("passphrase_file")
         if file and prompt.kind is PromptKind.PASSPHRASE:
             return read_secret(Source(SourceKind.FILE, (file,)), lambda: ask(prompt))
         hint = self._hint_without_terminal(prompt)
@@ -502,7 +504,7 @@ def _unlisted_token(name: str) -> Replica:
     return Replica(name=token_name or address, address=address)
 
 
-def named(replicas: Sequence[Replica], names: Sequence[str]) -> tuple[Replica, ...]:
+def replicas_named(replicas: Sequence[Replica], names: Sequence[str]) -> tuple[Replica, ...]:
     """Return the replicas of these names, in the order of `replicas`.
 
     Raises:

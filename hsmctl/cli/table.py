@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from typing import Generic, TypeVar
 
-from hsmctl.base.text_format import shortened
+from hsmctl.base.text_format import shorten
 
 T = TypeVar("T")
 _SHORTEST = 13
@@ -78,7 +78,7 @@ def display_width(text: str) -> int:
     return width(text, control_codes="ignore")
 
 
-def wrapped(first: str, words: Iterable[str], width: int | None, indent: int) -> Iterator[str]:
+def wrap_words(first: str, words: Iterable[str], width: int | None, indent: int) -> Iterator[str]:
     """Yield the words in lines of at most this width. Do not use it for commands, which people copy.
 
     Args:
@@ -115,7 +115,7 @@ def _shorten_to_width(text: str, width: int) -> str:
     fitted = text
     length = width
     while display_width(fitted) > width:
-        fitted = shortened(text, length)
+        fitted = shorten(text, length)
         length -= 1
     return fitted
 

@@ -25,7 +25,7 @@ def time_limited() -> Callable[[Callable[Concatenate[Session, P], int]], Callabl
     def add(function: Callable[Concatenate[Session, P], int]) -> Callable[..., int]:
         @functools.wraps(function)
         def call(session: Session, /, *values: P.args, **named: P.kwargs) -> int:
-            with ended_after(seconds_left()):
+            with interrupt_after(seconds_left()):
                 return function(session, *values, **named)
 
         return timeout_option()(call)
@@ -33,7 +33,7 @@ def time_limited() -> Callable[[Callable[Concatenate[Session, P], int]], Callabl
     return add
 
 
-def ended_after(seconds: float) -> AbstractContextManager[None]:
+def interrupt_after(seconds: float) -> AbstractContextManager[None]:
     """Return a context manager that interrupts its block after this time; only on the main thread.
 
     Raises Unreachable when the time is over. A service that reads several sources treats that as a failure of the

@@ -23,12 +23,12 @@ import click
 from click.core import ParameterSource
 
 from hsmctl.aws.mfa_codes import MFA_CODES
-from hsmctl.base.alarm import stopped_after
+from hsmctl.base.alarm import stop_after
 from hsmctl.base.command import PROGRAM_FOLLOWS, Command, OptionValue
 from hsmctl.base.output_files import STANDARD_OUTPUT
-from hsmctl.base.progress import followed
-from hsmctl.base.time_limit import TimeLimit, current_limit, limited_by
-from hsmctl.cli.command_files import checked_files
+from hsmctl.base.progress import record_activity
+from hsmctl.base.time_limit import TimeLimit, apply_limit, current_limit
+from hsmctl.cli.command_files import guard_command_files
 from hsmctl.cli.output import USUAL, VERDICTS, Format
 from hsmctl.cli.parameters import (
     CLUSTER_NAME,
@@ -37,12 +37,12 @@ from hsmctl.cli.parameters import (
     ProgramLine,
     Rare,
     accept_cluster_id,
+    alternative_parameter,
     current_names,
     default_limit,
     has_option,
     is_rare,
     named_for_help,
-    other_way,
     overrides_check,
     program_words,
 )
@@ -81,7 +81,7 @@ class Verb(click.Command):
     """The generated option for the cluster or output file argument, or the reverse; None if there is none."""
 
     def get_params(self, ctx: click.Context) -> list[click.Parameter]:
-        """Return the parameters, including `other_way`.
+        """Return the parameters, including `alternative_parameter`.
 
         While a command line is parsed, the one of the two forms that it does not use is left out.
         """
@@ -105,7 +105,7 @@ class Verb(click.Command):
         """Parse the command line, and store it in the session so that a hint can suggest it again."""
         for parameter in self.params:
             if isinstance(parameter, ProgramLine):
-                args = parameter.take_off(ctx, args)
+                args = parameter.split_off_program(ctx, args)
         self.choose_way(ctx, args)
         ctx.meta[_PARSED] = self.get_params(ctx)
         try:
@@ -295,15 +295,15 @@ def verb(
             progress: AbstractContextManager[None] = nullcontext()
             if not is_quiet:
                 progress = session.out.progress(context.command_path.partition(" ")[2])
-            with limited_by(time_limit), _track_waits(repeats=repeats):
+            with apply_limit(time_limit), _track_waits(repeats=repeats):
                 if (repeats or has_timeout_option) and not chooses_context:
                     _ask_for_mfa(session, command.params, named)
-                with _enforce_overall_limit(usual_limit), checked_files(context, session), progress:
+                with _enforce_overall_limit(usual_limit), guard_command_files(context, session), progress:
                     _resolve_cluster_names(session, context.meta[_PARSED], named)
                     return function(session, *values, **named)
 
         command = click.command(name, cls=Verb, help=cleandoc(function.__doc__ or ""))(call)
-        command.other_way = other_way(command.params)
+        command.other_way = alternative_parameter(command.params)
         accept_cluster_id((*command.params, command.other_way))
         if formats:
             command.params.append(_output_option((*USUAL, *formats), checks=checks))
@@ -343,14 +343,14 @@ def _track_waits(*, repeats: bool) -> AbstractContextManager[object]:
     """
     if repeats:
         return nullcontext()
-    return followed()
+    return record_activity()
 
 
 def _enforce_overall_limit(usual_limit: str) -> AbstractContextManager[None]:
     """Return a context manager that stops the command at its time limit, if it has a default limit."""
     if not usual_limit:
         return nullcontext()
-    return stopped_after(current_limit().left)
+    return stop_after(current_limit().left)
 
 
 def _ask_for_mfa(session: Session, parameters: Sequence[click.Parameter], kwargs: dict[str, Any]) -> None:
@@ -370,7 +370,7 @@ def _resolve_cluster_names(session: Session, parameters: Sequence[click.Paramete
                 session.out.cluster = kwargs[name]
 
 
-def typed(name: str) -> bool:
+def was_typed(name: str) -> bool:
     """Return whether an option of the running command was typed, as opposed to its default."""
     return click.get_current_context().get_parameter_source(name) is ParameterSource.COMMANDLINE
 

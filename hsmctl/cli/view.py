@@ -14,7 +14,7 @@ from types import GenericAlias
 from typing import Any, Generic, TypeVar
 
 from hsmctl.base.cluster_names import ClusterNames
-from hsmctl.base.scale import Level as Level
+from hsmctl.base.scale import NagiosState
 from hsmctl.cli.table import Column, table
 
 T = TypeVar("T")
@@ -39,7 +39,7 @@ class Case:
 
     labels: Mapping[str, str]
     """What was checked, such as client, HSM and port; no two cases have the same labels."""
-    level: Level
+    level: NagiosState
     """The result as a Nagios state."""
     says: str = ""
     """The problem, in one or more lines."""
@@ -48,19 +48,19 @@ class Case:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Check:
+class MonitoringResult:
     """The result of a command in the form that Nagios, Prometheus and JUnit outputs are written from."""
 
-    level: Level
+    level: NagiosState
     says: str
     """The verdict as a sentence."""
     figures: Mapping[str, int]
     """Counts by name: Nagios's performance data, and gauges for Prometheus."""
     cases: Sequence[Case] = ()
 
-    def as_passed(self) -> Check:
+    def as_passed(self) -> MonitoringResult:
         """Return the same check with the level OK throughout, for a result whose findings the operator has accepted."""
-        return replace(self, level=Level.OK, cases=[replace(case, level=Level.OK) for case in self.cases])
+        return replace(self, level=NagiosState.OK, cases=[replace(case, level=NagiosState.OK) for case in self.cases])
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -79,7 +79,7 @@ class View(Generic[T]):
     """The elements that `-o jsonl` writes, one per line."""
     nothing: str = ""
     """The message for a table without rows."""
-    check: Callable[[T], Check] | None = None
+    check: Callable[[T], MonitoringResult] | None = None
     """Returns the result for the monitoring formats; None if the command is not a check."""
     exports: Mapping[str, Callable[[T], str]] = field(default_factory=dict)
     """For each additional format, such as csv, the function that writes the document in it."""
@@ -91,7 +91,7 @@ class View(Generic[T]):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Origin:
+class AnswerOrigin:
     """The environment, account and region of an answer."""
 
     environment: str

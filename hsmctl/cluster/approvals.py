@@ -24,7 +24,7 @@ from typing import TYPE_CHECKING
 
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command, OptionAdvice
 from hsmctl.base.errors import Conflict, Denied, HsmctlError, Unreachable
-from hsmctl.base.text_format import counted
+from hsmctl.base.text_format import pluralize
 from hsmctl.change.storage import Journal
 from hsmctl.cluster.io.approval_bundle import FileBundles
 from hsmctl.connection import Service
@@ -41,12 +41,12 @@ _MARGIN = timedelta(seconds=2)
 _POLL_SECONDS = 1.0
 
 
-def registration(cluster_id: str, user: str, public_key: str) -> dict[str, str]:
+def registration_results(cluster_id: str, user: str, public_key: str) -> dict[str, str]:
     """Return the step results that record an approver's newly registered key in the journal."""
     return {"approver": user, "approval_key": fingerprint(public_key), "cluster_id": cluster_id}
 
 
-def enrolment(cluster_id: str, user: str, public_key: str) -> dict[str, str]:
+def mfa_enrolment_results(cluster_id: str, user: str, public_key: str) -> dict[str, str]:
     """Return the step results that record a user's new MFA key in the journal."""
     return {"user": user, "mfa_key": fingerprint(public_key), "cluster_id": cluster_id}
 
@@ -124,7 +124,7 @@ class Approvals(Service):
         if not request.path:
             raise Denied(
                 request.says,
-                f"it needs {counted(needed, 'approval')}",
+                f"it needs {pluralize(needed, 'approval')}",
                 OptionAdvice("add --bundle FILE", in_window="name an approval file in the form")
                 + " and ask the approvers to sign it",
             )
@@ -133,7 +133,7 @@ class Approvals(Service):
             command = Command(
                 "quorum sign", request.path, cluster=None, options={"--user": Blank("NAME"), "--key": Blank("FILE")}
             )
-            yield f"{counted(needed, 'approver')} must sign: " + command
+            yield f"{pluralize(needed, 'approver')} must sign: " + command
             signed = yield from self._wait_for_signatures(request.path, bundle)
             if len(signed.signers) >= needed:
                 return signed.token
@@ -174,7 +174,7 @@ class Approvals(Service):
                 break
             yield _progress_text(bundle, time_left)
             self.clock.sleep(_POLL_SECONDS)
-            bundle = written_bundle.merged(FileBundles().collect(path))
+            bundle = written_bundle.with_signatures_from(FileBundles().collect(path))
         return bundle
 
 

@@ -18,10 +18,10 @@ from datetime import datetime, timedelta
 from hsmctl.base.clock import Clock
 from hsmctl.base.errors import Unreachable
 from hsmctl.base.evidence import Failed
-from hsmctl.base.fanout import each
+from hsmctl.base.fanout import fan_out
 from hsmctl.base.text_format import instant
 from hsmctl.cluster.io.audit_log import PAGE, AuditLogEntries, AwsAuditLog
-from hsmctl.cluster.rules.audit_actors import application_of, login_searches, with_actors
+from hsmctl.cluster.rules.audit_actors import application_id, login_searches, with_actors
 from hsmctl.cluster.rules.audit_log import ALARMING, LOGIN, ROUTINE, TOMBSTONE, AuditEntry
 from hsmctl.cluster.rules.hsm_log import HsmLog
 from hsmctl.cluster.rules.log_search import EVERYTHING, LogSearch
@@ -70,7 +70,7 @@ class AuditLogs(Service):
             deadline: When to stop waiting, on the monotonic clock; None sets no deadline of its own.
         """
         readers = {stream: _StreamReader(self.use(AwsAuditLog), request, stream) for stream in sorted(streams)}
-        outcomes = each(tuple(readers), lambda stream: readers[stream].read(), clock=self.clock, deadline=deadline)
+        outcomes = fan_out(tuple(readers), lambda stream: readers[stream].read(), clock=self.clock, deadline=deadline)
         errors = {stream: outcome.error for stream, outcome in outcomes if isinstance(outcome, Failed)}
         logs = {}
         for stream, reader in readers.items():
@@ -81,7 +81,7 @@ class AuditLogs(Service):
         return logs
 
 
-def shortly_before(deadline: float, clock: Clock) -> float:
+def reading_deadline(deadline: float, clock: Clock) -> float:
     """Return when to stop reading, so that a caller with this monotonic deadline still gets what has arrived."""
     return deadline - _RESERVED_TIME_FRACTION * max(0.0, deadline - clock.monotonic())
 
@@ -196,7 +196,7 @@ class _StreamReader:
         """
         since = wanted.at - _LONGEST_SESSION
         of_application, of_session = login_searches(wanted)
-        related = [entry for entry in unnamed if application_of(entry) == application_of(wanted)]
+        related = [entry for entry in unnamed if application_id(entry) == application_id(wanted)]
         logins = self._fetch(since, wanted.at + timedelta(milliseconds=1), of_application, _LOGINS_PER_SEARCH)
         if logins.cut_at and all(login.session != wanted.session for login in logins.entries):
             related = [entry for entry in related if entry.session == wanted.session]

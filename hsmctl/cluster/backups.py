@@ -15,7 +15,7 @@ from datetime import timedelta
 from hsmctl.aws.cluster import Backup, BackupState, Cluster
 from hsmctl.base.command import SAME_CLUSTER, AwsCommand, Blank, Command
 from hsmctl.base.errors import Conflict, UsageError
-from hsmctl.base.polling import Wait, until
+from hsmctl.base.polling import Wait, poll_until
 from hsmctl.change.operations import Playbook, Runner
 from hsmctl.change.rules.operation import StepResults
 from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step
@@ -28,7 +28,7 @@ from hsmctl.cluster.rules.backup import (
     BackupInputs,
     can_be_deleted,
     check_accounts,
-    checked,
+    check_backup_age,
     copy_can_be_deleted,
     is_ready,
     shared_with,
@@ -36,7 +36,7 @@ from hsmctl.cluster.rules.backup import (
     with_drills,
     with_parking,
 )
-from hsmctl.cluster.rules.past_drills import PastDrill, failure_of, past_drills, without_failed
+from hsmctl.cluster.rules.past_drills import PastDrill, last_drill_if_failed, past_drills, without_failed_backups
 from hsmctl.connection import Service
 
 _COPY_TIME_LIMIT = timedelta(hours=4)
@@ -114,7 +114,7 @@ class Backups(Service):
         drills = self.drills()
         ages = []
         for cluster in clusters:
-            age = checked(cluster, self.plane.backups(cluster.cluster_id), now, max_age)
+            age = check_backup_age(cluster, self.plane.backups(cluster.cluster_id), now, max_age)
             age = with_parking(age, self.use(ParkedClusters).parking(cluster))
             ages.append(with_drills(age, drills))
         return tuple(ages)
@@ -123,14 +123,14 @@ class Backups(Service):
         """Return the drills of all clusters that passed or failed, newest first."""
         return past_drills(self.journal.summary().records)
 
-    def usable(self, cluster_id: str | None = None) -> tuple[Backup, ...]:
+    def usable_backups(self, cluster_id: str | None = None) -> tuple[Backup, ...]:
         """Return the backups of a cluster or of the region, except those that failed a drill."""
-        return without_failed(self.plane.backups(cluster_id), self.drills())
+        return without_failed_backups(self.plane.backups(cluster_id), self.drills())
 
-    def failures(self, *backups: Backup) -> tuple[str, ...]:
+    def failed_drill_warnings(self, *backups: Backup) -> tuple[str, ...]:
         """Return a warning for each of these backups that failed a drill."""
         drills = self.drills()
-        failed_drills = [failure_of(backup, drills) for backup in backups]
+        failed_drills = [last_drill_if_failed(backup, drills) for backup in backups]
         return tuple(dict.fromkeys(str(drill) for drill in failed_drills if drill))
 
     def plan_copy(self, backup: Backup, region: str) -> Plan:
@@ -157,7 +157,7 @@ class Backups(Service):
             ),
         )
         warnings = (
-            *self.failures(backup),
+            *self.failed_drill_warnings(backup),
             f"no retention policy applies in {region}: the copy stays until you delete it",
         )
         return self._plan(f"copy {backup.backup_id} to {region}", backup, steps, is_ready(backup), warnings=warnings)
@@ -215,7 +215,7 @@ class Backups(Service):
         check_accounts(accounts)
         all_accounts = sorted({*shared_with(self.use(AwsBackups).policy(backup.arn)), *accounts})
         warnings = (
-            *self.failures(backup),
+            *self.failed_drill_warnings(backup),
             "to make it appear in the other accounts' lists, run: "
             + AwsCommand("ram promote-resource-share-created-from-policy --resource-share-arn ARN"),
         )
@@ -296,7 +296,7 @@ class Backups(Service):
                 raise Conflict(f"the copy {copy.backup_id} failed", "AWS shows it as DELETED", "start the copy again")
             return copy
 
-        copy = yield from until(
+        copy = yield from poll_until(
             read_copy,
             _is_ready_copy,
             _copy_progress,

@@ -55,7 +55,7 @@ class CertificateNotes(Service):
         paths = {}
         for component in state.components:
             if component.configuration:
-                entry = component.configuration.of(cluster_id)
+                entry = component.configuration.entry_for(cluster_id)
                 paths[component.name] = entry.client_certificate if entry else ""
         pems = {path: self.read_file(state.host, path) for path in set(paths.values()) - {""}}
         current_certificates = _parse((pems[path], path, component) for component, path in paths.items() if path)
@@ -83,7 +83,7 @@ class CertificateNotes(Service):
             cluster_id, CertificateKind.CLIENT, host, lambda _: self._reading(CertificateKind.CLIENT, host, ())
         )
 
-    def of_host_report(
+    def observations_from_host_report(
         self, memory: Memory, anchors: Sequence[Anchor] | None, host: str, cli_file: tuple[str, str] | None
     ) -> list[Observation]:
         """Return the observations for the certificates in a client host's report that tell something new.
@@ -212,9 +212,9 @@ def _parse(pems: Iterable[tuple[str, str, str]]) -> tuple[SeenCertificate, ...]:
     """Parse certificates, each given as (PEM text, name, part), and leave out the unreadable ones."""
     certificates = []
     for pem, name, part in pems:
-        from hsmctl.cluster.io.seen_certificates import seen_in_pem  # loads cryptography, often not needed
+        from hsmctl.cluster.io.seen_certificates import summarize_pem_chain  # loads cryptography, often not needed
 
-        if certificate := seen_in_pem(pem, name, part):
+        if certificate := summarize_pem_chain(pem, name, part):
             certificates.append(certificate)
     return tuple(certificates)
 
@@ -230,9 +230,9 @@ def _stored_certificates(
             continue
         certificate = known_by_digest.get(key.material.digest.hex()) if key.material else None
         if certificate is None:
-            from hsmctl.cluster.io.seen_certificates import seen_in_der  # loads cryptography
+            from hsmctl.cluster.io.seen_certificates import summarize_der_certificate  # loads cryptography
 
-            certificate = seen_in_der(token.objects.values(key).get("value", b""), "")
+            certificate = summarize_der_certificate(token.objects.values(key).get("value", b""), "")
         if certificate:
             name = str(key.identity)
             certificates.append(replace(certificate, name=name, part=user, key_id=key.identity.key_id.hex()))

@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command, OptionAdvice
 from hsmctl.base.errors import Conflict, Denied, HsmctlError
-from hsmctl.base.text_format import counted
+from hsmctl.base.text_format import pluralize
 from hsmctl.change.operations import Reader
 from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.operation import StepResults
@@ -31,7 +31,13 @@ from hsmctl.connection import Service
 from hsmctl.host.approval import AdminAccess
 from hsmctl.host.kms_user import check_unused_by_kms
 from hsmctl.host.rules.key_place import key_uses
-from hsmctl.host.rules.quorum import QuorumTopic, check_enough_left, disputed, largest, remaining_approvers
+from hsmctl.host.rules.quorum import (
+    QuorumTopic,
+    check_enough_left,
+    inconsistent_services,
+    largest_quorum_value,
+    remaining_approvers,
+)
 from hsmctl.host.rules.user import KMS_USER, check_may_touch
 from hsmctl.state.remember import remember_hosts
 from hsmctl.state.rules.observation import Subject, Topic
@@ -115,9 +121,11 @@ class ChangePreconditions(Service):
     def preconditions(self, access: AdminAccess, effects: ChangeEffects) -> tuple[Precondition, ...]:
         """Check the preconditions of a change now. Each can be checked again later."""
         with self.connection.console.open(access.cluster_id, access.host) as console:
-            return self.check_on(console, access, effects)
+            return self.check_with_console(console, access, effects)
 
-    def check_on(self, console: CliConsole, access: AdminAccess, effects: ChangeEffects) -> tuple[Precondition, ...]:
+    def check_with_console(
+        self, console: CliConsole, access: AdminAccess, effects: ChangeEffects
+    ) -> tuple[Precondition, ...]:
         """Check the preconditions of a change with a console that is open already."""
         inputs = _PreconditionInputs(
             cluster_id=access.cluster_id, host=console.host, bundle=access.bundle, **asdict(effects)
@@ -130,13 +138,13 @@ class ChangePreconditions(Service):
         """The functions that check a precondition again, by its key; each call opens its own console."""
 
         def read_alone(precondition: Precondition, results: StepResults) -> Precondition:
-            with self.looking() as readers:
+            with self.shared_readers() as readers:
                 return readers[precondition.key](precondition, results)
 
         return dict.fromkeys((*_READERS, CHANGEABLE), read_alone)
 
     @contextmanager
-    def looking(self) -> Iterator[Mapping[str, Reader]]:
+    def shared_readers(self) -> Iterator[Mapping[str, Reader]]:
         """Yield readers, by precondition key, that share one cloudhsm-cli console for each client host."""
         consoles: dict[tuple[str, str], CliConsole] = {}
         with ExitStack() as stack:
@@ -195,8 +203,8 @@ def _check_approvers_remain(precondition: Precondition, _: Cluster, console: Cli
     quorum_values = console.quorum()[0]
     users = console.users()
     what = "no quorum is set"
-    if needed := largest(quorum_values):
-        remaining = counted(len(remaining_approvers(users, name)), "approver")
+    if needed := largest_quorum_value(quorum_values):
+        remaining = pluralize(len(remaining_approvers(users, name)), "approver")
         what = f"without {name}, the quorum of {needed} has {remaining}"
     try:
         check_enough_left(users, quorum_values, name)
@@ -210,7 +218,7 @@ def _check_approval_possible(precondition: Precondition, _: Cluster, console: Cl
     inputs = _PreconditionInputs.of(precondition.inputs)
     quorum_values = console.quorum()[0]
     # Setting a quorum value is the repair, so it is never refused for this.
-    if inputs.service in disputed(quorum_values) and inputs.service != QuorumTopic.QUORUM:
+    if inputs.service in inconsistent_services(quorum_values) and inputs.service != QuorumTopic.QUORUM:
         return replace(
             precondition,
             what="the HSMs require the same number of approvals",
@@ -224,8 +232,8 @@ def _check_approval_possible(precondition: Precondition, _: Cluster, console: Cl
     what = "no approval is needed"
     why = ""
     if needed:
-        what = f"a bundle file for {counted(needed, 'approval')} is given"
-        why = inputs.bundle or f"{counted(needed, 'approval')} needed, no bundle file given"
+        what = f"a bundle file for {pluralize(needed, 'approval')} is given"
+        why = inputs.bundle or f"{pluralize(needed, 'approval')} needed, no bundle file given"
     return replace(
         precondition,
         what=what,
@@ -283,7 +291,7 @@ def _check_configured_addresses(precondition: Precondition, cluster: Cluster, co
 
 
 def _configured_addresses(cluster: Cluster, console: CliConsole) -> set[str]:
-    entry = console.configuration().of(cluster.cluster_id)
+    entry = console.configuration().entry_for(cluster.cluster_id)
     if not entry:
         return set()
     return set(entry.addresses)

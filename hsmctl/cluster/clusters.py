@@ -19,9 +19,9 @@ from hsmctl.aws.cluster import Backup, BackupState, Cluster, ClusterState, HsmSt
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.base.evidence import Failed
-from hsmctl.base.fanout import each
-from hsmctl.base.polling import Wait, until
-from hsmctl.base.text_format import counted
+from hsmctl.base.fanout import fan_out
+from hsmctl.base.polling import Wait, poll_until
+from hsmctl.base.text_format import pluralize
 from hsmctl.change.operations import Runner
 from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.interlock import SafetyCheck
@@ -33,14 +33,14 @@ from hsmctl.cluster.io.subnets import AwsClusterPlacement
 from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.cluster.rules.client_ownership import ownership
 from hsmctl.cluster.rules.cluster_steps import (
-    DESCRIBES,
+    DESCRIBE_PERMISSIONS,
     AwaitedCluster,
     ClusterCreation,
     DeletedCluster,
     NewCluster,
     create_cluster_step,
+    step_tags,
     tag_inputs,
-    tags_of,
     wait_cluster_step,
 )
 from hsmctl.cluster.rules.creation_checks import RETENTION_DAYS, check_options, quota_check, subnet_checks, zones_check
@@ -129,7 +129,7 @@ class Clusters(Service):
             *subnet_checks(wanted.subnets, subnets, wanted.network_type),
             zones_check(subnets, unlisted_zones).waived_by(waivers.get(SafetyCheck.ZONES, "")),
             quota_check(
-                sum(cluster.state is not ClusterState.DELETED for cluster in self.account.described()),
+                sum(cluster.state is not ClusterState.DELETED for cluster in self.account.describe_clusters()),
                 self.use(AwsClusterPlacement).quota(),
             ),
         )
@@ -140,8 +140,10 @@ class Clusters(Service):
             plan = replace(plan, warnings=(*plan.warnings, _ONE_SUBNET_WARNING))
         if backup is None:
             return plan
-        password_warnings = self.use(ReplacedPasswords).of_backup(backup)
-        return replace(plan, warnings=(*self.use(Backups).failures(backup), *plan.warnings, *password_warnings))
+        password_warnings = self.use(ReplacedPasswords).describe_backup_passwords(backup)
+        return replace(
+            plan, warnings=(*self.use(Backups).failed_drill_warnings(backup), *plan.warnings, *password_warnings)
+        )
 
     def plan_create_unchecked(self, wanted: NewCluster, preconditions: tuple[Precondition, ...] = ()) -> Plan:
         """Plan to create a cluster without checking options, subnets and quota.
@@ -168,7 +170,7 @@ class Clusters(Service):
         name = cluster.cluster_id
         if existing_hsms(cluster):
             fix = Command("cluster scale", cluster=name, options={"--to": "0", "--allow-outage": Blank("REASON")})
-            hsms = counted(len(existing_hsms(cluster)), "HSM")
+            hsms = pluralize(len(existing_hsms(cluster)), "HSM")
             raise Conflict(f"{name} has {hsms}", "only a cluster without HSMs can be deleted", fix)
         checks = [SafetyCheck.HOLD, SafetyCheck.SETTLED, SafetyCheck.KEY_STORE]
         if has_keys(cluster):
@@ -186,7 +188,7 @@ class Clusters(Service):
             says="wait until the cluster is deleted",
             effect=Effect.WAIT,
             inputs=DeletedCluster(name=cluster.name, security_group=cluster.security_group).stored(),
-            permissions=DESCRIBES,
+            permissions=DESCRIBE_PERMISSIONS,
         )
         plan = self.connection.plan("cluster", f"delete {name}", cluster, (delete, wait))
         return self.use(SectionChanges).add_deletion(plan, cluster)
@@ -269,8 +271,8 @@ class Clusters(Service):
         """Check that each client host of the cluster can connect to HSMs of this type."""
         clients = self.connection.clients
         hosts = self.connection.host_names(cluster, clients.names())
-        states = dict(each(hosts, clients.look, clock=self.clock))
-        owners = ownership(self.account.described(), self.journal.summary().addresses)
+        states = dict(fan_out(hosts, clients.inspect, clock=self.clock))
+        owners = ownership(self.account.describe_clusters(), self.journal.summary().addresses)
         for host in hosts:
             state = states[host]
             if isinstance(state, Failed) or not owners.serves_only_others(state.value, cluster.cluster_id):
@@ -315,7 +317,7 @@ class Clusters(Service):
                 check_created(cluster)
             return cluster
 
-        return until(
+        return poll_until(
             read_cluster,
             done,
             _progress_text,
@@ -364,7 +366,7 @@ class Clusters(Service):
             hsm_type=creation.hsm_type,
             mode=creation.mode,
             subnets=list(creation.subnets),
-            tags=tags_of(step),
+            tags=step_tags(step),
             network_type=creation.network_type or "",
             source_backup=creation.source_backup or "",
             retention_days=creation.retention_days,
@@ -390,7 +392,7 @@ class Clusters(Service):
             if cluster.cluster_id not in known_ids
             and cluster.hsm_type == creation.hsm_type
             and set(cluster.subnets.values()) == set(creation.subnets)
-            and cluster.name in ("", tags_of(step).get("Name", ""))
+            and cluster.name in ("", step_tags(step).get("Name", ""))
         ]
         if len(new_ids) > 1:
             raise Conflict(
@@ -427,13 +429,13 @@ class Clusters(Service):
         limit = _TIME_LIMIT
         if awaited.limit is not None:
             limit = timedelta(seconds=awaited.limit)
-        yield from until(
+        yield from poll_until(
             read_cluster, is_reached, progress, clock=self.clock, every=self.connection.poll_interval, limit=limit
         )
         return {}
 
     def _wait_deleted(self, _: Step, results: StepResults) -> Wait[StepResults]:
-        yield from until(
+        yield from poll_until(
             lambda: self.plane.clusters([results["cluster_id"]]),
             _all_deleted,
             lambda clusters: f"{clusters[0].cluster_id} is {clusters[0].state.upper()}",
@@ -462,7 +464,7 @@ class Clusters(Service):
         if change.hsm_type is not None:
             edits.change_type(results["cluster_id"], change.hsm_type)
         if change.days is not None:
-            edits.keep_backups(results["cluster_id"], change.days)
+            edits.set_backup_retention(results["cluster_id"], change.days)
         return {}
 
     def _find_modification(self, step: Step, results: StepResults) -> StepResults | None:
@@ -477,13 +479,13 @@ class Clusters(Service):
 
     def _tag(self, step: Step, results: StepResults) -> Wait[StepResults]:
         yield "calling TagResource"
-        self.use(AwsClusterEdits).tag(_TagTarget.of(step.inputs).resource or results["cluster_id"], tags_of(step))
+        self.use(AwsClusterEdits).tag(_TagTarget.of(step.inputs).resource or results["cluster_id"], step_tags(step))
         return {}
 
     def _untag(self, step: Step, results: StepResults) -> Wait[StepResults]:
         yield "calling UntagResource"
         self.use(AwsClusterEdits).untag(
-            _TagTarget.of(step.inputs).resource or results["cluster_id"], list(tags_of(step))
+            _TagTarget.of(step.inputs).resource or results["cluster_id"], list(step_tags(step))
         )
         return {}
 
@@ -531,7 +533,7 @@ def _wait_migrated_step(hsm_type: str, hsm_count: int) -> Step:
         says=f"wait until the cluster is ACTIVE with {hsm_type} HSMs",
         effect=Effect.WAIT,
         inputs=AwaitedCluster(state=("active",), hsm_type=hsm_type, limit=limit.total_seconds()).stored(),
-        permissions=DESCRIBES,
+        permissions=DESCRIBE_PERMISSIONS,
         usual=_MIGRATION_TIME_PER_HSM * max(1, hsm_count),
     )
 

@@ -20,8 +20,8 @@ class HsmQuota(Service):
 
     def read_ahead(self) -> None:
         """Start to read the quota, and the clusters that count towards it."""
-        self.account.ahead(_QUOTA, self.use(AwsClusterPlacement).hsm_quota)
-        self.account.ahead("clusters of the region", self.account.described)
+        self.account.prefetch(_QUOTA, self.use(AwsClusterPlacement).hsm_quota)
+        self.account.prefetch("clusters of the region", self.account.describe_clusters)
 
     def check(self, added_hsms: int, alternative: str = "") -> tuple[tuple[Precondition, ...], tuple[str, ...]]:
         """Return the preconditions and the warnings of a plan that needs room for so many more HSMs.
@@ -31,8 +31,8 @@ class HsmQuota(Service):
         """
         if added_hsms <= 0:
             return (), ()
-        quota = self.account.once(_QUOTA, self.use(AwsClusterPlacement).hsm_quota)
-        hsm_count = sum(len(existing_hsms(cluster)) for cluster in self.account.described())
+        quota = self.account.read_once(_QUOTA, self.use(AwsClusterPlacement).hsm_quota)
+        hsm_count = sum(len(existing_hsms(cluster)) for cluster in self.account.describe_clusters())
         check = hsm_quota_check(hsm_count, added_hsms, quota, alternative)
         if not quota.documented:
             return (check,), ()

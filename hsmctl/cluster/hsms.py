@@ -23,9 +23,9 @@ from hsmctl.aws.errors import CloudHsmRefusal
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import Conflict, HsmctlError, Unreachable, UsageError
 from hsmctl.base.evidence import Failed
-from hsmctl.base.fanout import each as in_parallel
-from hsmctl.base.polling import Wait, until
-from hsmctl.base.text_format import counted
+from hsmctl.base.fanout import fan_out as in_parallel
+from hsmctl.base.polling import Wait, poll_until
+from hsmctl.base.text_format import pluralize
 from hsmctl.change.operations import Runner
 from hsmctl.change.rules.interlock import SafetyCheck
 from hsmctl.change.rules.operation import OperationFailed, StepResults
@@ -38,7 +38,6 @@ from hsmctl.cluster.rules.hsm_steps import (
     HsmCreation,
     HsmDeletion,
     add_steps,
-    asking_for,
     catch_up_step,
     check_clients_step,
     check_created,
@@ -46,12 +45,13 @@ from hsmctl.cluster.rules.hsm_steps import (
     compare_counts_step,
     create_step,
     degraded_hsms,
-    ending_with,
     find_hsm,
     remove_steps,
     unexpected_size,
     wait_backup_step,
     wait_step,
+    with_final_size,
+    with_old_addresses,
 )
 from hsmctl.cluster.rules.parking import address_advice, old_addresses
 from hsmctl.cluster.rules.safety_checks import Removal, existing_hsms, has_keys, has_keys_on_hsms, newest_ready
@@ -62,10 +62,10 @@ from hsmctl.connection import Service
 
 T = TypeVar("T")
 
-DOCUMENTED_MOST = 28
+DOCUMENTED_MAX_HSMS = 28
 """Documented maximum of HSMs in a cluster (user guide, limits). hsmctl only warns above it: AWS decides."""
 
-KEEP_IP_LEAVES = 3
+KEEP_IP_MIN_REMAINING = 3
 """ACTIVE HSMs that must remain when an HSM is deleted before its replacement exists."""
 
 ONE_HSM_WARNING = "with one HSM, clients cannot create or use keys unless their key availability check is disabled"
@@ -88,7 +88,7 @@ class Hsms(Service):
                 avoid.
         """
         check_may_add(cluster, zones)
-        title = f"add {counted(len(zones), 'HSM')} to {cluster.cluster_id}"
+        title = f"add {pluralize(len(zones), 'HSM')} to {cluster.cluster_id}"
         steps = self._addition_steps(cluster, zones, waivers)
         warnings = tuple(self.use(HsmZones).doubts(cluster).warnings(zones, are_named=are_named))
         return self._plan(title, cluster, steps, joining=len(zones), warnings=warnings)
@@ -102,7 +102,7 @@ class Hsms(Service):
         keep = Counter(hsm_counts(cluster))
         keep.subtract(hsm.zone for hsm in hsms)
         steps = self._removal_steps(cluster, hsms, keep, {}, waivers)
-        target = hsms[0].hsm_id if len(hsms) == 1 else counted(len(hsms), "HSM")
+        target = hsms[0].hsm_id if len(hsms) == 1 else pluralize(len(hsms), "HSM")
         title = f"remove {target} from {cluster.cluster_id}"
         return self._plan(title, cluster, steps, leaving=hsms)
 
@@ -128,8 +128,8 @@ class Hsms(Service):
                 replace(wait_step(zone, count, "hsm"), says=f"wait until no HSM is being created in {zone}", usual=None)
                 for zone, count in wanted.items()
             )
-            title = f"{cluster.cluster_id} already has {counted(total, 'HSM')}"
-            return self._plan(title, cluster, ending_with(waits, size), warnings=warnings)
+            title = f"{cluster.cluster_id} already has {pluralize(total, 'HSM')}"
+            return self._plan(title, cluster, with_final_size(waits, size), warnings=warnings)
         steps: tuple[Step, ...] = ()
         if change.add:
             check_may_add(cluster, change.add)
@@ -140,7 +140,7 @@ class Hsms(Service):
         joining = Counter(change.add)
         steps = (*steps, *self._removal_steps(cluster, change.remove, wanted, joining, waivers))
         title = f"scale {cluster.cluster_id} from {len(existing_hsms(cluster))} to {total} HSMs"
-        steps = ending_with(steps, size)
+        steps = with_final_size(steps, size)
         return self._plan(title, cluster, steps, joining=len(change.add), leaving=change.remove, warnings=warnings)
 
     def old_addresses(self, cluster: Cluster) -> Mapping[str, Sequence[str]]:
@@ -183,7 +183,7 @@ class Hsms(Service):
     def _addition_steps(self, cluster: Cluster, zones: Sequence[str], waivers: Waivers) -> tuple[Step, ...]:
         """Return the steps that add HSMs. After parking they ask for the old addresses, which clients still know."""
         addresses = self.old_addresses(cluster)
-        steps = asking_for(add_steps(cluster, zones, self._health_checks(cluster, waivers)), addresses)
+        steps = with_old_addresses(add_steps(cluster, zones, self._health_checks(cluster, waivers)), addresses)
         if has_keys(cluster) and not existing_hsms(cluster):
             return (*steps, check_clients_step())
         return steps
@@ -204,10 +204,11 @@ class Hsms(Service):
 
     def _delete_then_add(self, cluster: Cluster, hsm: Hsm, waivers: Waivers) -> tuple[Step, ...]:
         remaining = [other for other in cluster.active_hsms if other.hsm_id != hsm.hsm_id]
-        if len(remaining) < KEEP_IP_LEAVES:
+        if len(remaining) < KEEP_IP_MIN_REMAINING:
             raise Conflict(
                 f"{hsm.hsm_id} cannot keep its address",
-                f"it is deleted first, and only {len(remaining)} ACTIVE HSMs would remain; {KEEP_IP_LEAVES} are needed",
+                f"it is deleted first, and only {len(remaining)} ACTIVE HSMs would remain; "
+                f"{KEEP_IP_MIN_REMAINING} are needed",
                 "replace it without --keep-ip, or add an HSM first",
             )
         if not hsm.address:
@@ -281,8 +282,8 @@ class Hsms(Service):
             quota_checks, quota_warnings = self.use(HsmQuota).check(joining)
             preconditions += quota_checks
             warnings += quota_warnings
-        if joining and total > DOCUMENTED_MOST:
-            warnings.append(f"AWS documents a maximum of {DOCUMENTED_MOST} HSMs for a cluster and may refuse more")
+        if joining and total > DOCUMENTED_MAX_HSMS:
+            warnings.append(f"AWS documents a maximum of {DOCUMENTED_MAX_HSMS} HSMs for a cluster and may refuse more")
         if leaving and len(leaving) == total and has_keys_on_hsms(cluster):
             warnings += (
                 "without HSMs no client can use the keys; "
@@ -292,12 +293,12 @@ class Hsms(Service):
             )
         if total - len(leaving) == 1 and has_keys(cluster):
             warnings.append(ONE_HSM_WARNING)
-        cost = self._cost(joining - len(leaving))
+        cost = self._cost_change_text(joining - len(leaving))
         return self.connection.plan(
             "cluster", title, cluster, steps, preconditions, warnings=tuple(warnings), cost=cost
         )
 
-    def _cost(self, added_hsms: int) -> str:
+    def _cost_change_text(self, added_hsms: int) -> str:
         """Describe how the hourly cost changes; empty if it does not, or if no price is configured."""
         if self.context.price_per_hour is None or not added_hsms:
             return ""
@@ -493,9 +494,9 @@ class Hsms(Service):
         cluster = self.account.cluster(results["cluster_id"])
         clients = self.connection.clients
         advice_by_host = {}
-        owners = ownership(self.account.described(), self.journal.summary().addresses)
+        owners = ownership(self.account.describe_clusters(), self.journal.summary().addresses)
         hosts = self.connection.host_names(cluster, clients.names())
-        for host, state in in_parallel(hosts, clients.look, clock=self.clock):
+        for host, state in in_parallel(hosts, clients.inspect, clock=self.clock):
             if isinstance(state, Failed):
                 advice_by_host[f"client {host}"] = f"not checked ({state.error}): " + Command(
                     "client check", host, cluster=SAME_CLUSTER
@@ -516,7 +517,9 @@ class Hsms(Service):
 
     def _poll_until(self, read: Callable[[], T], is_done: Callable[[T], bool], describe: Callable[[T], str]) -> Wait[T]:
         """Call `read` until `is_done` accepts its value, and yield `describe` of the value as progress."""
-        return until(read, is_done, describe, clock=self.clock, every=self.connection.poll_interval, limit=_TIME_LIMIT)
+        return poll_until(
+            read, is_done, describe, clock=self.clock, every=self.connection.poll_interval, limit=_TIME_LIMIT
+        )
 
 
 def wanted_counts(

@@ -11,7 +11,7 @@ from collections.abc import Iterable
 
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.evidence import Ok
-from hsmctl.base.fanout import each
+from hsmctl.base.fanout import fan_out
 from hsmctl.cluster.rules.safety_checks import has_keys
 from hsmctl.connection import Service
 from hsmctl.host.rules.client_check import ClientState
@@ -31,7 +31,7 @@ class KeyAvailability(Service):
         if has_single_hsm(cluster):
             clients = self.connection.clients
             hosts = self.connection.host_names(cluster, clients.names())
-            outcomes = each(hosts, clients.look, clock=self.clock)
+            outcomes = fan_out(hosts, clients.inspect, clock=self.clock)
             self.remember(cluster, [outcome.value for _, outcome in outcomes if isinstance(outcome, Ok)])
 
     def remember(self, cluster: Cluster, states: Iterable[ClientState]) -> None:
@@ -58,7 +58,7 @@ def _components_with_availability_check(state: ClientState, cluster: Cluster) ->
     """Return the names of the host's SDK components that use this cluster with the check enabled."""
     names = []
     for component in state.components:
-        entry = component.configuration.of(cluster.cluster_id) if component.configuration else None
+        entry = component.configuration.entry_for(cluster.cluster_id) if component.configuration else None
         if entry and entry.availability_check and (entry.cluster_id or hsm_addresses(cluster) & {*entry.addresses}):
             names.append(component.name)
     return names

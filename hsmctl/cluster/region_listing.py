@@ -15,7 +15,7 @@ from hsmctl.aws.cluster import Cluster, existing_clusters
 from hsmctl.aws.control_plane import ControlPlane
 from hsmctl.base.clock import Clock
 from hsmctl.base.evidence import Outcome
-from hsmctl.base.fanout import each as in_parallel
+from hsmctl.base.fanout import fan_out as in_parallel
 from hsmctl.connection import Connection
 
 _TRIES_IN_EACH_REGION = 2

@@ -17,7 +17,7 @@ from hsmctl.base.command import Command
 from hsmctl.base.errors import Conflict, HsmctlError
 from hsmctl.base.evidence import Failed, Ok, Outcome
 from hsmctl.base.progress import PROGRESS
-from hsmctl.base.text_format import counted
+from hsmctl.base.text_format import pluralize
 from hsmctl.change.operations import Reader
 from hsmctl.change.rules.interlock import AWAITS_COUNTS, LAST_COPY_WAIVER, SafetyCheck
 from hsmctl.change.rules.operation import StepResults
@@ -26,7 +26,7 @@ from hsmctl.cluster.backups import Backups
 from hsmctl.cluster.io.customer_ca import FileCustomerCa
 from hsmctl.cluster.io.metrics import AwsMetrics
 from hsmctl.cluster.rules import safety_checks
-from hsmctl.cluster.rules.count_gaps import latest, latest_together, recent
+from hsmctl.cluster.rules.count_gaps import latest_common_counts, latest_hsm_counts, select_recent
 from hsmctl.cluster.rules.safety_checks import Removal, removal_of
 from hsmctl.connection import Service
 
@@ -95,7 +95,7 @@ class SafetyChecks(Service):
         samples = self._key_counts(cluster)
         if isinstance(samples, Failed):
             return {}
-        return latest_together(recent(samples.value, self.clock.now()))
+        return latest_common_counts(select_recent(samples.value, self.clock.now()))
 
     def has_failed(self, cluster: Cluster, hsm: Hsm) -> bool:
         """Return whether AWS reports the HSM as DEGRADED or unhealthy."""
@@ -149,7 +149,7 @@ class SafetyChecks(Service):
             late_ids = safety_checks.counted_before(since, working_ids, samples.value, self.clock.now())
             if not late_ids or self.clock.monotonic() >= deadline:
                 return samples, late_ids
-            PROGRESS.debug("waiting for CloudWatch to count the keys of %s again", counted(len(late_ids), "HSM"))
+            PROGRESS.debug("waiting for CloudWatch to count the keys of %s again", pluralize(len(late_ids), "HSM"))
             self.clock.sleep(max(1.0, self.connection.poll_interval))
 
     def _run_check(
@@ -171,7 +171,7 @@ class SafetyChecks(Service):
             SafetyCheck.BACKUP: lambda: safety_checks.recent_backup(cluster, self._backups(cluster), self.clock.now()),
             SafetyCheck.RESTORABLE: lambda: safety_checks.restorable(cluster, self._backups(cluster)),
             SafetyCheck.CUSTOMER_CA: lambda: safety_checks.ca_located(
-                _outcome(lambda: self.use(FileCustomerCa).located(cluster))
+                _outcome(lambda: self.use(FileCustomerCa).verify_and_describe(cluster))
             ),
             SafetyCheck.HEALTHY: lambda: safety_checks.healthy(cluster, removal, self.unhealthy(cluster)),
         }
@@ -195,11 +195,11 @@ class SafetyChecks(Service):
         samples = self._metric(cluster, UNHEALTHY)
         if isinstance(samples, Failed):
             return samples
-        last_values = latest(recent(samples.value, self.clock.now()))
+        last_values = latest_hsm_counts(select_recent(samples.value, self.clock.now()))
         return Ok(frozenset(hsm_id for hsm_id, value in last_values.items() if value > 0))
 
     def _backups(self, cluster: Cluster) -> Outcome[Sequence[Backup]]:
-        return _outcome(lambda: self.use(Backups).usable(cluster.cluster_id))
+        return _outcome(lambda: self.use(Backups).usable_backups(cluster.cluster_id))
 
 
 def _outcome(read: Callable[[], T]) -> Outcome[T]:

@@ -44,7 +44,7 @@ class SectionChanges(Service):
 
     def add_deletion(self, plan: Plan, cluster: Cluster) -> Plan:
         """Return the plan with the removal of the deleted cluster's section, unless another cluster uses it."""
-        section = own_section(self.context, cluster, self.account.described)
+        section = own_section(self.context, cluster, self.account.describe_clusters)
         if section.name not in self.context.cluster:
             return plan
         removal = NewSettings(about=f"the section cluster.{section.name}", values={}, section=section, removes=True)
@@ -56,7 +56,7 @@ class SectionChanges(Service):
         The section is named after the cluster's id instead if the new name is empty, looks like an id or is already in
         use.
         """
-        section = own_section(self.context, cluster, self.account.described)
+        section = own_section(self.context, cluster, self.account.describe_clusters)
         if section.name == cluster.cluster_id and not section.like:
             return None
         has_namesake = any(other.name == new_name for other in self.account.clusters())

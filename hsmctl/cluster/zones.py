@@ -28,11 +28,11 @@ class HsmZones(Service):
 
     def read_ahead(self) -> None:
         """Start to read AWS's list of zones."""
-        self.account.ahead(_LISTED_ZONES, self.use(AwsClusterPlacement).hsm_zones)
+        self.account.prefetch(_LISTED_ZONES, self.use(AwsClusterPlacement).hsm_zones)
 
     def unlisted_zones(self, zones: Iterable[str]) -> list[str]:
         """Return the zones for which AWS does not list CloudHSM; none if it gives no list."""
-        listed_zones = self.account.once(_LISTED_ZONES, self.use(AwsClusterPlacement).hsm_zones)
+        listed_zones = self.account.read_once(_LISTED_ZONES, self.use(AwsClusterPlacement).hsm_zones)
         return sorted(set(zones) - listed_zones) if listed_zones else []
 
     def doubts(self, cluster: Cluster) -> ZoneDoubts:

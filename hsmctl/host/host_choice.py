@@ -45,7 +45,7 @@ class HostSearch(Generic[T]):
 
 
 @dataclass(eq=False)
-class _Attempt(Generic[T]):
+class _HostAttempt(Generic[T]):
     """Tracks how far the start on one host has come."""
 
     host: str
@@ -60,7 +60,7 @@ class _Attempt(Generic[T]):
     report_late_error: Callable[[HsmctlError], None] | None = None
     """Set if another host was chosen before this one had ended."""
 
-    def run(self, search: HostSearch[T], progress: queue.SimpleQueue[_Attempt[T] | None]) -> None:
+    def run(self, search: HostSearch[T], progress: queue.SimpleQueue[_HostAttempt[T] | None]) -> None:
         """Try the host in its own thread, and put None on `progress` once prepared and this attempt at the end.
 
         Then wait for the search to end, and close the resources unless the search has taken them over.
@@ -170,12 +170,12 @@ class HostChoice:
 
         The next host is started when the previous one has failed or has been silent for the head start.
         """
-        progress: queue.SimpleQueue[_Attempt[T] | None] = queue.SimpleQueue()
-        running: list[_Attempt[T]] = []
+        progress: queue.SimpleQueue[_HostAttempt[T] | None] = queue.SimpleQueue()
+        running: list[_HostAttempt[T]] = []
         with ExitStack() as decision:
             while waiting_hosts or running:
                 if waiting_hosts and all(attempt.host in failures for attempt in running):
-                    running.append(_Attempt(waiting_hosts.pop(0), self._clock.monotonic()))
+                    running.append(_HostAttempt(waiting_hosts.pop(0), self._clock.monotonic()))
                     decision.callback(running[-1].decided.set)
                     attempt = partial(running[-1].run, search, progress)
                     threading.Thread(target=copy_context().run, args=(attempt,), daemon=True).start()

@@ -20,7 +20,7 @@ from hsmctl.base.clock import Clock
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.documents import json_document
 from hsmctl.base.errors import Denied, HsmctlError, Unreachable, UsageError
-from hsmctl.base.fanout import within
+from hsmctl.base.fanout import run_within
 from hsmctl.base.settings import Context
 from hsmctl.base.settings.entries import TokenEntry
 from hsmctl.base.settings.tokens import is_cloudhsm_library, names_aws
@@ -31,7 +31,7 @@ from hsmctl.host.io.host_files import HostFiles, parse_configuration
 from hsmctl.host.io.trusted_ca import check_trusted_ca, read_trusted_ca
 from hsmctl.host.rules.client_check import CLI_FOLDER, ClientConfiguration, library_beside
 from hsmctl.host.rules.probe import LOCAL
-from hsmctl.host.rules.serving import NotServing, not_served, serving
+from hsmctl.host.rules.serving import NotServing, judge_serving, not_served_error
 from hsmctl.token.io.address import ModuleAddress, NodeAddress, RemoteAddress, parse_address
 from hsmctl.token.replicas import NoLibrary, entry_replica
 from hsmctl.token.rules.library_setup import LibrarySetup
@@ -195,7 +195,7 @@ class LibraryCheck:
             if run.status:
                 return _Installation(host, bool(installed), None, stderr_text, "", cli_configuration)
             configuration = parse_configuration(f"the library's configuration on {host}", text)
-            entry = configuration.of(replica.known_cluster_id)
+            entry = configuration.entry_for(replica.known_cluster_id)
             if entry is None or entry.ca_file != f"{folder}/customerCA.crt":
                 trusted_ca = read_trusted_ca(HostFiles(machine, self._clock), configuration, replica.known_cluster_id)
         return _Installation(host, bool(installed), configuration, "", trusted_ca, cli_configuration, text)
@@ -213,16 +213,16 @@ class LibraryCheck:
         library = f"token {replica.name}" if has_entry else installation.host
         what = f"cannot read {cluster_id} through {library}"
         names_cluster = has_entry and bool(replica.cluster_id)
-        if names_cluster and configuration.of(cluster_id) is not None and not names_aws(self._context):
+        if names_cluster and configuration.entry_for(cluster_id) is not None and not names_aws(self._context):
             _logger.info("the addresses of %s were not checked, because the context names no AWS account", library)
             return None
         if names_cluster:  # the login goes on without AWS, and needs the other half of the time
             deadline = (self._clock.monotonic() + deadline) / 2
         try:
-            read_clusters = partial(self._account().with_neighbors, cluster_id)
-            cluster, clusters = within(read_clusters, "AWS", clock=self._clock, deadline=deadline)
+            read_clusters = partial(self._account().cluster_and_neighbors, cluster_id)
+            cluster, clusters = run_within(read_clusters, "AWS", clock=self._clock, deadline=deadline)
         except (Denied, Unreachable, UsageError) as error:
-            if configuration.of(cluster_id) is None:
+            if configuration.entry_for(cluster_id) is None:
                 why = "its library is configured for another cluster"
                 raise NotServing(what, why, Command("config show", cluster=None)) from error
             if not names_cluster:  # then nothing but its addresses ties it to the cluster
@@ -230,9 +230,9 @@ class LibraryCheck:
             # Keys must stay usable while AWS's API is not.
             _logger.warning("cannot check that %s serves %s: %s", library, cluster_id, error)
             return None
-        verdict = serving(configuration, cluster, clusters)
+        verdict = judge_serving(configuration, cluster, clusters)
         if not verdict.serves:
-            refusal = not_served(cluster, [(installation.host, verdict)])
+            refusal = not_served_error(cluster, [(installation.host, verdict)])
             raise NotServing(what, refusal.why, refusal.hint, verdict=verdict)
         check_trusted_ca(installation.host, installation.trusted_ca, cluster)
         return cluster
@@ -245,7 +245,7 @@ def _build_setup(replica: Replica, installation: _Installation, cluster: Cluster
     CloudHSM's gets an empty setup, because it may not read that file.
     """
     configuration = installation.configuration
-    entry = configuration.of(replica.known_cluster_id) if configuration else None
+    entry = configuration.entry_for(replica.known_cluster_id) if configuration else None
     if configuration is None or entry is None or not is_cloudhsm_library(_host_and_module(replica)[1].path):
         return LibrarySetup(replica=replica)
     private_configuration = ""

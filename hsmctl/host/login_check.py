@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING
 
 from hsmctl.base.clock import Clock
 from hsmctl.base.evidence import Failed
-from hsmctl.base.fanout import FanOut, late
+from hsmctl.base.fanout import FanOut, timeout_outcome
 from hsmctl.host.approval import LoginGate
 from hsmctl.host.rules.user import HsmUser, Role, check_may_log_in, find
 from hsmctl.token.login import Login
@@ -68,7 +68,7 @@ class LockedUserCheck:
         now = self._clock.monotonic()
         half_time = now + max(0.0, deadline - now) / 2  # the login needs the other half
         reading = self._early_readings.pop(cluster_id, None) or self._start_reading(cluster_id)
-        _, users = next(reading.outcomes(half_time), (0, late("user list")))
+        _, users = next(reading.outcomes(half_time), (0, timeout_outcome("user list")))
         if isinstance(users, Failed):
             _logger.warning("cannot check whether user %s is locked; attempts left: unknown (%s)", name, users.error)
             return

@@ -10,7 +10,7 @@ from collections.abc import Collection, Sequence
 
 from hsmctl.aws.cluster import Cluster
 from hsmctl.aws.cluster_section import new_section
-from hsmctl.base.command import Command, joined
+from hsmctl.base.command import Command, join_text
 from hsmctl.base.settings import Context
 
 
@@ -37,5 +37,5 @@ def absent_users_warning(context: Context, cluster: Cluster, absent: Sequence[st
         f"checks of this cluster will be incomplete. Run "
         + new_section(context, cluster).command({"crypto_users": ",".join(remaining)})
         + ", or run afterwards: "
-        + joined("; ", commands)
+        + join_text("; ", commands)
     )

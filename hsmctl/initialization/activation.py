@@ -37,7 +37,7 @@ from hsmctl.initialization.rules.activation_steps import (
     NewAdmin,
     SavedPassword,
     activation_steps,
-    proving_step,
+    login_test_step,
     second_admin_step,
 )
 from hsmctl.initialization.rules.up_steps import has_addresses
@@ -75,7 +75,7 @@ class Activations(Service):
             *activation_steps(first_sink),
             self._saving_step("second", second_admin, second_sink),
             second_admin_step(second_admin, first_sink, second_sink),
-            proving_step(second_admin, second_sink),
+            login_test_step(second_admin, second_sink),
         )
         warnings = ("AWS cannot recover a lost admin password: keep the two passwords in different places",)
         preconditions: tuple[Precondition, ...] = (self._check_hsm_reachable(cluster),)
@@ -121,7 +121,7 @@ class Activations(Service):
         """Check that cloudhsm-cli reaches the HSM before any password is saved."""
         what = "cloudhsm-cli on the client host reaches the HSM"
         try:
-            self.use(CliActivation).activated(cluster)
+            self.use(CliActivation).is_activated(cluster)
         except HsmctlError as error:
             return Precondition(
                 what=what, holds=False, unknown=True, why=str(error), fix=self._fix_for_unreachable_hsm(cluster, error)
@@ -135,16 +135,16 @@ class Activations(Service):
         hint.
         """
         hosts = self.use(UpHosts)
-        name = hosts.activating_name(cluster)
+        name = hosts.activation_host_name(cluster)
         if name is None:
             return error.hint
         check = hosts.activation_check(name, cluster)
         if not check.holds:
             return check.fix
         with suppress(HsmctlError):
-            if not self.context.conveniences.joins_groups and self.use(Admissions).peers_of(cluster, name):
+            if not self.context.conveniences.joins_groups and self.use(Admissions).missing_peers(cluster, name):
                 return Command("client add", name, cluster=cluster.cluster_id)
-            state = self.connection.clients.look(name)
+            state = self.connection.clients.inspect(name)
             trusts_cluster = all(pem and hosts.is_cluster_ca(pem, cluster) for pem in state.ca_files.values())
             if not has_addresses(state, cluster) or not trusts_cluster:
                 knows_ca = self.connection.initializations.document(cluster.cluster_id, ANCHOR)
@@ -156,7 +156,7 @@ class Activations(Service):
     def _saving_step(self, ordinal: str, user: str, sink: str) -> Step:
         return Step(
             action=ClusterAction.WRITE_SECRET,
-            says=f"save the {ordinal} admin's new password in {self.use(Passwords).says(sink, user)}",
+            says=f"save the {ordinal} admin's new password in {self.use(Passwords).describe_place(sink, user)}",
             inputs=SavedPassword(sink=sink, user=user).stored(),
         )
 
@@ -195,7 +195,7 @@ class Activations(Service):
 
     def _find_activation(self, _: Step, results: StepResults) -> StepResults | None:
         cluster = self.account.cluster(results["cluster_id"])
-        if self.use(CliActivation).activated(cluster):
+        if self.use(CliActivation).is_activated(cluster):
             return {}
         return None
 
@@ -222,17 +222,17 @@ class Activations(Service):
         try:
             yield
         except NoSession as error:
-            fix = error.hint + f"; give {user} the password in {self.use(Passwords).says(sink, user)}"
+            fix = error.hint + f"; give {user} the password in {self.use(Passwords).describe_place(sink, user)}"
             raise NoSession(error.what, error.why, fix) from error
 
     def _find_created_admin(self, step: Step, results: StepResults) -> StepResults | None:
-        admins = self.use(CliActivation).admins(self.account.cluster(results["cluster_id"]))
+        admins = self.use(CliActivation).list_admins(self.account.cluster(results["cluster_id"]))
         if AdminLogin.of(step.inputs).name in admins:
             return {}
         return None
 
     def _read_password(self, sink: str, user: str, results: StepResults) -> Secret:
-        return self.use(Passwords).saved(sink, user, results["cluster_id"])
+        return self.use(Passwords).read_saved(sink, user, results["cluster_id"])
 
     def _storage(self, step: Step) -> PasswordStorage:
         inputs = SavedPassword.of(step.inputs)

@@ -16,24 +16,24 @@ from functools import partial
 from hashlib import sha256
 from pathlib import Path
 
-from hsmctl.access.mtls_guard import MtlsGuard, waivable
+from hsmctl.access.mtls_guard import MtlsGuard, allow_unreachable_waiver
 from hsmctl.access.user import UserAccounts
-from hsmctl.aws.cluster import Certificates, Cluster, HsmState, called, existing_clusters, is_id
+from hsmctl.aws.cluster import Certificates, Cluster, HsmState, existing_clusters, find_cluster, is_id
 from hsmctl.aws.cluster_section import new_section
 from hsmctl.base.command import Command, OptionAdvice
 from hsmctl.base.errors import Conflict, Unreachable, UsageError
 from hsmctl.base.evidence import Failed
-from hsmctl.base.fanout import each
+from hsmctl.base.fanout import fan_out
 from hsmctl.base.output_files import check_outputs
 from hsmctl.base.secret import Source, SourceKind
 from hsmctl.base.settings.hints import FILE, PASSWORD_SOURCE, SET_PRICE
-from hsmctl.base.text_format import counted
+from hsmctl.base.text_format import pluralize
 from hsmctl.change.rules.interlock import SafetyCheck
 from hsmctl.change.rules.new_settings import NewSettings
 from hsmctl.change.rules.plan import Plan, Precondition, Step
 from hsmctl.cluster.clusters import AFTER_RESTORE, Clusters
 from hsmctl.cluster.hsm_quota import HsmQuota
-from hsmctl.cluster.hsms import DOCUMENTED_MOST, Hsms
+from hsmctl.cluster.hsms import DOCUMENTED_MAX_HSMS, Hsms
 from hsmctl.cluster.io.certificate_rules import CertificateChecker
 from hsmctl.cluster.io.cluster_ca import CustomerCas
 from hsmctl.cluster.io.security_groups import AwsClusterGroups
@@ -136,9 +136,9 @@ class ClusterUp(Service):
         Raises:
             Conflict: several clusters have the name, or none has the id.
         """
-        clusters = existing_clusters(self.account.described())
+        clusters = existing_clusters(self.account.describe_clusters())
         if is_id(name) or any(cluster.name == name for cluster in clusters):
-            return called(name, clusters)
+            return find_cluster(name, clusters)
         return None
 
     def find_any(self, name: str) -> Cluster | None:
@@ -168,7 +168,7 @@ class ClusterUp(Service):
             cluster = self.planned_cluster(new)
         inherited = None
         if original := self._backed_up_cluster(new.backup):
-            inherited = self.use(NewClusterSettings).inherited(cluster, original)
+            inherited = self.use(NewClusterSettings).inherited_settings(cluster, original)
         planner = self.connection.with_new_settings(inherited).use(ClusterUp)
         return planner.plan_for(cluster, request, new, creation_proofs, inherited)
 
@@ -210,14 +210,14 @@ class ClusterUp(Service):
             proofs += Proofs(warnings=tuple(self.use(HsmZones).doubts(cluster).warnings(new_zones(steps))))
         bought_hsms = sum(step.action == ClusterAction.CREATE_HSM for step in steps)
         if bought_hsms < added_hsms:
-            later_hsms = counted(added_hsms - bought_hsms, "more HSM")
+            later_hsms = pluralize(added_hsms - bought_hsms, "more HSM")
             proofs += Proofs(warnings=(f"after the offline CA has signed, a second plan buys {later_hsms}",))
         action = "bring up"
         if new.backup:
             action = f"restore {new.backup} as"
         plan = self.connection.plan(
             NOUN,
-            f"{action} {request.name} with {counted(request.hsms, 'HSM')} in {self.account.region}",
+            f"{action} {request.name} with {pluralize(request.hsms, 'HSM')} in {self.account.region}",
             cluster if cluster.cluster_id else None,
             steps,
             proofs.preconditions,
@@ -228,10 +228,10 @@ class ClusterUp(Service):
         confirmed_by = request.name if plan.steps else ""
         reasons = {SWITCH_CLIENT: request.switch_client, ALLOW_UNREACHABLE: request.allow_unreachable}
         authority = request.authority if self._is_chosen_ca(request, anchor) else {}
-        settings = self.use(NewClusterSettings).missing(
+        settings = self.use(NewClusterSettings).missing_settings(
             cluster, authority=authority, hosts=hosts.to_list, inherited=inherited
         )
-        return replace(plan, confirmed_by=confirmed_by, settings=settings).waiving(reasons)
+        return replace(plan, confirmed_by=confirmed_by, settings=settings).with_waivers(reasons)
 
     def planned_cluster(self, new: NewCluster) -> Cluster:
         """Return the cluster that these options will make; a restored one has the certificate of its original."""
@@ -257,7 +257,9 @@ class ClusterUp(Service):
     def _find_listed_original(self, backup: str) -> Cluster | None:
         """Return the cluster that a backup was taken of, if AWS still lists it here."""
         original_id = self.use(Clusters).backup(backup).cluster_id
-        return next((cluster for cluster in self.account.described() if cluster.cluster_id == original_id), None)
+        return next(
+            (cluster for cluster in self.account.describe_clusters() if cluster.cluster_id == original_id), None
+        )
 
     def _build_target(
         self, cluster: Cluster, request: UpRequest, new: NewCluster, hosts: ChosenHosts, anchor: str | None
@@ -275,7 +277,7 @@ class ClusterUp(Service):
             hsms=request.hsms,
             new=new,
             authority=request.authority,
-            authority_words=self._signed_by(cluster) or self.use(NamedAuthorities).words(request.authority),
+            authority_words=self._signed_by(cluster) or self.use(NamedAuthorities).describe(request.authority),
             identity=request.identity,
             admin=admin,
             users=users,
@@ -312,7 +314,7 @@ class ClusterUp(Service):
             return Proofs()
         states = [host.state for host in (hosts.main, *hosts.others)]
         checks = self.use(MtlsGuard).check_restore(self.use(Clusters).backup(backup_id), states)
-        return Proofs(tuple(map(waivable, checks)))
+        return Proofs(tuple(map(allow_unreachable_waiver, checks)))
 
     def _host_proofs(
         self, cluster: Cluster, hosts: ChosenHosts, target: UpTarget, steps: Sequence[Step], anchor: str | None
@@ -325,13 +327,13 @@ class ClusterUp(Service):
         if needs_signature(cluster) or any(step.action == UpAction.SET_UP_CLIENT for step in steps):
             advice = self.use(UpHosts).new_host_advice(cluster)
             proofs += Proofs((*change_checks(hosts.main, advice), *ca_file_checks(hosts.main, cluster, anchor)))
-        proofs += host_proofs.cli(hosts.main.name, cluster)
+        proofs += host_proofs.check_cli(hosts.main.name, cluster)
         if zones or needs_activation(cluster):
             pauses = steps[-1].action == UpAction.EXPORT_CSR
-            proofs += host_proofs.network(hosts.main.name, cluster, zones, target.peers, pauses=pauses)
+            proofs += host_proofs.check_network(hosts.main.name, cluster, zones, target.peers, pauses=pauses)
         other_names = [client.host for client in target.other_clients]
-        read_network = partial(host_proofs.network, cluster=cluster, new_zones=zones, peers=target.peers)
-        outcomes = dict(each(other_names, read_network, clock=self.clock))
+        read_network = partial(host_proofs.check_network, cluster=cluster, new_zones=zones, peers=target.peers)
+        outcomes = dict(fan_out(other_names, read_network, clock=self.clock))
         for name in other_names:
             outcome = outcomes[name]
             if isinstance(outcome, Failed):
@@ -369,7 +371,7 @@ class ClusterUp(Service):
                 what=f"a password of {user} is stored",
                 problem=f"no password of {user} is stored",
                 holds=passwords.storage(place, user).read() is not None,
-                why=passwords.says(place, user),
+                why=passwords.describe_place(place, user),
                 fix="store the password that it had when the backup was made there, or " + alternative,
             )
 
@@ -380,9 +382,9 @@ class ClusterUp(Service):
         fewer_hsms = OptionAdvice("ask for fewer with --hsms", in_window="ask for fewer in the form")
         preconditions, warnings = self.use(HsmQuota).check(added_hsms, fewer_hsms)
         proofs = Proofs(preconditions=preconditions, warnings=warnings)
-        if total > DOCUMENTED_MOST:
+        if total > DOCUMENTED_MAX_HSMS:
             proofs += Proofs(
-                warnings=(f"AWS documents a maximum of {DOCUMENTED_MOST} HSMs for a cluster and may refuse more",)
+                warnings=(f"AWS documents a maximum of {DOCUMENTED_MAX_HSMS} HSMs for a cluster and may refuse more",)
             )
         return proofs
 
@@ -463,7 +465,7 @@ class ClusterUp(Service):
     def _context_ca(self, cluster: Cluster) -> str | None:
         path = self.connection.context_of(cluster).customer_ca
         if path and path.exists():
-            return CustomerCas(path).own()
+            return CustomerCas(path).read_local_ca()
         return None
 
     def _plan_users(
@@ -534,8 +536,8 @@ class ClusterUp(Service):
             return f"ask for the new password of {user}"
         passwords = self.use(Passwords)
         if passwords.has(sink, user, cluster):
-            return f"use the password of {user} that is in {passwords.says(sink, user)}"
-        return f"save a new password of {user} in {passwords.says(sink, user)}"
+            return f"use the password of {user} that is in {passwords.describe_place(sink, user)}"
+        return f"save a new password of {user} in {passwords.describe_place(sink, user)}"
 
     def _peers_to_admit(self, cluster: Cluster, request: UpRequest, hosts: ChosenHosts) -> tuple[str, ...]:
         """Return the groups and prefixes that the cluster's security group must still allow.
@@ -545,13 +547,13 @@ class ClusterUp(Service):
         """
         groups = self.use(AwsClusterGroups)
         if request.peers:
-            return groups.not_admitted(cluster, request.peers)
+            return groups.peers_without_rule(cluster, request.peers)
         if self.context.conveniences.joins_groups or not self._is_being_made(cluster):
             return ()
         names = {host.name for host in (hosts.main, *hosts.others)}
         sources = [entry.source for entry in self.context.clients if entry.name in names and entry.source]
         prefixes = [prefix for source in sources for prefix in groups.prefixes(source, self.account.region)]
-        return groups.not_admitted(cluster, prefixes)
+        return groups.peers_without_rule(cluster, prefixes)
 
     def _is_being_made(self, cluster: Cluster) -> bool:
         """Return whether this plan creates the cluster, or an earlier one did and stopped before admitting hosts."""
@@ -597,7 +599,7 @@ class ClusterUp(Service):
 
     def _warnings(self, cluster: Cluster, request: UpRequest, target: UpTarget, anchor: str | None) -> Iterator[str]:
         if not cluster.cluster_id:
-            for other in filter(needs_activation, self.account.described()):
+            for other in filter(needs_activation, self.account.describe_clusters()):
                 options = {"--confirm": other.cluster_id, "--from-backup": ""}
                 finish = Command("cluster up", other.cluster_id, cluster=None, options=options, repeats=True)
                 yield f"{other.cluster_id} is {other.state}; to finish it instead: " + finish
@@ -631,7 +633,7 @@ class ClusterUp(Service):
         if added_hsms <= 0:
             return ""
         if (price := self.context.price_per_hour) is None:
-            return f"{counted(added_hsms, 'HSM')}, billed by the hour; " + SET_PRICE
+            return f"{pluralize(added_hsms, 'HSM')}, billed by the hour; " + SET_PRICE
         return f"{added_hsms * price:+.2f} USD per hour"
 
 

@@ -40,7 +40,7 @@ class Proofs:
     def __add__(self, other: Proofs) -> Proofs:
         return Proofs((*self.preconditions, *other.preconditions), (*self.warnings, *other.warnings))
 
-    def waivable(self) -> Proofs:
+    def with_waiver(self) -> Proofs:
         """Return a copy whose preconditions can be waived with `--allow-unreachable`."""
         checks = (
             replace(check, fix=check.fix + "; or " + waive(ALLOW_UNREACHABLE), waiver=ALLOW_UNREACHABLE)
@@ -61,7 +61,7 @@ class Proofs:
 class HostProofs(Service):
     """Checks one client host for one cluster, which need not exist yet."""
 
-    def cli(self, host: str, cluster: Cluster) -> Proofs:
+    def check_cli(self, host: str, cluster: Cluster) -> Proofs:
         """Check that cloudhsm-cli starts on the host and is recent enough.
 
         It is started as activation starts it, with the same login, terminal and configuration file.
@@ -92,7 +92,7 @@ class HostProofs(Service):
             )
         return Proofs((check,), tuple(warnings))
 
-    def network(
+    def check_network(
         self, host: str, cluster: Cluster, new_zones: Collection[str], peers: Sequence[str], *, pauses: bool = False
     ) -> Proofs:
         """Check that routes, ACLs and security groups will let the host reach the HSMs.
@@ -110,7 +110,7 @@ class HostProofs(Service):
             path_proofs = Proofs(warnings=(f"{unchecked}: it has no source in the context",))
         else:
             try:
-                path = self.use(SubnetPaths).of_client(source, cluster, new_zones)
+                path = self.use(SubnetPaths).check_client(source, cluster, new_zones)
                 path_proofs = _path_proofs(host, path)
             except (Conflict, Denied, Unreachable) as error:
                 path_proofs = Proofs(warnings=(f"{unchecked}: {error}",))

@@ -19,7 +19,7 @@ from hsmctl.aws.cluster import Cluster, ClusterState
 from hsmctl.base.command import Command
 from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.base.output_files import check_outputs
-from hsmctl.base.polling import Wait, until
+from hsmctl.base.polling import Wait, poll_until
 from hsmctl.base.settings.hints import SET_HARDWARE_ROOTS
 from hsmctl.change.operations import Runner
 from hsmctl.change.rules.operation import Operation, StepResults
@@ -77,7 +77,7 @@ _CSR_TIME_LIMIT = timedelta(hours=1)
 class Initializations(Service):
     """Initializes clusters, and runs the steps of its plans."""
 
-    def standing(self, cluster: Cluster) -> InitializationStatus:
+    def get_status(self, cluster: Cluster) -> InitializationStatus:
         """Return the current step of the initialization and the next one."""
         return initialization_status(cluster, self._store.load(cluster.cluster_id), self._csr_sha256(cluster))
 
@@ -161,7 +161,7 @@ class Initializations(Service):
             signed_csr_sha256=csr_sha256,
             signed_sha256=self._certificates.fingerprint(signed),
             anchor_sha256=self._certificates.fingerprint(anchor),
-            signed_by=self.use(NamedAuthorities).words(choice),
+            signed_by=self.use(NamedAuthorities).describe(choice),
         )
         return self._save_progress(
             updated, f"CSR signed by {updated.signed_by}", statements=statements, csr_sha256=csr_sha256
@@ -194,7 +194,7 @@ class Initializations(Service):
             Conflict: the cluster is not UNINITIALIZED.
         """
         if cluster.state is not ClusterState.UNINITIALIZED:
-            fix = self.standing(cluster).next
+            fix = self.get_status(cluster).next
             if cluster.state is ClusterState.ACTIVE:
                 fix = Command("status", cluster=cluster.cluster_id)
             why = "only an UNINITIALIZED cluster can be initialized"
@@ -209,7 +209,7 @@ class Initializations(Service):
             *first_hsm_steps,
             fetch_step(),
             verify_step(identity),
-            sign_step(choice, self.use(NamedAuthorities).words(choice)),
+            sign_step(choice, self.use(NamedAuthorities).describe(choice)),
             submit_step(self._submission(cluster, allow_unreachable)),
             wait_cluster_step("initialized"),
         )
@@ -313,7 +313,7 @@ class Initializations(Service):
         return self.use(CertificateChecker)
 
     def _submission(self, cluster: Cluster, allow_unreachable: str) -> Submission:
-        return Submission(host=self.use(UpHosts).activating_name(cluster), waived=allow_unreachable or None)
+        return Submission(host=self.use(UpHosts).activation_host_name(cluster), waived=allow_unreachable or None)
 
     def _build_plan(self, cluster: Cluster, steps: tuple[Step, ...], proofs: Proofs, allow_unreachable: str) -> Plan:
         """Build the plan, adding the checks of the client host that is to activate the cluster.
@@ -327,8 +327,8 @@ class Initializations(Service):
             warning = "the context has no client host, so it is not known whether the cluster can be activated; "
             proofs = Proofs(warnings=(warning + self.use(UpHosts).new_host_advice(cluster),)) + proofs
         else:
-            host_proofs = self.use(HostProofs).cli(submission.host, cluster).waivable()
-            host_proofs += self.use(HostProofs).network(submission.host, cluster, new_zones(steps), ())
+            host_proofs = self.use(HostProofs).check_cli(submission.host, cluster).with_waiver()
+            host_proofs += self.use(HostProofs).check_network(submission.host, cluster, new_zones(steps), ())
             host_free_check = self.use(UpHosts).activation_check(submission.host, cluster)
             if not host_free_check.holds:
                 warning = f"{host_free_check.refusal}: {host_free_check.why}; " + host_free_check.fix
@@ -337,10 +337,10 @@ class Initializations(Service):
                 title += ", which no client host of the context could activate"
                 host_proofs = host_proofs.with_fix(
                     host_free_check.fix
-                ).waivable()  # never advise allowing or changing that host
+                ).with_waiver()  # never advise allowing or changing that host
             proofs += host_proofs
         plan = self.connection.plan("cluster", title, cluster, steps, proofs.preconditions, warnings=proofs.warnings)
-        return plan.waiving({ALLOW_UNREACHABLE: allow_unreachable})
+        return plan.with_waivers({ALLOW_UNREACHABLE: allow_unreachable})
 
     def _run_check_ca(self, step: Step, _: StepResults) -> Wait[StepResults]:
         yield "opening the CA"
@@ -353,7 +353,7 @@ class Initializations(Service):
             check_created(cluster)
             return cluster
 
-        cluster = yield from until(
+        cluster = yield from poll_until(
             read_cluster,
             lambda cluster: bool(cluster.certificates.csr),
             lambda cluster: f"{cluster.cluster_id} has no CSR yet",

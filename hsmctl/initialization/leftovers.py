@@ -13,17 +13,17 @@ from typing import Any
 
 from hsmctl.aws.cluster import BackupState, Cluster, ClusterState
 from hsmctl.aws.control_plane import rows
-from hsmctl.aws.errors import translated
+from hsmctl.aws.errors import aws_errors
 from hsmctl.base.command import AwsCommand, Blank, Command
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.evidence import Failed
-from hsmctl.base.fanout import each
+from hsmctl.base.fanout import fan_out
 from hsmctl.base.polling import Wait
-from hsmctl.base.text_format import counted, some
+from hsmctl.base.text_format import list_names, pluralize
 from hsmctl.change.operation_run import Run
 from hsmctl.change.rules.operation import StepResults
 from hsmctl.change.rules.plan import Step
-from hsmctl.cluster.rules.backup import aws_deletion
+from hsmctl.cluster.rules.backup import aws_delete_command
 from hsmctl.cluster.rules.cluster_steps import DeletedCluster
 from hsmctl.connection import Service
 from hsmctl.host.rules.serving import hsm_addresses
@@ -38,9 +38,9 @@ _GONE_BACKUPS = (BackupState.DELETED, BackupState.PENDING_DELETION)
 class GroupLeftovers(Service):
     """Reads the security groups that a deleted cluster has left."""
 
-    def naming(self, group_id: str) -> list[str]:
+    def groups_referring_to(self, group_id: str) -> list[str]:
         """Return the ids of the group itself, if it still exists, and of the groups with a rule that names it."""
-        with translated("ec2:DescribeSecurityGroups"):
+        with aws_errors("ec2:DescribeSecurityGroups"):
             groups = rows(self.aws.client("ec2").describe_security_groups, "SecurityGroups")
         return [group["GroupId"] for group in groups if group_id in (group["GroupId"], *_named_groups(group))]
 
@@ -48,7 +48,7 @@ class GroupLeftovers(Service):
 class Leftovers(Service):
     """Finds what is left once a cluster is deleted."""
 
-    def after(self, wait: Run, step: Step, results: StepResults) -> Wait[StepResults]:
+    def wait_and_report(self, wait: Run, step: Step, results: StepResults) -> Wait[StepResults]:
         """Wait for the deletion, then return one step result for each leftover.
 
         What cannot be read is reported as not checked, and does not fail the operation.
@@ -86,18 +86,18 @@ class Leftovers(Service):
         backups = self.plane.backups(cluster.cluster_id)
         backup_ids = [backup.backup_id for backup in backups if backup.state not in _GONE_BACKUPS]
         if backup_ids:
-            description = f"{counted(len(backup_ids), 'backup')} with its keys ({some(backup_ids)})"
-            yield f"{description}; only to destroy the keys, for each: " + aws_deletion("ID", cluster.region)
+            description = f"{pluralize(len(backup_ids), 'backup')} with its keys ({list_names(backup_ids)})"
+            yield f"{description}; only to destroy the keys, for each: " + aws_delete_command("ID", cluster.region)
 
     def _find_passwords(self, cluster: Cluster) -> Iterator[str]:
         passwords = self.use(Passwords)
         users_by_place = self._users_by_password_place(cluster)
-        others = other_clusters(cluster, self.account.described())
+        others = other_clusters(cluster, self.account.describe_clusters())
         places_of_others = {other.cluster_id: self._users_by_password_place(other) for other in others}
         own_backup_ids = {backup.backup_id for backup in self.plane.backups(cluster.cluster_id)}
         restored_ids = [other.cluster_id for other in others if other.source_backup_id in own_backup_ids]
         for place, user in users_by_place.items():
-            sentence = f"of {user} in {passwords.says(place, user)}"
+            sentence = f"of {user} in {passwords.describe_place(place, user)}"
             try:
                 if passwords.storage(place, user).read() is None:
                     continue
@@ -105,9 +105,11 @@ class Leftovers(Service):
                 sentence += ", if it exists (it could not be read)"
             sharing_ids = [cluster_id for cluster_id, places in places_of_others.items() if place in places]
             if sharing_ids:
-                yield f"{sentence}; keep it for {some(sharing_ids)}"
+                yield f"{sentence}; keep it for {list_names(sharing_ids)}"
             elif restored_ids:
-                yield f"{sentence}; keep it for {some(restored_ids)}, restored from its backup with the same users"
+                yield (
+                    f"{sentence}; keep it for {list_names(restored_ids)}, restored from its backup with the same users"
+                )
             else:
                 removal = _password_removal_command(place, cluster.region)
                 yield f"{sentence}; once no backup or restored copy needs it, in any region or account: " + removal
@@ -131,7 +133,7 @@ class Leftovers(Service):
         cluster_group_id = cluster.security_group
         if not cluster_group_id:
             return
-        group_ids = self.use(GroupLeftovers).naming(cluster_group_id)
+        group_ids = self.use(GroupLeftovers).groups_referring_to(cluster_group_id)
         for group_id in group_ids:
             if group_id != cluster_group_id:
                 listing = AwsCommand(
@@ -146,10 +148,10 @@ class Leftovers(Service):
     def _find_configured_hosts(self, cluster: Cluster) -> Iterator[str]:
         clients = self.connection.clients
         names = self.connection.host_names(cluster, clients.names())
-        others = other_clusters(cluster, self.account.described())
+        others = other_clusters(cluster, self.account.describe_clusters())
         owners = last_owners(self.connection.operations.all(), cluster.region)
         owners.update({address: other.cluster_id for other in others for address in hsm_addresses(other)})
-        outcomes = dict(each(names, clients.look, clock=self.clock))
+        outcomes = dict(fan_out(names, clients.inspect, clock=self.clock))
         for name in names:
             outcome = outcomes[name]
             if isinstance(outcome, Failed):

@@ -27,7 +27,7 @@ from hsmctl.password.places import sources_by_user
 class NewClusterSettings(Service):
     """Finds the settings that a new or restored cluster lacks."""
 
-    def missing(
+    def missing_settings(
         self,
         cluster: Cluster,
         *,
@@ -55,7 +55,7 @@ class NewClusterSettings(Service):
             return None
         return NewSettings(about=" and ".join(descriptions), values=values, section=self._section(cluster))
 
-    def inherited(self, cluster: Cluster, original: Cluster) -> NewSettings | None:
+    def inherited_settings(self, cluster: Cluster, original: Cluster) -> NewSettings | None:
         """Return the original's users, password locations and CA where the restored cluster's would differ.
 
         Return None if nothing differs.
@@ -96,9 +96,9 @@ class NewClusterSettings(Service):
         return NewSettings(about=about, values=values, section=section)
 
     def _section(self, cluster: Cluster) -> ClusterSection:
-        namesakes = [other for other in self.account.described() if other.name == cluster.name]
+        namesakes = [other for other in self.account.describe_clusters() if other.name == cluster.name]
         if cluster.cluster_id and (cluster.name in self.context.cluster or len(namesakes) > 1):
-            return own_section(self.context, cluster, self.account.described)
+            return own_section(self.context, cluster, self.account.describe_clusters)
         return new_section(self.context, cluster)
 
     def _may_hold_password(self, source: Source, user: str) -> bool:

@@ -17,7 +17,7 @@ from hsmctl.change.operations import Playbook
 from hsmctl.change.rules.plan import Plan
 from hsmctl.cluster.playbook import ClusterSteps
 from hsmctl.cluster.rules.actions import ClusterAction
-from hsmctl.cluster.rules.takeover import risk_after
+from hsmctl.cluster.rules.takeover import takeover_warning_after
 from hsmctl.connection import Service
 from hsmctl.initialization.activation import Activations
 from hsmctl.initialization.host_proofs import ALLOW_UNREACHABLE
@@ -43,12 +43,16 @@ class AllClusterSteps(Service):
         """Return the combined playbook."""
         cluster_playbook = self.use(RemovalCheck).added_to(self.use(ClusterSteps).playbook())
         cluster_playbook = self.use(ReachCheck).added_to(cluster_playbook)
-        cluster_playbook = self.use(ClientUpdates).added_to(cluster_playbook)
+        cluster_playbook = self.use(ClientUpdates).extend_playbook(cluster_playbook)
         own_runners = {**self.use(Initializations).runners(), **self.use(Activations).runners()}
         wait = cluster_playbook.runners[ClusterAction.WAIT_DELETED]
-        own_runners[ClusterAction.WAIT_DELETED] = replace(wait, run=partial(self.use(Leftovers).after, wait.run))
+        own_runners[ClusterAction.WAIT_DELETED] = replace(
+            wait, run=partial(self.use(Leftovers).wait_and_report, wait.run)
+        )
         runners = {**cluster_playbook.runners, **own_runners}
-        return replace(cluster_playbook, runners=runners, risk=risk_after, starting=_copy_waiver_reasons_to_steps)
+        return replace(
+            cluster_playbook, runners=runners, risk=takeover_warning_after, starting=_copy_waiver_reasons_to_steps
+        )
 
 
 def _copy_waiver_reasons_to_steps(plan: Plan) -> Plan:

@@ -17,7 +17,7 @@ from hsmctl.aws.cluster_section import new_section
 from hsmctl.base.command import Command, waive
 from hsmctl.base.errors import Conflict, HsmctlError
 from hsmctl.base.evidence import Failed
-from hsmctl.base.fanout import each
+from hsmctl.base.fanout import fan_out
 from hsmctl.base.settings.hints import HOST, NAME, set_client
 from hsmctl.base.text_format import shell_word
 from hsmctl.change.rules.operation import Operation
@@ -28,9 +28,9 @@ from hsmctl.host.rules.client_check import ClientState
 from hsmctl.initialization.io.activation import CliActivation
 from hsmctl.initialization.rules.host_use import (
     OtherUse,
+    addresses_must_be_of_cluster,
     foreign_side_entries,
     former_addresses,
-    is_only_one_it_can_mean,
     names_cluster,
     other_clusters,
     other_use,
@@ -98,7 +98,7 @@ class UpHosts(Service):
         """
         first_name = self.use(CliActivation).host(cluster)
         names = self.connection.host_names(cluster)
-        outcomes = dict(each(names, self.connection.clients.look, clock=self.clock))
+        outcomes = dict(fan_out(names, self.connection.clients.inspect, clock=self.clock))
         switched_names: Sequence[str] = ()
         if may_switch:
             switched_names = (first_name, *self._listed_names(cluster))
@@ -114,7 +114,7 @@ class UpHosts(Service):
                 continue
             if any(self._is_same_client(outcome.value, earlier.state) for earlier in hosts):
                 continue
-            host = self.judged(outcome.value, cluster)
+            host = self.assess_host(outcome.value, cluster)
             hosts.append(host)
             is_switched = name in switched_names and host.can_be_switched
             if host.use and not host.is_configured and not is_switched:
@@ -137,7 +137,7 @@ class UpHosts(Service):
             to_list = tuple(name for name in own_names if name in context_names)
         return ChosenHosts(main=main, others=others, warnings=tuple(warnings), to_list=to_list)
 
-    def activating_name(self, cluster: Cluster) -> str | None:
+    def activation_host_name(self, cluster: Cluster) -> str | None:
         """Return the host that would activate the cluster: the main one, else the first; None without any."""
         names = self.connection.host_names(cluster)
         if len(names) > 1:
@@ -153,7 +153,7 @@ class UpHosts(Service):
             holds=False,
         )
         try:
-            host = self.judged(self.connection.clients.look(name), cluster)
+            host = self.assess_host(self.connection.clients.inspect(name), cluster)
         except HsmctlError as error:
             return replace(check, unknown=True, why=str(error), fix=error.hint)
         if host.use and not names_cluster(host.state, cluster):
@@ -168,22 +168,22 @@ class UpHosts(Service):
             advice += ", then " + new_section(self.context, cluster).command({"clients": NAME}, add=True)
         return advice
 
-    def judged(self, state: ClientState, cluster: Cluster) -> UpHost:
+    def assess_host(self, state: ClientState, cluster: Cluster) -> UpHost:
         """Return what a host's configuration means for the cluster."""
         trusts_cluster = all(self.is_cluster_ca(pem, cluster) for pem in state.ca_files.values())
         is_configured = has_addresses(state, cluster) and trusts_cluster and not needs_signature(cluster)
         use = other_use(state, cluster)
         if use.addresses:
-            others = other_clusters(cluster, self.account.described())
+            others = other_clusters(cluster, self.account.describe_clusters())
             use = other_use(state, cluster, former_addresses(self._account_operations(), cluster, others))
-            if state.ca_files and trusts_cluster and is_only_one_it_can_mean(use, cluster, others):
+            if state.ca_files and trusts_cluster and addresses_must_be_of_cluster(use, cluster, others):
                 use = OtherUse()
         return UpHost(state=state, use=use, is_configured=is_configured)
 
     def is_cluster_ca(self, pem: str, cluster: Cluster) -> bool:
         """Return whether this is the certificate of the cluster's CA; any is, if the cluster has none yet."""
         with suppress(Conflict):
-            return bool(self.use(CustomerCas).ends(pem, cluster))
+            return bool(self.use(CustomerCas).expires_at(pem, cluster))
         return False
 
     def _why_maybe_in_use(self, host: UpHost, cluster: Cluster) -> str:

@@ -21,7 +21,7 @@ from hsmctl.access.client_steps import ClientSteps, install_ca_step
 from hsmctl.access.user import UserAccounts
 from hsmctl.aws.cluster import Cluster, ClusterState, HsmState
 from hsmctl.aws.errors import CloudHsmRefusal
-from hsmctl.base.command import SAME_CLUSTER, Blank, Command, joined
+from hsmctl.base.command import SAME_CLUSTER, Blank, Command, join_text
 from hsmctl.base.errors import Conflict, Denied, ExitCode, LoginBlocked, Partial, PinRefused, Unreachable
 from hsmctl.base.output_files import write_output
 from hsmctl.base.polling import Wait
@@ -36,7 +36,7 @@ from hsmctl.cluster.clusters import Clusters
 from hsmctl.cluster.io.security_groups import AwsClusterGroups
 from hsmctl.cluster.output_kinds import CA_FILE, CSR_FILE
 from hsmctl.cluster.rules.actions import ClusterAction
-from hsmctl.cluster.rules.cluster_steps import tags_of
+from hsmctl.cluster.rules.cluster_steps import step_tags
 from hsmctl.cluster.rules.initialization import check_same_ca
 from hsmctl.connection import Service, is_stored
 from hsmctl.host.approval import AdminAccess
@@ -106,7 +106,7 @@ class UpSteps(Service):
 
     def _create_cluster(self, create: Run, step: Step, results: StepResults) -> Wait[StepResults]:
         """Create the cluster unless its name is taken: AWS would accept a second one with the same name."""
-        name = tags_of(step)["Name"]
+        name = step_tags(step)["Name"]
         if namesake := self.use(ClusterUp).find(name):
             why = f"{namesake.cluster_id} was created since this operation was planned"
             raise OperationFailed(f"a cluster named {name} exists", why, "run the same cluster up again to finish it")
@@ -133,7 +133,7 @@ class UpSteps(Service):
 
     def _provide_password(self, step: Step, _: StepResults) -> Wait[StepResults]:
         user = PlannedUser.of(step.inputs)
-        yield from self.use(Passwords).provided(user.sink, user.name, user.cluster)
+        yield from self.use(Passwords).obtain_password(user.sink, user.name, user.cluster)
         return {}
 
     def _new_password_secrets(self, step: Step, _: Operation) -> Iterator[StepSecret]:
@@ -151,7 +151,7 @@ class UpSteps(Service):
     def _sync_check_secrets(self, _: Step, operation: Operation) -> Iterator[StepSecret]:
         """Yield the prompt for the crypto user's password, unless it is stored or this operation sets it."""
         steps = {record.step.action: record.step for record in operation.left}
-        cluster = operation.found.get("cluster_id") or tags_of(steps[ClusterAction.CREATE_CLUSTER])["Name"]
+        cluster = operation.found.get("cluster_id") or step_tags(steps[ClusterAction.CREATE_CLUSTER])["Name"]
         connection = self.connection.with_new_settings(operation.plan.settings)
         context = connection.context_of(cluster)
         new_users = [record.step.inputs["name"] for record in operation.left if record.step.action == UpAction.ADD_USER]
@@ -180,8 +180,8 @@ class UpSteps(Service):
         if pem is None:
             why = "its certificate was deleted from the state folder"
             raise Conflict(f"the CA of {cluster.cluster_id} is unknown", why, "run it again with --trust-anchor FILE")
-        state = self.connection.clients.look(inputs.host)
-        host = self.use(UpHosts).judged(state, cluster)
+        state = self.connection.clients.inspect(inputs.host)
+        host = self.use(UpHosts).assess_host(state, cluster)
         if host.use and not host.is_configured and not inputs.switch:
             fix = f"if it no longer needs these HSMs, run the same cluster up again with {SWITCH_CLIENT} REASON"
             raise Conflict(f"{inputs.host} is configured for another cluster", str(host.use), fix)
@@ -196,7 +196,7 @@ class UpSteps(Service):
             plan = self.use(ClientSetups).plan_configure(cluster, inputs.host, may_switch=bool(inputs.switch))
             yield from _run_steps(plan.steps, playbook, results)
         if not state.ca_files:  # the new configuration says where the CA's certificate belongs
-            yield from _run_steps(_ca_steps(self.connection.clients.look(inputs.host), pem), playbook, results)
+            yield from _run_steps(_ca_steps(self.connection.clients.inspect(inputs.host), pem), playbook, results)
         return {"client": inputs.host}
 
     def _set_up_other_client(self, step: Step, results: StepResults) -> Wait[StepResults]:
@@ -244,7 +244,7 @@ class UpSteps(Service):
             yield from _run_steps(steps, accounts.playbook(), results)
             self._forget_refusals(cluster, user.name)
             if not user.sink:
-                password = self.use(Passwords).typed(user.name, cluster)
+                password = self.use(Passwords).prompt_for_new(user.name, cluster)
                 self.connection.keep_password(self.connection.context_of(cluster).user, cluster.cluster_id, password)
         return {}
 
@@ -253,7 +253,7 @@ class UpSteps(Service):
         breaker = self.connection.breaker
         refusals = [
             refusal
-            for refusal in breaker.refused()
+            for refusal in breaker.refused_logins()
             if refusal.cluster_or_token == cluster.cluster_id and refusal.user == user
         ]
         if refusals:
@@ -278,7 +278,7 @@ class UpSteps(Service):
         yield f"reading users and keys on {host}"
         levels = frozenset({EvidenceLevel.HOST, EvidenceLevel.LOGIN})
         lists_keys = len(cluster.active_hsms) > 1 or not _checks_availability(
-            self.connection.clients.look(host), cluster
+            self.connection.clients.inspect(host), cluster
         )
         if not lists_keys:
             levels = frozenset({EvidenceLevel.HOST})
@@ -348,7 +348,7 @@ def _old_passwords_warning(users: Sequence[str], cluster: Cluster) -> str:
         f"the keys of {', '.join(users)} were not checked, because the cluster has the passwords of "
         "the time of its backup. Store the old password in a new secret, or set a "
         "new one: "
-        + joined("; ", commands)
+        + join_text("; ", commands)
         + ". Name that secret in the cluster's section (see hsmctl help recovery), then run: "
         + Command("sync check", cluster=cluster_id)
     )
@@ -357,7 +357,7 @@ def _old_passwords_warning(users: Sequence[str], cluster: Cluster) -> str:
 def _checks_availability(state: ClientState, cluster: Cluster) -> bool:
     """Return whether cloudhsm-cli on a host refuses keys that are not on two HSMs."""
     configurations = [component.configuration for component in state.components if component.name == "cli"]
-    entries = [configuration.of(cluster.cluster_id) for configuration in configurations if configuration]
+    entries = [configuration.entry_for(cluster.cluster_id) for configuration in configurations if configuration]
     return any(entry.availability_check for entry in entries if entry)
 
 

@@ -14,9 +14,9 @@ from hsmctl.change.operations import check_preconditions
 from hsmctl.change.rules.operation import Operation, OperationState, StepRecord, StepState
 from hsmctl.change.rules.plan import Plan
 from hsmctl.cluster.rules.actions import ClusterAction
-from hsmctl.cluster.rules.cluster_steps import ClusterCreation, NewCluster, tags_of
+from hsmctl.cluster.rules.cluster_steps import ClusterCreation, NewCluster, step_tags
 from hsmctl.cluster.rules.hsm_steps import HsmCreation
-from hsmctl.cluster.rules.takeover import leaves_open
+from hsmctl.cluster.rules.takeover import leaves_open_to_takeover
 from hsmctl.connection import Service
 from hsmctl.initialization.cluster_up import ClusterUp, UpRequest
 from hsmctl.initialization.host_proofs import ALLOW_UNREACHABLE, HostProofs
@@ -32,7 +32,7 @@ _UNSIGNED = (ClusterState.CREATE_IN_PROGRESS, ClusterState.UNINITIALIZED)
 class UpResumption(Service):
     """Compares an interrupted operation with the current state of its cluster."""
 
-    def interrupted(self, name: str) -> Operation | None:
+    def find_interrupted(self, name: str) -> Operation | None:
         """Return the open `cluster up` operation for this name in the current account and region, or None."""
         wanted = (NOUN, name, self.account.region, self.account.caller().account)
         for operation in self.connection.operations.all():
@@ -72,7 +72,7 @@ class UpResumption(Service):
         creations = [record for record in operation.steps if record.step.action in _CREATIONS]
         if any(record.state is StepState.UNCERTAIN for record in creations):
             return False
-        clusters = self.account.described()
+        clusters = self.account.describe_clusters()
         listed_ids = {cluster.cluster_id for cluster in clusters}
         listed_ids |= {hsm.hsm_id for cluster in clusters for hsm in cluster.hsms}
         return all(_created_id(record) in (None, *listed_ids) for record in creations)
@@ -85,9 +85,9 @@ class UpResumption(Service):
         """
         steps = [record.step for record in operation.left]
         creates_or_initializes = any(step.action in (*_CREATIONS, ClusterAction.INITIALIZE) for step in steps)
-        if not creates_or_initializes or leaves_open(operation):
+        if not creates_or_initializes or leaves_open_to_takeover(operation):
             return
-        cluster = self._cluster(operation)
+        cluster = self._current_or_planned_cluster(operation)
         if cluster is None:
             return
         ending = Ending.of(steps[-1].inputs)
@@ -95,38 +95,38 @@ class UpResumption(Service):
         peers = [peer for admission in admissions for peer in admission.peers]
         host_proofs = self.use(HostProofs)
         pauses = steps[-1].action == UpAction.EXPORT_CSR
-        proofs = host_proofs.cli(ending.host, cluster)
-        proofs += host_proofs.network(ending.host, cluster, new_zones(steps), peers, pauses=pauses)
-        host = self.use(UpHosts).judged(self.connection.clients.look(ending.host), cluster)
+        proofs = host_proofs.check_cli(ending.host, cluster)
+        proofs += host_proofs.check_network(ending.host, cluster, new_zones(steps), peers, pauses=pauses)
+        host = self.use(UpHosts).assess_host(self.connection.clients.inspect(ending.host), cluster)
         checks = change_checks(host, self.use(UpHosts).new_host_advice(cluster))
         plan = replace(operation.plan, steps=(), preconditions=(*checks, *proofs.preconditions))
         reasons = {SWITCH_CLIENT: switch_reason(operation.plan), ALLOW_UNREACHABLE: ending.allow_unreachable or ""}
-        check_preconditions(plan.waiving(reasons))
+        check_preconditions(plan.with_waivers(reasons))
 
     def _is_signed_anew(self, operation: Operation, cluster: Cluster) -> bool:
         choices = (step.inputs for step in operation.plan.steps if step.action == ClusterAction.SIGN_CSR)
         return self.use(Initializations).is_signed_anew(cluster.cluster_id, next(choices, {}))
 
-    def _cluster(self, operation: Operation) -> Cluster | None:
+    def _current_or_planned_cluster(self, operation: Operation) -> Cluster | None:
         """Return the operation's cluster, or a placeholder if it is still to be created.
 
         Return None if it was created but AWS does not list it.
         """
         record = _find_remaining_step(operation, ClusterAction.CREATE_CLUSTER)
         if record is None:
-            return next(iter(self.account.described([operation.target])), None)
+            return next(iter(self.account.describe_clusters([operation.target])), None)
         creation = ClusterCreation.of(record.step.inputs)
         new = NewCluster(
             subnets=creation.subnets,
             hsm_type=creation.hsm_type,
             mode=creation.mode,
-            tags=tags_of(record.step),
+            tags=step_tags(record.step),
             backup=creation.source_backup or "",
         )
         return self.use(ClusterUp).planned_cluster(new)
 
 
-def asks_the_same(operation: Operation, request: UpRequest) -> bool:
+def has_same_options(operation: Operation, request: UpRequest) -> bool:
     """Return whether an interrupted operation was started with these options."""
     return Ending.of(operation.plan.steps[-1].inputs).request == request.digest
 

@@ -13,7 +13,7 @@ from dataclasses import replace
 from hsmctl.base.command import Command
 from hsmctl.base.errors import Conflict, HsmctlError, Interrupted
 from hsmctl.base.evidence import Failed
-from hsmctl.base.fanout import each
+from hsmctl.base.fanout import fan_out
 from hsmctl.connection import Service
 from hsmctl.integration.inspection import IntegrationInspection, ServiceLogin
 from hsmctl.integration.io.shell_host import ServiceHosts
@@ -57,7 +57,7 @@ class IntegrationChecks(Service):
         # Passwords are read here, because a prompt cannot be shared by threads.
         logins = {name: self._prepare_login(integration, password_file) for name, integration in selected.items()}
         outcomes = dict(
-            each(
+            fan_out(
                 [*selected],
                 lambda name: self._check_on_host(selected[name], logins[name]),
                 clock=clock,

@@ -90,7 +90,7 @@ class IntegrationGuides(Service):
                 if identity.object_class in (ObjectClass.SECRET, ObjectClass.PRIVATE)
             )
             matching_keys = [identity for identity in secret_or_private if text(identity.label) in labels]
-            yield from service_keys.presence(matching_keys)
+            yield from service_keys.check_presence(matching_keys)
             for label in sorted(set(labels) - {text(identity.label) for identity in matching_keys}):
                 yield warn("key", f"{user} has no key {label}", "follow the steps, then run this command again")
         except Interrupted:

@@ -14,10 +14,10 @@ from hsmctl.integration.io.shell_host import ServiceHost
 from hsmctl.integration.rules.host import LAYOUTS, HostFile, HostSoftware, configured_user, layout_of, main_file
 from hsmctl.integration.rules.integration import HsmLibrary, Integration, Product
 from hsmctl.integration.rules.libraries import NEEDS
-from hsmctl.integration.rules.oracle import homes_in
+from hsmctl.integration.rules.oracle import parse_oracle_homes
 
 
-def with_product(integration: Integration, host: ServiceHost) -> Integration:
+def add_product_settings(integration: Integration, host: ServiceHost) -> Integration:
     """Return the integration with the configuration folder, service and user of its product.
 
     Raises Conflict if the product is not installed, and UsageError if the user or ORACLE_HOME cannot be detected.
@@ -33,7 +33,7 @@ def with_product(integration: Integration, host: ServiceHost) -> Integration:
     return integration
 
 
-def with_library(integration: Integration, library: HsmLibrary, software: HostSoftware) -> Integration:
+def add_library_settings(integration: Integration, library: HsmLibrary, software: HostSoftware) -> Integration:
     """Return the integration with the library, the path of its module, and the host's OpenSSL and Java settings."""
     default_module = (
         f"{software.sdk}/lib/libcloudhsm_pkcs11.so" if integration.token else software.find("*/libsofthsm2.so")
@@ -68,7 +68,7 @@ def _add_server_settings(integration: Integration, host: ServiceHost) -> Integra
 
 def _detect_oracle_home(host: ServiceHost) -> str:
     """Return the only ORACLE_HOME in /etc/oratab; raise UsageError if there is none or more than one."""
-    homes = homes_in(host.files.read(["/etc/oratab"]).get("/etc/oratab", HostFile()).content)
+    homes = parse_oracle_homes(host.files.read(["/etc/oratab"]).get("/etc/oratab", HostFile()).content)
     if len(homes) != 1:
         raise UsageError(
             "cannot choose ORACLE_HOME", f"/etc/oratab names {', '.join(homes) or 'none'}", "--home FOLDER"

@@ -19,9 +19,9 @@ from hsmctl.change.rules.plan import Step
 from hsmctl.connection import Connection
 from hsmctl.integration.io.certificates import read_certificates
 from hsmctl.integration.io.shell_host import ServiceHost
-from hsmctl.integration.records import note_certificates, records_on
+from hsmctl.integration.records import note_certificates, read_records
 from hsmctl.integration.rules.deletion_warnings import APPLIED, REMOVED, journal_fields
-from hsmctl.integration.rules.file_parts import edits_since, file_changes
+from hsmctl.integration.rules.file_parts import edits_to_preserve, file_changes
 from hsmctl.integration.rules.files import (
     NO_FILE_REPLACED,
     foreign_files,
@@ -39,16 +39,16 @@ from hsmctl.integration.rules.integration import (
     HsmLibrary,
     Integration,
     Product,
+    format_record,
     parse_record,
-    record_of,
 )
 from hsmctl.integration.rules.key_checks import handshake_finding
 from hsmctl.integration.rules.other_sites import NO_SITE_HIDDEN
 from hsmctl.integration.rules.plain_text import check_text
 from hsmctl.integration.rules.steps import IntegrationAction, IntegrationChange, RestartInputs
 from hsmctl.integration.server_configuration import other_sites
-from hsmctl.integration.service_keys import ServiceKeys, planned_keys
-from hsmctl.integration.token_environment import redacted_values, stored_values, token_values
+from hsmctl.integration.service_keys import ServiceKeys, open_planned_keys
+from hsmctl.integration.token_environment import redact_token_values, stored_values, token_values
 from hsmctl.lab_client.lab import LabRunner
 from hsmctl.lab_client.values import CloneUser
 
@@ -158,7 +158,7 @@ class ServiceHostStep:
         cluster_ids = {integration.cluster_id for integration in (self.change.before, self.change.after) if integration}
         for cluster_id in cluster_ids - {""}:
             with suppress(HsmctlError):  # the change is complete, even if another record cannot be read
-                note_certificates(self.connection, cluster_id, host_name, records_on(self.host, host_name))
+                note_certificates(self.connection, cluster_id, host_name, read_records(self.host, host_name))
 
     def _check_host(self) -> None:
         """Raise Conflict if the host lacks this operation's backup, or has a record that the plan does not expect.
@@ -194,7 +194,11 @@ class ServiceHostStep:
         )
         planned_records = (record for record in (self.change.before, self.change.after) if record and host_record)
         return next(
-            (record for record in planned_records if host_record and record_of(record) == record_of(host_record)),
+            (
+                record
+                for record in planned_records
+                if host_record and format_record(record) == format_record(host_record)
+            ),
             host_record,
         )
 
@@ -207,7 +211,7 @@ class ServiceHostStep:
         change = self.change
         before_test = self.step.action in (IntegrationAction.COPY_LAB_KEYS, IntegrationAction.WRITE_FILES)
         failed_early = before_test and not change.removes
-        is_repair = change.before and record_of(change.before) == record_of(change.integration)
+        is_repair = change.before and format_record(change.before) == format_record(change.integration)
         return not failed_early or self._read_installed_record() != change.before or bool(is_repair)
 
     def _check_sites(self, installed: Integration | None) -> None:
@@ -242,7 +246,7 @@ class ServiceHostStep:
         pin = host_files.get(integration.path("pin"))
         foreign_paths = foreign_files(integration, parts_of(integration), integration, host_files)
         files.restore(["" if path in foreign_paths else path for path in self.change.paths], self.change.saved)
-        if edits := edits_since(
+        if edits := edits_to_preserve(
             integration.name, parts_of(integration), parts_of(before), host_files, files.read(self.change.paths)
         ):
             files.write(edits)
@@ -279,11 +283,11 @@ class ServiceHostStep:
 
     def _open_keys(self) -> ServiceKeys:
         """Log in and return the service's keys. The login ensures that no wrong password is written to the host."""
-        return planned_keys(self.connection, self.change)
+        return open_planned_keys(self.connection, self.change)
 
     def _run_commands(self, commands: Iterable[HostCommand]) -> None:
         """Run the commands on the host, with the values of the token's variables redacted from their errors."""
-        with redacted_values(self.connection, self.host, self.change.integration):
+        with redact_token_values(self.connection, self.host, self.change.integration):
             for command in commands:
                 self.host.run(command)
 

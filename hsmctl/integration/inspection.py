@@ -30,8 +30,8 @@ from hsmctl.integration.rules.host_commands import configuration_tests
 from hsmctl.integration.rules.integration import CERTIFIED, RECORD, SERVERS, Integration, Product, ServiceKey
 from hsmctl.integration.server_configuration import other_sites
 from hsmctl.integration.service_keys import ServiceKeys, name_of
-from hsmctl.integration.surroundings import Surroundings
-from hsmctl.integration.token_environment import known_values, redacted_values
+from hsmctl.integration.surroundings import EnvironmentChecks
+from hsmctl.integration.token_environment import known_values, redact_token_values
 from hsmctl.token.login import Login
 from hsmctl.token.rules.key import Identity, ObjectClass, text
 from hsmctl.token.rules.replica import Replica
@@ -63,7 +63,7 @@ class IntegrationInspection:
     def findings(self) -> Iterator[Finding]:
         """Run all checks and yield their findings, ordered so that causes come before their effects."""
         integration = self.one
-        surroundings = Surroundings(self.connection, self.host, self.one)
+        surroundings = EnvironmentChecks(self.connection, self.host, self.one)
         foreign_paths = foreign_files(integration, self._expected_parts, integration, self._files_and_broken_links)
         file_findings = [*self._check_pin(), *([foreign_finding(integration, foreign_paths)] if foreign_paths else [])]
         file_findings += host_checks.file_findings(integration, self._expected_parts, self._files)
@@ -176,13 +176,14 @@ class IntegrationInspection:
             if part.owner == integration.user or (not part.secret and integration.path() in part.path)
         ]
         yield host_checks.access_finding(
-            integration, self.host.closed_to(integration.user, [*library_files, *paths], integration.lab_folder)
+            integration,
+            self.host.inaccessible_paths(integration.user, [*library_files, *paths], integration.lab_folder),
         )
 
     def _check_keys(self, service_keys: ServiceKeys) -> Iterator[Finding]:
         """Check that each key is on every HSM, can sign, has a valid certificate, and has no copy in a file."""
         integration = self.one
-        yield from service_keys.presence([key.identity for key in integration.keys])
+        yield from service_keys.check_presence([key.identity for key in integration.keys])
         private_keys = [
             key
             for key in integration.keys
@@ -217,7 +218,7 @@ class IntegrationInspection:
             yield unknown(check_name, "skipped until the problems with the PIN, files or permissions are fixed")
         elif tests:
             try:
-                with redacted_values(self.connection, self.host, self.one):
+                with redact_token_values(self.connection, self.host, self.one):
                     for test in tests:
                         self.host.run(test)
                 yield ok(check_name, f"no error from {' and '.join(dict.fromkeys(test.says for test in tests))}")
@@ -252,7 +253,7 @@ class IntegrationInspection:
         if not first_seen:
             message = f"the crypto user has no key whose label begins with {text(oracle.MASTER_KEY)}"
             yield bad("master key", message, oracle.next_statements(integration.crypto_user)[0])
-        yield from service_keys.presence(keys)
+        yield from service_keys.check_presence(keys)
         if keys and integration.cluster_id:
             yield oracle.backup_finding(
                 max(first_seen.values()), self.connection.aws.plane.backups(integration.cluster_id)

@@ -23,7 +23,7 @@ from hsmctl.change.rules.operation import StepResults
 from hsmctl.change.rules.plan import Precondition, Step
 from hsmctl.cluster.output_kinds import CSR_FILE
 from hsmctl.connection import Connection
-from hsmctl.integration.io.certificates import chain_finding, read_certificates, root_of, with_chain
+from hsmctl.integration.io.certificates import attach_chain, chain_finding, read_certificates, root_of
 from hsmctl.integration.rules.finding import required
 from hsmctl.integration.rules.integration import CERTIFIED, HsmLibrary, Integration, Product, ServiceKey
 from hsmctl.integration.rules.key_checks import certificate_finding, signing_finding
@@ -39,7 +39,7 @@ from hsmctl.key.io.subjects import parse_subject
 from hsmctl.key.rules.change_steps import KeyAction
 from hsmctl.key.rules.issuing import CertificateOrder
 from hsmctl.token.rules.key import Key, ObjectClass, text
-from hsmctl.token.rules.key_data import Subject
+from hsmctl.token.rules.key_data import CertificateSubject
 from hsmctl.token.rules.key_name import KeyName, choose
 
 _REQUEST_FILE = replace(CSR_FILE, mode=0o644, makes_folder=True, failure=Conflict)
@@ -77,7 +77,7 @@ class KeyPlanner:
     """The keys that the service's crypto user has on the HSM."""
     options: IntegrationOptions
 
-    def with_keys(self, integration: Integration) -> Integration:
+    def choose_keys(self, integration: Integration) -> Integration:
         """Return the integration with the keys of `--key` and `--generate`, or else with the keys that it has.
 
         A key whose certificate is still to be made has an empty one. Raises UsageError if the options name no key, or
@@ -194,7 +194,7 @@ class KeyPlanner:
         if matching := [certificate for certificate in supplied if certificate.public_key == public_key]:
             longest_valid = max(matching, key=lambda certificate: certificate.not_after)
             issuers = "".join(certificate.pem for certificate in supplied if certificate not in matching)
-            return with_chain(key, longest_valid.pem, issuers, self.connection.clock.now())
+            return attach_chain(key, longest_valid.pem, issuers, self.connection.clock.now())
         why = f"every certificate in {', '.join(files)} belongs to another key"
         raise Conflict(f"no certificate for {key.label}", why, "--csr-out FOLDER writes a request for this key")
 
@@ -243,7 +243,7 @@ class KeyPlanner:
         name = KeyName.parse(source.ca_key)
         if source.ca_certificate:
             pem = self._extract_certificates("--ca-cert", source.ca_certificate)
-            _, matching = certificates.of_key(
+            _, matching = certificates.match_certificate_to_key(
                 replicas, name, KeyFormats().certificates(pem.encode()), seconds=seconds_left()
             )
             matching_pem = ssl.DER_cert_to_PEM_cert(bytes(matching.template["value"]))
@@ -297,7 +297,7 @@ class ServiceKeyStep:
         hsm = self.hsm
         name = name_of(self._key)
         days = self._inputs.days
-        return hsm.certificates.self_signed(
+        return hsm.certificates.create_self_signed(
             hsm.replicas, name, self._subject, "", days, ca=False, seconds=seconds_left()
         )
 
@@ -315,8 +315,8 @@ class ServiceKeyStep:
         return next(key for key in self.integration.keys if key.label == label)
 
     @property
-    def _subject(self) -> Subject:
-        return Subject(self._inputs.subject, self.integration.server_names)
+    def _subject(self) -> CertificateSubject:
+        return CertificateSubject(self._inputs.subject, self.integration.server_names)
 
 
 KEY_STEPS: Mapping[str, Callable[[ServiceKeyStep], StepResults]] = {

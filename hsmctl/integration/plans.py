@@ -21,7 +21,7 @@ from hsmctl.change.rules.operation import OperationFailed, StepResults
 from hsmctl.change.rules.plan import Plan, Precondition, Step
 from hsmctl.change.rules.uses import Uses
 from hsmctl.connection import Service
-from hsmctl.integration.host_fit import with_library, with_product
+from hsmctl.integration.host_fit import add_library_settings, add_product_settings
 from hsmctl.integration.host_steps import HOST_STEPS, ServiceHostStep
 from hsmctl.integration.io.shell_host import ServiceHost, ServiceHosts
 from hsmctl.integration.key_steps import (
@@ -31,7 +31,7 @@ from hsmctl.integration.key_steps import (
     ServiceKeyStep,
     generated_label,
 )
-from hsmctl.integration.records import IntegrationRecords, records_on
+from hsmctl.integration.records import IntegrationRecords, read_records
 from hsmctl.integration.rules import oracle
 from hsmctl.integration.rules.file_parts import differences, file_changes
 from hsmctl.integration.rules.files import NO_FILE_REPLACED, foreign_files, foreign_finding, own_parts, parts_of
@@ -46,8 +46,8 @@ from hsmctl.integration.rules.plain_text import check_text
 from hsmctl.integration.rules.steps import IntegrationAction, IntegrationChange, host_steps
 from hsmctl.integration.rules.web_servers import CHROOT
 from hsmctl.integration.server_configuration import other_sites
-from hsmctl.integration.service_keys import ServiceKeys, find_replicas, open_keys, planned_keys
-from hsmctl.integration.surroundings import Surroundings
+from hsmctl.integration.service_keys import ServiceKeys, find_replicas, open_keys, open_planned_keys
+from hsmctl.integration.surroundings import EnvironmentChecks
 from hsmctl.integration.token_environment import configured_values, token_values
 
 _LIBP11_MAX_PIN_BYTES = 32
@@ -85,10 +85,10 @@ class IntegrationPlans(Service):
         and Denied if hsmctl is not root on the host or the PIN was refused.
         """
         check_options(options)
-        host_name = self.use(IntegrationRecords).host_named(options.host)
+        host_name = self.use(IntegrationRecords).choose_host(options.host)
         with self.use(ServiceHosts).open(host_name) as host:
             host.check_root()
-            host_records = records_on(host, host_name)
+            host_records = read_records(host, host_name)
             before = next((record for record in host_records if record.name == options.name), None)
             integration = self._complete_settings(
                 _merge_options(replace(options, host=host_name), before), options, before, host
@@ -97,7 +97,7 @@ class IntegrationPlans(Service):
             service_keys = open_keys(self.connection, integration, options.password_file)
             new_labels = (generated_label(integration, kind) for kind in options.generate)
             key_planner = KeyPlanner(self.connection, service_keys.with_names((*options.keys, *new_labels)), options)
-            integration = key_planner.with_keys(_verify_login(integration, key_planner.hsm))
+            integration = key_planner.choose_keys(_verify_login(integration, key_planner.hsm))
             change = IntegrationChange(integration=integration, before=before, password_file=options.password_file)
             if options.certificates.csr_folder:
                 return self._plan_csrs(change, key_planner)
@@ -126,7 +126,9 @@ class IntegrationPlans(Service):
     ) -> Integration:
         """Return the integration with its cluster or token, its product's settings, and a library that the host has."""
         may_change_token = bool(before is None or options.cluster or options.token)
-        integration = with_product(self._assign_token(integration, options) if may_change_token else integration, host)
+        integration = add_product_settings(
+            self._assign_token(integration, options) if may_change_token else integration, host
+        )
         software = host.software()
         if integration.token and integration.product is not Product.ORACLE:
             variable_names = (*integration.token_variables, *configured_values(self.connection, integration))
@@ -134,7 +136,7 @@ class IntegrationPlans(Service):
         integration = replace(integration, variables={}) if integration.token else integration
         hsm_type = self.account.cluster(integration.cluster_id).hsm_type if integration.on_cloudhsm else ""
         previous_library = before.library if before and before.on_cloudhsm == integration.on_cloudhsm else None
-        return with_library(
+        return add_library_settings(
             integration, choose_library(integration, options.library or previous_library, software, hsm_type), software
         )
 
@@ -194,10 +196,10 @@ class IntegrationPlans(Service):
             host_files,
         )
         foreign_paths = foreign_files(integration, parts_of(integration), change.before, host_files)
-        surroundings = Surroundings(self.connection, host, integration)
+        surroundings = EnvironmentChecks(self.connection, host, integration)
         findings = [
             *surroundings.findings(),
-            access_finding(integration, host.closed_to(integration.user, surroundings.needed_files())),
+            access_finding(integration, host.inaccessible_paths(integration.user, surroundings.needed_files())),
         ]
         findings += [finding for finding in limit_findings(service) if finding.fix and integration.cluster_id]
         preconditions = [
@@ -244,7 +246,7 @@ class IntegrationPlans(Service):
             cluster_id=None,
             subject=f"integration-{change.integration.host}-{change.integration.name}",
             noun="integration",
-            steps=tuple(map(change.carried_by, steps)),
+            steps=tuple(map(change.attach_to_step, steps)),
             preconditions=tuple(preconditions),
             warnings=tuple(warnings),
         )
@@ -260,7 +262,7 @@ class IntegrationPlans(Service):
         """Run a step that creates a key or certificate. Runners must be generators, although this one never waits."""
         yield from ()
         change = IntegrationChange.of(step, earlier_results)
-        service_keys = planned_keys(self.connection, change)
+        service_keys = open_planned_keys(self.connection, change)
         try:
             return KEY_STEPS[step.action](ServiceKeyStep(self.connection, service_keys, change.integration, step))
         except (Conflict, UsageError) as error:

@@ -14,7 +14,7 @@ from dataclasses import dataclass, replace
 from hsmctl.base.command import Command
 from hsmctl.base.errors import Conflict, HsmctlError, UsageError
 from hsmctl.base.evidence import Failed
-from hsmctl.base.fanout import each
+from hsmctl.base.fanout import fan_out
 from hsmctl.base.settings.hints import ADD_CLIENT
 from hsmctl.base.settings.tokens import has_only_tokens
 from hsmctl.cluster.certificate_notes import CertificateNotes
@@ -39,7 +39,7 @@ class IntegrationRecords(Service):
         """Read the integrations of these hosts in parallel; without `hosts`, read those of all client hosts."""
         names = tuple(dict.fromkeys(hosts)) or self._host_names()
         clock = self.clock
-        outcomes = dict(each(names, self._read_host, clock=clock))
+        outcomes = dict(fan_out(names, self._read_host, clock=clock))
         ordered = [(name, outcomes[name]) for name in names]
         self._note_certificates({name: outcome.value for name, outcome in ordered if not isinstance(outcome, Failed)})
         return IntegrationListing(
@@ -58,13 +58,13 @@ class IntegrationRecords(Service):
         Args:
             host: The name of the host; it may be empty if the context has only one.
         """
-        by_name = {integration.name: integration for integration in self._read_host(self.host_named(host))}
+        by_name = {integration.name: integration for integration in self._read_host(self.choose_host(host))}
         if name not in by_name:
-            why = f"{self.host_named(host)} has {', '.join(by_name) or 'none'}"
+            why = f"{self.choose_host(host)} has {', '.join(by_name) or 'none'}"
             raise Conflict(f"no integration {name}", why, Command("integration list", cluster=None))
         return by_name[name]
 
-    def host_named(self, host: str) -> str:
+    def choose_host(self, host: str) -> str:
         """Return `host`, or if it is empty the only client host; raise UsageError if there are several."""
         if not host and self._host_names()[1:]:
             raise UsageError("cannot choose a host", f"the context has {', '.join(self._host_names())}", "--host NAME")
@@ -95,10 +95,10 @@ class IntegrationRecords(Service):
 
     def _read_host(self, name: str) -> tuple[Integration, ...]:
         with self.use(ServiceHosts).open(name) as host:
-            return records_on(host, name)
+            return read_records(host, name)
 
 
-def records_on(host: ServiceHost, name: str) -> tuple[Integration, ...]:
+def read_records(host: ServiceHost, host_name: str) -> tuple[Integration, ...]:
     """Read the integrations on a connected host.
 
     A record in a folder that does not have the integration's name, such as a backup copy, is ignored.
@@ -107,9 +107,11 @@ def records_on(host: ServiceHost, name: str) -> tuple[Integration, ...]:
         host_name: The name of the host in the context.
     """
     files = host.files.read(host.files.find(FOLDER, f"*/{RECORD}"))
-    by_path = {path: parse_record(file.content, f"{path} on {name}") for path, file in files.items()}
+    by_path = {path: parse_record(file.content, f"{path} on {host_name}") for path, file in files.items()}
     return tuple(
-        replace(integration, host=name) for path, integration in by_path.items() if integration.path(RECORD) == path
+        replace(integration, host=host_name)
+        for path, integration in by_path.items()
+        if integration.path(RECORD) == path
     )
 
 

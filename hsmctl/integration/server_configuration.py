@@ -13,11 +13,17 @@ from pathlib import PurePosixPath
 
 from hsmctl.integration.io.shell_host import ServiceHost
 from hsmctl.integration.rules.apache_sites import ApacheConfiguration
-from hsmctl.integration.rules.file_parts import OwnFile, with_blank_block
+from hsmctl.integration.rules.file_parts import OwnFile, blank_out_block
 from hsmctl.integration.rules.files import parts_of
 from hsmctl.integration.rules.host import layout_of, main_file
 from hsmctl.integration.rules.integration import Integration, Product
-from hsmctl.integration.rules.listeners import MAX_DEPTH, Listener, haproxy_listeners, tomcat_listeners, unreadable
+from hsmctl.integration.rules.listeners import (
+    MAX_DEPTH,
+    Listener,
+    haproxy_listeners,
+    tomcat_listeners,
+    unreadable_error,
+)
 from hsmctl.integration.rules.nginx_sites import nginx_listeners
 from hsmctl.integration.rules.other_sites import OtherSites
 from hsmctl.integration.rules.web_servers import site_path
@@ -35,14 +41,14 @@ def other_sites(host: ServiceHost, integration: Integration, installed: Integrat
     files = _ConfigurationFiles(host, integration)
     main_path = main_file(integration)
     if not files.read(main_path):
-        raise unreadable(main_path, "it is missing")
+        raise unreadable_error(main_path, "it is missing")
     listens: list[Listener] = []
     if integration.product is Product.NGINX:
         listeners = list(nginx_listeners(main_path, files.read))
     elif integration.product is Product.APACHE:
         listeners, listens = ApacheConfiguration(integration.home, files.read, files.variables()).listeners(main_path)
     elif integration.product is Product.HAPROXY:
-        listeners = list(haproxy_listeners(files.of_haproxy(), files.variables()))
+        listeners = list(haproxy_listeners(files.read_haproxy_files(), files.variables()))
     else:
         listeners = list(tomcat_listeners(main_path, files.read))
     own_listen = any(listen.file == site_path(integration) for listen in listens)
@@ -86,7 +92,7 @@ class _ConfigurationFiles:
             return dict(_ASSIGNMENT.findall("".join(self.read(defaults).values())))
         return {}
 
-    def of_haproxy(self) -> dict[str, str]:
+    def read_haproxy_files(self) -> dict[str, str]:
         """Return the text of HAProxy's configuration files, by path.
 
         HAProxy has no include directive. Its command line names the files and folders, so they are taken from the
@@ -110,6 +116,6 @@ class _ConfigurationFiles:
         texts |= {part.path: part.content for part in own_files if PurePosixPath(part.path).match(pattern)}
         texts_by_path = {}
         for path, text in sorted(texts.items()):
-            texts_by_path[path] = with_blank_block(self.one.name, path, text)
+            texts_by_path[path] = blank_out_block(self.one.name, path, text)
             texts_by_path |= self._read_uncached(f"{path}/*", depth + 1) if not text and depth < MAX_DEPTH else {}
         return texts_by_path

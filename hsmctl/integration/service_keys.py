@@ -34,7 +34,7 @@ from hsmctl.key.certificates import KeyCertificates
 from hsmctl.key.io.key_files import KeyFormats
 from hsmctl.key.key_references import KeyReferences
 from hsmctl.key.keys import Keys
-from hsmctl.key.labels import KeyLabels
+from hsmctl.key.labels import LabelChecks
 from hsmctl.sync.replica_check import ReplicaChecks
 from hsmctl.token.io.agent_tokens import Token
 from hsmctl.token.key_search import KeySearch
@@ -63,7 +63,7 @@ def find_replicas(connection: Connection, cluster: str, token: str) -> tuple[Rep
         token: The name of a token in the context, or a cluster id; empty if none was given.
     """
     if connection.context.conveniences.hsms_are_tokens and not token:
-        if hsms := connection.replicas(connection.account.only(cluster or None)):
+        if hsms := connection.replicas(connection.account.cluster_or_only(cluster or None)):
             return hsms
         raise Conflict("no HSM available", "the cluster has no HSM", Command("hsm add", cluster=SAME_CLUSTER))
     context = connection.context
@@ -72,8 +72,8 @@ def find_replicas(connection: Connection, cluster: str, token: str) -> tuple[Rep
     if not (cluster or token or context.tokens):
         if not context.cluster and (missing := missing_setting(context)):
             raise no_token_error(context, None, missing)
-        cluster = connection.account.only(None).cluster_id
-    cluster_id = connection.account.only(cluster).cluster_id if cluster else ""
+        cluster = connection.account.cluster_or_only(None).cluster_id
+    cluster_id = connection.account.cluster_or_only(cluster).cluster_id if cluster else ""
     has_entry = any(entry.cluster == cluster_id for entry in context.tokens)
     if cluster_id and not (has_entry or context.conveniences.hsms_are_tokens):
         return (connection.replica(cluster_id, cluster_id),)
@@ -104,7 +104,7 @@ def open_keys(connection: Connection, integration: Integration, password_file: s
     return ServiceKeys(connection, replicas, login, tuple(map(name_of, integration.keys)))
 
 
-def planned_keys(connection: Connection, change: IntegrationChange) -> ServiceKeys:
+def open_planned_keys(connection: Connection, change: IntegrationChange) -> ServiceKeys:
     """Log in for a step of a plan, and return access to the integration's keys.
 
     A resumed operation reads the context and the password again, so Denied is raised if the token is no longer the one
@@ -137,7 +137,7 @@ def login_of(connection: Connection, replica: Replica, user: str, password_file:
     if password_file:
         password = connection.secret(source, prompt, replica.cluster_id)
     else:
-        password = connection.asked(prompt, replica.cluster_id)
+        password = connection.secret_for_change(prompt, replica.cluster_id)
     if password.reveal().startswith(f"{user}:"):
         raise UsageError(prompt, f"it begins with {user}:, which hsmctl adds automatically", "write only the password")
     return Login(user, password)
@@ -203,17 +203,17 @@ class ServiceKeys:
 
     def describe_token(self) -> TokenFacts:
         """Log in, and return the token's information, such as its label and slot."""
-        return self._user_connection.token_opener.look(
+        return self._user_connection.token_opener.read(
             self.replicas, seconds_left(), lambda _, token: token.objects.describe()
         )
 
     def public_key(self, key: ServiceKey) -> str:
         """Read the public key from the HSM, and return it as PEM."""
-        return self.certificates.public(self.replicas, name_of(key), seconds=seconds_left())[1].decode()
+        return self.certificates.find_key_pair(self.replicas, name_of(key), seconds=seconds_left())[1].decode()
 
     def check_label(self, key: ServiceKey) -> None:
         """Raise Conflict if a new key's label belongs to a key of this user that is missing on some HSM."""
-        self._user_connection.use(KeyLabels).check(self.replicas[0], [key.identity])
+        self._user_connection.use(LabelChecks).check(self.replicas[0], [key.identity])
 
     def generate(self, key: ServiceKey) -> None:
         """Create a key pair that can only sign and cannot be exported."""
@@ -231,14 +231,14 @@ class ServiceKeys:
         SunPKCS11 needs exactly one certificate with the key's id, and looks for the issuers on the token too.
         """
         leaf, *issuers = KeyFormats().certificates(key.certificate.encode())
-        with self._user_connection.token_opener.opened(self.replicas, seconds_left()) as (replica, token):
+        with self._user_connection.token_opener.open_first(self.replicas, seconds_left()) as (replica, token):
             for issuer in issuers:
                 digest = sha256(bytes(issuer.template["value"])).digest()[:8]
                 _replace_certificate(token, issuer, f"issuer-{digest.hex()}".encode(), digest)
             _replace_certificate(token, leaf, key.identity.label, key.identity.key_id)
             self._user_connection.use(CertificateNotes).note_stored(replica, token)
 
-    def presence(self, identities: Sequence[Identity]) -> Iterator[Finding]:
+    def check_presence(self, identities: Sequence[Identity]) -> Iterator[Finding]:
         """Check that the keys are on every HSM.
 
         PKCS#11 shows a real cluster as one token, so cloudhsm-cli is also asked for each key's cluster coverage.

@@ -29,7 +29,7 @@ from hsmctl.integration.rules.libraries import NEEDS
 
 
 @dataclass(frozen=True, slots=True)
-class Surroundings:
+class EnvironmentChecks:
     """Checks the cluster, the CloudHSM client and the Oracle installation that one integration depends on."""
 
     connection: Connection
@@ -49,8 +49,10 @@ class Surroundings:
         """Return the files that every worker reads when it loads the library."""
         integration = self.integration
         files = [self.integration.module]
-        for component in self.connection.clients.look(integration.host).components if integration.on_cloudhsm else ():
-            entry = component.configuration and component.configuration.of(integration.cluster_id)
+        for component in (
+            self.connection.clients.inspect(integration.host).components if integration.on_cloudhsm else ()
+        ):
+            entry = component.configuration and component.configuration.entry_for(integration.cluster_id)
             if entry and component.name == NEEDS[integration.library].component:
                 files += filter(None, (component.path, entry.ca_file, entry.client_certificate, entry.client_key))
         return files

@@ -16,14 +16,14 @@ from hsmctl.connection import Connection
 from hsmctl.integration.io.shell_host import ServiceHost
 from hsmctl.integration.rules.host import HostFile
 from hsmctl.integration.rules.integration import Integration
-from hsmctl.integration.rules.plain_text import assigned
+from hsmctl.integration.rules.plain_text import parse_assignments
 
 
 def stored_values(host: ServiceHost, integration: Integration) -> dict[str, str]:
     """Read the variables from the integration's private file on the host; empty if its token has none."""
     path = integration.path("environment")
     if integration.token_variables:
-        return assigned(host.files.read([path]).get(path, HostFile()).content)
+        return parse_assignments(host.files.read([path]).get(path, HostFile()).content)
     return {}
 
 
@@ -39,7 +39,7 @@ def configured_values(connection: Connection, integration: Integration) -> dict[
 
 
 @contextmanager
-def redacted_values(connection: Connection, host: ServiceHost, integration: Integration) -> Iterator[None]:
+def redact_token_values(connection: Connection, host: ServiceHost, integration: Integration) -> Iterator[None]:
     """Redact the values of the token's variables from error output while the block runs.
 
     A value is redacted for as long as a `Secret` holds it, which is why the list is kept until the end.

@@ -36,7 +36,7 @@ if TYPE_CHECKING:
     from hsmctl.host.io.cli_console import CliConsole
     from hsmctl.host.io.cli_session import CliSession
 
-Act = Callable[["CliSession", Approval | None], None]
+AdminAction = Callable[["CliSession", Approval | None], None]
 """The work to do in an admin's session. It gets the session, and the quorum approval if there is one."""
 
 
@@ -47,7 +47,7 @@ class Admins(Service):
         self,
         step: Step,
         service: QuorumTopic | None,
-        act: Act,
+        act: AdminAction,
         role: Role = Role.ADMIN,
         *,
         password: Secret | None = None,
@@ -121,13 +121,13 @@ class Admins(Service):
         from hsmctl.key.signing_keys import SigningKeyOpener  # loads cryptography
 
         prompt = Prompt(PromptKind.PASSPHRASE, place)
-        return self.use(SigningKeyOpener).open(place, lambda: self.connection.asked(prompt, None))
+        return self.use(SigningKeyOpener).open(place, lambda: self.connection.secret_for_change(prompt, None))
 
     def password(self, access: AdminAccess) -> Secret:
         """Return the password that the admin logs in with."""
         if access.admin_sink:
-            return self.use(Passwords).saved(access.admin_sink, access.admin, access.cluster_id)
-        return self.connection.asked(Prompt(PromptKind.PASSWORD, access.admin), access.cluster_id)
+            return self.use(Passwords).read_saved(access.admin_sink, access.admin, access.cluster_id)
+        return self.connection.secret_for_change(Prompt(PromptKind.PASSWORD, access.admin), access.cluster_id)
 
     def read_credentials(self, access: AdminAccess) -> None:
         """Read or prompt for the admin's password and MFA key.
@@ -158,7 +158,7 @@ class Admins(Service):
             fix = error.hint
             other_admins = [other.name for other in users if other.role == Role.ADMIN and other.healthy]
             if isinstance(error, Denied) and other_admins:  # the fix is an unlock or a repair, by somebody else
-                fix = change_commands(fix, lambda command: command.changed(options={"--admin": other_admins[0]}))
+                fix = change_commands(fix, lambda command: command.with_changes(options={"--admin": other_admins[0]}))
             return (replace(obstacle, why=f"{error.what}: {error.why}", fix=fix),)
         if not user.mfa:
             return ()

@@ -15,20 +15,20 @@ from functools import partial
 
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import Conflict, Denied, HsmctlError, Interrupted, UsageError
-from hsmctl.base.fanout import within
+from hsmctl.base.fanout import run_within
 from hsmctl.base.settings.hints import ADD_CLIENT
 from hsmctl.base.settings.tokens import has_only_tokens
 from hsmctl.connection import Service, is_stored
 from hsmctl.host.rules.reported import ReportedKey
-from hsmctl.key.cluster_keys import matching, token_fingerprint
-from hsmctl.key.keys import Keys, Listing
+from hsmctl.key.cluster_keys import matching_reports, token_fingerprint
+from hsmctl.key.keys import Keys, ReplicaListing
 from hsmctl.key.rules.all_keys import AllKeys
 from hsmctl.key.rules.lint_rules import Doubt
 from hsmctl.key.rules.sharing import Reports, reported_identity, reports_of
 from hsmctl.key.rules.token_scope import token_scope
 from hsmctl.password.places import PasswordPlaces
 from hsmctl.sync.key_listing import KeyListings
-from hsmctl.sync.rules.key_count import KeyCount
+from hsmctl.sync.rules.key_count import HighestKeyCount
 from hsmctl.sync.rules.key_listing import ClusterKeyListing
 from hsmctl.sync.rules.replicas.hsm_listings import as_key
 from hsmctl.token.replicas import NoLibrary
@@ -36,7 +36,7 @@ from hsmctl.token.rules.cloudhsm import is_cloudhsm
 from hsmctl.token.rules.key import Key
 from hsmctl.token.rules.replica import Inventory, Replica
 
-_CLOSING_SECONDS = 0.5
+_GRACE_SECONDS = 0.5
 """Extra seconds after the deadline in which a listing can still return its partial result."""
 
 
@@ -53,7 +53,7 @@ class AllKeyListings(Service):
         Args:
             may_prompt: Whether the operator may be asked for passwords that are not stored.
         """
-        with self.use(Keys).one_console(replicas):
+        with self.use(Keys).share_cli_process(replicas):
             return self._list(replicas, seconds=seconds, may_prompt=may_prompt)
 
     def _list(self, replicas: Sequence[Replica], *, seconds: float, may_prompt: bool) -> AllKeys:
@@ -89,14 +89,14 @@ class AllKeyListings(Service):
             )
         self.connection.login(replica)
 
-    def _add_other_users_keys(self, listing: Listing, deadline: float, *, may_prompt: bool) -> AllKeys:
+    def _add_other_users_keys(self, listing: ReplicaListing, deadline: float, *, may_prompt: bool) -> AllKeys:
         """Add the owners and keys that cloudhsm-cli lists. If it fails, other users' keys stay unknown."""
         try:
             reported = self._list_through_cli(listing.replica, deadline, may_prompt=may_prompt, has_login=True)
         except HsmctlError as error:
-            counted_keys = self.count(listing).beside(listing.inventory.key_count)
+            counted_keys = self.count(listing).comparable_count(listing.inventory.key_count)
             return replace(visible_keys(listing, counted_keys), reports=_missing_reports_doubt(error))
-        return with_reported_keys(listing, reported)
+        return merge_reported_keys(listing, reported)
 
     def _list_without_token(
         self, replica: Replica, error: HsmctlError, deadline: float, *, may_prompt: bool
@@ -138,9 +138,9 @@ class AllKeyListings(Service):
             first=self.connection.login(replica) if has_login else None,
             only=[replica.user] if replica.user else None,
         )
-        return within(list_keys, "the client host", clock=self.clock, deadline=deadline + _CLOSING_SECONDS)
+        return run_within(list_keys, "the client host", clock=self.clock, deadline=deadline + _GRACE_SECONDS)
 
-    def count(self, listing: Listing) -> KeyCount:
+    def count(self, listing: ReplicaListing) -> HighestKeyCount:
         """Return the cluster's key count from AWS, if the token reported no total.
 
         The result is empty if the token has a total, the context has no AWS access, or AWS cannot be read.
@@ -148,13 +148,13 @@ class AllKeyListings(Service):
         if listing.inventory.total is None and not has_only_tokens(self.context):
             with suppress(HsmctlError):
                 return self.use(KeyListings).count(self._cluster(listing.replica))
-        return KeyCount()
+        return HighestKeyCount()
 
     def _cluster(self, replica: Replica) -> Cluster:
-        return self.account.anywhere(replica.cluster_id)
+        return self.account.find_in_any_region(replica.cluster_id)
 
 
-def visible_keys(listing: Listing, counted_keys: int | None = None) -> AllKeys:
+def visible_keys(listing: ReplicaListing, counted_keys: int | None = None) -> AllKeys:
     """Wrap the PKCS#11 listing of one user as `AllKeys`, when nothing is known about other users.
 
     Args:
@@ -167,7 +167,7 @@ def visible_keys(listing: Listing, counted_keys: int | None = None) -> AllKeys:
     return AllKeys(replica=listing.replica, inventory=inventory, scope=scope)
 
 
-def with_reported_keys(listing: Listing, reported: ClusterKeyListing) -> AllKeys:
+def merge_reported_keys(listing: ReplicaListing, reported: ClusterKeyListing) -> AllKeys:
     """Merge one user's PKCS#11 listing with the owners and further keys that cloudhsm-cli reports."""
     inventory = listing.inventory
     user = inventory.user.lower()
@@ -178,7 +178,7 @@ def with_reported_keys(listing: Listing, reported: ClusterKeyListing) -> AllKeys
     scope = token_scope(
         inventory,
         reported.unlisted,
-        counted_keys=reported.count.beside(joined.key_count),
+        counted_keys=reported.count.comparable_count(joined.key_count),
         listed_by=reported.listed_by,
         further_keys=joined.key_count - inventory.key_count,
     )
@@ -203,20 +203,20 @@ def _join_listings(own_keys: Sequence[Key], user: str, reported: ClusterKeyListi
         if is_seen:
             seen_reports.append(report)
         elif report.token:
-            other_keys.append(as_listed(report, reported.lister[report.reference]))
+            other_keys.append(key_from_report(report, reported.lister[report.reference]))
     reports = reports_of(seen_reports)
     return (*(_with_owner(key, reports) for key in own_keys), *other_keys)
 
 
 def _with_owner(key: Key, reports: Reports) -> Key:
     """Return the key with its owner filled in, if all matching reports name the same owner."""
-    owners = {report.owner for report in matching(key, reports)}
+    owners = {report.owner for report in matching_reports(key, reports)}
     if len(owners) == 1:
         return replace(key, owner=owners.pop())
     return key
 
 
-def as_listed(report: ReportedKey, lister: str) -> Key:
+def key_from_report(report: ReportedKey, lister: str) -> Key:
     """Convert a report of cloudhsm-cli to a `Key`, as its owner would see it through PKCS#11.
 
     An attribute that differs between HSMs is marked as unknown.

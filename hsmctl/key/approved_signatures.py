@@ -17,9 +17,9 @@ from hsmctl.connection import Service
 from hsmctl.host.rules.quorum import KEY_USAGE, approvals
 from hsmctl.host.rules.user import Role
 from hsmctl.key.io.key_files import KeyFormats
-from hsmctl.key.io.public_keys import verified
+from hsmctl.key.io.public_keys import is_valid_token_signature
 from hsmctl.key.key_pairs import known_public_key, reported_public_key
-from hsmctl.key.refusals import weak_hash_named
+from hsmctl.key.refusals import explain_weak_hash
 from hsmctl.key.rules.algorithm_options import SignatureOptions
 from hsmctl.key.rules.cli_key_words import sign_words
 from hsmctl.key.rules.share_checks import key_approvers
@@ -65,7 +65,7 @@ class ApprovedSignatures(Service):
                 return replica, key, b""
             return replica, key, known_public_key(token, key) or reported_public_key(token, key)
 
-        replica, key, public_key = self.connection.token_opener.look(replicas, seconds, find_signing_key)
+        replica, key, public_key = self.connection.token_opener.read(replicas, seconds, find_signing_key)
         if not replica.cluster_id:
             why = f"only the keys of a cluster have a quorum, and {replica.name} names no cluster"
             raise UsageError("--bundle", why, "omit it")
@@ -105,12 +105,12 @@ class ApprovedSignatures(Service):
                 key_reference=report.reference,
             )
             approval = yield from self.use(Approvals).collect(session, request, approvals_needed, approvers)
-            with weak_hash_named(key, signing.hash):
+            with explain_weak_hash(key, signing.hash):
                 signature = session.sign(cli_arguments, report.reference, signed_input, approval)
         warning = ""
         if not public_key:
             warning = f"the signature was not verified, because the public key of {key.identity} is not visible"
-        elif not verified(public_key, signing, signed_input, signature):
+        elif not is_valid_token_signature(public_key, signing, signed_input, signature):
             why = "its public key does not verify the signature that cloudhsm-cli returned"
             raise DeviceError(
                 what, why, "check the version of cloudhsm-cli: " + Command("client check", cluster=SAME_CLUSTER)

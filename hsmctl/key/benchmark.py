@@ -16,7 +16,7 @@ from hsmctl.base.errors import Conflict
 from hsmctl.connection import Service
 from hsmctl.key.refusals import check_session_keys
 from hsmctl.token.io.agent_tokens import Token
-from hsmctl.token.rules.benchmarks import BENCHES, Bench, together
+from hsmctl.token.rules.benchmarks import BENCHES, Bench, combine_speeds
 from hsmctl.token.rules.mechanism import Speed, TokenFacts
 from hsmctl.token.rules.replica import Replica
 
@@ -26,7 +26,7 @@ class KeyBenchmark(Service):
 
     def facts(self, replicas: Sequence[Replica], seconds: float) -> TokenFacts:
         """Read the token's description, including the mechanisms that it supports."""
-        return self.connection.token_opener.look(replicas, seconds, lambda _, token: token.objects.describe())
+        return self.connection.token_opener.read(replicas, seconds, lambda _, token: token.objects.describe())
 
     def choose(self, facts: TokenFacts, names: Sequence[str]) -> tuple[Bench, ...]:
         """Return the named benchmarks, or without names all that the token supports.
@@ -34,8 +34,8 @@ class KeyBenchmark(Service):
         Raises Conflict if the token does not support a named benchmark, or supports none at all.
         """
         check_session_keys(facts, "cannot run the benchmark")
-        benches = [BENCHES[name] for name in names] or [bench for bench in BENCHES.values() if bench.offered(facts)]
-        unsupported = next((bench for bench in benches if not bench.offered(facts)), None)
+        benches = [BENCHES[name] for name in names] or [bench for bench in BENCHES.values() if bench.is_offered(facts)]
+        unsupported = next((bench for bench in benches if not bench.is_offered(facts)), None)
         if unsupported or not benches:
             what = f"{unsupported.name} with {unsupported.mechanism.name}" if unsupported else "any benchmark"
             raise Conflict(
@@ -69,13 +69,13 @@ class KeyBenchmark(Service):
         )
         total_seconds = setup_seconds + seconds * len(benches)
         with ExitStack() as stack:
-            replica, first_token = stack.enter_context(self.connection.token_opener.opened(replicas, total_seconds))
+            replica, first_token = stack.enter_context(self.connection.token_opener.open_first(replicas, total_seconds))
             if processes > 1 and first_token.objects.describe().is_softhsm:
                 raise Conflict(
                     "cannot run the benchmark", "SoftHSM supports only one process per token folder", "use --threads N"
                 )
             other_tokens = [
-                stack.enter_context(self.connection.token_opener.opened([replica], total_seconds))[1]
+                stack.enter_context(self.connection.token_opener.open_first([replica], total_seconds))[1]
                 for _ in range(processes - 1)
             ]
             pool = stack.enter_context(ThreadPoolExecutor(processes))
@@ -88,4 +88,4 @@ def _measure_in_parallel(
 ) -> Speed:
     """Run one benchmark on all opened tokens at once, after each has created its session key."""
     list(pool.map(lambda token: token.speed.prepare(bench), tokens))
-    return together(list(pool.map(lambda token: token.speed.measure(bench, seconds, threads), tokens)))
+    return combine_speeds(list(pool.map(lambda token: token.speed.measure(bench, seconds, threads), tokens)))

@@ -51,10 +51,10 @@ class CertificateIssuer(Service):
         file_certificates = []
         if ca_file:
             file_certificates = KeyFormats().certificates(ca_file)
-        with self.connection.token_opener.opened(replicas, seconds) as (replica, token):
+        with self.connection.token_opener.open_first(replicas, seconds) as (replica, token):
             key = find_one(token, name, (ObjectClass.PRIVATE,), replica.name)
             ca_certificate = certificates.own_certificate(
-                token, key, file_certificates or certificates.stored_for(replica, token, key)
+                token, key, file_certificates or certificates.stored_certificates(replica, token, key)
             )
             chain = [bytes(certificate.template["value"]) for certificate in (ca_certificate, *file_certificates)]
             stored_issuers = [] if file_certificates else certificates.stored_issuers(token, chain[0])

@@ -20,8 +20,8 @@ from hsmctl.connection import Service
 from hsmctl.key.io.certificates import (
     certificate_facts,
     certified_key,
-    checked_issuer,
     cluster_certificate,
+    load_cluster_ca,
     self_signed_certificate,
     signing_request,
     validity_period,
@@ -30,7 +30,7 @@ from hsmctl.key.io.chains import chain_of, is_self_signed
 from hsmctl.key.io.key_files import KeyFormats
 from hsmctl.key.key_pairs import (
     known_public_key,
-    named_alike,
+    objects_with_same_name,
     own_public_key,
     public_fingerprints,
     public_key_of,
@@ -41,8 +41,8 @@ from hsmctl.key.key_pairs import (
 from hsmctl.token.io.agent_tokens import Token
 from hsmctl.token.key_search import KeySearch, pair_of
 from hsmctl.token.rules.key import Key, ObjectClass
-from hsmctl.token.rules.key_data import CertificateFacts, Imported, Subject
-from hsmctl.token.rules.key_name import KeyName, label_naming
+from hsmctl.token.rules.key_data import CertificateFacts, CertificateSubject, Imported
+from hsmctl.token.rules.key_name import KeyName, unique_label
 from hsmctl.token.rules.key_pairs import group_pairs
 from hsmctl.token.rules.pkcs11_uri import exact_uris
 from hsmctl.token.rules.replica import Replica
@@ -70,7 +70,7 @@ class KeyCertificates(Service):
     """Signs X.509 objects with keys on a token, and reads the certificates stored there."""
 
     def request(
-        self, replicas: Sequence[Replica], name: KeyName, subject: Subject, digest: str, *, seconds: float
+        self, replicas: Sequence[Replica], name: KeyName, subject: CertificateSubject, digest: str, *, seconds: float
     ) -> bytes:
         """Create a certificate signing request in PEM format; `digest` names the hash algorithm.
 
@@ -83,11 +83,11 @@ class KeyCertificates(Service):
 
         return self.connection.token_opener.change(replicas, seconds, sign_request)
 
-    def self_signed(
+    def create_self_signed(
         self,
         replicas: Sequence[Replica],
         name: KeyName,
-        subject: Subject,
+        subject: CertificateSubject,
         digest: str,
         days: int,
         *,
@@ -151,21 +151,21 @@ class KeyCertificates(Service):
             private = find_one(token, name, (ObjectClass.PRIVATE,), replica.name)
             if "sign" not in private.attributes:
                 raise Conflict(f"{private.identity} cannot sign", "CKA_SIGN is false", "enable it, or use another CA")
-            checked_issuer(known_public_key(token, private), anchor, self.clock.now())
+            load_cluster_ca(known_public_key(token, private), anchor, self.clock.now())
 
-        self.connection.token_opener.look(replicas, seconds, check_key)
+        self.connection.token_opener.read(replicas, seconds, check_key)
 
-    def public(self, replicas: Sequence[Replica], name: KeyName, *, seconds: float) -> tuple[Key, bytes]:
+    def find_key_pair(self, replicas: Sequence[Replica], name: KeyName, *, seconds: float) -> tuple[Key, bytes]:
         """Return the named private key, and its public key as PEM.
 
         Raises Conflict if the name matches no private key, or its public key is not on the token.
         """
-        private, public = self.connection.token_opener.look(
+        private, public = self.connection.token_opener.read(
             replicas, seconds, lambda replica, token: _find_private_and_public(replica, token, name)
         )
-        return private, KeyFormats().encoded(public, "pem")
+        return private, KeyFormats().encode_public_key(public, "pem")
 
-    def of_key(
+    def match_certificate_to_key(
         self, replicas: Sequence[Replica], name: KeyName, certificates: Sequence[Imported], *, seconds: float
     ) -> tuple[Key, Imported]:
         """Find the named key, and return it with the one of `certificates` that belongs to it.
@@ -177,7 +177,7 @@ class KeyCertificates(Service):
             key = find_one(token, name, (ObjectClass.PRIVATE, ObjectClass.PUBLIC), replica.name)
             return key, self.own_certificate(token, key, certificates)
 
-        return self.connection.token_opener.look(replicas, seconds, find_match)
+        return self.connection.token_opener.read(replicas, seconds, find_match)
 
     def own_certificate(self, token: Token, key: Key, certificates: Sequence[Imported]) -> Imported:
         """Return the one of `certificates` that has the public key of `key`.
@@ -199,7 +199,9 @@ class KeyCertificates(Service):
             (certificate for certificate in certificates if certificate.public_key == public), key=self._validity_rank
         )
 
-    def stored_for(self, replica: Replica, token: Token, key: Key, hint: str = "--ca-cert FILE") -> list[Imported]:
+    def stored_certificates(
+        self, replica: Replica, token: Token, key: Key, hint: str = "--ca-cert FILE"
+    ) -> list[Imported]:
         """Return the certificates on the token that have the id, label or public key of `key`.
 
         Raises Conflict if there is none; `hint` is the next step that the error suggests.
@@ -229,10 +231,10 @@ class KeyCertificates(Service):
 
         def read_pem(replica: Replica, token: Token) -> str:
             private = find_one(token, name, (ObjectClass.PRIVATE,), replica.name)
-            certificate = self.own_certificate(token, private, self.stored_for(replica, token, private))
+            certificate = self.own_certificate(token, private, self.stored_certificates(replica, token, private))
             return PemBlock("CERTIFICATE", bytes(certificate.template["value"])).pem.decode()
 
-        return self.connection.token_opener.look(replicas, seconds, read_pem)
+        return self.connection.token_opener.read(replicas, seconds, read_pem)
 
     def export(
         self, replicas: Sequence[Replica], name: KeyName, encoding: str, *, seconds: float
@@ -249,16 +251,16 @@ class KeyCertificates(Service):
             key = find_one(token, name, (ObjectClass.CERTIFICATE, ObjectClass.PRIVATE), replica.name)
             if key.identity.object_class is ObjectClass.CERTIFICATE:
                 values = token.objects.values(key)
-                return KeyFormats().public(key, values, encoding), renewal_warnings(
+                return KeyFormats().encode_public_object(key, values, encoding), renewal_warnings(
                     token, key, values.get("value", b"")
                 )
             store = Command("key cert import", Blank("FILE"), cluster=SAME_CLUSTER, options={"--key": name.text})
-            stored = self.stored_for(replica, token, key, store)
+            stored = self.stored_certificates(replica, token, key, store)
             der = bytes(self.own_certificate(token, key, stored).template["value"])
             data = der if encoding == "der" else PemBlock("CERTIFICATE", der).pem
             return data, renewal_warnings(token, key, der)
 
-        return self.connection.token_opener.look(replicas, seconds, export_from_token)
+        return self.connection.token_opener.read(replicas, seconds, export_from_token)
 
     def list_certificates(
         self, replicas: Sequence[Replica], *, seconds: float
@@ -271,7 +273,7 @@ class KeyCertificates(Service):
             self.use(CertificateNotes).note_stored(replica, token, certificates)
             return replica.name, tuple(_read_certificate(token, key, private_fingerprints) for key in certificates)
 
-        return self.connection.token_opener.look(replicas, seconds, read_certificates)
+        return self.connection.token_opener.read(replicas, seconds, read_certificates)
 
     def _validity_rank(self, certificate: Imported) -> tuple[bool, str]:
         """Return the sort key of a certificate: whether its validity has started, then its expiry."""
@@ -299,7 +301,7 @@ def renewal_warnings(token: Token, named: Key, der: bytes) -> tuple[str, ...]:
             continue
         other_start, other_end = validity_period(other_der)
         if other_start > start or other_end > end:
-            name = label_naming(other, certificates) or exact_uris(certificates)(other)
+            name = unique_label(other, certificates) or exact_uris(certificates)(other)
             warnings.append(
                 f"this certificate expires on {end.date()}, and its key also has {other.identity}, valid "
                 f"from {other_start.date()} to {other_end.date()}: "
@@ -326,7 +328,7 @@ def _read_certificate(token: Token, key: Key, private_fingerprints: Callable[[],
 
 def _private_fingerprints(token: Token) -> set[bytes]:
     """Return the fingerprints of the public keys whose private keys are on the token."""
-    search = KeySearch.on(token)
+    search = KeySearch.for_token(token)
     search.find_halves()
     groups = group_pairs(search.keys)
     pairs = (group for group in groups if group.key.identity.object_class is ObjectClass.PRIVATE)
@@ -335,7 +337,9 @@ def _private_fingerprints(token: Token) -> set[bytes]:
 
 def _certificates_of(token: Token, key: Key) -> list[Key]:
     """Return the certificates with the id or label of a key, or else those with its public key."""
-    named = [other for other in named_alike(token, key) if other.identity.object_class is ObjectClass.CERTIFICATE]
+    named = [
+        other for other in objects_with_same_name(token, key) if other.identity.object_class is ObjectClass.CERTIFICATE
+    ]
     if named:
         return named
     fingerprints = public_fingerprints(pair_of(token, key))

@@ -23,7 +23,7 @@ from hsmctl.base.command import SAME_CLUSTER, Blank, Command, waive
 from hsmctl.base.errors import Conflict, HsmctlError, Interrupted, UsageError, after_change
 from hsmctl.base.evidence import Failed, Grade, Ok, Outcome
 from hsmctl.base.polling import Wait
-from hsmctl.base.text_format import counted, printable, some
+from hsmctl.base.text_format import list_names, pluralize, printable
 from hsmctl.change.operations import Reader, Runner
 from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.interlock import SafetyCheck
@@ -39,7 +39,7 @@ from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.key.cloudhsm_limits import CloudHsmLimits
 from hsmctl.key.cluster_attributes import ClusterAttributes
 from hsmctl.key.cluster_keys import ClusterKeys
-from hsmctl.key.labels import KeyLabels
+from hsmctl.key.labels import LabelChecks
 from hsmctl.key.linter import KeyLinter
 from hsmctl.key.planned_tokens import PlannedTokens, token_uses
 from hsmctl.key.rules.change_steps import (
@@ -71,13 +71,13 @@ from hsmctl.key.rules.restorable import backup_warnings
 from hsmctl.key.rules.share_checks import owner_checks
 from hsmctl.key.shared_labels import SharedLabels
 from hsmctl.state.remember import remember_deletion
-from hsmctl.state.rules.observation import Finding
+from hsmctl.state.rules.observation import StoredFinding
 from hsmctl.token.io.agent_tokens import Token
 from hsmctl.token.key_search import KeySearch
-from hsmctl.token.rules.cloudhsm import CloudHsm
+from hsmctl.token.rules.cloudhsm import CloudHsmToken
 from hsmctl.token.rules.key import Key, ObjectClass, text
 from hsmctl.token.rules.key_data import Template
-from hsmctl.token.rules.key_name import KeyName, label_naming
+from hsmctl.token.rules.key_name import KeyName, unique_label
 from hsmctl.token.rules.key_pairs import group_pairs, other_halves
 from hsmctl.token.rules.key_purpose import HALVES, USES
 from hsmctl.token.rules.pkcs11_uri import exact_uris, fingerprints_for_uris
@@ -138,7 +138,7 @@ class KeyChange(Service):
         Raises:
             Conflict: No key was chosen, or one is the only key that can unwrap.
         """
-        replica, token, keys, selected = self.chosen(scope, choose, seconds, _find_other_unwrapper)
+        replica, token, keys, selected = self.select_keys(scope, choose, seconds, _find_other_unwrapper)
         to_delete = set(selected)
         other_unwrappers = [key for key in keys if key not in to_delete and "unwrap" in key.attributes][:1]
         for key in selected:
@@ -163,7 +163,7 @@ class KeyChange(Service):
         for key in selected:
             disable_hint: str = DISABLE_INSTEAD
             if len(selected) == 1:
-                disable_hint = Command("key disable", label_naming(key, keys) or uri_for(key), cluster=SAME_CLUSTER)
+                disable_hint = Command("key disable", unique_label(key, keys) or uri_for(key), cluster=SAME_CLUSTER)
             preconditions.append(
                 self._quarantine_precondition(key, name_for(key), disabling_record(key), disable_hint, waiver_reason)
             )
@@ -189,7 +189,7 @@ class KeyChange(Service):
             Conflict: No key was chosen, or none has any uses.
         """
         self._check_changeable(scope)
-        replica, token, keys, selected = self.chosen(scope, choose, seconds)
+        replica, token, keys, selected = self.select_keys(scope, choose, seconds)
         usable = [key for key in selected if key.attributes & {*USES}]
         if not usable:
             raise Conflict(
@@ -222,7 +222,7 @@ class KeyChange(Service):
             Conflict: No key was chosen, or this machine's journal has no record of a key's uses.
         """
         self._check_changeable(scope)
-        replica, token, keys, selected = self.chosen(scope, choose, seconds)
+        replica, token, keys, selected = self.select_keys(scope, choose, seconds)
         steps = []
         uri_for = exact_uris(keys)
         name_for = plan_names(keys)
@@ -261,7 +261,9 @@ class KeyChange(Service):
         if wanted.keys() != {"label"}:  # CloudHSM's library does rename certificates
             self._check_changeable(scope)
         new_names: list[Template] = [{name: wanted[name]} for name in ("label", "id") if name in wanted]
-        replica, token, keys, selected = self.chosen(scope, choose, seconds, lambda search: search.find_each(new_names))
+        replica, token, keys, selected = self.select_keys(
+            scope, choose, seconds, lambda search: search.find_each(new_names)
+        )
         if any(key.identity.object_class is not ObjectClass.CERTIFICATE for key in selected):
             self._check_changeable(scope)
         if isinstance(key_id := wanted.get("id"), bytes):
@@ -292,7 +294,7 @@ class KeyChange(Service):
         plan = self._attribute_plan(f"change {_count_or_name(changed)}", scope, replica, steps, *warnings)
         if "label" not in wanted or not all(check.met for check in plan.preconditions):
             return plan
-        label_checks = self.use(KeyLabels).preconditions(
+        label_checks = self.use(LabelChecks).preconditions(
             replica, [identity_after(key.identity, wanted) for key in changed]
         )
         return replace(plan, preconditions=(*label_checks, *plan.preconditions))
@@ -367,7 +369,7 @@ class KeyChange(Service):
         """The function that checks again, before a deletion starts, whether the cluster is on hold."""
         return {SafetyCheck.HOLD: lambda before, _: self._hold_precondition(_HoldInputs.of(before.inputs).cluster_id)}
 
-    def chosen(
+    def select_keys(
         self,
         scope: ChangeScope,
         choose: ChooseKeys,
@@ -389,7 +391,7 @@ class KeyChange(Service):
             return search.keys
 
         def list_keys(replica: Replica, token: Token) -> ChosenKeys:
-            keys = collect(KeySearch.on(token))
+            keys = collect(KeySearch.for_token(token))
             identity = permanent_identity(replica, token)
             inputs = self.use(PlannedTokens).inputs(replica, token)
             changed_token = ChangedToken(name=replica.name, identity=identity, inputs=inputs)
@@ -398,7 +400,7 @@ class KeyChange(Service):
         if scope.replicas[0].is_cli_only:
             listed = self._search_with_cli(scope.replicas[0], collect, seconds)
         else:
-            listed = self.connection.token_opener.look(scope.replicas, seconds, list_keys)
+            listed = self.connection.token_opener.read(scope.replicas, seconds, list_keys)
         selected = tuple(choose(listed.keys))
         if not selected:
             where = scope.cluster_id or listed.replica.name
@@ -425,11 +427,11 @@ class KeyChange(Service):
         unseen = {key.identity for key in selected}
 
         def find_copies(_: Replica, token: Token) -> Sequence[Key]:
-            return KeySearch.on(token).find_identities(unseen)
+            return KeySearch.for_token(token).find_identities(unseen)
 
         for other in others:
             try:
-                copies = self.connection.token_opener.look([other], seconds / 4, find_copies)
+                copies = self.connection.token_opener.read([other], seconds / 4, find_copies)
             except HsmctlError as error:
                 _logger.warning("could not check whether %s has a copy: %s", other.name, error)
                 return set()
@@ -451,7 +453,7 @@ class KeyChange(Service):
                 raise Conflict(what, f"{key.identity.object_class} {key.identity} has this id", "choose another")
 
     def _check_changeable(self, scope: ChangeScope) -> None:
-        self.use(CloudHsmLimits).check(scope.replicas, "change the attributes of keys", CloudHsm.changing)
+        self.use(CloudHsmLimits).check(scope.replicas, "change the attributes of keys", CloudHsmToken.change_limit)
 
     def _backup_warnings(self, scope: ChangeScope, keys: Sequence[Key], selected: Sequence[Key]) -> tuple[str, ...]:
         if scope.cluster_id is None:
@@ -536,7 +538,7 @@ class KeyChange(Service):
     def _delete(self, step: Step, results: StepResults) -> Wait[StepResults]:
         key = key_of_inputs(step.inputs)
         yield f"deleting {key.identity}"
-        with self.use(PlannedTokens).opened_for(step, results) as (replica, token):
+        with self.use(PlannedTokens).open_step_token(step, results) as (replica, token):
             token.objects.destroy(key)
             with after_change(f"the token accepted the deletion of {key.identity}"):
                 remaining = _find_same_object(token, key)
@@ -550,7 +552,7 @@ class KeyChange(Service):
             )
         self.journal.append("key-deleted", {**key_inputs(key), "on": TokenInputs.at(step.inputs).name})
 
-        def is_deleted(finding: Finding) -> bool:
+        def is_deleted(finding: StoredFinding) -> bool:
             if finding.key is None or finding.key.object_class not in ("", key.identity.object_class):
                 return False
             return finding.key.label == text(key.identity.label)
@@ -577,7 +579,7 @@ class KeyChange(Service):
                 replica, change.reference, key.identity, wanted, change.bundle or ""
             )
         else:
-            with self.use(PlannedTokens).opened_for(step, results) as (replica, token):
+            with self.use(PlannedTokens).open_step_token(step, results) as (replica, token):
                 self._record_change(step)
                 token.objects.change(key, wanted)
                 if key.identity.object_class is ObjectClass.CERTIFICATE:
@@ -610,7 +612,7 @@ class KeyChange(Service):
 
     def _find_same(self, step: Step, results: StepResults, key: Key) -> Key | None:
         """Return the object as the token lists it, or None."""
-        with self.use(PlannedTokens).opened_for(step, results) as (_, token):
+        with self.use(PlannedTokens).open_step_token(step, results) as (_, token):
             return _find_same_object(token, key)
 
 
@@ -667,7 +669,9 @@ def _shared_keys_warning(reports: Sequence[ReportedKey | None]) -> str:
     if not shared_keys:
         return ""
     users = sorted({user for report in shared_keys for user in report.shared})
-    return f"applications that log in as {printable(some(users))} lose {counted(len(shared_keys), 'shared key')}"
+    return (
+        f"applications that log in as {printable(list_names(users))} lose {pluralize(len(shared_keys), 'shared key')}"
+    )
 
 
 def _kept_certificates_warning(selected: Sequence[Key], keys: Sequence[Key], uri: Callable[[Key], str]) -> str:

@@ -10,14 +10,14 @@ from collections.abc import Callable, Sequence
 
 from hsmctl.base.errors import HsmctlError, UsageError
 from hsmctl.connection import Service
-from hsmctl.token.rules.cloudhsm import CloudHsm, Limit, is_cloudhsm
+from hsmctl.token.rules.cloudhsm import CloudHsmToken, Limit, is_cloudhsm
 from hsmctl.token.rules.replica import Replica
 
 
 class CloudHsmLimits(Service):
     """Applies `token.rules.cloudhsm` to the token of a command."""
 
-    def check(self, replicas: Sequence[Replica], what: str, limit: Callable[[CloudHsm], Limit | None]) -> None:
+    def check(self, replicas: Sequence[Replica], what: str, limit: Callable[[CloudHsmToken], Limit | None]) -> None:
         """Raise UsageError if the first replica belongs to CloudHSM and `limit` returns a refusal for it.
 
         Args:
@@ -25,14 +25,14 @@ class CloudHsmLimits(Service):
         """
         if not replicas:
             return
-        cloudhsm = self.for_replica(replicas[0])
+        cloudhsm = self.limits_of(replicas[0])
         if cloudhsm and (refusal := limit(cloudhsm)):
             raise UsageError(f"cannot {what}", *refusal)
 
-    def for_replica(self, replica: Replica) -> CloudHsm | None:
+    def limits_of(self, replica: Replica) -> CloudHsmToken | None:
         """Return CloudHSM's limits for an HSM or token; None if it does not belong to CloudHSM."""
         if is_cloudhsm(replica):
-            return CloudHsm(replica, lambda: self._is_fips(replica))
+            return CloudHsmToken(replica, lambda: self._is_fips(replica))
         return None
 
     def _is_fips(self, replica: Replica) -> bool:

@@ -25,10 +25,10 @@ from hsmctl.host.rules.cli_word import cli_label
 from hsmctl.host.rules.quorum import KEY_MANAGEMENT, approvals
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import FULL, HsmUser, Role
-from hsmctl.key.cluster_keys import ClusterKeys, by_reference, matching, reports_for
+from hsmctl.key.cluster_keys import ClusterKeys, matching_reports, report_by_reference, reports_for
 from hsmctl.key.labels import keys_with_labels
 from hsmctl.key.rules.change_steps import attributes_of_inputs, identity_after, key_of_inputs, value_as_text
-from hsmctl.key.rules.labels import labels_of_uneven_keys
+from hsmctl.key.rules.labels import missing_key_label_conflicts
 from hsmctl.key.rules.share_checks import approval_checks, key_approvers, owner_checks
 from hsmctl.key.rules.sharing import Reports
 from hsmctl.sync.key_coverage import reported_keys
@@ -121,7 +121,7 @@ class ClusterAttributes(Service):
             console.login(login, Role.CRYPTO_USER) as session,
         ):
             _check_new_label(session, replica, reference, identity, wanted)
-            key = by_reference(session, reference)
+            key = report_by_reference(session, reference)
             needed = approvals(key.manage_quorum or 0)
             approvers = key_approvers(key, console.users())
             for name, value in wanted.items():
@@ -144,7 +144,7 @@ def _check_new_label(
     if "label" in wanted:
         renamed = identity_after(identity, wanted)
         reports = keys_with_labels(session, [renamed.label])
-        for failure in labels_of_uneven_keys(replica.cluster_id, [renamed], reports, [reference]):
+        for failure in missing_key_label_conflicts(replica.cluster_id, [renamed], reports, [reference]):
             failure.check()
 
 
@@ -168,7 +168,7 @@ def _key_of_step(listed: Reports, step: Step) -> ReportedKey:
     """
     key = key_of_inputs(step.inputs)
     reports = listed.get(key.identity, ())
-    candidates = matching(key, listed)
+    candidates = matching_reports(key, listed)
     if len(candidates) == 1 or (candidates and "label" in attributes_of_inputs(step.inputs)):
         return candidates[0]
     raise Conflict(

@@ -17,7 +17,7 @@ from hsmctl.base.alarm import alarm, time_limit_error
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict, DeviceError, HsmctlError
 from hsmctl.base.pem import from_hex
-from hsmctl.base.text_format import some
+from hsmctl.base.text_format import list_names
 from hsmctl.connection import Service
 from hsmctl.host.rules.quorum import approvals
 from hsmctl.host.rules.reported import ReportedKey
@@ -64,7 +64,7 @@ class ClusterKeys(Service):
         with self.session(replica, seconds) as (_console, session):
             yield ReportedSource(session)
 
-    def listed_with_reports(self, replica: Replica, seconds: float) -> list[tuple[Key, ReportedKey]]:
+    def list_with_reports(self, replica: Replica, seconds: float) -> list[tuple[Key, ReportedKey]]:
         """List the token keys of a cluster through cloudhsm-cli, each with its report."""
         with self.session(replica, seconds) as (_console, session):
             reports, _ = session.keys()
@@ -81,7 +81,7 @@ class ClusterKeys(Service):
         if not replicas or not replicas[0].cluster_id:
             return
         try:
-            replica, key = self.connection.token_opener.look(
+            replica, key = self.connection.token_opener.read(
                 replicas, seconds, lambda replica, token: (replica, find_one(token, name, _CLASSES_WITH_QUORUM))
             )
             (report,) = self.reports(replica, [key], seconds)
@@ -108,7 +108,7 @@ def public_values(report: ReportedKey) -> dict[str, bytes]:
     return values
 
 
-def by_reference(session: CliSession, reference: str) -> ReportedKey:
+def report_by_reference(session: CliSession, reference: str) -> ReportedKey:
     """Return the key with this key-reference.
 
     Raises:
@@ -133,7 +133,7 @@ def reports_for(session: CliSession, keys: Sequence[Key]) -> Reports:
     }
 
 
-def matching(key: Key, reports: Reports) -> Sequence[ReportedKey]:
+def matching_reports(key: Key, reports: Reports) -> Sequence[ReportedKey]:
     """Return the reports that may describe a key; several candidates are narrowed down by fingerprint."""
     candidates = reports_about(key, reports)
     if len(candidates) > 1:
@@ -143,7 +143,7 @@ def matching(key: Key, reports: Reports) -> Sequence[ReportedKey]:
 
 def only_match(key: Key, reports: Reports) -> ReportedKey | None:
     """Return the report about a key; None if there is none, or several."""
-    candidates = matching(key, reports)
+    candidates = matching_reports(key, reports)
     if len(candidates) == 1:
         return candidates[0]
     return None
@@ -153,14 +153,14 @@ def keys_on_some_hsms(keys: Sequence[Key], reports: Reports | Doubt | None) -> s
     """Return the keys that cloudhsm-cli reports as missing on at least one HSM; none without reports."""
     if reports is None or isinstance(reports, Doubt):
         return set()
-    return {key for key in keys if any(report.is_on_some_hsms for report in matching(key, reports))}
+    return {key for key in keys if any(report.is_on_some_hsms for report in matching_reports(key, reports))}
 
 
-def uneven_key_warnings(keys: Collection[Key], cluster_id: str) -> tuple[str, ...]:
+def missing_on_hsm_warnings(keys: Collection[Key], cluster_id: str) -> tuple[str, ...]:
     """Return a warning that `keys` are not on every HSM; empty if there are no such keys."""
     if not keys:
         return ()
-    labels = some(sorted({str(key.identity) for key in keys}))
+    labels = list_names(sorted({str(key.identity) for key in keys}))
     return (f"not on every HSM: {labels}; see " + Command("sync check", cluster=cluster_id),)
 
 

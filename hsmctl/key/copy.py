@@ -30,10 +30,10 @@ from hsmctl.cluster.certificate_notes import CertificateNotes
 from hsmctl.connection import Service
 from hsmctl.key.cloudhsm_limits import CloudHsmLimits
 from hsmctl.key.key_pairs import public_key_of
-from hsmctl.key.labels import KeyLabels
-from hsmctl.key.new_keys import narrowed, rejected
+from hsmctl.key.labels import LabelChecks
+from hsmctl.key.new_keys import reject_new_key, remove_excess_rights
 from hsmctl.key.planned_tokens import PlannedTokens, token_uses
-from hsmctl.key.refusals import explained_storage
+from hsmctl.key.refusals import explain_certificate_storage
 from hsmctl.key.replication_check import replication_check
 from hsmctl.key.rules.change_steps import KeyAction, TokenInputs, key_of_inputs, plan_names
 from hsmctl.key.rules.copy_rules import (
@@ -74,7 +74,7 @@ _FALLBACK_OAEP_HASH = "sha1"
 
 
 @dataclass(frozen=True, slots=True)
-class _Comparison:
+class _ChallengeResult:
     """How the original and its copy answered one challenge."""
 
     same: bool | None
@@ -145,9 +145,9 @@ class KeyCopy(Service):
                 *check_mechanisms(objects, target, target_content.facts, "unwrap"),
                 *check_token_takes(objects, target, target_content.facts),
                 *check_copyable(objects, source_content.keys, source),
-                *check_cloudhsm_takes(objects, self.use(CloudHsmLimits).for_replica(target.replica)),
+                *check_cloudhsm_takes(objects, self.use(CloudHsmLimits).limits_of(target.replica)),
                 *check_keys(objects, target_content.keys, source),
-                *self.use(KeyLabels).preconditions(target.replica, identities),
+                *self.use(LabelChecks).preconditions(target.replica, identities),
             ),
             warnings=tuple(
                 f"the private key {key.identity} is not copied; to copy the whole pair, name it too"
@@ -179,12 +179,12 @@ class KeyCopy(Service):
 
         def read_token(replica: Replica, token: Token) -> tuple[TokenContent, dict[str, str]]:
             facts = token.objects.describe()
-            search = KeySearch.on(token)
+            search = KeySearch.for_token(token)
             find(search)
             content = TokenContent(facts=facts, keys=search.keys)
             return content, self.use(PlannedTokens).inputs(replica, token, name)
 
-        return self.connection.token_opener.look([end.replica], seconds_left(), read_token)
+        return self.connection.token_opener.read([end.replica], seconds_left(), read_token)
 
     def _copy_object(self, step: Step, results: StepResults) -> Wait[StepResults]:
         """Run one copy step. A copied secret that fails the comparison with its original is deleted."""
@@ -200,7 +200,7 @@ class KeyCopy(Service):
             return _proof_results(results, original, comparison)
         with self._open_token(step, "to") as (target, token):
             what = f"cannot copy {original.identity}"
-            raise rejected(
+            raise reject_new_key(
                 token, _find_one(token, original), what, "the copy has another key value", _list_hint(target)
             )
 
@@ -223,7 +223,7 @@ class KeyCopy(Service):
             original = _find_unchanged(token, key, source)
         fingerprints_agree = same_fingerprint(original, copy)
         is_secret = key.identity.object_class in SECRET
-        comparison = _Comparison(same=None)
+        comparison = _ChallengeResult(same=None)
         if is_secret:
             comparison = self._compare(step, original)
         if fingerprints_agree is False or comparison.same is False:
@@ -237,9 +237,9 @@ class KeyCopy(Service):
 
     def _copy_secret(self, step: Step, key: Key) -> Wait[Key]:
         """Copy one private or secret key, and return it as the source lists it."""
-        with self._transport.reserved() as name:
+        with self._transport.reserve_name() as name:
             with self._open_token(step, "to") as (target, token):
-                self.use(KeyLabels).check(target, [key.identity])
+                self.use(LabelChecks).check(target, [key.identity])
                 self._transport.delete_leftovers(target, token)
                 self._transport.begin(target, token, name)
             try:
@@ -326,15 +326,15 @@ class KeyCopy(Service):
             values = token.objects.values(original)
         with (
             self._open_token(step, "to") as (target, token),
-            explained_storage(target, token, key.identity.object_class),
+            explain_certificate_storage(target, token, key.identity.object_class),
         ):
             _check_name_unused(token, original, target)
-            self.use(KeyLabels).check(target, [key.identity])
+            self.use(LabelChecks).check(target, [key.identity])
             _check_copy(token, original, token.objects.create({**_copy_template_for(token, original), **values}))
             if key.identity.object_class is ObjectClass.CERTIFICATE:
                 self.use(CertificateNotes).note_stored(target, token)
 
-    def _compare(self, step: Step, original: Key) -> _Comparison:
+    def _compare(self, step: Step, original: Key) -> _ChallengeResult:
         """Give the original and the copy the same random challenge, and compare their answers."""
         from hsmctl.token.io.ecdsa import SignatureVerifier
 
@@ -351,11 +351,11 @@ class KeyCopy(Service):
         )
         if ProofKind.DIGEST not in (source.kind, target.kind) or source.how != target.how:
             why_not = source.reason or target.reason or "source and target use different mechanisms"
-            return _Comparison(same=None, why_not=why_not)
-        return _Comparison(same=source.value == target.value)
+            return _ChallengeResult(same=None, why_not=why_not)
+        return _ChallengeResult(same=source.value == target.value)
 
     def _open_token(self, step: Step, end: str) -> AbstractContextManager[tuple[Replica, Token]]:
-        return self.use(PlannedTokens).opened(
+        return self.use(PlannedTokens).open_token(
             step.inputs, TokenInputs.at(step.inputs, end).cluster, seconds_left(), end
         )
 
@@ -369,7 +369,7 @@ def _identities_for_proof(token: Token, key: Key) -> set[Identity]:
     return identities
 
 
-def _proof_results(results: StepResults, key: Key, comparison: _Comparison) -> StepResults:
+def _proof_results(results: StepResults, key: Key, comparison: _ChallengeResult) -> StepResults:
     """Return the step results that record a comparison. A success never overwrites an earlier "not proved"."""
     if not comparison.same:
         not_proved = ", ".join(filter(None, (results.get("not_proved"), str(key.identity))))
@@ -412,8 +412,8 @@ def _check_copy(token: Token, original: Key, copy: Key, *, delete: bool = True) 
     if original.bits and copy.bits and original.bits != copy.bits:
         why = f"the copy has {copy.bits} bits instead of {original.bits}, because the target pads unwrapped keys"
         hint = "copy only keys whose length is a multiple of 8 bytes"
-        raise rejected(token, copy, f"cannot copy {original.identity}", why, hint, delete=delete)
-    narrowed(token, copy, _copy_template_for(token, original), delete=delete)
+        raise reject_new_key(token, copy, f"cannot copy {original.identity}", why, hint, delete=delete)
+    remove_excess_rights(token, copy, _copy_template_for(token, original), delete=delete)
 
 
 def _find_unchanged(token: Token, key: Key, replica: Replica) -> Key:

@@ -11,8 +11,8 @@ from collections.abc import Callable
 from hsmctl.base.command import Command
 from hsmctl.base.evidence import Ok
 from hsmctl.base.fanout import FanOut
-from hsmctl.base.text_format import some
-from hsmctl.cluster.rules.count_gaps import by_minute
+from hsmctl.base.text_format import list_names
+from hsmctl.cluster.rules.count_gaps import counts_by_minute
 from hsmctl.cluster.rules.lasting_gaps import gap_trend
 from hsmctl.connection import Service
 from hsmctl.sync.recent_metrics import RecentMetrics
@@ -42,14 +42,14 @@ class CountGapWarnings(Service):
         return warnings
 
     def _read_warnings(self, cluster_id: str) -> tuple[str, ...]:
-        cluster = self.account.anywhere(cluster_id)
+        cluster = self.account.find_in_any_region(cluster_id)
         hsm_ids = [hsm.hsm_id for hsm in cluster.active_hsms]
         if len(hsm_ids) < 2:
             return ()
         samples = RecentMetrics(self.connection, [cluster]).samples(KEY_METRIC, hsm_ids)
-        gaps = gap_trend(by_minute(samples, hsm_ids), self.clock.now()).lasting
+        gaps = gap_trend(counts_by_minute(samples, hsm_ids), self.clock.now()).lasting
         if not gaps:
             return ()
         since = min(gap.since for gap in gaps.values())
-        why = f"AWS has counted fewer on {some(sorted(gaps))} since {since:%H:%M} UTC"
+        why = f"AWS has counted fewer on {list_names(sorted(gaps))} since {since:%H:%M} UTC"
         return (f"the list may lack keys: {why}; see " + Command("sync check", cluster=cluster_id),)

@@ -50,7 +50,7 @@ def follow_creation() -> Iterator[Creation]:
 
 
 @contextmanager
-def creating(label: bytes) -> Iterator[None]:
+def track_creation_request(label: bytes) -> Iterator[None]:
     """Record that the block sends the requests that create a key, and afterwards whether they succeeded."""
     creation = _CREATION.get() or Creation()
     creation.label = text(label) or "the key"

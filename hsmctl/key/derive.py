@@ -13,10 +13,10 @@ from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import DeviceError, UsageError
 from hsmctl.connection import Service
 from hsmctl.key.cloudhsm_limits import CloudHsmLimits
-from hsmctl.key.creation import creating
+from hsmctl.key.creation import track_creation_request
 from hsmctl.key.io.key_files import KeyFormats
-from hsmctl.key.new_keys import check_name_is_free, narrowed
-from hsmctl.key.refusals import explained_use
+from hsmctl.key.new_keys import check_name_is_free, remove_excess_rights
+from hsmctl.key.refusals import explain_refused_use
 from hsmctl.key.rules.import_templates import KEY_TYPE_NUMBERS, ImportOptions, import_attributes
 from hsmctl.key.transport_keys import TransportKeys, aes_key_wrap
 from hsmctl.token.io.agent_tokens import Token
@@ -58,7 +58,7 @@ class KeyDerive(Service):
                     f"--peer on {peer.curve}", f"{key.identity} is on {key.curve}", "both keys must use the same curve"
                 )
             mechanism = Mechanism(name="ECDH1_DERIVE", public=peer.point)
-            with explained_use(token, "derive", key, mechanism):
+            with explain_refused_use(token, "derive", key, mechanism):
                 if token.objects.describe().is_cloudhsm:
                     return self._extract_secret_by_wrapping(replica, token, key, mechanism, peer.size)
                 return token.uses.agree(key, mechanism, peer.size)
@@ -83,7 +83,7 @@ class KeyDerive(Service):
             )
             wrapping_key = token.objects.create({**names, **_WRAPPING_KEY_TEMPLATE, "value": wrapping_value})
             wrapped = token.uses.wrap(wrapping_key, secret, aes_key_wrap(token.objects.describe())).data
-        return KeyFormats().unwrapped(wrapping_value, wrapped)[:size]
+        return KeyFormats().unwrap_locally(wrapping_value, wrapped)[:size]
 
     def expand(
         self, replicas: Sequence[Replica], name: KeyName, mechanism: Mechanism, size: int, *, seconds: float
@@ -93,7 +93,7 @@ class KeyDerive(Service):
         Raises:
             DeviceError: The token does not support HKDF, or refused.
         """
-        self.use(CloudHsmLimits).check(replicas, "derive the secret", lambda hsm: hsm.using(mechanism))
+        self.use(CloudHsmLimits).check(replicas, "derive the secret", lambda hsm: hsm.mechanism_limit(mechanism))
 
         def expand_on_token(replica: Replica, token: Token) -> bytes:
             key = find_one(token, name, (ObjectClass.SECRET,), replica.name)
@@ -122,7 +122,7 @@ class KeyDerive(Service):
 
         return self.connection.token_opener.change(replicas, seconds, expand_on_token)
 
-    def key(
+    def derive_key(
         self,
         replicas: Sequence[Replica],
         name: KeyName,
@@ -139,7 +139,7 @@ class KeyDerive(Service):
             Conflict: The label or id is already in use.
             DeviceError: The token does not support HKDF, or refused.
         """
-        self.use(CloudHsmLimits).check(replicas, "derive the key", lambda hsm: hsm.using(mechanism))
+        self.use(CloudHsmLimits).check(replicas, "derive the key", lambda hsm: hsm.mechanism_limit(mechanism))
         template = {
             "key_type": KEY_TYPE_NUMBERS[kind],
             "bits": bits,
@@ -153,7 +153,7 @@ class KeyDerive(Service):
             fields = {"on": replica.name, "label": wanted.label, "id": wanted.key_id, "by": str(key.identity)}
             self.journal.append("key-derive", {**fields, "mechanism": mechanism.name, "break_glass": break_glass})
             what = f"{replica.name} does not support HKDF"
-            with creating(wanted.label), explain_unsupported(token, what, [mechanism.name], DERIVES):
-                return narrowed(token, token.uses.derive(key, mechanism, template), template)
+            with track_creation_request(wanted.label), explain_unsupported(token, what, [mechanism.name], DERIVES):
+                return remove_excess_rights(token, token.uses.derive(key, mechanism, template), template)
 
         return self.connection.token_opener.change(replicas, seconds, derive_on_token)

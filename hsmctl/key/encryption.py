@@ -18,8 +18,8 @@ from hsmctl.base.pem import text_of
 from hsmctl.connection import Service
 from hsmctl.key.cloudhsm_limits import CloudHsmLimits
 from hsmctl.key.io.key_parsing import AES_BYTES
-from hsmctl.key.io.public_keys import rsa_encrypted
-from hsmctl.key.refusals import explained_use
+from hsmctl.key.io.public_keys import rsa_encrypt
+from hsmctl.key.refusals import explain_refused_use
 from hsmctl.key.rules.algorithm_options import CipherOptions, check_key_type
 from hsmctl.token.io.agent_tokens import Token
 from hsmctl.token.rules.algorithms import (
@@ -28,13 +28,13 @@ from hsmctl.token.rules.algorithms import (
     GCM_TAG_BYTES,
     HASHES,
     Piece,
-    at_most,
-    cbc_decrypted,
-    cbc_encrypted,
-    ctr_crypted,
+    crypt_ctr,
+    decrypt_cbc,
+    encrypt_cbc,
     new_iv,
+    read_at_most,
 )
-from hsmctl.token.rules.cloudhsm import CloudHsm, Limit
+from hsmctl.token.rules.cloudhsm import CloudHsmToken, Limit
 from hsmctl.token.rules.key import Key, ObjectClass
 from hsmctl.token.rules.key_name import KeyName
 from hsmctl.token.rules.mechanism import KeyOutput, Mechanism
@@ -68,7 +68,7 @@ class KeyEncryption(Service):
         streamed.
         """
         self.use(CloudHsmLimits).check(replicas, "encrypt", lambda hsm: _cloudhsm_limit(hsm, "encrypt", options))
-        with self.connection.token_opener.opened(replicas, seconds) as (replica, token):
+        with self.connection.token_opener.open_first(replicas, seconds) as (replica, token):
             key = find_one(token, name, _ENCRYPTING_CLASSES, replica.name)
             check_key_type(key, options.algorithm)
             if key.key_type == "RSA":
@@ -80,7 +80,7 @@ class KeyEncryption(Service):
                 yield output.iv + output.data
             else:
                 iv = new_iv(options.algorithm)
-                encrypt_stream = cbc_encrypted if options.algorithm == "aes-cbc" else ctr_crypted
+                encrypt_stream = encrypt_cbc if options.algorithm == "aes-cbc" else crypt_ctr
                 yield iv
                 yield from encrypt_stream(parts, iv, _chunk_cipher(token, "encrypt", key))
 
@@ -100,7 +100,7 @@ class KeyEncryption(Service):
         Raises DeviceError if it does not decrypt with this key and these options.
         """
         self.use(CloudHsmLimits).check(replicas, "decrypt", lambda hsm: _cloudhsm_limit(hsm, "decrypt", options))
-        with self.connection.token_opener.opened(replicas, seconds) as (replica, token):
+        with self.connection.token_opener.open_first(replicas, seconds) as (replica, token):
             key = find_one(token, name, _DECRYPTING_CLASSES, replica.name)
             check_key_type(key, options.algorithm)
             parts = _require_binary(parts)
@@ -115,7 +115,7 @@ class KeyEncryption(Service):
             if options.algorithm == "aes-gcm":
                 yield _gcm_decrypt(token, key, _read_limited(rest, options, GCM_MOST + GCM_TAG_BYTES), options.gcm(iv))
             else:
-                decrypt_stream = cbc_decrypted if options.algorithm == "aes-cbc" else ctr_crypted
+                decrypt_stream = decrypt_cbc if options.algorithm == "aes-cbc" else crypt_ctr
                 yield from decrypt_stream(rest, iv, _chunk_cipher(token, "decrypt", key))
 
     def new_data_key(
@@ -128,7 +128,7 @@ class KeyEncryption(Service):
         Raises UsageError if the named key is not an AES key that may encrypt and decrypt.
         """
         options = CipherOptions(algorithm="aes-gcm", aad=aad)
-        with self.connection.token_opener.opened(replicas, seconds) as (replica, token):
+        with self.connection.token_opener.open_first(replicas, seconds) as (replica, token):
             key = find_one(token, name, _ENCRYPTING_CLASSES, replica.name)
             if key.key_type != "AES" or not key.attributes >= {"encrypt", "decrypt"}:
                 why = "that needs an AES key that may encrypt and decrypt"
@@ -156,7 +156,7 @@ class KeyEncryption(Service):
         return b"".join(self.decrypt(replicas, name, [encrypted], options, seconds=seconds))
 
 
-def _cloudhsm_limit(hsm: CloudHsm, use: str, options: CipherOptions) -> Limit | None:
+def _cloudhsm_limit(hsm: CloudHsmToken, use: str, options: CipherOptions) -> Limit | None:
     """Return why CloudHSM cannot encrypt or decrypt with these options; None if it can.
 
     With local padding the HSM computes only raw RSA, so its limits on padding do not apply.
@@ -165,7 +165,7 @@ def _cloudhsm_limit(hsm: CloudHsm, use: str, options: CipherOptions) -> Limit | 
         return _CLOUDHSM_IV_LIMIT
     if not options.algorithm.startswith("rsa") or options.local_padding:
         return None
-    limit = hsm.using(options.rsa())
+    limit = hsm.mechanism_limit(options.rsa())
     if limit and options.mgf:
         return Limit(limit.why, "keep the options and add --local-padding")
     return limit
@@ -173,7 +173,7 @@ def _cloudhsm_limit(hsm: CloudHsm, use: str, options: CipherOptions) -> Limit | 
 
 def _run_on_token(token: Token, use: str, key: Key, data: bytes, mechanism: Mechanism) -> KeyOutput:
     """Send one request to the token, and explain a refusal; `use` is "encrypt" or "decrypt"."""
-    with explained_use(token, use, key, mechanism):
+    with explain_refused_use(token, use, key, mechanism):
         return token.uses.use(use, key, mechanism, data)
 
 
@@ -205,13 +205,13 @@ def _rsa_encrypt(token: Token, key: Key, parts: Iterable[bytes], options: Cipher
     # A private key does not encrypt on the token: its public values are used here, if it may decrypt the result.
     use = "decrypt" if key.identity.object_class is ObjectClass.PRIVATE else "encrypt"
     if use in key.attributes and (options.local_padding or use == "decrypt"):
-        return rsa_encrypted(token.objects.values(key), options.rsa(), data)
+        return rsa_encrypt(token.objects.values(key), options.rsa(), data)
     return _run_on_token(token, "encrypt", key, data, options.rsa()).data
 
 
 def _rsa_decrypt(token: Token, key: Key, parts: Iterable[bytes], options: CipherOptions) -> bytes:
     size = _modulus_size(key)
-    data = at_most(parts, size)
+    data = read_at_most(parts, size)
     if key.bits and len(data) != size:
         why = f"the data is not {size} bytes long, the output size of {key.algorithm}"
         raise Conflict(f"cannot decrypt with {key.identity}", why, "check the file and the key")
@@ -237,7 +237,7 @@ def _modulus_size(key: Key) -> int:
 
 def _read_limited(parts: Iterable[bytes], options: CipherOptions, max_bytes: int) -> bytes:
     """Join the chunks, and raise UsageError if they have more than `max_bytes`."""
-    data = at_most(parts, max_bytes)
+    data = read_at_most(parts, max_bytes)
     if len(data) > max_bytes:
         key = Blank("KEY" if options.algorithm == "aes-gcm" else "AES_KEY")
         fix = "use aes-cbc or aes-ctr with a MAC, or encrypt the file locally with a data key: " + Command(

@@ -14,7 +14,7 @@ from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.base.text_format import shell_word
 from hsmctl.connection import Service
 from hsmctl.key.certificates import renewal_warnings
-from hsmctl.key.io.jwk import described_jwk
+from hsmctl.key.io.jwk import jwk_with_metadata
 from hsmctl.key.io.key_files import KeyFormats
 from hsmctl.key.io.public_keys import load_public_key
 from hsmctl.key.key_pairs import public_key_of
@@ -35,7 +35,7 @@ _SEARCHED_CLASSES = (ObjectClass.PUBLIC, ObjectClass.CERTIFICATE, ObjectClass.PR
 class KeyExport(Service):
     """Reads objects of a token for other programs."""
 
-    def public(
+    def export_public(
         self, replicas: Sequence[Replica], names: Sequence[KeyName], encoding: str, *, seconds: float
     ) -> tuple[Key, bytes, tuple[str, ...]]:
         """Encode the public keys or certificates of `names` as the content of one file.
@@ -53,7 +53,7 @@ class KeyExport(Service):
                     warnings += renewal_warnings(token, key, token.objects.values(key).get("value", b""))
             return keys[0], b"".join(_encode_public_part(token, key, encoding) for key in keys), warnings
 
-        return self.connection.token_opener.look(replicas, seconds, encode_objects)
+        return self.connection.token_opener.read(replicas, seconds, encode_objects)
 
     def web_keys(
         self, replicas: Sequence[Replica], names: Sequence[KeyName], *, kid: str, algorithm: str, seconds: float
@@ -78,7 +78,7 @@ class KeyExport(Service):
                     raise UsageError("cannot write the JWK set", why, "name each key once, and omit --kid")
             return keys[0], list(by_kid.values())
 
-        return self.connection.token_opener.look(replicas, seconds, build_web_keys)
+        return self.connection.token_opener.read(replicas, seconds, build_web_keys)
 
     def reference_pem(self, replicas: Sequence[Replica], name: KeyName, *, seconds: float) -> tuple[Key, bytes]:
         """Return a private key, and the file by which CloudHSM's OpenSSL engine and provider find it.
@@ -86,12 +86,12 @@ class KeyExport(Service):
         Raises:
             Conflict: The token is no cluster, or cloudhsm-cli does not list the key once.
         """
-        from hsmctl.key.cluster_keys import ClusterKeys, matching  # slow to import
+        from hsmctl.key.cluster_keys import ClusterKeys, matching_reports  # slow to import
 
         def find_private_key(replica: Replica, token: Token) -> tuple[Replica, Key]:
             return replica, find_one(token, name, (ObjectClass.PRIVATE,), replica.name)
 
-        replica, key = self.connection.token_opener.look(replicas, seconds, find_private_key)
+        replica, key = self.connection.token_opener.read(replicas, seconds, find_private_key)
         if not replica.cluster_id:
             why = f"only CloudHSM has them, and the token {replica.name} has no cluster setting"
             hint = f"OpenSSL's PKCS#11 engine and provider take the key's URI: {shell_word(uri_of(key.identity))}"
@@ -99,7 +99,7 @@ class KeyExport(Service):
         is_classic = key.key_type in ("RSA", "EC") and key.curve != "Ed25519"
         encoding = "reference-pem" if is_classic else "cloudhsm-reference-pem"
         with self.use(ClusterKeys).session(replica, seconds) as (_console, session):
-            reports = matching(key, reports_of(reported_keys(session, key.identity)))
+            reports = matching_reports(key, reports_of(reported_keys(session, key.identity)))
             if len(reports) != 1:
                 why = f"cloudhsm-cli lists {len(reports)} keys with its class, id, label and fingerprint"
                 raise Conflict(
@@ -124,15 +124,15 @@ def _find_exportable(replica: Replica, token: Token, name: KeyName) -> Key:
 
 def _encode_public_part(token: Token, key: Key, encoding: str) -> bytes:
     if key.identity.object_class is ObjectClass.PRIVATE:
-        return KeyFormats().encoded(public_key_of(token, key), encoding)
-    return KeyFormats().public(key, token.objects.values(key), encoding)
+        return KeyFormats().encode_public_key(public_key_of(token, key), encoding)
+    return KeyFormats().encode_public_object(key, token.objects.values(key), encoding)
 
 
 def _web_key(token: Token, key: Key, kid: str, algorithm: str) -> dict[str, str]:
     if key.key_type == "ML-DSA":
         raise UsageError("cannot write an ML-DSA key as JWK", "hsmctl supports only pem and der", "--format pem")
     public = load_public_key(public_key_of(token, key))
-    jwk = described_jwk(public, algorithm, signs=_is_signing_key(token, key))
+    jwk = jwk_with_metadata(public, algorithm, signs=_is_signing_key(token, key))
     if kid == "thumbprint":
         return jwk
     name = text(key.identity.label) if kid == "label" else key.identity.key_id.hex()

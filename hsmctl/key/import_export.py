@@ -20,12 +20,12 @@ from hsmctl.base.errors import Conflict, DeviceError, UsageError
 from hsmctl.cluster.certificate_notes import CertificateNotes
 from hsmctl.connection import Service
 from hsmctl.key.cloudhsm_limits import CloudHsmLimits
-from hsmctl.key.creation import creating
+from hsmctl.key.creation import track_creation_request
 from hsmctl.key.io.key_files import KeyFormats
 from hsmctl.key.key_pairs import shown_public_key
 from hsmctl.key.new_key_access import NewKeyAccess
-from hsmctl.key.new_keys import check_name_is_free, narrowed
-from hsmctl.key.refusals import explain_unsupported_type, explained_storage
+from hsmctl.key.new_keys import check_name_is_free, remove_excess_rights
+from hsmctl.key.refusals import explain_certificate_storage, explain_unsupported_type
 from hsmctl.key.rules.cli_key_words import unwrap_words
 from hsmctl.key.rules.import_templates import (
     KINDS,
@@ -38,7 +38,7 @@ from hsmctl.key.rules.import_templates import (
 from hsmctl.key.rules.key_access import OWNER_ONLY, KeyAccess
 from hsmctl.key.transport_keys import TransportKeys, aes_key_wrap
 from hsmctl.token.io.agent_tokens import Token
-from hsmctl.token.rules.cloudhsm import CloudHsm
+from hsmctl.token.rules.cloudhsm import CloudHsmToken
 from hsmctl.token.rules.key import Key, ObjectClass
 from hsmctl.token.rules.key_data import Imported, Value
 from hsmctl.token.rules.mechanism import Mechanism
@@ -87,10 +87,12 @@ class KeyImportExport(Service):
         if wanted.access.has_quorum:
             unwrap_words(_KEY_WRAP, template, wanted.access)  # refuses a type or label before anything is created
         limits = self.use(CloudHsmLimits)
-        limits.check(replicas, f"import {imported.says}", lambda hsm: hsm.storing(template))
+        limits.check(replicas, f"import {imported.says}", lambda hsm: hsm.import_limit(template))
         with _suggest_key_only_import(imported):
             for certificate in certificate_templates(imported, wanted):
-                limits.check(replicas, "import the certificates", partial(CloudHsm.storing, template=certificate))
+                limits.check(
+                    replicas, "import the certificates", partial(CloudHsmToken.import_limit, template=certificate)
+                )
         break_glass = self.connection.check_may_write()
 
         def import_on_token(replica: Replica, token: Token) -> tuple[Key, ...]:
@@ -100,9 +102,9 @@ class KeyImportExport(Service):
             fields = {"on": replica.name, "label": wanted.label, "id": wanted.key_id, "class": imported.object_class}
             self.journal.append("key-import", {**fields, "algorithm": imported.says, "break_glass": break_glass})
             with (
-                creating(wanted.label),
+                track_creation_request(wanted.label),
                 self._store_certificates(replica, token, imported, wanted) as certificates,
-                explained_storage(replica, token, imported.object_class),
+                explain_certificate_storage(replica, token, imported.object_class),
                 self._create_public_half(replica, token, imported, wanted),
             ):
                 if wanted.access.has_quorum:
@@ -127,7 +129,7 @@ class KeyImportExport(Service):
         """
         for template in certificate_templates(imported, wanted):
             self.use(CloudHsmLimits).check(
-                replicas, "import the certificates", partial(CloudHsm.storing, template=template)
+                replicas, "import the certificates", partial(CloudHsmToken.import_limit, template=template)
             )
         break_glass = self.connection.check_may_write()
 
@@ -138,7 +140,10 @@ class KeyImportExport(Service):
             fields = {"on": replica.name, "label": wanted.label, "id": wanted.key_id}
             details = {"class": imported.object_class, "algorithm": imported.says, "break_glass": break_glass}
             self.journal.append("key-import", {**fields, **details})
-            with creating(wanted.label), self._store_certificates(replica, token, imported, wanted) as certificates:
+            with (
+                track_creation_request(wanted.label),
+                self._store_certificates(replica, token, imported, wanted) as certificates,
+            ):
                 stored = tuple(certificates)
             self.journal.append("key-imported", fields)
             self.use(CertificateNotes).note_stored(replica, token)
@@ -157,7 +162,10 @@ class KeyImportExport(Service):
         certificates = []
         created: list[Key] = []
         try:
-            with _suggest_key_only_import(imported), explained_storage(replica, token, ObjectClass.CERTIFICATE):
+            with (
+                _suggest_key_only_import(imported),
+                explain_certificate_storage(replica, token, ObjectClass.CERTIFICATE),
+            ):
                 for index, template in enumerate(certificate_templates(imported, wanted)):
                     certificate = _find_stored_certificate(token, template)
                     if certificate is None:
@@ -208,7 +216,7 @@ class KeyImportExport(Service):
         """Create the object from its plain value, or by unwrapping if the token refuses plain secrets."""
         template = {**template, **_token_key_type(token, template)}
         try:
-            return narrowed(token, token.objects.create(template), template)
+            return remove_excess_rights(token, token.objects.create(template), template)
         except DeviceError as error:
             explain_unsupported_type(replica, token, KINDS.get(int(imported.template.get("key_type", -1))), error)
             if not imported.wrapped_form or error.ckr not in _NO_PLAINTEXT:
@@ -242,7 +250,7 @@ class KeyImportExport(Service):
                 key = self.use(NewKeyAccess).unwrap(replica, token, aes_key, data, _KEY_WRAP, attributes, access)
             else:
                 key = token.uses.unwrap(aes_key, data, wrap, attributes)
-            return narrowed(token, key, attributes)
+            return remove_excess_rights(token, key, attributes)
 
 
 def _free_issuer_label(token: Token, label: bytes, first_number: int) -> bytes:

@@ -12,12 +12,12 @@ from functools import partial
 from typing import NamedTuple
 
 from hsmctl.base.evidence import Ok
-from hsmctl.base.fanout import FanOut, within
+from hsmctl.base.fanout import FanOut, run_within
 from hsmctl.base.time_limit import deadline_for_extras
 from hsmctl.connection import Service
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import INCONSISTENT
-from hsmctl.key.all_keys import as_listed
+from hsmctl.key.all_keys import key_from_report
 from hsmctl.sync.key_listing import KeyListings
 from hsmctl.sync.rules.key_listing import ClusterKeyListing
 from hsmctl.sync.rules.key_scope import UnlistedReason
@@ -43,7 +43,7 @@ class PossibleOwners(NamedTuple):
 class KeyOwners(Service):
     """Asks cloudhsm-cli about the other crypto users of a cluster."""
 
-    def users_ahead(self, cluster_id: str) -> Callable[[], tuple[str, ...] | None]:
+    def prefetch_users(self, cluster_id: str) -> Callable[[], tuple[str, ...] | None]:
         """Start reading the names of the crypto users in the background; this needs no login.
 
         Return a function that waits for the names, and gives None if they could not be read.
@@ -68,7 +68,7 @@ class KeyOwners(Service):
         user = login.user.lower()
         deadline = self.clock.monotonic() + seconds
         list_keys = partial(self._list_keys, replica.cluster_id, login, name, deadline)
-        listing = within(list_keys, "the client host", clock=self.clock, deadline=deadline + _GRACE_SECONDS)
+        listing = run_within(list_keys, "the client host", clock=self.clock, deadline=deadline + _GRACE_SECONDS)
         named = [key for key in listing.keys if _has_name(key, name)]
         is_inconsistent = any(key.is_visible_to(user) and key.coverage == INCONSISTENT for key in named)
         owners = {key.owner for key in named if not key.is_visible_to(user)} - {""}
@@ -83,7 +83,7 @@ class KeyOwners(Service):
         listings = self.use(KeyListings)
         with self.connection.console.open(cluster_id) as console:
             logins = listings.logins(cluster_id, console.users(), first=login)
-            return listings.through(console, logins, deadline=deadline, having=_cli_filter_for(name))
+            return listings.list_on_console(console, logins, deadline=deadline, having=_cli_filter_for(name))
 
 
 def _cli_filter_for(name: KeyName) -> dict[str, str]:
@@ -98,4 +98,4 @@ def _cli_filter_for(name: KeyName) -> dict[str, str]:
 
 
 def _has_name(key: ReportedKey, name: KeyName) -> bool:
-    return key.reference == name.reference or name.fits(as_listed(key, key.owner))
+    return key.reference == name.reference or name.fits(key_from_report(key, key.owner))

@@ -20,11 +20,11 @@ from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.key.io.certificates import certified_key
 from hsmctl.key.io.key_files import KeyFormats
-from hsmctl.key.io.public_keys import load_public_key, public_values, signed_by
-from hsmctl.key.refusals import explained_use, weak_hash_named
+from hsmctl.key.io.public_keys import is_valid_x509_signature, load_public_key, public_values
+from hsmctl.key.refusals import explain_refused_use, explain_weak_hash
 from hsmctl.token.io.agent_tokens import Token
 from hsmctl.token.key_search import KeySearch, pair_of
-from hsmctl.token.rules.algorithms import fitting_hash, signature_input, signing_method
+from hsmctl.token.rules.algorithms import default_hash, signature_input, signing_method
 from hsmctl.token.rules.key import Key, ObjectClass, text
 from hsmctl.token.rules.key_data import Sign
 from hsmctl.token.rules.key_pairs import JoinedBy, KeyGroup, group_of, group_pairs, may_be_pair
@@ -81,7 +81,7 @@ def shown_public_key(token: Token, key: Key) -> bytes:
     if key.identity.object_class is ObjectClass.CERTIFICATE:
         return certified_key(values.get("value", b""))
     try:
-        return KeyFormats().public(key, values, "der")
+        return KeyFormats().encode_public_object(key, values, "der")
     except UsageError:
         return b""
 
@@ -115,7 +115,7 @@ def find_renamed(token: Token, private: Key, public_key: bytes) -> Key | None:
     """
     fingerprint = token_fingerprint(public_key)
     is_recognizable = private.identity.key_id or private.material
-    search = KeySearch.on(token)
+    search = KeySearch.for_token(token)
     if private.identity.key_id:
         search.find_each([{"id": private.identity.key_id}])
     else:
@@ -140,7 +140,7 @@ def signer(token: Token, private: Key) -> Sign:
             token_input = data
         else:
             token_input = signature_input(signing, [data], prehashed=False)
-        with weak_hash_named(private, signing.hash), explained_use(token, "sign", private, signing.mechanism):
+        with explain_weak_hash(private, signing.hash), explain_refused_use(token, "sign", private, signing.mechanism):
             signature = token.uses.use("sign", private, signing.mechanism, token_input).data
         if signing.algorithm == "ecdsa":
             return KeyFormats().der_signature(signature)
@@ -155,8 +155,8 @@ def _distinct_public_keys(token: Token, keys: Sequence[Key]) -> list[bytes]:
 
 def _possible_halves(token: Token, key: Key) -> Iterator[Key]:
     """Yield the objects that may hold a private key's public key, the likely ones first."""
-    yield from named_alike(token, key)
-    search = KeySearch.on(token)
+    yield from objects_with_same_name(token, key)
+    search = KeySearch.for_token(token)
     search.find_related([key])
     yield from group_of(key, search.keys).public
     search.find_halves(key.key_type)
@@ -185,15 +185,15 @@ def _find_by_signature(token: Token, private: Key, candidates: Iterable[bytes]) 
         return b""
     candidates = chain([first], candidates)
     data = b"hsmctl key pair test " + secrets.token_bytes(32)
-    digest = fitting_hash(private.curve)
+    digest = default_hash(private.curve)
     signature = signer(token, private)(data, "", digest)
     for candidate in candidates:
-        if signed_by(load_der_public_key(candidate), data, signature, digest):
+        if is_valid_x509_signature(load_der_public_key(candidate), data, signature, digest):
             return candidate
     return b""
 
 
-def named_alike(token: Token, key: Key) -> list[Key]:
+def objects_with_same_name(token: Token, key: Key) -> list[Key]:
     """Return the public keys and certificates with the id or the label of a key."""
     names = {"id": key.identity.key_id, "label": key.identity.label}
     objects: list[Key] = []

@@ -13,17 +13,17 @@ from hsmctl.base.command import Blank, Command
 from hsmctl.base.text_format import age
 from hsmctl.change.rules.plan import Precondition
 from hsmctl.connection import Service
-from hsmctl.key.rules.labels import kept_label
+from hsmctl.key.rules.labels import label_in_use_failure
 from hsmctl.state.recall import recall
 from hsmctl.state.rules.observation import SeenKey, keys_of
-from hsmctl.state.rules.open_problems import OpenProblem, unclosed
+from hsmctl.state.rules.open_problems import OpenProblem, unclosed_problems
 from hsmctl.token.rules.key import Identity, Key, ObjectClass, text
 
 
 class KeyProblems(Service):
     """Reads the open problems of keys. Every method raises an error if the stored checks cannot be read."""
 
-    def sentences(self, cluster_id: str, label: bytes, reference: str = "") -> tuple[str, ...]:
+    def describe_problems(self, cluster_id: str, label: bytes, reference: str = "") -> tuple[str, ...]:
         """Return what is wrong with the keys that have this label or reference, and when that was seen."""
         names = {text(label), reference} - {""}
         problems = (
@@ -31,7 +31,9 @@ class KeyProblems(Service):
         )
         return tuple(dict.fromkeys(map(self._describe, problems)))
 
-    def left_out(self, cluster_id: str, users: Iterable[str], listed: Iterable[Key]) -> tuple[str, ...]:
+    def labels_missing_from_listing(
+        self, cluster_id: str, users: Iterable[str], listed: Iterable[Key]
+    ) -> tuple[str, ...]:
         """Return the labels of the keys of `users` that a check found missing on an HSM and that `listed` lacks."""
         subjects = set(map(keys_of, users))
         missing = [
@@ -44,7 +46,7 @@ class KeyProblems(Service):
         names = {(key.identity.object_class.value, text(key.identity.label)) for key in listed}
         return tuple(sorted({key.label for key in missing if (key.object_class, key.label) not in names}))
 
-    def kept_labels(
+    def label_conflicts(
         self, cluster_id: str, new: Iterable[Identity], restored: Collection[str] = ()
     ) -> tuple[Precondition, ...]:
         """Return a failed precondition for each label in `new` that belongs to a key found missing on an HSM.
@@ -70,7 +72,7 @@ class KeyProblems(Service):
         memory = recall(self.connection.history, cluster_id, self.clock.now())
         return [
             (problem.finding.key, problem)
-            for problem in unclosed(memory.observations)
+            for problem in unclosed_problems(memory.observations)
             if problem.finding.key and not problem.finding.is_new and not problem.deleted_in
         ]
 
@@ -83,7 +85,7 @@ class KeyProblems(Service):
     def _label_conflict(self, cluster_id: str, label: str, problem: OpenProblem) -> Precondition:
         dismiss = Command("sync dismiss", label, cluster=cluster_id, options={"--reason": Blank("TEXT")})
         fix = "choose another label; only if no HSM has that key any more: " + dismiss
-        return kept_label(label, self._describe(problem), fix)
+        return label_in_use_failure(label, self._describe(problem), fix)
 
 
 def _is_missing(problem: OpenProblem) -> bool:

@@ -17,18 +17,18 @@ from typing import TypeVar
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict, DeviceError, HsmctlError, Unreachable
 from hsmctl.base.evidence import Ok
-from hsmctl.base.time_limit import patience
+from hsmctl.base.time_limit import answer_timeout
 from hsmctl.cluster.certificate_notes import CertificateNotes
 from hsmctl.connection import Service
 from hsmctl.host.rules.reported import ReportedKey
-from hsmctl.key.creation import creating, is_uncertain
+from hsmctl.key.creation import is_uncertain, track_creation_request
 from hsmctl.key.key_problems import KeyProblems
-from hsmctl.key.labels import KeyLabels
-from hsmctl.key.new_keys import narrowed_to_spec
+from hsmctl.key.labels import LabelChecks
+from hsmctl.key.new_keys import restrict_to_spec
 from hsmctl.key.refusals import generate_or_explain
 from hsmctl.key.rules.change_steps import new_identities
 from hsmctl.key.rules.key_access import OWNER_ONLY, KeyAccess
-from hsmctl.sync.key_coverage import Coverage, CoverageWatch, KeyCoverage
+from hsmctl.sync.key_coverage import CoverageWatch, KeyCoverage, KeyPresence
 from hsmctl.token.io.agent_tokens import Token
 from hsmctl.token.key_search import KeySearch
 from hsmctl.token.login import Login
@@ -42,7 +42,7 @@ T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Listing:
+class ReplicaListing:
     """The keys on one replica."""
 
     replica: Replica
@@ -64,7 +64,7 @@ class CreatedKeys:
     """Replicas that did not list them in time, or could not be read."""
     fingerprints: Mapping[tuple[Identity, Material | None], str] = field(default_factory=dict)
     """The `x-fingerprint` values for the URIs of keys that share their name with another key."""
-    coverage: Coverage | None = None
+    coverage: KeyPresence | None = None
     """What is known about the HSMs of a cluster that is seen as one token."""
 
     @property
@@ -80,7 +80,7 @@ class CreatedKeys:
 class Keys(Service):
     """Key operations on the replicas of one cluster or token."""
 
-    def list(self, replicas: Sequence[Replica], *, seconds: float, skip_unreadable: bool = False) -> Listing:
+    def list(self, replicas: Sequence[Replica], *, seconds: float, skip_unreadable: bool = False) -> ReplicaListing:
         """List the keys of the first replica that answers; PKCS#11 shows a cluster as one token.
 
         Each replica gets half of the remaining time, so that one that hangs does not use all of it. A caller
@@ -91,11 +91,11 @@ class Keys(Service):
             HsmctlError: No replica answered; this is the last one's error.
         """
 
-        def read(replica: Replica, token: Token) -> Listing:
+        def read(replica: Replica, token: Token) -> ReplicaListing:
             inventory = token.inventory(skip_unreadable=skip_unreadable)
             if any(key.identity.object_class is ObjectClass.CERTIFICATE for key in inventory.keys):
                 self.use(CertificateNotes).note_stored(replica, token, inventory.keys, is_whole=not inventory.gap)
-            return Listing(replica=replica, inventory=inventory)
+            return ReplicaListing(replica=replica, inventory=inventory)
 
         error: Exception = no_hsm_error()
         opener = self.connection.token_opener
@@ -103,14 +103,16 @@ class Keys(Service):
         for index, replica in enumerate(replicas):
             replica_seconds = time_share(deadline, self.clock, len(replicas) - index - 1)
             try:
-                return opener.look([replica], replica_seconds, read)
+                return opener.read([replica], replica_seconds, read)
             except (Conflict, DeviceError, Unreachable) as failure:
                 error = failure
                 if replica.absent:
                     error = Unreachable(replica.name, replica.absent, Command("hsm list", cluster=SAME_CLUSTER))
         raise error
 
-    def list_or_ask_cli(self, replicas: Sequence[Replica], *, seconds: float, skip_unreadable: bool = False) -> Listing:
+    def list_or_ask_cli(
+        self, replicas: Sequence[Replica], *, seconds: float, skip_unreadable: bool = False
+    ) -> ReplicaListing:
         """List the keys; if no client host has the cluster's PKCS#11 library, let cloudhsm-cli list them."""
         try:
             return self.list(replicas, seconds=seconds, skip_unreadable=skip_unreadable)
@@ -118,13 +120,13 @@ class Keys(Service):
             from hsmctl.key.cluster_keys import ClusterKeys  # slow to import, and rarely needed
 
             replica = replicas[0]
-            listed = self.use(ClusterKeys).listed_with_reports(replica, seconds)
+            listed = self.use(ClusterKeys).list_with_reports(replica, seconds)
             keys = tuple(key for key, _ in listed)
             reports = tuple(report for _, report in listed)
             inventory = Inventory(keys=keys, taken_at=self.clock.now(), user=self.connection.login(replica).user)
-            return Listing(replica=replica, inventory=inventory, no_library=no_library, reports=reports)
+            return ReplicaListing(replica=replica, inventory=inventory, no_library=no_library, reports=reports)
 
-    def one_console(self, replicas: Sequence[Replica]) -> AbstractContextManager[None]:
+    def share_cli_process(self, replicas: Sequence[Replica]) -> AbstractContextManager[None]:
         """Return a context in which all requests to the cluster share one start of cloudhsm-cli.
 
         That includes the check that precedes the PKCS#11 login.
@@ -142,7 +144,7 @@ class Keys(Service):
         if not replicas[0].is_cli_only:
             with suppress(NoLibrary):
                 opener = self.connection.token_opener
-                return opener.look(replicas, seconds, lambda replica, token: work(replica, KeySearch.on(token)))
+                return opener.read(replicas, seconds, lambda replica, token: work(replica, KeySearch.for_token(token)))
         from hsmctl.key.cluster_keys import ClusterKeys  # slow to import, and rarely needed
 
         with self.use(ClusterKeys).source(replicas[0], seconds) as source:
@@ -182,7 +184,7 @@ class Keys(Service):
             if not allow_duplicate:
                 self._check_name(spec, token, replicas, watch, deadline - self.clock.monotonic())
             self.journal.append("key-generate", {"spec": spec, **journal_fields, "break_glass": break_glass})
-            keys = self._make(first_replica, token, spec, access)
+            keys = self._generate_on_token(first_replica, token, spec, access)
             seen_on: tuple[str, ...] = (first_replica.name,)
             try:
                 copied_by = self._replication_deadline(deadline)
@@ -208,7 +210,7 @@ class Keys(Service):
         Any ACTIVE HSM may have the label. If the HSMs cannot be read one by one, cloudhsm-cli asks them all.
         """
         first, *others = replicas
-        _check_name_is_free(spec, _find_namesakes(spec, KeySearch.on(token)), first)
+        _check_name_is_free(spec, _find_namesakes(spec, KeySearch.for_token(token)), first)
         errors = []
         single_hsms = [other for other in others if other.is_single_hsm and not other.absent]
         for reading in self._search_each(single_hsms, partial(_find_namesakes, spec), seconds):
@@ -219,10 +221,10 @@ class Keys(Service):
         for error in errors:
             raise Unreachable(f"cannot check that label {text(spec.label)!r} is free", str(error), error.hint)
         if single_hsms:
-            for failure in self.use(KeyProblems).kept_labels(first.cluster_id, new_identities(spec)):
+            for failure in self.use(KeyProblems).label_conflicts(first.cluster_id, new_identities(spec)):
                 failure.check()
         else:
-            self.use(KeyLabels).check(first, new_identities(spec), watch.session)
+            self.use(LabelChecks).check(first, new_identities(spec), watch.session)
 
     def _search_each(
         self, replicas: Sequence[Replica], find: Callable[[KeySearch], Sequence[Key]], seconds: float
@@ -233,15 +235,15 @@ class Keys(Service):
 
         return self.use(ReplicaChecks).search(replicas, find, seconds=seconds)
 
-    def _make(self, replica: Replica, token: Token, spec: KeySpec, access: KeyAccess) -> tuple[Key, ...]:
+    def _generate_on_token(self, replica: Replica, token: Token, spec: KeySpec, access: KeyAccess) -> tuple[Key, ...]:
         """Generate the objects. After a failure, record in the journal whether they may exist nevertheless."""
         try:
-            with creating(spec.label):
+            with track_creation_request(spec.label):
                 if access.has_quorum:
                     from hsmctl.key.new_key_access import NewKeyAccess  # slow to import, and rarely needed
 
-                    return narrowed_to_spec(token, self.use(NewKeyAccess).generate(replica, token, spec, access), spec)
-                return narrowed_to_spec(token, generate_or_explain(replica, token, spec), spec)
+                    return restrict_to_spec(token, self.use(NewKeyAccess).generate(replica, token, spec, access), spec)
+                return restrict_to_spec(token, generate_or_explain(replica, token, spec), spec)
         except (HsmctlError, KeyboardInterrupt) as error:
             kind = "key-generate-unknown" if is_uncertain(error) else "key-not-generated"
             self.journal.append(kind, {"label": spec.label, "error": str(error) or "interrupted"})
@@ -260,14 +262,14 @@ class Keys(Service):
 
     def _replication_deadline(self, deadline: float) -> float:
         """Return the time until which a replica that lacks a new key is asked again."""
-        return min(deadline, self.clock.monotonic() + patience())
+        return min(deadline, self.clock.monotonic() + answer_timeout())
 
     def _wait_until_listed(
         self,
         keys: tuple[Key, ...],
         replicas: Sequence[Replica],
         listed: Mapping[str, Sequence[Key]],
-        coverage: Callable[[], Coverage | None],
+        coverage: Callable[[], KeyPresence | None],
         copied_by: float,
         deadline: float,
     ) -> CreatedKeys:
@@ -322,7 +324,7 @@ def _try_finding(replica: Replica, token: Token, keys: Sequence[Key]) -> dict[st
     The result is empty if the search fails; the caller then opens the token again.
     """
     try:
-        return {replica.name: _find_again(keys, KeySearch.on(token))}
+        return {replica.name: _find_again(keys, KeySearch.for_token(token))}
     except (DeviceError, Unreachable):
         return {}
 

@@ -16,14 +16,14 @@ from typing import TYPE_CHECKING
 from hsmctl.base.command import Command
 from hsmctl.base.errors import Conflict, Denied, HsmctlError, Unreachable, UsageError
 from hsmctl.base.settings.tokens import names_aws
-from hsmctl.base.text_format import some
+from hsmctl.base.text_format import list_names
 from hsmctl.base.time_limit import seconds_left
 from hsmctl.change.rules.plan import Precondition
 from hsmctl.connection import Service
 from hsmctl.host.rules.cli_word import cli_label
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.key.key_problems import KeyProblems
-from hsmctl.key.rules.labels import labels_of_uneven_keys
+from hsmctl.key.rules.labels import missing_key_label_conflicts
 from hsmctl.sync.background_session import BackgroundSession
 from hsmctl.token.rules.key import Identity, text
 from hsmctl.token.rules.key_availability import NEEDED_HSMS
@@ -38,7 +38,7 @@ _MAX_LABEL_SEARCHES = 25
 """With more labels than this, all keys are listed once instead of searching for each label."""
 
 
-class KeyLabels(Service):
+class LabelChecks(Service):
     """Checks new labels on every HSM. Call it after the token has accepted the password. No key is used."""
 
     def check(self, replica: Replica, new: Sequence[Identity], session: BackgroundSession | None = None) -> None:
@@ -61,7 +61,7 @@ class KeyLabels(Service):
             session: A cloudhsm-cli session that has already been started, which saves time.
         """
         cluster_id = replica.known_cluster_id
-        if conflicts := self.use(KeyProblems).kept_labels(cluster_id, new):
+        if conflicts := self.use(KeyProblems).label_conflicts(cluster_id, new):
             return conflicts
         keys = [identity for identity in new if identity.label and identity.object_class in HALVES]
         if not (keys and replica.cluster_id and self.connection.host_names(cluster_id)):
@@ -74,7 +74,7 @@ class KeyLabels(Service):
         self, replica: Replica, session: BackgroundSession, keys: Sequence[Identity]
     ) -> tuple[Precondition, ...]:
         labels = {key.label for key in keys}
-        statement = f"label {some(sorted(map(text, labels)))} is free on every HSM"
+        statement = f"label {list_names(sorted(map(text, labels)))} is free on every HSM"
         deadline = self.clock.monotonic() + seconds_left()
         reports: Sequence[ReportedKey] = ()
         try:
@@ -89,10 +89,10 @@ class KeyLabels(Service):
             if (session.connected_hsms or 0) >= NEEDED_HSMS:  # with fewer, the availability check refuses every listing
                 check = Command("sync check", cluster=replica.cluster_id)
                 raise Conflict(f"cannot check that {statement}", str(error), check) from error
-        if failures := labels_of_uneven_keys(replica.cluster_id, keys, reports):
+        if failures := missing_key_label_conflicts(replica.cluster_id, keys, reports):
             return failures
         connected = session.connected_hsms or 0
-        members = self.account.anywhere(replica.cluster_id).member_count
+        members = self.account.find_in_any_region(replica.cluster_id).member_count
         if connected < members:
             why = f"{session.host} is connected to {connected} of {members} HSMs"
             return (Precondition(what=statement, holds=True, unknown=True, why=why),)

@@ -29,7 +29,7 @@ _RULES_ONLY_FOR_CLUSTERS = {"KY-09": "keys on a token have a single user, and PK
 class KeyLinter(Service):
     """Checks keys against the rules."""
 
-    def judge(self, all_keys: AllKeys, replicas: Sequence[Replica], wanted: LintOptions) -> LintResult:
+    def judge(self, all_keys: AllKeys, replicas: Sequence[Replica], options: LintOptions) -> LintResult:
         """Check the keys of a cluster or token; `replicas` are those on which they may have been created."""
         origins = self.origins(all_keys.replica, [other.name for other in replicas])
         records = KeyRecords(
@@ -46,7 +46,7 @@ class KeyLinter(Service):
         cluster = self._cluster(all_keys.replica)
         if cluster and not cluster.source_backup_id:
             records = replace(records, cluster_created=cluster.created)
-        return self.waive(judge(all_keys.inventory.keys, wanted, records), all_keys, cluster)
+        return self.waive(judge(all_keys.inventory.keys, options, records), all_keys, cluster)
 
     def waive(self, result: LintResult, all_keys: AllKeys, cluster: Cluster | None) -> LintResult:
         """Return the result with the context's waivers for this cluster or token applied."""
@@ -65,7 +65,7 @@ class KeyLinter(Service):
         """Return the cluster behind a token, if the context reaches AWS."""
         if replica.cluster_id and not has_only_tokens(self.context):
             with suppress(HsmctlError):
-                return self.account.anywhere(replica.cluster_id)
+                return self.account.find_in_any_region(replica.cluster_id)
         return None
 
     def origins(self, replica: Replica, replica_names: Sequence[str]) -> KeyOrigins | Doubt:

@@ -12,11 +12,11 @@ from typing import TYPE_CHECKING
 
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import Conflict, HsmctlError, Partial, Unreachable, UsageError
-from hsmctl.base.time_limit import patience, seconds_left
+from hsmctl.base.time_limit import answer_timeout, seconds_left
 from hsmctl.connection import Service
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import ENABLED, find
-from hsmctl.key.cluster_keys import ClusterKeys, by_reference
+from hsmctl.key.cluster_keys import ClusterKeys, report_by_reference
 from hsmctl.key.rules.change_steps import new_identities
 from hsmctl.key.rules.cli_key_words import generate_words, unwrap_words
 from hsmctl.key.rules.key_access import KeyAccess
@@ -120,7 +120,7 @@ class NewKeyAccess(Service):
 
         The library may ask an HSM that receives the object a moment later.
         """
-        deadline = self.clock.monotonic() + patience()
+        deadline = self.clock.monotonic() + answer_timeout()
         while self.clock.monotonic() < deadline:
             for key in token.objects.find({"label": identity.label, "id": identity.key_id}):
                 if key.identity == identity:
@@ -136,7 +136,7 @@ def _share_with_users(session: CliSession, key: ReportedKey, users: Sequence[str
     for user in users:
         if not is_as_wanted(key, user, shared=True):
             session.share_key(key.reference, user)
-    key = by_reference(session, key.reference)
+    key = report_by_reference(session, key.reference)
     if not all(is_as_wanted(key, user, shared=True) for user in users):
         raise Conflict(f"sharing {key.reference}", "the change is not on every HSM")
     return key

@@ -14,7 +14,7 @@ from contextlib import suppress
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import Conflict, DeviceError
 from hsmctl.connection import Connection
-from hsmctl.key.labels import KeyLabels
+from hsmctl.key.labels import LabelChecks
 from hsmctl.key.rules.import_templates import ImportOptions
 from hsmctl.key.rules.rights import as_words, excess_rights, rights_of_spec
 from hsmctl.token.io.agent_tokens import Token
@@ -25,7 +25,7 @@ from hsmctl.token.rules.replica import Replica
 _DO_NOT_USE_HINT = "do not use it; " + Command("key list", cluster=SAME_CLUSTER) + " shows it"
 
 
-def narrowed(token: Token, key: Key, wanted: Mapping[str, object], *, delete: bool = True) -> Key:
+def remove_excess_rights(token: Token, key: Key, wanted: Mapping[str, object], *, delete: bool = True) -> Key:
     """Remove every right that the template `wanted` denies from a new key, and return the updated key.
 
     Raises Conflict if the token keeps such a right. The key is then deleted, unless `delete` is false.
@@ -36,11 +36,11 @@ def narrowed(token: Token, key: Key, wanted: Mapping[str, object], *, delete: bo
             key = token.objects.change(key, {name: value})
     if excess := excess_rights(key, wanted):
         what = f"{key.identity.object_class} {key.identity} has more permissions than requested"
-        raise rejected(token, key, what, f"the PKCS#11 library does not apply {as_words(excess)}", delete=delete)
+        raise reject_new_key(token, key, what, f"the PKCS#11 library does not apply {as_words(excess)}", delete=delete)
     return key
 
 
-def narrowed_to_spec(token: Token, keys: Sequence[Key], spec: KeySpec, *, delete: bool = True) -> tuple[Key, ...]:
+def restrict_to_spec(token: Token, keys: Sequence[Key], spec: KeySpec, *, delete: bool = True) -> tuple[Key, ...]:
     """Remove the rights that `spec` denies from a generated key or pair, and return the updated keys.
 
     If one half of a pair keeps such a right, Conflict is raised, and with `delete` both halves are deleted.
@@ -48,7 +48,9 @@ def narrowed_to_spec(token: Token, keys: Sequence[Key], spec: KeySpec, *, delete
     narrowed_keys = list(keys)
     for index, key in enumerate(keys):
         try:
-            narrowed_keys[index] = narrowed(token, key, rights_of_spec(spec, key.identity.object_class), delete=delete)
+            narrowed_keys[index] = remove_excess_rights(
+                token, key, rights_of_spec(spec, key.identity.object_class), delete=delete
+            )
         except Conflict as error:
             if not delete:
                 raise
@@ -60,7 +62,7 @@ def narrowed_to_spec(token: Token, keys: Sequence[Key], spec: KeySpec, *, delete
     return tuple(narrowed_keys)
 
 
-def rejected(token: Token, key: Key, what: str, why: str, hint: str = "", *, delete: bool = True) -> Conflict:
+def reject_new_key(token: Token, key: Key, what: str, why: str, hint: str = "", *, delete: bool = True) -> Conflict:
     """Delete a faulty new object if `delete` is set, and return an error that says whether it still exists."""
     if delete and _try_delete(token, key):
         return Conflict(what, f"{why}; the new object was deleted", hint or "use another cluster or token")
@@ -100,4 +102,4 @@ def check_name_is_free(
                     fix += "; to renew that certificate, first rename it: " + rename
                 why = f"{replica.name} has {key.algorithm} {key.identity}"
                 raise Conflict(f"{attribute} {name} is already in use", why, fix)
-    connection.use(KeyLabels).check(replica, [Identity(object_class, wanted.key_id, wanted.label)])
+    connection.use(LabelChecks).check(replica, [Identity(object_class, wanted.key_id, wanted.label)])

@@ -83,14 +83,17 @@ class PlannedTokens(Service):
         return replica
 
     @contextmanager
-    def opened(
+    def open_token(
         self, inputs: Mapping[str, str], cluster_id: str | None, seconds: float, end: str = "on"
     ) -> Iterator[tuple[Replica, Token]]:
         """Open the token that the inputs of a step name, and check that it is still the planned one.
 
         Raises Conflict if the context has no such token, logs in as another user, or the name now means another token.
         """
-        with self.connection.token_opener.opened([self.replica(inputs, cluster_id, end)], seconds) as (replica, token):
+        with self.connection.token_opener.open_first([self.replica(inputs, cluster_id, end)], seconds) as (
+            replica,
+            token,
+        ):
             # Plans of earlier versions have the permanent identity, or only the name.
             exact = TokenInputs.at(inputs, end).token
             permanent = inputs.get("place")
@@ -103,6 +106,6 @@ class PlannedTokens(Service):
                     raise Conflict(f"{replica.name} now refers to a different cluster or token", why, _RESUME_HINT)
             yield replica, token
 
-    def opened_for(self, step: Step, results: StepResults) -> AbstractContextManager[tuple[Replica, Token]]:
+    def open_step_token(self, step: Step, results: StepResults) -> AbstractContextManager[tuple[Replica, Token]]:
         """Open the only token of a step, for the time that a step may take."""
-        return self.opened(step.inputs, results.get("cluster_id"), seconds_left())
+        return self.open_token(step.inputs, results.get("cluster_id"), seconds_left())

@@ -14,7 +14,7 @@ from contextlib import contextmanager
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import Conflict, DeviceError
 from hsmctl.token.io.agent_tokens import Token
-from hsmctl.token.rules.algorithms import fitting_hash, is_weak_hash
+from hsmctl.token.rules.algorithms import default_hash, is_weak_hash
 from hsmctl.token.rules.cloudhsm import PKCS1_IN_FIPS
 from hsmctl.token.rules.key import Key, KeyKind, KeySpec, ObjectClass
 from hsmctl.token.rules.key_purpose import USES, attributes_for, purposes_of
@@ -48,7 +48,7 @@ class WeakHash(DeviceError):
 
 
 @contextmanager
-def weak_hash_named(key: Key, digest: str) -> Iterator[None]:
+def explain_weak_hash(key: Key, digest: str) -> Iterator[None]:
     """If a signature in the block fails and `digest` is weaker than the key, raise `WeakHash` with the fix.
 
     Errors of cloudhsm-cli, which have no `ckr`, are handled too.
@@ -59,12 +59,12 @@ def weak_hash_named(key: Key, digest: str) -> Iterator[None]:
         if error.ckr not in ("", "CKR_FUNCTION_FAILED", "CKR_MECHANISM_INVALID") or not is_weak_hash(key, digest):
             raise
         why = f"{digest} is weaker than {key.curve}, which CloudHSM refuses in FIPS mode ({error.ckr or error.why})"
-        fix = f"use --hash {fitting_hash(key.curve)}, and verify with the same hash"
+        fix = f"use --hash {default_hash(key.curve)}, and verify with the same hash"
         raise WeakHash(f"cannot sign with {key.identity}", why, fix, ckr=error.ckr) from error
 
 
 @contextmanager
-def explained_use(token: Token, use: str, key: Key, mechanism: Mechanism) -> Iterator[None]:
+def explain_refused_use(token: Token, use: str, key: Key, mechanism: Mechanism) -> Iterator[None]:
     """Add the cause to the error if the token refuses the block's `use` of a key, such as sign or unwrap.
 
     Raises DeviceError if the token refused.
@@ -81,7 +81,7 @@ def explained_use(token: Token, use: str, key: Key, mechanism: Mechanism) -> Ite
 
 
 @contextmanager
-def missing_trust_named(wrapping_key: Key, key: Key) -> Iterator[None]:
+def explain_missing_trust(wrapping_key: Key, key: Key) -> Iterator[None]:
     """Add the fix to the error if `key` cannot be wrapped because the wrapping key is not trusted."""
     try:
         yield
@@ -94,7 +94,7 @@ def missing_trust_named(wrapping_key: Key, key: Key) -> Iterator[None]:
         raise DeviceError(f"cannot wrap {key.identity}", why, "as an admin: " + trust, ckr=error.ckr) from error
 
 
-def wrong_input(use: str, mechanism: Mechanism) -> _Cause:
+def wrong_input_cause(use: str, mechanism: Mechanism) -> _Cause:
     """Return the possible causes, and the fix, for data that does not decrypt or unwrap.
 
     The token's error does not show which of the causes applies.
@@ -148,7 +148,7 @@ def _likely_cause(token: Token, use: str, key: Key, mechanism: Mechanism, ckr: s
         why = f"{PKCS1_IN_FIPS.why}; in NON_FIPS mode this means a wrong key or modified data"
         return why, "have the data encrypted with --algorithm rsa-oaep"
     if use in ("decrypt", "unwrap") and ckr.startswith(_WRONG_DATA):
-        return wrong_input(use, mechanism)
+        return wrong_input_cause(use, mechanism)
     if ckr == "CKR_KEY_SIZE_RANGE" and mechanism.name.endswith("HMAC"):
         return (
             f"{key.bits}-bit keys are not supported for {mechanism.name}",
@@ -266,7 +266,7 @@ def explain_unsupported_type(replica: Replica, token: Token, kind: KeyKind | Non
 
 
 @contextmanager
-def explained_storage(replica: Replica, token: Token, object_class: ObjectClass) -> Iterator[None]:
+def explain_certificate_storage(replica: Replica, token: Token, object_class: ObjectClass) -> Iterator[None]:
     """List the possible causes if CloudHSM refuses to store a certificate; all have the same return value.
 
     Raises DeviceError if the token refused.

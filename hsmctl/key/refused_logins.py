@@ -17,9 +17,9 @@ from hsmctl.token.login import RefusedLogin
 class RefusedLogins(Service):
     """Reads and clears the refused logins of this machine and of the team."""
 
-    def refused(self, team: Connection) -> tuple[RefusedLogin, ...]:
+    def list_refused(self, team: Connection) -> tuple[RefusedLogin, ...]:
         """Return this machine's refused logins, oldest first, followed by the team's."""
-        refusals = self.connection.breaker.refused()
+        refusals = self.connection.breaker.refused_logins()
         if not isinstance(team.state, LocalState):
             with team.state.bucket.optional("the failed logins of the team are unknown, and stay blocked"):
                 refusals += tuple(team.state.logins.refused())
@@ -31,7 +31,7 @@ class RefusedLogins(Service):
         Raises:
             Conflict: No PIN of this user was refused.
         """
-        refused = self.refused(team)
+        refused = self.list_refused(team)
         to_reset = tuple(login for login in refused if user is None or user.lower() == login.user.lower())
         if user is not None and not to_reset:
             users = ", ".join(sorted({login.user for login in refused}))

@@ -21,7 +21,7 @@ from hsmctl.base.errors import Conflict, Partial, UsageError
 from hsmctl.base.polling import Wait
 from hsmctl.base.secret import Prompt, PromptKind
 from hsmctl.base.settings.hints import ADD_CRYPTO_USER
-from hsmctl.base.text_format import counted, some
+from hsmctl.base.text_format import list_names, pluralize
 from hsmctl.change.operations import Runner
 from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.operation import Operation, StepResults
@@ -37,7 +37,7 @@ from hsmctl.key.key_problems import KeyProblems
 from hsmctl.key.labels import keys_with_labels
 from hsmctl.key.reported_search import ReportedSource
 from hsmctl.key.rules import replication as rules
-from hsmctl.key.rules.labels import labels_of_uneven_keys
+from hsmctl.key.rules.labels import missing_key_label_conflicts
 from hsmctl.key.rules.replication import ClusterContent, key_name
 from hsmctl.key.rules.sharing import reports_of
 from hsmctl.token.key_search import MOST_SEARCHES, KeySearch
@@ -146,9 +146,11 @@ class KeyReplication(Service):
                 has_key = bool(self._admin_access(route, content.cluster_id).admin_key)
                 preconditions.append(rules.check_admin(route.admin, content, has_key=has_key))
         if lacking:
-            title = f"replicate {counted(len(keys), 'key')} to {route.clone}"
+            title = f"replicate {pluralize(len(keys), 'key')} to {route.clone}"
         else:
-            title = f"nothing to replicate: {route.clone} already has {counted(len(selected), 'key')} of {route.source}"
+            title = (
+                f"nothing to replicate: {route.clone} already has {pluralize(len(selected), 'key')} of {route.source}"
+            )
         return Plan(
             title=title,
             region=self.account.region,
@@ -179,8 +181,8 @@ class KeyReplication(Service):
     ) -> tuple[Precondition, ...]:
         """Return failed preconditions for labels of `keys` that other keys on only some HSMs of the clone have."""
         identities = tuple(reports_of(keys))
-        conflicts = self.use(KeyProblems).kept_labels(route.clone, identities, {key.reference for key in keys})
-        return conflicts or labels_of_uneven_keys(route.clone, identities, on_clone, source.keys)
+        conflicts = self.use(KeyProblems).label_conflicts(route.clone, identities, {key.reference for key in keys})
+        return conflicts or missing_key_label_conflicts(route.clone, identities, on_clone, source.keys)
 
     def _uses(self, step: Step, _: StepResults) -> Uses:
         """Return the settings that a step depends on, which must not change before it is resumed."""
@@ -250,12 +252,12 @@ class KeyReplication(Service):
         rules.check_reached(clone).check()
         keys = [source.keys[name] for name in route.items if name in source.keys]
         if differing := [key_name(key) for key in keys if not rules.is_replicated(key, clone)]:
-            why = f"missing on an HSM or different: {some(differing)}"
+            why = f"missing on an HSM or different: {list_names(differing)}"
             raise Partial(f"{route.clone} is not in sync", why, "abandon this operation and run key copy again")
         with_check_value = sum(bool(key.check_value and clone.keys[key.reference].check_value) for key in keys)
-        hsms = counted(clone.connected, "HSM")
+        hsms = pluralize(clone.connected, "HSM")
         results = {
-            "replicated": f"{counted(len(keys), 'key')} on {hsms} of {route.clone} (reported)",
+            "replicated": f"{pluralize(len(keys), 'key')} on {hsms} of {route.clone} (reported)",
             "compared": f"references, attributes and sharing of all keys; check values of {with_check_value:,}",
         }
         readable = self.context.conveniences.hsms_are_tokens or {route.source, route.clone} <= {
@@ -267,7 +269,7 @@ class KeyReplication(Service):
 
     def _read_cluster(self, route: Replication, cluster_id: str, read_keys: _ReadKeys) -> ClusterContent:
         """Read a cluster's users, quorum and keys. A clone that lacks the crypto user has no keys to read."""
-        cluster = self.account.anywhere(cluster_id)
+        cluster = self.account.find_in_any_region(cluster_id)
         login = self._crypto_user_login(route, cluster_id)
         with self._open_console(route, cluster_id) as console:
             users = {user.name: user for user in console.users()}
@@ -315,7 +317,7 @@ class KeyReplication(Service):
             self.connection.context_of(name).password_source(route.admin) for name in (route.source, route.clone)
         }
         owner = route.admin if len(sources) > 1 else f"{route.admin} on {cluster_id}"
-        return Login(route.admin, self.connection.asked(Prompt(PromptKind.PASSWORD, owner), cluster_id))
+        return Login(route.admin, self.connection.secret_for_change(Prompt(PromptKind.PASSWORD, owner), cluster_id))
 
     def _crypto_user_login(self, route: Replication, cluster_id: str) -> Login:
         """Return the login of the source's crypto user for one of the two clusters.
@@ -355,7 +357,7 @@ def _left_out_warnings(blocked: Mapping[str, Precondition], source: ClusterConte
     ]
     crypto_users = {name for name, account in source.users.items() if account.role == Role.CRYPTO_USER}
     if others := sorted(crypto_users - {user}):
-        unseen = f"private and secret keys of {some(others)} are not visible unless shared with {user}"
+        unseen = f"private and secret keys of {list_names(others)} are not visible unless shared with {user}"
         warnings.append(f"{unseen}; repeat with --crypto-user {others[0]}")
     return warnings
 
@@ -392,12 +394,12 @@ def _replication_steps(
 ) -> Iterator[Step]:
     """Yield the steps that replicate users, the crypto user's own keys and those of others, and then compare."""
     if users:
-        says = f"replicate {counted(len(users), 'user')} as {route.admin}: {', '.join(users)}"
+        says = f"replicate {pluralize(len(users), 'user')} as {route.admin}: {', '.join(users)}"
         yield Step(action=CloneAction.REPLICATE_USERS, says=says, inputs=replace(route, items=tuple(users)).stored())
     for keys, admin in ((own_keys, ""), (foreign_keys, route.admin)):
         for batch in (keys[start : start + _KEYS_PER_STEP] for start in range(0, len(keys), _KEYS_PER_STEP)):
             as_admin = f" as {admin}" if admin else ""
-            says = f"replicate {counted(len(batch), 'key')}{as_admin}: "
+            says = f"replicate {pluralize(len(batch), 'key')}{as_admin}: "
             labels = tuple(identity.label.hex() for identity in reports_of(batch))
             inputs = replace(route, admin=admin, items=tuple(key.reference for key in batch), labels=labels).stored()
             yield Step(action=CloneAction.REPLICATE_KEYS, says=says + ", ".join(map(key_name, batch)), inputs=inputs)

@@ -22,7 +22,7 @@ from hsmctl.connection import Service
 from hsmctl.key.keys import Keys
 from hsmctl.key.planned_tokens import token_uses
 from hsmctl.key.rules.change_steps import KeyAction
-from hsmctl.token.replicas import as_crypto_user
+from hsmctl.token.replicas import with_crypto_user
 from hsmctl.token.rules.key import Identity, Key, ObjectClass
 from hsmctl.token.rules.replica import Replica
 
@@ -86,7 +86,7 @@ class ReplicationCheck(Service):
         target = self.connection.replica(inputs.to, cluster_id, inputs.to_chosen_user or "")
         replicas = self.connection.key_replicas(self.account.cluster(cluster_id), target.user)
         cluster_replicas = [replica for replica in replicas if replica.cluster_id == cluster_id]
-        others = [replica for replica in as_crypto_user(cluster_replicas, target.user) if replica != target]
+        others = [replica for replica in with_crypto_user(cluster_replicas, target.user) if replica != target]
         yield f"checking {', '.join(replica.name for replica in (target, *others))}"
         listed = service.search(
             [target], lambda _, search: search.find_identities(inputs.identities), seconds=seconds_left()

@@ -25,11 +25,11 @@ from hsmctl.change.rules.plan import Plan, Precondition, Step
 from hsmctl.connection import Service
 from hsmctl.host.rules.user import find
 from hsmctl.key.change import ChangeScope, KeyChange, certificates_named_like, change_uses, check_can_rename_to
-from hsmctl.key.cluster_keys import ClusterKeys, by_reference
+from hsmctl.key.cluster_keys import ClusterKeys, report_by_reference
 from hsmctl.key.keys import Keys
-from hsmctl.key.labels import KeyLabels, warn_of_unchecked
+from hsmctl.key.labels import LabelChecks, warn_of_unchecked
 from hsmctl.key.new_key_access import NewKeyAccess
-from hsmctl.key.new_keys import narrowed_to_spec
+from hsmctl.key.new_keys import restrict_to_spec
 from hsmctl.key.planned_tokens import PlannedTokens, token_uses
 from hsmctl.key.replication_check import replication_check
 from hsmctl.key.rules.change_steps import (
@@ -63,7 +63,7 @@ from hsmctl.key.shared_labels import SharedLabels
 from hsmctl.token.io.agent_tokens import Token
 from hsmctl.token.key_search import pair_of, related_keys
 from hsmctl.token.rules.key import LONGEST_LABEL, PAIRED, SIZES, Identity, Key, KeyKind, KeySpec, ObjectClass, text
-from hsmctl.token.rules.key_name import KeyName, label_naming
+from hsmctl.token.rules.key_name import KeyName, unique_label
 from hsmctl.token.rules.key_pairs import group_of
 from hsmctl.token.rules.key_purpose import USES
 from hsmctl.token.rules.pkcs11_uri import uri_of, uri_to_type
@@ -133,7 +133,7 @@ class KeyRotation(Service):
             return replica, inputs, key, spec, label_checks, old_name
 
         opener = self.connection.token_opener
-        replica, token_inputs, old_key, spec, label_checks, old_name = opener.look(
+        replica, token_inputs, old_key, spec, label_checks, old_name = opener.read(
             scope.replicas, seconds, read_old_key
         )
         identities = new_identities(spec)
@@ -152,7 +152,7 @@ class KeyRotation(Service):
         steps = (create, *replication_check(new_keys, replica, scope.cluster_id, needed_for), *share_steps)
         preconditions = (*label_checks, *access.preconditions)
         if not old_label and all(check.met for check in preconditions):
-            preconditions += self.use(KeyLabels).preconditions(replica, identities)
+            preconditions += self.use(LabelChecks).preconditions(replica, identities)
         preconditions = self._mark_unconfirmed_labels(replica, label_checks, preconditions)
         if disable:
             disabling = self._plan_disabling(scope, old_key, seconds)
@@ -189,7 +189,7 @@ class KeyRotation(Service):
             holder_ids = [holder.identity.key_id for holder in token.objects.find({"label": key.identity.label})]
             return retired, _free_label_checks(replica, token, retired.values(), "--rename-old"), holder_ids
 
-        retired, label_checks, holder_ids = self.connection.token_opener.look(scope.replicas, seconds, read_old_labels)
+        retired, label_checks, holder_ids = self.connection.token_opener.read(scope.replicas, seconds, read_old_labels)
         if not old_label:
             label_checks[0].check()
         temporary = f"hsmctl-rotating-{secrets.token_hex(4)}"
@@ -216,7 +216,7 @@ class KeyRotation(Service):
             preconditions += [check for check in renaming.preconditions if check not in preconditions]
         if all(check.met for check in preconditions):
             renamed = [identity._replace(label=label) for identity, label in new_labels.items()]
-            preconditions += self.use(KeyLabels).preconditions(scope.replicas[0], renamed)
+            preconditions += self.use(LabelChecks).preconditions(scope.replicas[0], renamed)
         warning = (
             f"what the old key encrypted, wrapped or signed then needs {old_label}, "
             "and its certificates do not fit the new key"
@@ -326,7 +326,7 @@ class KeyRotation(Service):
         inputs = SameUsersInputs.of(planned.inputs)
         replica = self.use(PlannedTokens).replica(planned.inputs, results.get("cluster_id"))
         with self.use(ClusterKeys).session(replica, seconds_left()) as (_console, session):
-            old = by_reference(session, inputs.old_reference)
+            old = report_by_reference(session, inputs.old_reference)
             new_keys, _ = session.keys({"class": old.object_class, "id": f"0x{inputs.new_id}"})
         if not new_keys:
             raise Conflict(
@@ -342,7 +342,7 @@ class KeyRotation(Service):
         if not claim.claimed_label:
             return {}
         label = bytes.fromhex(claim.claimed_label)
-        with self.use(PlannedTokens).opened_for(step, results) as (_, token):
+        with self.use(PlannedTokens).open_step_token(step, results) as (_, token):
             holders = token.objects.find({"label": label})
         for holder in holders:
             if holder.identity.object_class in _ROTATABLE and _id_text(holder.identity.key_id) not in claim.allowed_ids:
@@ -355,7 +355,7 @@ class KeyRotation(Service):
     def _create_key(self, step: Step, results: StepResults) -> Wait[StepResults]:
         spec = spec_of_inputs(step.inputs)
         yield f"creating {text(spec.label)}"
-        with self.use(PlannedTokens).opened_for(step, results) as (replica, _):
+        with self.use(PlannedTokens).open_step_token(step, results) as (replica, _):
             replicas = [replica]
         access = access_of_step(step)
         created = self.use(Keys).generate(replicas, spec, seconds=seconds_left(), access=access)
@@ -373,11 +373,11 @@ class KeyRotation(Service):
         An existing key has its rights checked and is recorded in the journal.
         """
         spec = spec_of_inputs(step.inputs)
-        with self.use(PlannedTokens).opened_for(step, results) as (replica, token):
+        with self.use(PlannedTokens).open_step_token(step, results) as (replica, token):
             namesakes = token.objects.find({"id": spec.key_id})
             created = [key for key in namesakes if key.identity in new_identities(spec)]
             # Programs can have used the key since the operation was interrupted, so it is never deleted here.
-            if len(narrowed_to_spec(token, created, spec, delete=False)) < len(new_identities(spec)):
+            if len(restrict_to_spec(token, created, spec, delete=False)) < len(new_identities(spec)):
                 return None
         self._check_claim(step, results)
         self.journal.append("key-generated", {"label": spec.label, "seen_on": [replica.name]})
@@ -386,7 +386,7 @@ class KeyRotation(Service):
     def _rename(self, step: Step, results: StepResults) -> Wait[StepResults]:
         """Plan and run the renaming of the new key, whose fingerprint and reference were unknown until now."""
         identity = key_of_inputs(step.inputs).identity
-        with self.use(PlannedTokens).opened_for(step, results) as (replica, token):
+        with self.use(PlannedTokens).open_step_token(step, results) as (replica, token):
             self._check_still_free(step, replica, token)
             bundle = ChangeInputs.of(step.inputs).bundle or ""
             cluster_id = replica.cluster_id or None
@@ -410,7 +410,7 @@ class KeyRotation(Service):
         """Refuse to move the label if the old key's future label has been taken, as after a long interruption."""
         labels = [*map(bytes.fromhex, FreeLabelsInputs.of(step.inputs).free_labels)]
         checks = _free_label_checks(replica, token, labels, "--rename-old")
-        checks += self.use(KeyLabels).preconditions(
+        checks += self.use(LabelChecks).preconditions(
             replica, [Identity(ObjectClass.SECRET, b"", label) for label in labels]
         )
         for check in checks:
@@ -419,7 +419,7 @@ class KeyRotation(Service):
 
     def _results_if_renamed(self, step: Step, results: StepResults) -> StepResults | None:
         renamed = identity_after(key_of_inputs(step.inputs).identity, attributes_of_inputs(step.inputs))
-        with self.use(PlannedTokens).opened_for(step, results) as (_, token):
+        with self.use(PlannedTokens).open_step_token(step, results) as (_, token):
             namesakes = token.objects.find({"label": renamed.label, "id": renamed.key_id})
         if any(key.identity == renamed for key in namesakes):
             return self._rename_results(step)
@@ -472,7 +472,7 @@ def _name_to_type(token: Token, key: Key, name: KeyName) -> str:
     """Return the key's name in a command: its label, or its URI if the label does not tell it from others."""
     label = ""
     if key.identity.label:
-        label = label_naming(key, token.objects.find({"label": key.identity.label}))
+        label = unique_label(key, token.objects.find({"label": key.identity.label}))
     return label or uri_to_type(key.identity, name.uri.fingerprint)
 
 

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import Conflict, Partial, UsageError, after_change
 from hsmctl.base.polling import Wait
-from hsmctl.base.text_format import counted, printable
+from hsmctl.base.text_format import pluralize, printable
 from hsmctl.base.time_limit import seconds_left
 from hsmctl.change.operations import Runner
 from hsmctl.change.rules.operation import StepResults
@@ -26,7 +26,7 @@ from hsmctl.host.rules.quorum import KEY_MANAGEMENT, approvals
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import Role, find
 from hsmctl.key.change import ChangeScope, ChooseKeys, KeyChange
-from hsmctl.key.cluster_keys import ClusterKeys, by_reference, matching, reports_for
+from hsmctl.key.cluster_keys import ClusterKeys, matching_reports, report_by_reference, reports_for
 from hsmctl.key.planned_tokens import PlannedTokens, token_uses
 from hsmctl.key.rules.change_steps import KeyAction
 from hsmctl.key.rules.share_checks import (
@@ -58,7 +58,7 @@ class KeyShare(Service):
         if scope.cluster_id is None:
             why = f"only CloudHSM shares keys between users, and {scope.replicas[0].name} names no cluster"
             raise UsageError(f"cannot {wanted.verb} keys", why, Command("token list", cluster=SAME_CLUSTER))
-        replica, token, _, selected = self.use(KeyChange).chosen(scope, choose, seconds)
+        replica, token, _, selected = self.use(KeyChange).select_keys(scope, choose, seconds)
         owner = self.connection.login(replica).user.lower()
         shareable = [key for key in selected if key.identity.object_class is not ObjectClass.PUBLIC]
         if not shareable:
@@ -87,7 +87,7 @@ class KeyShare(Service):
         if len(shareable) == 1:
             what = str(shareable[0].identity)
         else:
-            what = counted(len(shareable), "key")
+            what = pluralize(len(shareable), "key")
         title = f"{wanted.verb} {what} with {', '.join(wanted.users)}"
         return self.use(KeyChange).make_plan(
             title, scope, replica, steps, (*preconditions, *clashes.failures), clashes.warnings
@@ -101,7 +101,7 @@ class KeyShare(Service):
     @property
     def runners(self) -> Mapping[str, Runner]:
         """For each kind of step: the functions that run it and that tell, on resume, whether it has happened."""
-        runner = Runner(run=self._change_sharing, look=self._results_if_done, uses=_uses)
+        runner = Runner(run=self._change_sharing, look=self._results_if_done, uses=_step_uses)
         return {KeyAction.SHARE_KEY: runner, KeyAction.UNSHARE_KEY: runner}
 
     def reaches_all(self, cluster_id: str, host: str, connected: int) -> Precondition:
@@ -154,7 +154,7 @@ class KeyShare(Service):
             change_sharing = session.share_key if shared else session.unshare_key
             change_sharing(key.reference, inputs.with_user, approval)
             with after_change(f"the sharing with {inputs.with_user} was changed"):
-                changed_key = by_reference(session, key.reference)
+                changed_key = report_by_reference(session, key.reference)
             if not is_as_wanted(changed_key, inputs.with_user, shared=shared):
                 raise Partial(step.says, "the change is not on every HSM", "run the command again")
         return {}
@@ -180,7 +180,7 @@ def _sharing_step(key: ReportedKey, user: str, wanted: SharingWanted, token: Map
     )
 
 
-def _uses(step: Step, results: StepResults) -> Uses:
+def _step_uses(step: Step, results: StepResults) -> Uses:
     return replace(token_uses(step, results), files=(ShareInputs.of(step.inputs).bundle,))
 
 
@@ -193,7 +193,7 @@ def only_report(session: CliSession, key: Key) -> ReportedKey:
 
 
 def _single_report(key: Key, listed: Reports) -> ReportedKey:
-    reports = matching(key, listed)
+    reports = matching_reports(key, listed)
     if len(reports) != 1:
         why = f"cloudhsm-cli lists {len(reports)} keys with its class, id and label"
         raise Conflict(
@@ -207,4 +207,4 @@ def _single_report(key: Key, listed: Reports) -> ReportedKey:
 def _report_for_step(session: CliSession, inputs: ShareInputs) -> ReportedKey:
     if identity := inputs.new_identity:
         return only_report(session, Key(identity=identity, key_type=""))
-    return by_reference(session, inputs.reference)
+    return report_by_reference(session, inputs.reference)

@@ -11,10 +11,10 @@ from collections.abc import Collection, Mapping
 from functools import partial
 from typing import NamedTuple
 
-from hsmctl.base.command import joined
+from hsmctl.base.command import join_text
 from hsmctl.base.errors import HsmctlError, Interrupted
-from hsmctl.base.fanout import within
-from hsmctl.base.text_format import printable, some
+from hsmctl.base.fanout import run_within
+from hsmctl.base.text_format import list_names, printable
 from hsmctl.base.time_limit import end_of_limit
 from hsmctl.change.rules.plan import Precondition
 from hsmctl.connection import Service
@@ -54,7 +54,7 @@ class SharedLabels(Service):
         deadline = end_of_limit(self.clock)
         list_keys = partial(self._list_keys, cluster_id, wanted, deadline)
         try:
-            listing = within(list_keys, "the client host", clock=self.clock, deadline=deadline + _GRACE_SECONDS)
+            listing = run_within(list_keys, "the client host", clock=self.clock, deadline=deadline + _GRACE_SECONDS)
         except Interrupted:
             raise
         except HsmctlError as error:
@@ -85,7 +85,7 @@ class SharedLabels(Service):
         listings = self.use(KeyListings)
         with self.connection.console.open(cluster_id) as console:
             logins = listings.logins(cluster_id, console.users(), only=wanted)
-            return listings.through(console, logins, deadline=deadline, having=cli_filter)
+            return listings.list_on_console(console, logins, deadline=deadline, having=cli_filter)
 
 
 def _label_in_use_failure(user: str, label: str, fix: str) -> Precondition:
@@ -102,4 +102,6 @@ def _label_in_use_failure(user: str, label: str, fix: str) -> Precondition:
 
 
 def _not_checked_warning(user: str, labels: list[str], why: str, fix: str) -> str:
-    return joined("; ", (f"not checked whether {user} already has a key with the label {some(labels)}: {why}", fix))
+    return join_text(
+        "; ", (f"not checked whether {user} already has a key with the label {list_names(labels)}: {why}", fix)
+    )

@@ -16,12 +16,12 @@ from hsmctl.base.pem import binary_of
 from hsmctl.connection import Service
 from hsmctl.key.cloudhsm_limits import CloudHsmLimits
 from hsmctl.key.io.key_files import KeyFormats
-from hsmctl.key.io.public_keys import verified
+from hsmctl.key.io.public_keys import is_valid_token_signature
 from hsmctl.key.key_pairs import public_key_of
-from hsmctl.key.refusals import explained_use, weak_hash_named
+from hsmctl.key.refusals import explain_refused_use, explain_weak_hash
 from hsmctl.key.rules.algorithm_options import SignatureOptions
 from hsmctl.token.io.agent_tokens import Token
-from hsmctl.token.rules.algorithms import BLOCK, ORDER_BYTES, Signing, at_most, signature_input
+from hsmctl.token.rules.algorithms import BLOCK, ORDER_BYTES, Signing, read_at_most, signature_input
 from hsmctl.token.rules.key import Key, ObjectClass
 from hsmctl.token.rules.key_name import KeyName
 from hsmctl.token.rules.mechanism import Mechanism
@@ -75,11 +75,11 @@ class KeySignatures(Service):
             DeviceError: The token refused.
         """
         self._check_mask(replicas, "sign", options)
-        with self.connection.token_opener.opened(replicas, seconds) as (replica, token):
+        with self.connection.token_opener.open_first(replicas, seconds) as (replica, token):
             key = find_one(token, name, options.signers, replica.name)
             signing = options.method(key)
             token_input = _token_input(token, signing, parts, options)
-            with weak_hash_named(key, signing.hash), explained_use(token, "sign", key, signing.mechanism):
+            with explain_weak_hash(key, signing.hash), explain_refused_use(token, "sign", key, signing.mechanism):
                 if isinstance(token_input, bytes):
                     signature = token.uses.use("sign", key, signing.mechanism, token_input).data
                 else:
@@ -103,7 +103,7 @@ class KeySignatures(Service):
         """Return why a signature, which may be hex or base64 text, is not valid for the data; None if it is valid."""
         self._check_mask(replicas, "verify", options)
         signature = binary_of(signature)
-        with self.connection.token_opener.opened(replicas, seconds) as (replica, token):
+        with self.connection.token_opener.open_first(replicas, seconds) as (replica, token):
             key = find_one(token, name, _VERIFYING_CLASSES, replica.name)
             signing = options.method(key)
             token_input = _token_input(token, signing, parts, options)
@@ -130,13 +130,13 @@ class KeySignatures(Service):
     def _check_mask(self, replicas: Sequence[Replica], what: str, options: SignatureOptions) -> None:
         """Refuse a PSS mask hash (MGF1) that CloudHSM does not support, before the login."""
         pss = Mechanism(name="RSA_PKCS_PSS", hash=options.digest, mgf=options.mgf)
-        self.use(CloudHsmLimits).check(replicas, what, lambda hsm: hsm.using(pss))
+        self.use(CloudHsmLimits).check(replicas, what, lambda hsm: hsm.mechanism_limit(pss))
 
 
 def _is_valid(token: Token, key: Key, signing: Signing, token_input: bytes | Iterator[bytes], signature: bytes) -> bool:
     if key.identity.object_class is ObjectClass.PRIVATE and isinstance(token_input, bytes):
-        return verified(public_key_of(token, key), signing, token_input, signature)
-    with explained_use(token, "verify", key, signing.mechanism):
+        return is_valid_token_signature(public_key_of(token, key), signing, token_input, signature)
+    with explain_refused_use(token, "verify", key, signing.mechanism):
         if isinstance(token_input, bytes):
             return token.uses.verify(key, signing.mechanism, token_input, signature)
         return token.uses.verify_mac(key, signing.mechanism, token_input, signature)
@@ -190,7 +190,7 @@ def single_input(token: Token, signing: Signing, data: bytes) -> bytes:
 
 
 def _read_limited(signing: Signing, parts: Iterable[bytes], max_bytes: int) -> bytes:
-    data = at_most(parts, max_bytes)
+    data = read_at_most(parts, max_bytes)
     if len(data) > max_bytes:
         why = f"{signing.algorithm} takes at most {max_bytes:,} bytes here"
         raise UsageError("the data is too long", why, "use the file's checksum instead: sha256sum FILE")

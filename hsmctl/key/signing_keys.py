@@ -22,7 +22,7 @@ from hsmctl.key.io.signing_key_file import BITS, open_key_file
 from hsmctl.key.refusals import WeakHash
 from hsmctl.key.rules.algorithm_options import SignatureOptions
 from hsmctl.key.signatures import KeySignatures
-from hsmctl.token.rules.algorithms import fitting_hash
+from hsmctl.token.rules.algorithms import default_hash
 from hsmctl.token.rules.key_name import KeyName
 from hsmctl.token.rules.pkcs11_uri import SCHEME, Uri
 from hsmctl.token.rules.replica import Replica
@@ -50,7 +50,7 @@ class SigningKeyOpener(Service):
             return open_key_file(place, passphrase, for_hsm=for_hsm)
         name = KeyName.parse(place)
         replica = self._token_for_uri(name.uri)
-        key, public_pem = self.use(KeyCertificates).public((replica,), name, seconds=seconds_left())
+        key, public_pem = self.use(KeyCertificates).find_key_pair((replica,), name, seconds=seconds_left())
         is_ec = key.key_type == "EC"
         if not is_ec and key.key_type != "RSA":
             raise UsageError(
@@ -80,7 +80,7 @@ class SigningKeyOpener(Service):
             try:
                 return sign(data)
             except WeakHash:
-                digest = fitting_hash(key.curve)
+                digest = default_hash(key.curve)
                 signature = sign(data, digest)
             _logger.warning("sha256 was refused for this %s key; verify with openssl dgst -%s", key.curve, digest)
             return signature

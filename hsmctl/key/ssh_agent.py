@@ -17,9 +17,9 @@ from hsmctl.base.errors import Conflict, DeviceError, Unreachable, UsageError
 from hsmctl.base.text_format import printable
 from hsmctl.connection import Connection, Service
 from hsmctl.key.io.key_files import KeyFormats
-from hsmctl.key.io.public_keys import verified
+from hsmctl.key.io.public_keys import is_valid_token_signature
 from hsmctl.key.key_pairs import find_renamed, public_key_of
-from hsmctl.key.refusals import explained_use
+from hsmctl.key.refusals import explain_refused_use
 from hsmctl.key.rules.algorithm_options import SignatureOptions
 from hsmctl.key.rules.ssh_agent_messages import SignRequest, signature_message
 from hsmctl.key.signatures import single_input
@@ -59,7 +59,9 @@ class SshAgents(Service):
     """Opens keys for an SSH agent."""
 
     @contextmanager
-    def opened(self, replicas: Sequence[Replica], names: Sequence[KeyName], *, seconds: float) -> Iterator[SshSigner]:
+    def open_signer(
+        self, replicas: Sequence[Replica], names: Sequence[KeyName], *, seconds: float
+    ) -> Iterator[SshSigner]:
         """Log in and find the keys. `seconds` limits that, and later each signature.
 
         Raises:
@@ -91,7 +93,7 @@ class SshSigner:
             key = find_one(token, name, (ObjectClass.PRIVATE,), replica.name)
             _check_usable(key, name)
             public_der = public_key_of(token, key)
-            public_line = KeyFormats().encoded(public_der, "ssh").decode().strip()
+            public_line = KeyFormats().encode_public_key(public_der, "ssh").decode().strip()
             offered = OfferedKey(name=printable(name.text), key=key, public_der=public_der, public_line=public_line)
             self.keys.setdefault(offered.public_wire, offered)
 
@@ -140,7 +142,7 @@ class SshSigner:
         _, token = self._open()
         try:
             token_input = single_input(token, signing, data)
-            with explained_use(token, "sign", offered.key, signing.mechanism):
+            with explain_refused_use(token, "sign", offered.key, signing.mechanism):
                 signature = self._sign_following_rename(token, offered, signing.mechanism, token_input)
         except Unreachable:
             self.close()
@@ -149,7 +151,7 @@ class SshSigner:
             if error.ckr in _NEEDS_NEW_LOGIN:
                 self.close()
             raise
-        if not verified(offered.public_der, signing, token_input, signature):
+        if not is_valid_token_signature(offered.public_der, signing, token_input, signature):
             why = "the private key does not match the public key that the agent offers"
             raise Conflict(f"cannot sign with {offered.name}", why, "if the key was replaced, start the agent again")
         return signature
@@ -170,7 +172,7 @@ class SshSigner:
     def _open(self) -> tuple[Replica, Token]:
         """Return the logged-in token, with a new time limit."""
         if self._opened is None:
-            opening = self._connection.token_opener.opened(self._replicas, self._seconds)
+            opening = self._connection.token_opener.open_first(self._replicas, self._seconds)
             self._opened = self._login.enter_context(opening)
         self._last_used = self._connection.clock.monotonic()
         self._opened[1].set_deadline(self._last_used + self._seconds)

@@ -19,7 +19,7 @@ from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict, DeviceError
 from hsmctl.connection import Service
 from hsmctl.key.io.claims import claim
-from hsmctl.key.new_keys import narrowed
+from hsmctl.key.new_keys import remove_excess_rights
 from hsmctl.key.rules.wrap_options import PKCS5_WRAP
 from hsmctl.token.io.agent_tokens import Token
 from hsmctl.token.rules.algorithms import GCM_IV_BYTES
@@ -53,7 +53,7 @@ class TransportKeys(Service):
         return deleted
 
     @contextmanager
-    def reserved(self) -> Iterator[TransportName]:
+    def reserve_name(self) -> Iterator[TransportName]:
         """Yield a new name, whose keys no other command of this machine deletes during the block."""
         name = TransportName.fresh()
         with claim(self._lock_folder, name.key_id):
@@ -82,7 +82,7 @@ class TransportKeys(Service):
     @contextmanager
     def temporary(self, replica: Replica, token: Token) -> Iterator[TransportName]:
         """Yield a reserved and journaled name; all objects with that name are deleted after the block."""
-        with self.reserved() as name:
+        with self.reserve_name() as name:
             self.begin(replica, token, name)
             try:
                 yield name
@@ -94,7 +94,7 @@ class TransportKeys(Service):
         attributes = {"private": {"unwrap": True}, "public": {"wrap": True}}
         spec = KeySpec(kind=KeyKind.RSA, size=_RSA_BITS, label=name.label, key_id=name.key_id, attributes=attributes)
         private = next(key for key in token.generate(spec) if key.identity.object_class is ObjectClass.PRIVATE)
-        values = token.objects.values(narrowed(token, private, {"sensitive": True, "extractable": False}))
+        values = token.objects.values(remove_excess_rights(token, private, {"sensitive": True, "extractable": False}))
         try:
             return {part: values[part] for part in ("modulus", "public_exponent")}
         except KeyError:
@@ -110,7 +110,7 @@ class TransportKeys(Service):
             extractable=True,
             attributes={"secret": {"wrap": True}},
         )
-        return narrowed(token, token.generate(spec)[0], {"sensitive": True})
+        return remove_excess_rights(token, token.generate(spec)[0], {"sensitive": True})
 
     def unwrap_aes_key(self, token: Token, sealed: bytes, hash_name: str, name: TransportName) -> Key:
         """Unwrap an AES key with the key pair of this name; raises Conflict if the pair is gone."""
@@ -126,7 +126,7 @@ class TransportKeys(Service):
         }
         protections = {"sensitive": True, "extractable": False, "private": True}
         oaep = Mechanism(name="RSA_PKCS_OAEP", hash=hash_name)
-        return narrowed(
+        return remove_excess_rights(
             token, token.uses.unwrap(private[0], sealed, oaep, {**template, **protections}), {"sensitive": True}
         )
 
@@ -142,7 +142,7 @@ class TransportKeys(Service):
         for record in self.journal.summary().records_of("transport-made", "transport-gone"):
             if record.get("kind") == "transport-made":
                 if record["place"] in identities and record.get("user") in (None, self.connection.login(replica).user):
-                    names[str(record["id"])] = TransportName.of(bytes.fromhex(str(record["id"])))
+                    names[str(record["id"])] = TransportName.from_id(bytes.fromhex(str(record["id"])))
             elif record.get("kind") == "transport-gone":
                 names.pop(str(record["id"]), None)
         return list(names.values())
@@ -171,7 +171,7 @@ def aes_key_wrap(facts: TokenFacts) -> Mechanism:
     )
 
 
-def by_token_name(facts: TokenFacts, mechanism: Mechanism) -> Mechanism:
+def mechanism_for_token(facts: TokenFacts, mechanism: Mechanism) -> Mechanism:
     """Return the mechanism under the token's name for it; CloudHSM has names of its own.
 
     Raises Conflict if the token does not support it.

@@ -29,7 +29,7 @@ from hsmctl.host.rules.user import FULL, Role
 from hsmctl.host.session_check import change_obstacles
 from hsmctl.key.admins import Admins
 from hsmctl.key.change import ChangeScope, ChooseKeys, KeyChange
-from hsmctl.key.cluster_keys import ClusterKeys, by_reference
+from hsmctl.key.cluster_keys import ClusterKeys, report_by_reference
 from hsmctl.key.planned_tokens import PlannedTokens, token_uses
 from hsmctl.key.rules.change_steps import KeyAction
 from hsmctl.key.share import KeyShare
@@ -68,7 +68,7 @@ class KeyTrust(Service):
             Conflict: no key matches, or cloudhsm-cli cannot tell it from another.
         """
         changes = self.use(KeyChange)
-        replica, token, _keys, (key, *_) = changes.chosen(scope, choose, seconds)
+        replica, token, _keys, (key, *_) = changes.select_keys(scope, choose, seconds)
         (report,) = self.use(ClusterKeys).reports(replica, [key], seconds)
         if report is None:
             why = "cloudhsm-cli lists no key with its class, id and label, or several"
@@ -101,7 +101,7 @@ class KeyTrust(Service):
             after_change(f"{inputs.reference} was changed"),
             self.use(ClusterKeys).session(replica, seconds_left()) as (_console, session),
         ):
-            report = by_reference(session, inputs.reference)
+            report = report_by_reference(session, inputs.reference)
         if str(report.attributes.get(TRUSTED)).lower() != inputs.value or TRUSTED in report.differing:
             raise Partial(f"trusted of {printable(report.label)}", "the new value is not on every HSM", _SYNC_CHECK)
         return {}

@@ -16,18 +16,18 @@ from hsmctl.base.errors import DeviceError
 from hsmctl.base.pem import binary_of
 from hsmctl.connection import Service
 from hsmctl.key.cloudhsm_limits import CloudHsmLimits
-from hsmctl.key.creation import creating
+from hsmctl.key.creation import track_creation_request
 from hsmctl.key.new_key_access import NewKeyAccess
-from hsmctl.key.new_keys import check_name_is_free, narrowed
-from hsmctl.key.refusals import SAME_MASK_HINT, explained_use, missing_attributes_error, missing_trust_named
+from hsmctl.key.new_keys import check_name_is_free, remove_excess_rights
+from hsmctl.key.refusals import SAME_MASK_HINT, explain_missing_trust, explain_refused_use, missing_attributes_error
 from hsmctl.key.rules.algorithm_options import check_key_type
 from hsmctl.key.rules.import_templates import KEY_TYPE_NUMBERS, ImportOptions, import_attributes, import_template
 from hsmctl.key.rules.wrap_options import WrapOptions, rsa_block_size
-from hsmctl.key.transport_keys import TransportKeys, aes_key_wrap, by_token_name, parse_wrapped_file, wrapped_file
+from hsmctl.key.transport_keys import TransportKeys, aes_key_wrap, mechanism_for_token, parse_wrapped_file, wrapped_file
 from hsmctl.key.unwrapped_keys import UnwrappedKey, check_no_padding, unpadded_bytes, with_size_and_check_value
 from hsmctl.token.io.agent_tokens import Token
 from hsmctl.token.rules.algorithms import GCM_IV_BYTES, new_iv
-from hsmctl.token.rules.cloudhsm import CloudHsm, Limit
+from hsmctl.token.rules.cloudhsm import CloudHsmToken, Limit
 from hsmctl.token.rules.key import CLASS_NUMBERS, Key, KeyKind, ObjectClass
 from hsmctl.token.rules.key_data import Imported
 from hsmctl.token.rules.key_name import KeyName
@@ -64,7 +64,7 @@ class KeyWrapping(Service):
         Raises:
             DeviceError: The token does not allow the key to be wrapped, or not with this key.
         """
-        self.use(CloudHsmLimits).check(replicas, "wrap the key", lambda hsm: hsm.using(options.oaep))
+        self.use(CloudHsmLimits).check(replicas, "wrap the key", lambda hsm: hsm.mechanism_limit(options.oaep))
         break_glass = self.connection.check_may_write()
 
         def wrap_on_token(replica: Replica, token: Token) -> WrappedKey:
@@ -98,8 +98,8 @@ class KeyWrapping(Service):
             any_hash: The operator chose no hash, so SoftHSM may use SHA-1, its only hash for OAEP.
         """
 
-        def limit(hsm: CloudHsm) -> Limit | None:
-            return hsm.using(options.oaep) or hsm.wrapping_with(partner.template)
+        def limit(hsm: CloudHsmToken) -> Limit | None:
+            return hsm.mechanism_limit(options.oaep) or hsm.wrapping_key_limit(partner.template)
 
         self.use(CloudHsmLimits).check(replicas, "wrap the key", limit)
         break_glass = self.connection.check_may_write()
@@ -157,10 +157,10 @@ class KeyWrapping(Service):
             **import_attributes(kind, object_class, wanted),
         }
 
-        def limit(hsm: CloudHsm) -> Limit | None:
-            if refusal := hsm.using(options.oaep):
+        def limit(hsm: CloudHsmToken) -> Limit | None:
+            if refusal := hsm.mechanism_limit(options.oaep):
                 return Limit(refusal.why, SAME_MASK_HINT)
-            return hsm.storing(template)
+            return hsm.import_limit(template)
 
         self.use(CloudHsmLimits).check(replicas, "unwrap the key", limit)
         break_glass = self.connection.check_may_write()
@@ -169,13 +169,20 @@ class KeyWrapping(Service):
         def create(replica: Replica, token: Token, unwrapping: Key, mechanism: Mechanism) -> Key:
             if wanted.access.has_quorum:
                 access = self.use(NewKeyAccess)
-                with creating(wanted.label):
+                with track_creation_request(wanted.label):
                     key = access.unwrap(replica, token, unwrapping, content, mechanism, template, wanted.access)
-                    return narrowed(token, key, template)
-            token_mechanism, wrapped = parse_wrapped_file(by_token_name(token.objects.describe(), mechanism), content)
+                    return remove_excess_rights(token, key, template)
+            token_mechanism, wrapped = parse_wrapped_file(
+                mechanism_for_token(token.objects.describe(), mechanism), content
+            )
             try:
-                with creating(wanted.label), explained_use(token, "unwrap", unwrapping, token_mechanism):
-                    return narrowed(token, token.uses.unwrap(unwrapping, wrapped, token_mechanism, template), template)
+                with (
+                    track_creation_request(wanted.label),
+                    explain_refused_use(token, "unwrap", unwrapping, token_mechanism),
+                ):
+                    return remove_excess_rights(
+                        token, token.uses.unwrap(unwrapping, wrapped, token_mechanism, template), template
+                    )
             except DeviceError as error:
                 if error.ckr != "CKR_TEMPLATE_INCOMPLETE":
                     raise
@@ -206,11 +213,11 @@ def public_digest(partner: Imported) -> str:
 def _wrap_key(token: Token, by: Key, key: Key, mechanism: Mechanism) -> bytes:
     """Have the token wrap `key` with the key `by`, and return the content for the output file."""
     _warn_about_zeros(token, key, mechanism)
-    token_mechanism = by_token_name(token.objects.describe(), mechanism)
+    token_mechanism = mechanism_for_token(token.objects.describe(), mechanism)
     if token_mechanism.name == "AES_GCM":
         # Every key needs a new IV; for GCM with the caller's IV, 96 random bits (NIST SP 800-38D, 8.2.2).
         token_mechanism = replace(token_mechanism, iv=new_iv("aes-gcm")[:GCM_IV_BYTES])
-    with missing_trust_named(by, key), explained_use(token, "wrap", by, token_mechanism):
+    with explain_missing_trust(by, key), explain_refused_use(token, "wrap", by, token_mechanism):
         return wrapped_file(token_mechanism, token.uses.wrap(by, key, token_mechanism))
 
 

@@ -114,9 +114,11 @@ class KmsImport(Service):
             inputs = self._planned_tokens.inputs(replica, token)
             return ImportSource(replica=replica, key=key, hash=hash_name, public=public, token=inputs)
 
-        return self.connection.token_opener.look(replicas, seconds, read_source)
+        return self.connection.token_opener.read(replicas, seconds, read_source)
 
-    def into_new(self, source: ImportSource, new: NewKmsKey, purpose: str | None, expires: datetime | None) -> Plan:
+    def plan_import_into_new(
+        self, source: ImportSource, new: NewKmsKey, purpose: str | None, expires: datetime | None
+    ) -> Plan:
         """Plan to create a KMS key and to import the source key into it.
 
         Args:
@@ -130,7 +132,7 @@ class KmsImport(Service):
         steps = (*self.use(KmsKeys).creation_steps(new), *_import_steps(source, expires, None))
         return self._build_plan(source, new.alias or "a new KMS key", "kms-import", steps, expires)
 
-    def into(self, source: ImportSource, target: KmsKey, expires: datetime | None) -> Plan:
+    def plan_import_into(self, source: ImportSource, target: KmsKey, expires: datetime | None) -> Plan:
         """Plan to import the source key into an existing KMS key.
 
         If that key has had material before, KMS accepts only the same material again. Raises Conflict if the origin,
@@ -181,7 +183,7 @@ class KmsImport(Service):
         public_keys = pair_of(token, key).public if key.key_type == "EC" else ()
         candidates = (key,) if key.key_type == "RSA" else public_keys
         if len(candidates) == 1:
-            return KeyFormats().public(candidates[0], token.objects.values(candidates[0]), "der")
+            return KeyFormats().encode_public_object(candidates[0], token.objects.values(candidates[0]), "der")
         return b""
 
     def _run_import(self, step: Step, earlier_results: StepResults) -> Wait[StepResults]:
@@ -190,12 +192,12 @@ class KmsImport(Service):
         inputs = ImportInputs.of(step.inputs)
         key = key_of_inputs(step.inputs)
         kms = self.use(AwsKmsKeys)
-        when_visible = self.use(KmsKeys).when_visible
+        when_visible = self.use(KmsKeys).retry_until_visible
         parameters = yield from when_visible(
             partial(kms.import_parameters, algorithm=inputs.algorithm), step, earlier_results
         )
         yield f"wrapping the key on {inputs.on}"
-        with self._planned_tokens.opened(step.inputs, inputs.realm, seconds_left()) as (replica, token):
+        with self._planned_tokens.open_token(step.inputs, inputs.realm, seconds_left()) as (replica, token):
             wrapped = self._wrap_key(replica, token, _find_planned_key(token, key), parameters, inputs.hash)
         expires = datetime.fromisoformat(inputs.expires) if inputs.expires else None
         send = partial(kms.import_material, token=parameters.token, wrapped=wrapped, expires=expires)
@@ -225,7 +227,9 @@ class KmsImport(Service):
 
     def _verify_public_key(self, step: Step, earlier_results: StepResults) -> Wait[StepResults]:
         key_id = key_id_of(step, earlier_results)
-        public = yield from self.use(KmsKeys).when_visible(self.use(AwsKmsKeys).public_key, step, earlier_results)
+        public = yield from self.use(KmsKeys).retry_until_visible(
+            self.use(AwsKmsKeys).public_key, step, earlier_results
+        )
         if public.hex() != PublicKeyInputs.of(step.inputs).public:
             why = "its public key differs from the one in the source with the same label and id"
             raise OperationFailed(

@@ -16,8 +16,8 @@ from hsmctl.aws.key_store import KeyStore
 from hsmctl.base.command import Command
 from hsmctl.base.errors import Conflict, Denied, HsmctlError, Unreachable
 from hsmctl.base.evidence import Failed, Ok, Outcome
-from hsmctl.base.fanout import each
-from hsmctl.base.text_format import counted
+from hsmctl.base.fanout import fan_out
+from hsmctl.base.text_format import pluralize
 from hsmctl.change.rules.plan import Precondition
 from hsmctl.connection import Service
 from hsmctl.host.approval import AdminAccess
@@ -26,7 +26,14 @@ from hsmctl.key.admins import Admins
 from hsmctl.key.rules.kms_keys import IMPORT_RECORD
 from hsmctl.kms.io.keys import AwsKmsKeys
 from hsmctl.kms.rules.key import KmsKey, KmsOrigin, key_reference
-from hsmctl.kms.rules.key_list import Backing, KmsKeyList, compared, imported_entry, store_entry, unmatched_entry
+from hsmctl.kms.rules.key_list import (
+    Backing,
+    KmsKeyList,
+    imported_entry,
+    match_backing_key,
+    store_entry,
+    unmatched_entry,
+)
 from hsmctl.kms.rules.usage import KmsKeyUsage, LastUse, callers
 from hsmctl.kms.store_checks import StoreChecks
 from hsmctl.status.io.cloudtrail import AwsCloudTrail
@@ -61,7 +68,7 @@ class KmsKeyReader(Service):
         for alias, key_id in sorted(self._kms.aliases().items()):
             aliases[key_id] = (*aliases.get(key_id, ()), alias)
         ids = [key_id for key_id in self._kms.ids() if not aliases.get(key_id, ("",))[0].startswith("alias/aws/")]
-        outcomes = dict(each(ids, self._kms.describe, clock=self.clock))
+        outcomes = dict(fan_out(ids, self._kms.describe, clock=self.clock))
         described = (outcome.value for outcome in outcomes.values() if isinstance(outcome, Ok) and outcome.value)
         keys = sorted(
             (replace(key, aliases=aliases.get(key.key_id, ())) for key in described), key=lambda key: key.name
@@ -95,7 +102,7 @@ class KmsKeyReader(Service):
         """
         listed = self.list((store,), imported=False)
         references, incomplete_reason = self._read_backing_keys(store, access)
-        entries = [compared(entry, references, whole=not incomplete_reason) for entry in listed.entries]
+        entries = [match_backing_key(entry, references, whole=not incomplete_reason) for entry in listed.entries]
         unmatched_arns = sorted(references.keys() - {entry.arn for entry in entries})
         account_arn_part = f":kms:{self.plane.region}:{self.account.caller().account}:"
         entries += [
@@ -104,7 +111,7 @@ class KmsKeyReader(Service):
         ]
         return KmsKeyList(entries=tuple(entries), unknown=(*listed.unknown, *filter(None, [incomplete_reason])))
 
-    def none_in(self, store: KeyStore, what: str, matches: Callable[[KmsKey], bool]) -> Precondition:
+    def check_no_keys_match(self, store: KeyStore, what: str, matches: Callable[[KmsKey], bool]) -> Precondition:
         """Return a precondition that holds if no key of the key store matches; unknown if a key is unreadable.
 
         Args:
@@ -138,7 +145,7 @@ class KmsKeyReader(Service):
         key_usage = KmsKeyUsage(key=key, last_use=last_use, since=None, callers=(), unknown=unknown)
         since = max(since, now - _CLOUDTRAIL_HISTORY)
         try:
-            trail = self.use(AwsCloudTrail).of_kms(since, now)
+            trail = self.use(AwsCloudTrail).kms_events(since, now)
         except (Denied, Unreachable) as error:
             return replace(key_usage, unknown=(*unknown, f"callers: {error}"))
         if trail.cut:
@@ -164,9 +171,9 @@ class KmsKeyReader(Service):
             connected = len(console.hsms())
         references = {key.label: key.reference for key in keys if is_kms_label(key.label)}
         # AWS does not document whether admins see other users' keys. A backing key or a matching count proves it.
-        lists_all = bool(references) or self.use(KeyListings).count(cluster).beside(len(keys)) == len(keys)
+        lists_all = bool(references) or self.use(KeyListings).count(cluster).comparable_count(len(keys)) == len(keys)
         gaps = {
-            f"{console.host} is connected to {counted(connected, 'HSM')} only": connected < cluster.member_count,
+            f"{console.host} is connected to {pluralize(connected, 'HSM')} only": connected < cluster.member_count,
             f"the cluster listed {len(keys)} of {total} keys": total not in (None, len(keys)),
             f"the cluster lists no keys for {access.admin}": not keys,
             f"{access.admin} may not see the keys of {KMS_USER}": not lists_all,
@@ -198,5 +205,6 @@ def _short_name_list(names: Sequence[str]) -> str:
 
 def _describe_errors(errors: Mapping[str, HsmctlError]) -> str:
     return (
-        f"{counted(len(errors), 'KMS key')} cannot be read ({_short_name_list(sorted(errors))}): {errors[min(errors)]}"
+        f"{pluralize(len(errors), 'KMS key')} cannot be read ({_short_name_list(sorted(errors))}): "
+        f"{errors[min(errors)]}"
     )

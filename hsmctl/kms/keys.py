@@ -22,7 +22,7 @@ from hsmctl.aws.key_store import KeyStore
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command, waive
 from hsmctl.base.errors import Conflict, HsmctlError, Unreachable
 from hsmctl.base.evidence import Failed, Ok, Outcome
-from hsmctl.base.polling import Wait, until
+from hsmctl.base.polling import Wait, poll_until
 from hsmctl.base.text_format import instant
 from hsmctl.change.operations import Reader, Runner
 from hsmctl.change.rules.inputs import Inputs
@@ -38,7 +38,7 @@ from hsmctl.kms.rules.actions import KmsAction
 from hsmctl.kms.rules.key import KmsKey, KmsKeyState, KmsOrigin, NewKmsKey
 from hsmctl.kms.rules.preflight import hsms_in_zones
 from hsmctl.kms.rules.store import CONNECTED, has_state
-from hsmctl.kms.rules.usage import unused
+from hsmctl.kms.rules.usage import check_not_recently_used
 from hsmctl.kms.store_checks import StoreChecks
 from hsmctl.kms.stores import repeat
 
@@ -180,7 +180,7 @@ class KmsKeys(Service):
         preconditions = (
             *hold_checks,
             _check_unusable(key),
-            unused(key, self.use(KmsKeyReader).last_use(key), self.clock.now()),
+            check_not_recently_used(key, self.use(KmsKeyReader).last_use(key), self.clock.now()),
         )
         step = _make_step(
             KmsAction.DELETE_KMS_KEY,
@@ -224,7 +224,7 @@ class KmsKeys(Service):
             _UNUSABLE_CHECK: self._recheck_unusable,
         }
 
-    def when_visible(self, call: Callable[[str], T], step: Step, earlier_results: StepResults) -> Wait[T]:
+    def retry_until_visible(self, call: Callable[[str], T], step: Step, earlier_results: StepResults) -> Wait[T]:
         """Call a function with the step's key id, and retry while KMS may not yet see the key or its new state.
 
         KMS is eventually consistent, so one response that shows a change says nothing about the next. Retrying is safe,
@@ -244,7 +244,7 @@ class KmsKeys(Service):
             self.clock.sleep(self.connection.poll_interval)
 
     def _run_change(self, change: Callable[[str], None], step: Step, earlier_results: StepResults) -> Wait[StepResults]:
-        yield from self.when_visible(change, step, earlier_results)
+        yield from self.retry_until_visible(change, step, earlier_results)
         return {}
 
     @property
@@ -289,7 +289,7 @@ class KmsKeys(Service):
         return None
 
     def _wait_for_state(self, step: Step, earlier_results: StepResults) -> Wait[StepResults]:
-        key = yield from until(
+        key = yield from poll_until(
             lambda: self._kms.describe(key_id_of(step, earlier_results)),
             lambda key: key is not None and key.state == KeyStateInputs.of(step.inputs).state,
             lambda key: f"the key is {key.state if key else 'not visible yet'}",
@@ -311,7 +311,7 @@ class KmsKeys(Service):
 
     def _schedule_deletion(self, step: Step, earlier_results: StepResults) -> Wait[StepResults]:
         schedule = partial(self._kms.schedule_deletion, days=KeyDeletionInputs.of(step.inputs).days)
-        return {"deletion": instant((yield from self.when_visible(schedule, step, earlier_results)))}
+        return {"deletion": instant((yield from self.retry_until_visible(schedule, step, earlier_results)))}
 
     def _find_deletion(self, step: Step, earlier_results: StepResults) -> StepResults | None:
         key = self._kms.describe(key_id_of(step, earlier_results))

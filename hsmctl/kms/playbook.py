@@ -29,7 +29,7 @@ class KmsSteps(Service):
 
         @contextmanager
         def open_readers() -> Iterator[Mapping[str, Reader]]:
-            with self.use(ChangePreconditions).looking() as readers:
+            with self.use(ChangePreconditions).shared_readers() as readers:
                 yield {**readers, **keys.readers(), STATE_CHECK: stores.read_state}
 
         return Playbook({**stores.runners(), **keys.runners(), **self.use(KmsImport).runners()}, looking=open_readers)

@@ -19,7 +19,7 @@ from hsmctl.aws.key_store import KeyStore
 from hsmctl.base.command import Blank, Command
 from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.base.evidence import Grade
-from hsmctl.base.fanout import each
+from hsmctl.base.fanout import fan_out
 from hsmctl.change.rules.plan import Precondition
 from hsmctl.cluster.backups import Backups
 from hsmctl.cluster.io.subnets import AwsClusterPlacement
@@ -64,10 +64,10 @@ class StoreChecks(Service):
             "group": lambda: self.use(AwsStoreNetwork).group(cluster),
             "users": lambda: self._read_user_facts(cluster, host),
         }
-        outcomes = each(list(sources), lambda name: sources[name](), clock=self.clock)
+        outcomes = fan_out(list(sources), lambda name: sources[name](), clock=self.clock)
         return StoreFacts(cluster=cluster, **dict(outcomes))
 
-    def of_store(self, store: KeyStore, host: str | None, *, zones: int = 2) -> tuple[Precondition, ...]:
+    def check_existing_store(self, store: KeyStore, host: str | None, *, zones: int = 2) -> tuple[Precondition, ...]:
         """Check the requirements on the cluster of an existing key store.
 
         Args:
@@ -78,7 +78,7 @@ class StoreChecks(Service):
             return (self.needs_other_cluster(store, "it was deleted"),)
         facts = self.facts(cluster, host)
         login = preflight.user_can_log_in(facts, store_command("repair", store))
-        return (*preflight.cluster_requirements(facts, zones), preflight.user_suits(facts), login)
+        return (*preflight.cluster_requirements(facts, zones), preflight.check_user_role_and_mfa(facts), login)
 
     def preflight(self, cluster: Cluster, host: str | None, ca: str) -> tuple[Precondition, ...]:
         """Check all requirements for a new key store on this cluster.
@@ -87,12 +87,16 @@ class StoreChecks(Service):
             ca: The file with the customer CA's certificate; empty for that of the context.
         """
         facts = self.facts(cluster, host)
-        return (*self.of_new_store(facts), *preflight.cluster_requirements(facts, 2), self.trust_anchor(cluster, ca)[1])
+        return (
+            *self.check_account_and_user(facts),
+            *preflight.cluster_requirements(facts, 2),
+            self.trust_anchor(cluster, ca)[1],
+        )
 
-    def of_new_store(self, facts: StoreFacts) -> tuple[Precondition, ...]:
+    def check_account_and_user(self, facts: StoreFacts) -> tuple[Precondition, ...]:
         """Check that the region, the account and kmsuser allow a new key store on the cluster."""
         account = preflight.account_requirements(facts.cluster, self.connection.key_stores.all(), self.plane.clusters())
-        return (*account, preflight.user_suits(facts))
+        return (*account, preflight.check_user_role_and_mfa(facts))
 
     def trust_anchor(self, cluster: Cluster, path: str) -> tuple[str, Precondition]:
         """Return the customer CA's certificates as PEM, and a precondition that KMS would accept them.
@@ -115,7 +119,7 @@ class StoreChecks(Service):
 
     def needs_other_cluster(self, store: KeyStore, why: str) -> Precondition:
         """Return a failed precondition for an unusable cluster, with commands that restore its newest backup."""
-        backup = newest_ready(self.use(Backups).usable(store.cluster_id), store.cluster_id)
+        backup = newest_ready(self.use(Backups).usable_backups(store.cluster_id), store.cluster_id)
         restore = Command(
             "cluster create",
             cluster=None,
@@ -133,7 +137,7 @@ class StoreChecks(Service):
             + "; "
             + Command("hsm add", cluster=Blank("NEW"), options={"--count": "2"})
             + "; "
-            + store_command("repair", store).changed(options={"--to-cluster": Blank("NEW")}),
+            + store_command("repair", store).with_changes(options={"--to-cluster": Blank("NEW")}),
         )
 
     def _read_user_facts(self, cluster: Cluster, host: str | None) -> KmsUserFacts:
@@ -143,7 +147,7 @@ class StoreChecks(Service):
         cannot be enforced.
         """
         with self.connection.console.open(cluster.cluster_id, host) as console:
-            configured = console.configuration().of(cluster.cluster_id)
+            configured = console.configuration().entry_for(cluster.cluster_id)
             user = next((user for user in console.users() if user.name == KMS_USER), None)
             connected = len(console.hsms())
             may_enforce_mtls = bool(configured and configured.client_certificate and console.anchors())

@@ -20,7 +20,7 @@ from hsmctl.aws.cluster import Cluster
 from hsmctl.aws.key_store import KEY_STORE_ERRORS, KeyStore
 from hsmctl.base.command import Blank, Command, waive
 from hsmctl.base.errors import Conflict, HsmctlError, UsageError
-from hsmctl.base.polling import Wait, until
+from hsmctl.base.polling import Wait, poll_until
 from hsmctl.base.secret import Prompt, PromptKind, Secret
 from hsmctl.base.text_format import instant
 from hsmctl.change.operations import Runner
@@ -37,7 +37,7 @@ from hsmctl.host.approval import AdminAccess
 from hsmctl.host.rules.quorum import QuorumTopic
 from hsmctl.host.rules.user import FULL, KMS_USER, Role
 from hsmctl.host.session_check import change_obstacles
-from hsmctl.key.admins import Act, Admins
+from hsmctl.key.admins import AdminAction, Admins
 from hsmctl.kms.io.stores import AwsStoreChanges
 from hsmctl.kms.key_reading import KmsKeyReader
 from hsmctl.kms.rules import preflight
@@ -55,10 +55,10 @@ from hsmctl.kms.rules.store import (
     KmsPassword,
     StateInputs,
     StoreInputs,
-    after_failure,
     cause,
     check_kms_password,
     check_store_name,
+    connection_failure_hint,
     has_state,
     store_command,
 )
@@ -146,7 +146,7 @@ class KeyStores(Service):
             f"create key store {name}",
             cluster.cluster_id,
             steps,
-            (*self._checks.of_new_store(facts), *required, anchor_check),
+            (*self._checks.check_account_and_user(facts), *required, anchor_check),
         )
         if is_typed:
             return plan
@@ -164,7 +164,7 @@ class KeyStores(Service):
         if last_error(store, self.journal) == "INVALID_CREDENTIALS":
             why = "the cluster rejected the password stored in KMS, and five failed attempts lock kmsuser"
             raise Conflict(f"cannot connect {store.name}", why, store_command("repair", store))
-        required = _make_waivable(self._checks.of_store(store, host, zones=1))
+        required = _make_waivable(self._checks.check_existing_store(store, host, zones=1))
         return self._build_plan(f"connect key store {store.name}", store.cluster_id, connect_steps(store), required)
 
     def disconnect(self, store: KeyStore) -> Plan:
@@ -192,7 +192,7 @@ class KeyStores(Service):
         login_check = preflight.user_can_log_in(facts, "omit --ask-password")
         if password is None and (error_code in NEEDS_PASSWORD or not (login_check.holds or login_check.unknown)):
             password = KmsPassword.NEW
-        required = (*preflight.cluster_requirements(facts, 2 if to else 1), preflight.user_suits(facts))
+        required = (*preflight.cluster_requirements(facts, 2 if to else 1), preflight.check_user_role_and_mfa(facts))
         required += () if password is KmsPassword.NEW else (login_check,)
         steps = tuple(self._repair_steps(store, access, password, storage_to_renew))
         safety_checks = (*self._outage_preconditions(store), *(self._move_preconditions(store, to) if to else ()))
@@ -209,7 +209,7 @@ class KeyStores(Service):
 
     def delete(self, store: KeyStore) -> Plan:
         """Plan to delete a disconnected key store that has no keys. The cluster is kept."""
-        no_keys_check = self.use(KmsKeyReader).none_in(
+        no_keys_check = self.use(KmsKeyReader).check_no_keys_match(
             store, "the key store has no KMS keys, including keys pending deletion", lambda _: True
         )
         no_keys_check = replace(
@@ -319,7 +319,7 @@ class KeyStores(Service):
         """
         try:
             with self.connection.console.open(access.cluster_id, access.host) as console:
-                preconditions = self.use(ChangePreconditions).check_on(
+                preconditions = self.use(ChangePreconditions).check_with_console(
                     console, access, ChangeEffects(service=QuorumTopic.USER)
                 )
                 users = console.users()
@@ -355,8 +355,11 @@ class KeyStores(Service):
         if not password_location:
             return f"set a random password for {KMS_USER}"
         if passwords.has(password_location, KMS_USER, cluster_id):
-            return f"set the password in {passwords.says(password_location, KMS_USER)} for {KMS_USER}"
-        return f"set a random password for {KMS_USER}, saved first in {passwords.says(password_location, KMS_USER)}"
+            return f"set the password in {passwords.describe_place(password_location, KMS_USER)} for {KMS_USER}"
+        return (
+            f"set a random password for {KMS_USER}, "
+            f"saved first in {passwords.describe_place(password_location, KMS_USER)}"
+        )
 
     def _replaceable_storage(self, cluster_id: str) -> PasswordStorage | None:
         """Return the storage that holds a password of kmsuser, if hsmctl can replace it there."""
@@ -371,7 +374,9 @@ class KeyStores(Service):
         if store.state != CONNECTED:
             return ()
         what = "no enabled KMS key stops working"
-        precondition = self.use(KmsKeyReader).none_in(store, what, lambda key: key.state == KmsKeyState.ENABLED)
+        precondition = self.use(KmsKeyReader).check_no_keys_match(
+            store, what, lambda key: key.state == KmsKeyState.ENABLED
+        )
         fix = "disable the keys first, or " + waive("--allow-outage", "add")
         return (replace(precondition, problem="enabled KMS keys would stop working", fix=fix, waiver="--allow-outage"),)
 
@@ -392,7 +397,9 @@ class KeyStores(Service):
         backups = (backup for backup in self.plane.backups() if backup.backup_id == new_cluster.source_backup_id)
         if backup_time := next((backup.created for backup in backups), None):
             what = f"no KMS key is newer than {new_cluster.source_backup_id} of {instant(backup_time)}"
-            no_newer_keys = self.use(KmsKeyReader).none_in(store, what, lambda key: key.created > backup_time)
+            no_newer_keys = self.use(KmsKeyReader).check_no_keys_match(
+                store, what, lambda key: key.created > backup_time
+            )
             fix = "restore a newer backup; " + waive("--allow-old-backup", "with") + " these keys stop working"
             yield replace(
                 no_newer_keys,
@@ -468,10 +475,10 @@ class KeyStores(Service):
                 yield from rotation.keep(storage_to_renew, rotation.new_suffix())
             return (yield from rotation.stage(storage_to_renew, keep_stale=False))
         if password_location := self.use(Passwords).place(KMS_USER, "", cluster_id):
-            return (yield from self.use(Passwords).provided(password_location, KMS_USER, cluster_id))
+            return (yield from self.use(Passwords).obtain_password(password_location, KMS_USER, cluster_id))
         return new_password()
 
-    def _change_user_as_admin(self, step: Step, act: Act) -> Wait[None]:
+    def _change_user_as_admin(self, step: Step, act: AdminAction) -> Wait[None]:
         """Change kmsuser as the admin. Quorum approvers see the same text, whichever step makes the change."""
         yield from self.use(Admins).act(replace(step, says=_SET_PASSWORD), QuorumTopic.USER, act)
 
@@ -486,7 +493,7 @@ class KeyStores(Service):
         return passwords.pop(cluster_id)
 
     def _typed_password(self, cluster_id: str) -> Secret:
-        password = self.connection.asked(Prompt(PromptKind.PASSWORD, KMS_USER), cluster_id)
+        password = self.connection.secret_for_change(Prompt(PromptKind.PASSWORD, KMS_USER), cluster_id)
         check_kms_password(password.reveal())
         return password
 
@@ -534,7 +541,7 @@ class KeyStores(Service):
     def _wait_for_state(self, step: Step, _: StepResults) -> Wait[StepResults]:
         """Wait for a state; raises OperationFailed if the connection fails, because then a new plan is needed."""
         final_states = (CONNECTED, FAILED) if WaitInputs.of(step.inputs).state == CONNECTED else (DISCONNECTED,)
-        store = yield from until(
+        store = yield from poll_until(
             lambda: self._read_store(step),
             lambda store: store.state in final_states,
             lambda store: f"{store.name} is {store.state}",
@@ -543,7 +550,9 @@ class KeyStores(Service):
             limit=_STATE_TIMEOUT,
         )
         if store.state == FAILED:
-            raise OperationFailed(f"KMS cannot connect {store.name}", cause(store.error), after_failure(store))
+            raise OperationFailed(
+                f"KMS cannot connect {store.name}", cause(store.error), connection_failure_hint(store)
+            )
         return {"state": store.state}
 
     def _delete(self, step: Step, _: StepResults) -> Wait[StepResults]:

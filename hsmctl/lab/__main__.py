@@ -36,14 +36,14 @@ def main(argv: list[str]) -> int:
     arguments = _build_parser().parse_args(argv)
     lab = LabFolder(Path(arguments.home).absolute())
     try:
-        _run(lab, arguments)
+        _run_command(lab, arguments)
     except HsmctlError as error:
         _print_json({"error": error.describe()})
         return int(error.exit_code)
     return 0
 
 
-def _run(lab: LabFolder, arguments: argparse.Namespace) -> None:
+def _run_command(lab: LabFolder, arguments: argparse.Namespace) -> None:
     match arguments.command:
         case "start":
             _print_json(command.start(lab, _options_from_arguments(arguments)))

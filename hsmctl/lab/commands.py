@@ -20,7 +20,7 @@ from importlib.util import find_spec
 from pathlib import Path
 from typing import Any
 
-from hsmctl.base.errors import Conflict, Unreachable, described
+from hsmctl.base.errors import Conflict, Unreachable, restore_error
 from hsmctl.base.extras import install_command
 from hsmctl.base.outdated_lab import outdated_lab_error
 from hsmctl.lab.client.host import check_available, client_hosts
@@ -32,7 +32,7 @@ from hsmctl.lab.folder_owner import end_owner, exclusive_lock, wait_free
 from hsmctl.lab.hsm_processes import ProcessState
 from hsmctl.lab.network.address_plan import Topology
 from hsmctl.lab.slow_profile import SlowProfile
-from hsmctl.lab.supervisor_client import SupervisorClient, find
+from hsmctl.lab.supervisor_client import SupervisorClient, find_supervisor
 
 _START_SECONDS = 120.0
 _STOP_SECONDS = 15.0
@@ -64,7 +64,7 @@ def start(lab: LabFolder, options: Options) -> Mapping[str, Any]:
             configuration.check(options)
         if outdated_lab_error(lab.path):
             stop(lab)
-        if supervisor := find(lab):
+        if supervisor := find_supervisor(lab):
             supervisor.call("repair")
         else:
             _launch_supervisor(lab, options)
@@ -96,7 +96,7 @@ def status(lab: LabFolder) -> Mapping[str, Any]:
     Changes nothing. Raises Conflict if the lab is stored in a newer format.
     """
     configuration = LabConfiguration.read(lab)
-    supervisor = find(lab)
+    supervisor = find_supervisor(lab)
     supervisor_status = supervisor.call("status") if supervisor else {}
     nodes = [_add_memory_use(node) for node in supervisor_status["nodes"]] if supervisor else _stopped_nodes(lab)
     hosts = supervisor_status.get("client_hosts") or _stopped_hosts(lab, configuration)
@@ -128,7 +128,7 @@ def context(lab: LabFolder, name: str) -> Mapping[str, Any]:
     Both are called `name`. Raises Conflict if the lab is not running.
     """
     configuration = LabConfiguration.read(lab)
-    if configuration is None or find(lab) is None:
+    if configuration is None or find_supervisor(lab) is None:
         raise Conflict("the lab is not running", f"its folder is {lab.path}", "hsmctl lab up")
     return {
         "name": name,
@@ -231,7 +231,7 @@ def stop(lab: LabFolder) -> None:
     """Stop every process of the lab and keep its state; a lab that is not running is no error."""
     if not lab.path.exists():
         return
-    if supervisor := find(lab):
+    if supervisor := find_supervisor(lab):
         supervisor.call("stop")
         wait_free(lab.lock, _STOP_SECONDS)
     for lock in (lab.lock, *(NodeFolder(path).lock for path in lab.nodes.glob("*"))):
@@ -252,7 +252,7 @@ def reset(lab: LabFolder) -> None:
     ProgramClones(lab).remove_all()
     with ThreadPoolExecutor(_PARALLEL_DELETIONS) as pool:
         list(pool.map(shutil.rmtree, lab.nodes.glob("*/tokens")))
-    for path in lab.everything():
+    for path in lab.managed_paths():
         if path.is_dir():
             shutil.rmtree(path)
         else:
@@ -278,7 +278,7 @@ def _launch_supervisor(lab: LabFolder, options: Options) -> None:
         raise Unreachable("the lab did not start", why, "hsmctl lab logs")
     startup_report = json.loads(first_line)
     if "error" in startup_report:
-        raise described(startup_report["error"])
+        raise restore_error(startup_report["error"])
 
 
 def _read_first_line(supervisor: subprocess.Popen[bytes]) -> bytes:
@@ -318,14 +318,14 @@ def _stopped_nodes(lab: LabFolder) -> list[dict[str, Any]]:
     for path in sorted(lab.nodes.glob("*/node.json")):
         hsm = ManagedHsm(NodeRecord.read(NodeFolder(path.parent)).place, NodeFolder(path.parent))
         fault_names = [fault.name for fault in active_faults.all() if hsm.place.hsm_id in fault.hsms]
-        nodes.append({**hsm.described(ProcessState.STOPPED), "pss_kib": None, "waiting": 0, "faults": fault_names})
+        nodes.append({**hsm.status_entry(ProcessState.STOPPED), "pss_kib": None, "waiting": 0, "faults": fault_names})
     return nodes
 
 
 def _stopped_hosts(lab: LabFolder, configuration: LabConfiguration | None) -> list[dict[str, Any]]:
     if configuration is None:
         return []
-    return [{**host.described(), "state": "stopped"} for host in client_hosts(lab, configuration.network_plan)]
+    return [{**host.status_entry(), "state": "stopped"} for host in client_hosts(lab, configuration.network_plan)]
 
 
 def _describe_active_faults(lab: LabFolder) -> list[dict[str, Any]]:
@@ -335,7 +335,7 @@ def _describe_active_faults(lab: LabFolder) -> list[dict[str, Any]]:
 
 def _require_supervisor(lab: LabFolder) -> SupervisorClient:
     """Return a client of the supervisor; raise an error if none runs or another hsmctl version started it."""
-    supervisor = find(lab)
+    supervisor = find_supervisor(lab)
     if supervisor is None:
         raise Conflict("the lab is not running", "this command needs its HSMs", "hsmctl lab up")
     if outdated := outdated_lab_error(lab.path):

@@ -155,7 +155,7 @@ class LabConfiguration:
         """The endpoint for AWS clients."""
         return f"http://127.0.0.1:{self.port}"
 
-    def listening(self, port: int) -> Self:
+    def with_port(self, port: int) -> Self:
         """Return a copy of the configuration with this port for the emulated AWS."""
         return replace(self, port=port)
 

@@ -236,7 +236,7 @@ class LabFolder:
         """Return the folder with passwords and keys, one file each."""
         return self.path / "secrets"
 
-    def everything(self) -> tuple[Path, ...]:
+    def managed_paths(self) -> tuple[Path, ...]:
         """Return all files and folders that a lab creates. `lab reset` deletes only these."""
         files = (self.configuration, self.supervisor, self.lock, self.start_lock, self.log, self.context)
         folders = (self.aws, self.pki, self.ca, self.nodes, self.removed, self.backups, self.clones, self.client)

@@ -16,7 +16,7 @@ from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 
-_PATIENCE_SECONDS = 2.0
+_EXIT_WAIT_SECONDS = 2.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -124,9 +124,9 @@ def _end_process(owner: Owner, lock: Path) -> None:
     """End a process, and wait until its lock is free."""
     _send_signal(owner, signal.SIGCONT)
     _send_signal(owner, signal.SIGTERM)
-    if not wait_free(lock, _PATIENCE_SECONDS):
+    if not wait_free(lock, _EXIT_WAIT_SECONDS):
         _send_signal(owner, signal.SIGKILL)
-        wait_free(lock, _PATIENCE_SECONDS)
+        wait_free(lock, _EXIT_WAIT_SECONDS)
 
 
 def _send_signal(owner: Owner, signal_number: int) -> None:

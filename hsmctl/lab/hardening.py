@@ -20,8 +20,8 @@ from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption,
 from cryptography.x509.oid import NameOID
 
 from hsmctl.base.errors import Conflict
-from hsmctl.lab.client.configuration_file import COMPONENTS, ClusterEntry, Installation, read, write
-from hsmctl.lab.client.connection import Disconnected, HsmConnection, Refusal
+from hsmctl.lab.client.configuration_file import COMPONENTS, Installation, SdkClusterEntry, read, write
+from hsmctl.lab.client.connection import Disconnected, HsmConnection, HsmRefusal
 from hsmctl.lab.client.host import EmulatedHost
 from hsmctl.lab.context import HARDENED_ADMINS, admin_key_file, is_hardened
 from hsmctl.lab.folder import LabFolder, write_private
@@ -71,7 +71,9 @@ def harden(
 def _trust_wrapping_keys(lab: LabFolder, hsm: ManagedHsm, admin_password: str) -> None:
     """Mark the secret keys that can wrap as trusted, as the admin does with cloudhsm-cli."""
     ca = lab.ca / "customer-ca.pem"
-    cluster = ClusterEntry(cluster_id=None, addresses=(), ca=ca, certificate=None, key=None, availability_check=False)
+    cluster = SdkClusterEntry(
+        cluster_id=None, addresses=(), ca=ca, certificate=None, key=None, availability_check=False
+    )
     try:
         with closing(HsmConnection(hsm.place.address, PORT, cluster, _CONNECT_SECONDS)) as connection:
             connection.ask("sign in", username="admin", password=admin_password)
@@ -79,7 +81,7 @@ def _trust_wrapping_keys(lab: LabFolder, hsm: ManagedHsm, admin_password: str) -
             for key in keys:
                 if key["attributes"]["class"] == "secret-key" and key["attributes"]["wrap"]:
                     connection.ask("key set", reference=key["reference"], name="trusted", value="true")
-    except (Disconnected, Refusal) as error:
+    except (Disconnected, HsmRefusal) as error:
         why = f"its admin cannot change {hsm.place.hsm_id}: {error}"
         raise Conflict("cannot harden the lab", why, "hsmctl lab reset --yes") from error
 

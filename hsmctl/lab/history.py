@@ -1,9 +1,9 @@
 """Gives a `lab up --demo` lab a day of history: metrics, backups, audit logs and CloudTrail events.
 
-The cluster of such a lab is created while the lab's clock is set back by almost a day. `History.catch_up` then moves
-the clock to the present in jumps, and at each stop plays one event of a normal day: batch jobs create and delete keys,
-CloudHSM takes its daily backup, and an operator copies it. The events are recorded by the same code as live ones. Names
-that end in `_AGE` are seconds before the present.
+The cluster of such a lab is created while the lab's clock is set back by almost a day. `BackdatedHistory.catch_up` then
+moves the clock to the present in jumps, and at each stop plays one event of a normal day: batch jobs create and delete
+keys, CloudHSM takes its daily backup, and an operator copies it. The events are recorded by the same code as live ones.
+Names that end in `_AGE` are seconds before the present.
 """
 
 from __future__ import annotations
@@ -15,10 +15,10 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import asdict
 from functools import partial
 
-from hsmctl.lab.aws.cloudhsm import CloudHsm
+from hsmctl.lab.aws.cloudhsm import CloudHsmService
 from hsmctl.lab.aws.cloudhsm_backup import repeat_backup
 from hsmctl.lab.aws.past_metrics import PastCounts
-from hsmctl.lab.aws.protocol import Answer, Call
+from hsmctl.lab.aws.protocol import AwsRequest, AwsResponse
 from hsmctl.lab.configuration import REGION, LabConfiguration
 from hsmctl.lab.context import OTHER_USER
 from hsmctl.lab.folder import LabFolder, write_private
@@ -60,7 +60,7 @@ class LabClock:
         return time.time() + self.skipped
 
 
-class History:
+class BackdatedHistory:
     """Generates the events of the day between the creation of the cluster and now."""
 
     def __init__(
@@ -70,8 +70,8 @@ class History:
         clock: LabClock,
         fleet: Fleet,
         audit: AuditTrail,
-        service: CloudHsm,
-        answer_request: Callable[[Call], Answer],
+        service: CloudHsmService,
+        answer_request: Callable[[AwsRequest], AwsResponse],
     ) -> None:
         self._lab = lab
         self._access_key_id = configuration.access_key_id
@@ -144,7 +144,7 @@ class History:
 
     def _back_up(self, place: HsmPlace) -> None:
         self._service.run_lab_operation(repeat_backup, {"ClusterId": place.cluster_id})
-        self._audit.backed_up(place)
+        self._audit.log_backup(place)
 
     def _copy_newest_backup(self, cluster_id: str) -> None:
         ready_filter = {"Filters": {"clusterIds": [cluster_id], "states": ["READY"]}}
@@ -153,10 +153,10 @@ class History:
                 "CopyBackupToRegion", {"BackupId": backup["BackupId"], "DestinationRegion": _OTHER_REGION}
             )
 
-    def _call_cloudhsm(self, operation: str, request: Mapping[str, object]) -> Answer:
+    def _call_cloudhsm(self, operation: str, request: Mapping[str, object]) -> AwsResponse:
         """Send a request to the emulated CloudHSM API as the lab's IAM user, so that CloudTrail records it."""
         headers = {"x-amz-target": f"BaldrApiService.{operation}"}
         body = json.dumps(request).encode()
         return self._answer_request(
-            Call(access_key_id=self._access_key_id, region=REGION, service="cloudhsm", headers=headers, body=body)
+            AwsRequest(access_key_id=self._access_key_id, region=REGION, service="cloudhsm", headers=headers, body=body)
         )

@@ -29,7 +29,7 @@ from hsmctl.lab.hsm.provision import outer_certificate
 from hsmctl.lab.network.address_plan import HsmInterface, NetworkPlan, host_name
 from hsmctl.lab.network.topology import healthy_network
 from hsmctl.lab.network.vpc import HSM_PORTS, Document, Row, with_key_store
-from hsmctl.net.rules.explain import Question, explain
+from hsmctl.net.rules.explain import PathQuery, explain
 from hsmctl.net.rules.finding import NetVerdict
 from hsmctl.net.rules.snapshot import Snapshot, read_snapshot
 
@@ -215,5 +215,5 @@ def _is_blocked(snapshot: Snapshot, plan: NetworkPlan, interface: HsmInterface) 
         eni_id=interface.eni_id,
         address=interface.address,
     )
-    question = Question(hsm=hsm, ports=HSM_PORTS[:1], group_id=interface.group_id)
+    question = PathQuery(hsm=hsm, ports=HSM_PORTS[:1], group_id=interface.group_id)
     return any(pair.verdict is NetVerdict.BLOCKED for pair in explain(snapshot, plan.client, question))

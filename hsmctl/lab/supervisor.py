@@ -24,7 +24,7 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from hsmctl import __version__
-from hsmctl.lab.aws.cloudhsm import CloudHsm
+from hsmctl.lab.aws.cloudhsm import CloudHsmService
 from hsmctl.lab.aws.cloudhsm_request import LabSubnet, LabVpc
 from hsmctl.lab.aws.cluster_certificates import create_roots
 from hsmctl.lab.aws.gateway import Gateway, GatewayCredentials, serve
@@ -35,7 +35,7 @@ from hsmctl.lab.aws.kms_state import KmsSurroundings
 from hsmctl.lab.aws.log_search import FilterLogEvents
 from hsmctl.lab.aws.metric_sampler import MetricSampler
 from hsmctl.lab.aws.network_changes import NetworkChanges
-from hsmctl.lab.aws.network_operations import network_gaps
+from hsmctl.lab.aws.network_operations import network_describe_handlers
 from hsmctl.lab.aws.past_metrics import PastMetrics
 from hsmctl.lab.aws.router import Before
 from hsmctl.lab.aws.services import LabData, create_event_history, create_moto, create_router, import_moto_when_idle
@@ -60,7 +60,7 @@ from hsmctl.lab.faults.user import UserFaults
 from hsmctl.lab.faults.zone import ZonedService
 from hsmctl.lab.folder import LabFolder, write_private
 from hsmctl.lab.folder_owner import AlreadyLocked, end_owner, lock_file, still_owned
-from hsmctl.lab.history import History, LabClock
+from hsmctl.lab.history import BackdatedHistory, LabClock
 from hsmctl.lab.hsm.audit_log import AuditTrail
 from hsmctl.lab.hsm.fleet import Fleet
 from hsmctl.lab.lab_network import LabNetwork
@@ -135,12 +135,12 @@ class _Parts:
         self.audit = AuditTrail(lab.audit, self.clock)
         self.fleet = Fleet(lab, configuration.zones, effects, self.audit)
         self.fleet.start_all()
-        self.service = CloudHsm(lab, vpc, self.fleet, self.clock, configuration.options.delay)
+        self.cloudhsm = CloudHsmService(lab, vpc, self.fleet, self.clock, configuration.options.delay)
         self.clients = client_hosts(lab, configuration.network_plan)
         client_groups = tuple(host.plan.client_id("sg") for host in self.clients if not host.plan.topology.on_premises)
         self.workload = Workload(lab, self.fleet, configuration.options)
         self.sampler = MetricSampler(
-            self.service.clusters,
+            self.cloudhsm.clusters,
             self.fleet.counts,
             partial(metric_distortion, active_faults),
             self.clock.present,
@@ -153,34 +153,37 @@ class _Parts:
         )
         self.fleet.on_faulty_clone = self.key_faults.inherit
         sources = LabData(
-            vpc=vpc, cloudhsm=self.service, sampler=self.sampler, audit=self.audit, client_groups=client_groups
+            vpc=vpc, cloudhsm=self.cloudhsm, sampler=self.sampler, audit=self.audit, client_groups=client_groups
         )
-        self.rest = create_moto(lab, configuration.access_key_id, sources, self.clock.present)
-        self.network = LabNetwork(lab, configuration, active_faults, self.service.clusters, self.fleet.running)
-        self.service.find_subnets = lambda *arguments: {
-            **self.rest.subnets(*arguments),
+        self.moto = create_moto(lab, configuration.access_key_id, sources, self.clock.present)
+        self.network = LabNetwork(lab, configuration, active_faults, self.cloudhsm.clusters, self.fleet.running)
+        self.cloudhsm.find_subnets = lambda *arguments: {
+            **self.moto.subnets(*arguments),
             **self.network.subnets(*arguments),
         }
         self.fleet.on_change = self.network.update_hsms
-        self.fleet.on_activated = self.service.activate
-        group_rules = GroupRules(lab.group_rules, REGION, self.rest)
+        self.fleet.on_activated = self.cloudhsm.activate
+        group_rules = GroupRules(lab.group_rules, REGION, self.moto)
         group_rules.on_change = self.network.update_hsms
         group_rules.document = self.network.document
         self.network.added_rules = group_rules.inbound
         self.network.remove_revoked = group_rules.remove_revoked
-        network_changes = NetworkChanges(lab.network_changes, REGION, self.rest, self.network.fault_ids)
+        network_changes = NetworkChanges(lab.network_changes, REGION, self.moto, self.network.fault_ids)
         network_changes.document = self.network.document
         network_changes.on_change = self.network.update_hsms
         self.network.apply_changes = network_changes.apply
         subnet_faults = SubnetFaults(active_faults, configuration.subnets[max(configuration.subnets)])
-        cloudhsm_with_faults = ZonedService(TamperedService(self.service, active_faults), active_faults, self.rest)
-        network_handlers = network_gaps(
-            lambda: subnet_faults.shown_in(self.network.document()), REGION, self.rest, beside=lambda: self.rest.changed
+        cloudhsm_with_faults = ZonedService(TamperedService(self.cloudhsm, active_faults), active_faults, self.moto)
+        network_handlers = network_describe_handlers(
+            lambda: subnet_faults.apply_to_document(self.network.document()),
+            REGION,
+            self.moto,
+            moto_has_state=lambda: self.moto.changed,
         )
         interfaces = ManyInterfaces(network_handlers["ec2", "DescribeNetworkInterfaces"], active_faults)
         router = create_router(
             cloudhsm_with_faults,
-            self.rest,
+            self.moto,
             vpc.account_id,
             configuration.access_key_id,
             AwsFaults(active_faults, REGION).before,
@@ -189,22 +192,24 @@ class _Parts:
                 **network_changes.gaps(),
                 ("ec2", "DescribeVpcEndpointServices"): cloudhsm_with_faults.describe_endpoint_services,
                 ("logs", "FilterLogEvents"): FilterLogEvents(
-                    vpc, self.rest, partial(log_distortion, active_faults), self.clock.present
+                    vpc, self.moto, partial(log_distortion, active_faults), self.clock.present
                 ),
-                ("monitoring", "GetMetricData"): PastMetrics(lab.history, REGION, self.rest, effects.backdated_faults),
+                ("monitoring", "GetMetricData"): PastMetrics(lab.history, REGION, self.moto, effects.backdated_faults),
                 **network_handlers,
                 ("ec2", "DescribeNetworkInterfaces"): interfaces.answer,
             },
-            create_event_history(lab, vpc.account_id, configuration.access_key_id, self.rest, self.clock),
+            create_event_history(lab, vpc.account_id, configuration.access_key_id, self.moto, self.clock),
         )
         kms = self._create_kms(lab, configuration, subnet_faults)
         self.network.key_stores = kms.connected_stores
-        self.create_router = replace(
+        self.router = replace(
             router,
             services={**router.services, "kms": kms},
             before=partial(_delay_then_apply_faults, lab, router.before),
         )
-        self.history = History(lab, configuration, self.clock, self.fleet, self.audit, self.service, router.answer)
+        self.history = BackdatedHistory(
+            lab, configuration, self.clock, self.fleet, self.audit, self.cloudhsm, router.answer
+        )
         self.injector = FaultInjector(
             active=active_faults,
             clock=time.time,
@@ -229,12 +234,12 @@ class _Parts:
             region=REGION,
             clock=time.time,
             delay=configuration.options.delay,
-            clusters=self.service.clusters,
+            clusters=self.cloudhsm.clusters,
             free_addresses=subnet_faults.free_addresses,
             log_in=partial(ClusterSession, lab.aws / "kms-anchor.pem"),
             has_fault=lambda name: bool(subnet_faults.active.of(name)),
         )
-        return EmulatedKms(lab.aws, surroundings, self.rest, beside=lambda: self.rest.changed)
+        return EmulatedKms(lab.aws, surroundings, self.moto, moto_has_state=lambda: self.moto.changed)
 
     def _create_fault_handlers(
         self, lab: LabFolder, active_faults: ActiveFaults, effects: Effects
@@ -243,10 +248,10 @@ class _Parts:
         return {
             Family.PROCESS: ProcessFaults(active=active_faults, effects=effects, fleet=self.fleet),
             Family.SERVICE: ServiceFaults(
-                active=active_faults, run=self.service.run_lab_operation, replace_hsm=self.fleet.replace_hsm
+                active=active_faults, run=self.cloudhsm.run_lab_operation, replace_hsm=self.fleet.replace_hsm
             ),
             Family.KEYS: self.key_faults,
-            Family.BACKUP: BackupFaults(lab=lab, active=active_faults, run=self.service.run_lab_operation),
+            Family.BACKUP: BackupFaults(lab=lab, active=active_faults, run=self.cloudhsm.run_lab_operation),
             Family.REPLICATION: ReplicationFaults(self.fleet.replicator),
             Family.USERS: UserFaults(
                 lab=lab,
@@ -292,7 +297,7 @@ def _serve(
     control = SupervisorCalls(
         lab,
         parts.fleet,
-        parts.service,
+        parts.cloudhsm,
         parts.clients,
         parts.injector,
         parts.workload,
@@ -303,10 +308,10 @@ def _serve(
     credentials = GatewayCredentials(
         access_key_id=configuration.access_key_id, control_token=configuration.control_token
     )
-    handlers = {**control.calls(), "calls": lambda _: dict(parts.create_router.asked), "skip": parts.skip}
-    gateway = Gateway(parts.create_router, credentials, handlers)
+    handlers = {**control.calls(), "calls": lambda _: dict(parts.router.asked), "skip": parts.skip}
+    gateway = Gateway(parts.router, credentials, handlers)
     server = _listen(gateway, configuration.port)
-    configuration = configuration.listening(server.port)
+    configuration = configuration.with_port(server.port)
     configuration.write(lab)
     create_roots(lab.pki, datetime.fromtimestamp(parts.clock(), UTC))
     _install_client_hosts(lab, configuration, parts.clients)
@@ -321,7 +326,7 @@ def _serve(
         write_private(lab.supervisor, json.dumps(process).encode())
         _log.info("the lab is ready at port %d", server.port)
         announce()
-        import_moto_when_idle(parts.rest, lambda: gateway.last_call, stopping)
+        import_moto_when_idle(parts.moto, lambda: gateway.last_call, stopping)
         while still_owned(lock_descriptor, lab.lock) and not stopping.wait(_TICK_SECONDS):
             parts.injector.heal()
             parts.sampler.sample_due()

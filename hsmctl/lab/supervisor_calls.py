@@ -14,7 +14,7 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
 from hsmctl.base.errors import DeviceError, reason
-from hsmctl.lab.aws.cloudhsm import CloudHsm
+from hsmctl.lab.aws.cloudhsm import CloudHsmService
 from hsmctl.lab.aws.gateway import ControlCall
 from hsmctl.lab.aws.metric_sampler import MetricSampler
 from hsmctl.lab.client.host import EmulatedHost, start_hosts
@@ -25,7 +25,7 @@ from hsmctl.lab.faults.fault import new_fault
 from hsmctl.lab.faults.injection import FaultInjector
 from hsmctl.lab.folder import LabFolder, write_private
 from hsmctl.lab.hardening import harden
-from hsmctl.lab.history import History
+from hsmctl.lab.history import BackdatedHistory
 from hsmctl.lab.hsm.fleet import Fleet
 from hsmctl.lab.hsm.managed_hsm import ManagedHsm
 from hsmctl.lab.hsm.program_clone import CloneOrder
@@ -49,11 +49,11 @@ class SupervisorCalls:
         self,
         lab: LabFolder,
         fleet: Fleet,
-        service: CloudHsm,
+        service: CloudHsmService,
         clients: Sequence[EmulatedHost],
         injector: FaultInjector,
         workload: Workload,
-        history: History,
+        history: BackdatedHistory,
         sampler: MetricSampler,
         stopping: threading.Event,
     ) -> None:
@@ -87,14 +87,14 @@ class SupervisorCalls:
         hsms = [hsm for hsm in self._fleet.hsms() if not hsm.folder.removing.exists()]
         with ThreadPoolExecutor(max(1, len(hsms))) as pool:
             nodes = list(pool.map(self._describe_hsm, hsms))
-        hosts = [host.described() for host in self._clients]
+        hosts = [host.status_entry() for host in self._clients]
         return {"nodes": nodes, "client_hosts": hosts, "seconds_behind": self._history.seconds_behind}
 
     def _describe_hsm(self, hsm: ManagedHsm) -> Mapping[str, Any]:
         """Return an HSM's status, with the number of changes not yet replicated to it and its faults."""
         hsm_id = hsm.place.hsm_id
         return {
-            **hsm.described(hsm.observed()),
+            **hsm.status_entry(hsm.probe_state()),
             "waiting": self._fleet.replicator.backlog().get(hsm_id, 0),
             "faults": [fault.name for fault in self._injector.active.all() if hsm_id in fault.hsms],
         }
@@ -176,7 +176,7 @@ class SupervisorCalls:
         password = self._password(CRYPTO_USER)
         if len(f"{CRYPTO_USER}:{password}".encode()) > _LONGEST_PIN:
             password = secrets.token_urlsafe(_PASSWORD_BYTES)
-        return self._fleet.cloner.clone_for(order, f"{CRYPTO_USER}:{password}").described()
+        return self._fleet.cloner.clone_for(order, f"{CRYPTO_USER}:{password}").describe()
 
     def _password(self, user: str) -> str:
         """Return a user's password, and generate it on first use.

@@ -12,7 +12,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any
 
-from hsmctl.base.errors import Unreachable, described, reason
+from hsmctl.base.errors import Unreachable, reason, restore_error
 from hsmctl.lab.folder import LabFolder
 
 _HEALTH_SECONDS = 10.0
@@ -42,11 +42,11 @@ class SupervisorClient:
         except (OSError, http.client.HTTPException, ValueError) as error:
             raise Unreachable("the lab's supervisor did not answer", reason(error), _HINT) from error
         if status != http.client.OK:
-            raise described(answer["error"])
+            raise restore_error(answer["error"])
         return answer
 
 
-def find(lab: LabFolder) -> SupervisorClient | None:
+def find_supervisor(lab: LabFolder) -> SupervisorClient | None:
     """Return a client of the lab's supervisor, or None if none is running.
 
     `supervisor.json` may be stale, so the process on its port must answer with the pid that the file names.

@@ -16,8 +16,8 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
-from hsmctl.lab.client.configuration_file import PORT, ClusterEntry
-from hsmctl.lab.client.connection import Disconnected, HsmConnection, Refusal
+from hsmctl.lab.client.configuration_file import PORT, SdkClusterEntry
+from hsmctl.lab.client.connection import Disconnected, HsmConnection, HsmRefusal
 from hsmctl.lab.configuration import Options
 from hsmctl.lab.context import CRYPTO_USER, OTHER_USER
 from hsmctl.lab.folder import LabFolder
@@ -67,7 +67,7 @@ class Workload:
         if self.is_running or not self.users:
             return
         self.is_running = True
-        cluster = ClusterEntry(
+        cluster = SdkClusterEntry(
             cluster_id=cluster_id, addresses=(), ca=customer_ca, certificate=None, key=None, availability_check=False
         )
         for user in self.users:
@@ -129,7 +129,12 @@ class Application:
     """
 
     def __init__(
-        self, user: str, password: str, cluster: ClusterEntry, addresses: Callable[[], Sequence[str]], copy_time: float
+        self,
+        user: str,
+        password: str,
+        cluster: SdkClusterEntry,
+        addresses: Callable[[], Sequence[str]],
+        copy_time: float,
     ) -> None:
         self._user = user
         self._password = password
@@ -160,7 +165,7 @@ class Application:
             self._create_or_delete_job_key(session.connection)
             session.connection.ask("bench", handle=session.key_handle, seconds=0.001, **_ENCRYPT_ARGUMENTS)
             session.connection.ask("use", key=self._master_key, **_ENCRYPT_ARGUMENTS)
-        except Refusal as refusal:
+        except HsmRefusal as refusal:
             _log.warning("%s: %s refused: %s", self._user, session.connection.host, refusal)
         except Disconnected:
             self._end_session(session.connection.host)
@@ -178,14 +183,14 @@ class Application:
     def _begin_session(self, address: str) -> None:
         try:
             connection = HsmConnection(address, PORT, self._cluster, _CONNECT_SECONDS)
-        except (Disconnected, Refusal):
+        except (Disconnected, HsmRefusal):
             return
         try:
             connection.ask("login", user=self._user, password=self._password, token={"tokens": []})
             self._sessions[address] = _Session(
                 connection, connection.ask("bench-key", kind="aes", size="256")["handle"]
             )
-        except Refusal as refusal:
+        except HsmRefusal as refusal:
             _log.warning("%s gives up on %s: %s", self._user, address, refusal)
             self._refused_by.add(address)
             connection.close()
@@ -229,7 +234,7 @@ class Application:
         for address, session in list(self._sessions.items()):
             try:
                 session.connection.ask("key delete", reference=reference)
-            except Refusal:
+            except HsmRefusal:
                 continue  # this HSM does not have it
             except Disconnected:
                 self._end_session(address)

@@ -20,7 +20,7 @@ from hsmctl.base.clock import SystemClock
 from hsmctl.base.command import Command
 from hsmctl.base.errors import Conflict, Unreachable
 from hsmctl.base.polling import Wait
-from hsmctl.base.text_format import counted
+from hsmctl.base.text_format import pluralize
 from hsmctl.change.operations import Runner
 from hsmctl.change.rules.event import Event, OperationFinished, OperationStarted, StepDone, StepProgress, StepStarted
 from hsmctl.change.rules.operation import StepResults
@@ -88,7 +88,7 @@ class LabRunner(Service):
         yield f"AWS endpoint of the lab: {status.endpoint_url}"
         for node in status.nodes:
             if node.quarantined:
-                yield f"{node.hsm_id} has {counted(node.quarantined, 'unfinished object')} in quarantine"
+                yield f"{node.hsm_id} has {pluralize(node.quarantined, 'unfinished object')} in quarantine"
         if empty:
             return
         connection = self.connection.lab_connection()
@@ -266,7 +266,7 @@ def _plan_lab_cluster(connection: Connection, cluster: Cluster | None, status: L
     )
     all_steps = up_steps(cluster or planned_cluster(connection.account.region, subnets), target)
     steps = tuple(step for step in all_steps if step.action not in _SKIPPED_ACTIONS)
-    return connection.plan("cluster", f"bring up lab with {counted(options.hsms, 'HSM')}", cluster, steps)
+    return connection.plan("cluster", f"bring up lab with {pluralize(options.hsms, 'HSM')}", cluster, steps)
 
 
 def _client_prefixes(connection: Connection, status: LabStatus) -> tuple[str, ...]:

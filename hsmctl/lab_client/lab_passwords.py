@@ -24,7 +24,7 @@ class LabPasswords(Service):
         path = self.connection.settings.lab_home / "secrets" / user
         if not (user.isidentifier() and path.is_file()):
             return None
-        refusals = (login for login in self.connection.breaker.refused() if not login.is_outdated)
+        refusals = (login for login in self.connection.breaker.refused_logins() if not login.is_outdated)
         if any((login.cluster_or_token, login.user.lower()) == (cluster_id, user) for login in refusals):
             return None
         source = Source(SourceKind.FILE, (str(path),))

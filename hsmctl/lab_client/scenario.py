@@ -13,7 +13,7 @@ from typing import Any, assert_never
 
 from hsmctl.base.documents import toml_document
 from hsmctl.base.errors import Conflict, Unreachable, UsageError
-from hsmctl.base.text_format import counted
+from hsmctl.base.text_format import pluralize
 from hsmctl.base.time_limit import end_of_limit
 from hsmctl.connection import Service
 from hsmctl.lab_client.io.lab_program import LabProgram
@@ -148,7 +148,7 @@ class Scenarios(Service):
         """Return the id of the HSM with this number; raise Conflict if the lab has fewer HSMs."""
         nodes = sorted(self._program.status().nodes, key=lambda node: (node.zone, node.hsm_id))
         if not 1 <= number <= len(nodes):
-            hsm_count = counted(len(nodes), "HSM")
+            hsm_count = pluralize(len(nodes), "HSM")
             raise Conflict(f"no HSM {number}", f"the lab has {hsm_count}", f"hsmctl lab up --hsms {number}")
         return nodes[number - 1].hsm_id
 

@@ -61,9 +61,9 @@ class AdmittedHosts(Service):
         collection = self.use(NetCollector).collect_exposure(ends)
         registered = Registered(clients=(), hsms=ends.hsms)
         exposure = find_exposure(collection.snapshot, registered, tuple(PORTS), members_known=True)
-        return self.behind(cluster, exposure, collection, registered)
+        return self.find_in_exposure(cluster, exposure, collection, registered)
 
-    def behind(
+    def find_in_exposure(
         self, cluster: Cluster, exposure: Exposure, collection: Collection, registered: Registered
     ) -> tuple[list[AdmittedHost], list[str]]:
         """Return the unregistered instances among an exposure's sources, and a message for each failed read.
@@ -79,7 +79,7 @@ class AdmittedHosts(Service):
         interfaces += self._find_interfaces_in_ranges(cluster.region, sources, read_failures)
         by_instance: dict[str, tuple[AccessSource, Interface]] = {}
         for source, interface in interfaces:
-            if interface.instance_id and interface.addresses and not registered.has(interface):
+            if interface.instance_id and interface.addresses and not registered.includes_interface(interface):
                 by_instance.setdefault(interface.instance_id, (source, interface))
         details_by_id = (
             self._read_instance_details(cluster.region, tuple(by_instance), read_failures) if by_instance else {}

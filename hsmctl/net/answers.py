@@ -16,7 +16,7 @@ from itertools import groupby
 
 from hsmctl.aws.session import Caller
 from hsmctl.base.evidence import Failed
-from hsmctl.base.fanout import each
+from hsmctl.base.fanout import fan_out
 from hsmctl.base.time_limit import seconds_left
 from hsmctl.connection import Connection
 from hsmctl.net.io.aws_network import AwsNetwork
@@ -90,7 +90,7 @@ class CollectedAnswers:
         self._shared_answers = shared_answers
         self._answers: dict[NetworkQuery, NetworkAnswer | NetworkFailure] = {}
 
-    def settled(self, choose_accounts: ChooseAccounts) -> set[NeededObject]:
+    def fully_requested_objects(self, choose_accounts: ChooseAccounts) -> set[NeededObject]:
         """Return the objects that were requested from every account that is now known to see them."""
         return {
             needed_object
@@ -119,7 +119,7 @@ class CollectedAnswers:
             if query in self._shared_answers:
                 self._answers[query] = self._shared_answers[query]
         open_queries = [query for query in queries if query not in self._answers]
-        for query, outcome in each(open_queries, self._read, clock=self._clock, deadline=self._deadline):
+        for query, outcome in fan_out(open_queries, self._read, clock=self._clock, deadline=self._deadline):
             if isinstance(outcome, Failed):
                 action = ACTIONS.get(query.kind, query.kind)
                 self._answers[query] = NetworkFailure(action=action, why=str(outcome.error), denied=False)
@@ -136,7 +136,7 @@ class CollectedAnswers:
     def _read(self, query: NetworkQuery) -> NetworkAnswer | NetworkFailure:
         """Run one query, or take its result from the request that `ask_ahead` started."""
         if self._account.has_asked(query):
-            return self._account.once(query, partial(self._reader.read, query))
+            return self._account.read_once(query, partial(self._reader.read, query))
         return self._reader.read(query)
 
     def _drop_failed_accounts(self) -> None:
@@ -223,7 +223,7 @@ def ask_ahead(connection: Connection, objects: set[NeededObject]) -> None:
     The responses are cached, so this is only for a command that reads the network once.
     """
     for query in _build_queries(objects, objects, ""):
-        connection.account.ahead(query, partial(connection.use(AwsNetwork).read, query))
+        connection.account.prefetch(query, partial(connection.use(AwsNetwork).read, query))
 
 
 def _build_queries(new_objects: set[NeededObject], needed: set[NeededObject], account: str) -> Iterator[NetworkQuery]:

@@ -17,21 +17,21 @@ from hsmctl.net.collect import NetCollector
 from hsmctl.net.endpoints import Endpoints, without_absent_hsms
 from hsmctl.net.expected_clients import ExpectedClients
 from hsmctl.net.explain import explain, load
-from hsmctl.net.rules.endpoint import Client, named_client
+from hsmctl.net.rules.endpoint import Client, parse_client_source
 from hsmctl.net.rules.finding import NetVerdict, PairResult
-from hsmctl.net.rules.last_path import ClientPath, Way
+from hsmctl.net.rules.last_path import ClientPath, PathToHsm
 from hsmctl.net.rules.locate import planned_hsm
 from hsmctl.net.rules.past_probe import PastProbe, past_probes
 from hsmctl.net.subnet_paths import NOT_ON_THE_WAY
 from hsmctl.state.recall import recall_if_readable
 
-_NO_SOURCE = Way(NetVerdict.UNKNOWN, "it has no source in the context")
+_NO_SOURCE = PathToHsm(NetVerdict.UNKNOWN, "it has no source in the context")
 
 
-class ClientPaths(Service):
+class ClientPathReader(Service):
     """Reads the current network paths from a cluster's clients to its HSMs."""
 
-    def of_cluster(self, cluster: Cluster, new_zones: Collection[str] = ()) -> list[ClientPath]:
+    def read_paths(self, cluster: Cluster, new_zones: Collection[str] = ()) -> list[ClientPath]:
         """Return, for each client of the cluster, whether it can reach each HSM.
 
         Args:
@@ -43,7 +43,7 @@ class ClientPaths(Service):
         targets = (*hsms, *(planned_hsm(zone, subnet_id) for zone, subnet_id in subnets.items()))
         if not entries or not targets:
             return []
-        clients = {entry.name: named_client(entry.source, entry.name) for entry in entries if entry.source}
+        clients = {entry.name: parse_client_source(entry.source, entry.name) for entry in entries if entry.source}
         pairs, unknown_path = self._explain(replace(cluster, hsms=targets), tuple(clients.values()))
         memory = recall_if_readable(self.connection.history, cluster.cluster_id, self.clock.now())
         failed_probes = [probe for probe in past_probes(memory.observations) if probe.verdict is NetVerdict.BLOCKED]
@@ -68,24 +68,24 @@ class ClientPaths(Service):
             )
         return paths
 
-    def _explain(self, cluster: Cluster, clients: tuple[Client, ...]) -> tuple[Sequence[PairResult], Way]:
+    def _explain(self, cluster: Cluster, clients: tuple[Client, ...]) -> tuple[Sequence[PairResult], PathToHsm]:
         """Analyze the network; return the result for each client and HSM, and the value for unknown paths.
 
         That value says why the network could not be read. It has no reason if every read succeeded.
         """
         if not clients:
-            return (), Way(NetVerdict.UNKNOWN)
+            return (), PathToHsm(NetVerdict.UNKNOWN)
         families = tuple(dict.fromkeys(family for client in clients for family in _families(client)))
         try:
             collection = self.use(NetCollector).collect(Endpoints(cluster=cluster, clients=clients, families=families))
         except HsmctlError as error:  # such as refused credentials; a missing permission is listed in `holes` instead
-            return (), Way(NetVerdict.UNKNOWN, str(error), has_failed=True)
+            return (), PathToHsm(NetVerdict.UNKNOWN, str(error), has_failed=True)
         pairs = explain(replace(load(collection.document), families=families, asked=None)).pairs
         unanswered = sorted((hole for hole in collection.holes if hole.region), key=lambda hole: hole.denied)
         if not unanswered:
-            return pairs, Way(NetVerdict.UNKNOWN)
+            return pairs, PathToHsm(NetVerdict.UNKNOWN)
         hole = unanswered[0]
-        return pairs, Way(NetVerdict.UNKNOWN, f"{hole.action}: {hole.why}", has_failed=not hole.denied)
+        return pairs, PathToHsm(NetVerdict.UNKNOWN, f"{hole.action}: {hole.why}", has_failed=not hole.denied)
 
 
 def _families(client: Client) -> tuple[int, ...]:
@@ -98,7 +98,7 @@ def _pairs_of(pairs: Sequence[PairResult], client: Client, hsm_id: str) -> list[
     ]
 
 
-def _summarize_path(pairs: Sequence[PairResult], unknown_path: Way) -> Way:
+def _summarize_path(pairs: Sequence[PairResult], unknown_path: PathToHsm) -> PathToHsm:
     """Combine the results for one client and HSM, one for each address family, into one verdict.
 
     Args:
@@ -107,9 +107,9 @@ def _summarize_path(pairs: Sequence[PairResult], unknown_path: Way) -> Way:
     findings = [finding for pair in pairs for finding in pair.findings]
     for finding in findings:
         if finding.blocks:
-            return Way(NetVerdict.BLOCKED, finding.sentence.removesuffix("."))
+            return PathToHsm(NetVerdict.BLOCKED, finding.sentence.removesuffix("."))
     if all(pair.verdict is not NetVerdict.UNKNOWN for pair in pairs):
-        return Way(NetVerdict.REACHABLE)
+        return PathToHsm(NetVerdict.REACHABLE)
     unknown_reason = next((finding.sentence for finding in findings if finding.decides), "")
     return replace(unknown_path, why=unknown_path.why or unknown_reason.removesuffix("."))
 
@@ -120,5 +120,5 @@ def _why_blocked(pairs: Sequence[PairResult]) -> str:
     return next((finding.sentence.removesuffix(".") for finding in findings if finding.blocks), "")
 
 
-def _path_from_failed_probe(probe: PastProbe) -> Way:
-    return Way(NetVerdict.BLOCKED, f"the last connection test to {probe.hsm_id} failed: {probe.why}")
+def _path_from_failed_probe(probe: PastProbe) -> PathToHsm:
+    return PathToHsm(NetVerdict.BLOCKED, f"the last connection test to {probe.hsm_id} failed: {probe.why}")

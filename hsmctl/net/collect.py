@@ -26,11 +26,11 @@ from hsmctl.host.rules.probe import PORTS
 from hsmctl.net.answers import CollectedAnswers, MissingData, SharedAnswers, ask_ahead
 from hsmctl.net.endpoints import Endpoints
 from hsmctl.net.io.aws_network import AwsNetwork
-from hsmctl.net.needed_objects import AnswersSoFar, client_objects, listed_in_full
+from hsmctl.net.needed_objects import AnswersSoFar, client_objects, fully_listed_groups_and_subnets
 from hsmctl.net.next_queries import needed_objects
-from hsmctl.net.other_accounts import without_incomplete
+from hsmctl.net.other_accounts import drop_incomplete_sections
 from hsmctl.net.query_accounts import QueryAccounts
-from hsmctl.net.rules.endpoint import Client, named_client
+from hsmctl.net.rules.endpoint import Client, parse_client_source
 from hsmctl.net.rules.exposure import Registered, allowed_clients
 from hsmctl.net.rules.snapshot import Snapshot, read_snapshot
 
@@ -122,7 +122,7 @@ class NetCollector(Service):
         """
         for variant in every_variant(self.context):
             with suppress(UsageError):  # `collect` reports a wrong source
-                if clients := [named_client(entry.source) for entry in variant.clients if entry.source]:
+                if clients := [parse_client_source(entry.source) for entry in variant.clients if entry.source]:
                     ask_ahead(self.connection, client_objects(clients, self.account.region))
 
     def collect(
@@ -150,7 +150,7 @@ class NetCollector(Service):
             shared_answers = {}
         answers = CollectedAnswers(self.connection, caller, shared_answers)
         _read_all(answers, ends, self.context)
-        sections, hidden_data = without_incomplete(answers.sections(), answers.requested, caller.account)
+        sections, hidden_data = drop_incomplete_sections(answers.sections(), answers.requested, caller.account)
         times = answers.times() or [self.clock.now()]
         return Collection(
             ends=ends,
@@ -162,7 +162,7 @@ class NetCollector(Service):
             calls=network.calls - calls_before,
             oldest=times[0],
             newest=times[-1],
-            listed=listed_in_full(answers.requested),
+            listed=fully_listed_groups_and_subnets(answers.requested),
         )
 
     def collect_exposure(self, ends: Endpoints, *, port: int = PORTS[0], hsm_id: str | None = None) -> Collection:
@@ -191,11 +191,11 @@ def _read_all(answers: CollectedAnswers, ends: Endpoints, context: Context) -> N
         accounts = QueryAccounts(
             snapshot=snapshot, context=context, client_ids=client_ids, requested=frozenset(answers.requested)
         )
-        fully_requested = answers.settled(accounts.for_object)
+        fully_requested = answers.fully_requested_objects(accounts.choose_accounts)
         needed = needed_objects(ends, AnswersSoFar(snapshot=snapshot, rows=answers.rows, requested=fully_requested))
         if needed <= fully_requested:
             break
-        answers.ask(needed, accounts.for_object)
+        answers.ask(needed, accounts.choose_accounts)
 
 
 def _selected_hsm(cluster: Cluster, hsm_id: str | None) -> Hsm:

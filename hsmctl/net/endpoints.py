@@ -13,7 +13,7 @@ from dataclasses import dataclass, replace
 from hsmctl.aws.cluster import Cluster, Hsm, HsmState
 from hsmctl.net.rules.cidr import TooFragmentedError, split_range
 from hsmctl.net.rules.endpoint import Client, ClientKind, Interface
-from hsmctl.net.rules.members import as_range
+from hsmctl.net.rules.members import resolve_subnet_to_range
 from hsmctl.net.rules.snapshot import Snapshot
 
 
@@ -37,7 +37,7 @@ class Endpoints:
         """The cluster's HSMs, zone by zone."""
         return tuple(sorted(self.cluster.hsms, key=lambda hsm: (hsm.zone, hsm.hsm_id)))
 
-    def own(self, interface: Interface) -> bool:
+    def includes_interface(self, interface: Interface) -> bool:
         """Return whether the interface belongs to one of the HSMs or clients."""
         belongs_to_hsm = any(hsm.eni_id == interface.id for hsm in self.hsms)
         return belongs_to_hsm or any(is_interface_of(client, interface) for client in self.clients)
@@ -63,7 +63,7 @@ def _is_absent(hsm: Hsm) -> bool:
 def is_interface_of(client: Client, interface: Interface) -> bool:
     """Return whether the interface belongs to the client."""
     if client.address is not None:
-        return interface.answers(client.address)
+        return interface.has_address(client.address)
     if client.cidr is not None:
         return interface.address_in(client.cidr) is not None
     return client.name in (interface.id, interface.instance_id, interface.subnet_id, *(interface.group_ids or ()))
@@ -79,7 +79,7 @@ def split_client(client: Client, family: int, snapshot: Snapshot) -> Iterator[Cl
     if members:
         yield from (Client(kind=ClientKind.ENI, name=member.id) for member in members)
         return
-    client = as_range(snapshot, client, family)
+    client = resolve_subnet_to_range(snapshot, client, family)
     address_or_range = client.address or client.cidr
     if address_or_range is not None and address_or_range.family != family:
         return

@@ -23,10 +23,10 @@ class ExpectedClients(Service):
     def entries(self, cluster: Cluster) -> list[ClientEntry]:
         """Return the cluster's registered clients, without those that serve another cluster."""
         entries = self.connection.context_of(cluster).clients
-        foreign = self.foreign(cluster) if entries else {}
+        foreign = self.hosts_of_other_clusters(cluster) if entries else {}
         return [entry for entry in entries if entry.name not in foreign]
 
-    def foreign(self, cluster: Cluster) -> dict[str, str]:
+    def hosts_of_other_clusters(self, cluster: Cluster) -> dict[str, str]:
         """Return the hosts that serve another cluster instead of this one, each with that cluster's id."""
         served_ids = {}
         for host, targets in self._targets_by_host().items():
@@ -36,14 +36,14 @@ class ExpectedClients(Service):
                         served_ids[host] = other.cluster_id
         return served_ids
 
-    def admission(self, cluster: Cluster, host: str) -> tuple[str, str]:
+    def admission_advice(self, cluster: Cluster, host: str) -> tuple[str, str]:
         """Return advice for a host that the cluster's security group does not allow.
 
         The result is a caution and the hsmctl command that allows the host. Either may be empty.
         """
         key = cluster.name if cluster.name in self.context.cluster else cluster.cluster_id
         section = ClusterSection(key)
-        if served_id := self.foreign(cluster).get(host):
+        if served_id := self.hosts_of_other_clusters(cluster).get(host):
             add_command = section.command({"clients": host}, add=True)
             return (
                 f"{host} serves {served_id}. Allow it only if it needs both clusters, and then run: " + add_command,
@@ -81,7 +81,7 @@ class ExpectedClients(Service):
         return self.is_listed_for(cluster, host) or bool(targets & {cluster.cluster_id, *hsm_addresses(cluster)})
 
     def _other_clusters(self, cluster: Cluster) -> list[Cluster]:
-        existing = (other for other in self.account.described() if other.state is not ClusterState.DELETED)
+        existing = (other for other in self.account.describe_clusters() if other.state is not ClusterState.DELETED)
         return [other for other in existing if other.cluster_id != cluster.cluster_id]
 
     def _targets_by_host(self) -> dict[str, frozenset[str]]:

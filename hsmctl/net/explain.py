@@ -16,12 +16,12 @@ from hsmctl.base.errors import ExitCode
 from hsmctl.host.rules.probe import PORTS
 from hsmctl.net.rules.accounts import Accounts
 from hsmctl.net.rules.endpoint import Client, ClientKind
-from hsmctl.net.rules.explain import Question
+from hsmctl.net.rules.explain import PathQuery
 from hsmctl.net.rules.explain import explain as explain_client
 from hsmctl.net.rules.finding import WORST_FIRST, PairResult
-from hsmctl.net.rules.json_row import Row, malformed, row_of
+from hsmctl.net.rules.json_row import Row, malformed_snapshot_error, row_of
 from hsmctl.net.rules.open_paths import OpenPaths
-from hsmctl.net.rules.runnable_fixes import with_runnable_fixes
+from hsmctl.net.rules.runnable_fixes import make_fixes_runnable
 from hsmctl.net.rules.snapshot import Snapshot, read_snapshot
 
 
@@ -81,7 +81,7 @@ def load(document: object) -> Inquiry:
     if not hsms and selected_hsm:
         hsms = (selected_hsm,)
     if not hsms:
-        raise malformed(row.place, "it names no HSM in hsms or hsm")
+        raise malformed_snapshot_error(row.place, "it names no HSM in hsms or hsm")
     snapshot = _read_snapshot(row.row("snapshot"), hsms)
     interfaces = snapshot.interfaces or {}
     subnet_ids = [interfaces[hsm.eni_id].subnet_id for hsm in hsms if hsm.eni_id in interfaces]
@@ -110,10 +110,10 @@ def explain(inquiry: Inquiry) -> NetReport:
     )
     first_client = inquiry.clients[0]
     if inquiry.asked is None:
-        return NetReport(pairs=with_runnable_fixes(inquiry.snapshot, pairs, inquiry.region), asked=None)
+        return NetReport(pairs=make_fixes_runnable(inquiry.snapshot, pairs, inquiry.region), asked=None)
     first_family = _families(first_client, inquiry.families)[0]
     selected_pair = _explain_hsm(inquiry, first_client, inquiry.asked, first_family)[0]
-    all_pairs = with_runnable_fixes(inquiry.snapshot, (*pairs, selected_pair), inquiry.region)
+    all_pairs = make_fixes_runnable(inquiry.snapshot, (*pairs, selected_pair), inquiry.region)
     return NetReport(pairs=all_pairs[:-1], asked=all_pairs[-1])
 
 
@@ -136,7 +136,7 @@ def _region_of(snapshot: Snapshot, subnet_ids: list[str]) -> str:
 def _explain_hsm(
     inquiry: Inquiry, client: Client, hsm: Hsm, family: int, open_paths: OpenPaths | None = None
 ) -> tuple[PairResult, ...]:
-    query = Question(
+    query = PathQuery(
         hsm=hsm,
         ports=inquiry.ports,
         family=family,
@@ -157,7 +157,7 @@ def _read_client(row: Row, platform: str) -> Client:
     """Parse a client: `kind` is a `ClientKind`, and `id` or `addr` identifies the client."""
     kind = row.need("kind")
     if kind not in set(ClientKind):
-        raise malformed(f"{row.place}.kind", f"it must be one of {', '.join(ClientKind)}")
+        raise malformed_snapshot_error(f"{row.place}.kind", f"it must be one of {', '.join(ClientKind)}")
     address = None
     cidr = None
     if kind == ClientKind.IP:
@@ -196,12 +196,12 @@ def _read_hsm(row: Row) -> Hsm:
 def _read_ports(row: Row) -> tuple[int, ...]:
     ports = row.numbers("ports") or (row.number("port") or PORTS[0],)
     if not all(0 < port < 65536 for port in ports):
-        raise malformed(f"{row.place}.port", "it is not a TCP port")
+        raise malformed_snapshot_error(f"{row.place}.port", "it is not a TCP port")
     return ports
 
 
 def _read_family(row: Row) -> int:
     family = row.number("family") or 4
     if family not in (4, 6):
-        raise malformed(f"{row.place}.family", "it must be 4 or 6")
+        raise malformed_snapshot_error(f"{row.place}.family", "it must be 4 or 6")
     return family

@@ -14,7 +14,7 @@ from itertools import chain
 
 from hsmctl.aws.metrics import Sample
 from hsmctl.base.evidence import Failed
-from hsmctl.base.fanout import each
+from hsmctl.base.fanout import fan_out
 from hsmctl.base.time_limit import deadline_for_extras
 from hsmctl.connection import Service
 from hsmctl.net.endpoints import split_client
@@ -105,7 +105,7 @@ class LinkHistories(Service):
         deadline = deadline_for_extras(self.clock)
         by_link = {}
         failures = []
-        for _, outcome in each(list(links_by_account_and_region), read_samples, clock=self.clock, deadline=deadline):
+        for _, outcome in fan_out(list(links_by_account_and_region), read_samples, clock=self.clock, deadline=deadline):
             if isinstance(outcome, Failed):
                 failures.append(str(outcome.error))
                 continue

@@ -57,7 +57,7 @@ class NeededObjects:
         self.all |= objects
         return not all(needed_object in self._answers.requested for needed_object in objects)
 
-    def vpc(self, vpc_id: str, region: str) -> bool:
+    def add_vpc(self, vpc_id: str, region: str) -> bool:
         """Ask for a VPC with its subnets, route tables and network ACLs."""
         if not vpc_id:
             return False
@@ -66,7 +66,7 @@ class NeededObjects:
             any_new |= self.add(kind, region, SelectBy.BY_VPC, vpc_id)
         return any_new
 
-    def members(self, interface: Interface, region: str) -> None:
+    def add_allowed_group_members(self, interface: Interface, region: str) -> None:
         """Ask for the members of each security group that this HSM interface's groups allow."""
         for group_id in interface.group_ids or ():
             group = self._answers.snapshot.groups.get(group_id)
@@ -79,7 +79,7 @@ class NeededObjects:
                     foreign_ids = filter(self._answers.snapshot.accounts.hidden_owner, rule.group_ids)
                     self.add(NetworkKind.SECURITY_GROUPS, region, SelectBy.BY_ID, *foreign_ids)
 
-    def groups(self, interface: Interface, region: str) -> None:
+    def add_security_groups(self, interface: Interface, region: str) -> None:
         """Ask for an interface's security groups, and the prefix lists in their rules for the HSM ports."""
         for group_id in interface.group_ids or ():
             self.add(NetworkKind.SECURITY_GROUPS, region, SelectBy.BY_ID, group_id)
@@ -90,18 +90,18 @@ class NeededObjects:
                 if _concerns_hsm_ports(rule):
                     self.add(NetworkKind.PREFIX_LISTS, region, SelectBy.BY_ID, *rule.unread_lists)
 
-    def transit_gateway(self, gateway_id: str, region: str) -> bool:
+    def add_transit_gateway(self, gateway_id: str, region: str) -> bool:
         """Ask for a transit gateway and its attachments."""
         any_new = self.add(NetworkKind.TRANSIT_GATEWAYS, region, SelectBy.BY_ID, gateway_id)
         any_new |= self.add(NetworkKind.TRANSIT_ATTACHMENTS, region, SelectBy.BY_GATEWAY, gateway_id)
         return any_new | self.add(NetworkKind.VPC_ATTACHMENTS, region, SelectBy.BY_GATEWAY, gateway_id)
 
-    def transit_table(self, table_id: str, region: str) -> bool:
+    def add_transit_route_table(self, table_id: str, region: str) -> bool:
         """Ask for the routes of a transit gateway route table, and the attachments that propagate to it."""
         any_new = self.add(NetworkKind.TRANSIT_ROUTES, region, SelectBy.BY_ID, table_id)
         return any_new | self.add(NetworkKind.TRANSIT_PROPAGATIONS, region, SelectBy.BY_ID, table_id)
 
-    def vpn_gateway_links(self, gateway_id: str, region: str) -> None:
+    def add_vpn_gateway_links(self, gateway_id: str, region: str) -> None:
         """Ask for all links of a virtual private gateway: VPN and Direct Connect can replace each other."""
         self.add(NetworkKind.VPNS, region, SelectBy.BY_GATEWAY, gateway_id)
         self.add(NetworkKind.DX_ASSOCIATIONS, region, SelectBy.BY_GATEWAY, gateway_id)
@@ -111,7 +111,7 @@ class NeededObjects:
         }
         self._add_direct_connect(region, dx_gateway_ids, gateway_id)
 
-    def attachment_links(self, attachment: Attachment, region: str) -> None:
+    def add_attachment_links(self, attachment: Attachment, region: str) -> None:
         """Ask for the links of a transit gateway's attachment to an on-premises network."""
         if attachment.kind == "vpn":
             self.add(NetworkKind.VPNS, region, SelectBy.BY_GATEWAY, attachment.gateway_id)
@@ -161,7 +161,7 @@ def client_objects(clients: Iterable[Client], region: str) -> set[NeededObject]:
     return objects
 
 
-def listed_in_full(requested: Iterable[NeededObject]) -> tuple[str, ...]:
+def fully_listed_groups_and_subnets(requested: Iterable[NeededObject]) -> tuple[str, ...]:
     """Return the security groups and subnets whose interfaces were requested."""
     selections = ((NetworkKind.INTERFACES, SelectBy.BY_GROUP), (NetworkKind.INTERFACES, SelectBy.BY_SUBNET))
     return tuple(sorted({value for kind, _, select_by, value in requested if (kind, select_by) in selections}))

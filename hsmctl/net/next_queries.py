@@ -70,18 +70,18 @@ class _Round:
     def run(self) -> None:
         """Ask for the VPCs and security groups of the clients and HSMs, then follow the paths between them."""
         for vpc_id in (self._ends.cluster.vpc_id, *(client.vpc_id for client in self._ends.clients)):
-            self._needed.vpc(vpc_id, self._region(vpc_id))
+            self._needed.add_vpc(vpc_id, self._region(vpc_id))
         for client in self._ends.clients:
             self._query_members(client)
         for region, row in self._answers.rows(NetworkKind.INTERFACES):
             interface = self._interfaces.get(text(row, "NetworkInterfaceId"))
-            if interface is not None and self._ends.own(interface):
-                self._needed.vpc(text(row, "VpcId"), region)
-                self._needed.groups(interface, region)
+            if interface is not None and self._ends.includes_interface(interface):
+                self._needed.add_vpc(text(row, "VpcId"), region)
+                self._needed.add_security_groups(interface, region)
                 if interface.of_pods:
                     self._query_node(interface, region)
                 if self._ends.members and any(hsm.eni_id == interface.id for hsm in self._ends.hsms):
-                    self._needed.members(interface, region)
+                    self._needed.add_allowed_group_members(interface, region)
         for family in self._ends.families:
             located = [locate_hsm(self._snapshot, hsm, family).endpoint for hsm in self._ends.hsms]
             self._hsms = [endpoint for endpoint in located if endpoint is not None]
@@ -113,11 +113,11 @@ class _Round:
         """Ask for the client's VPC if a peering or a common gateway shows it, even if no route leads there."""
         for attachment in self._snapshot.vpc_attachments or ():
             if attachment.vpc_id == client.vpc_id and self._snapshot.vpc_attachment(attachment.gateway_id, hsm.vpc_id):
-                self._needed.vpc(client.vpc_id, self._region(hsm.vpc_id))
+                self._needed.add_vpc(client.vpc_id, self._region(hsm.vpc_id))
         for peering in (self._snapshot.peerings or {}).values():
             for side in peering.sides:
                 if side.vpc_id == client.vpc_id:
-                    self._needed.vpc(side.vpc_id, side.region or self._ends.region)
+                    self._needed.add_vpc(side.vpc_id, side.region or self._ends.region)
 
     def _search_address(self, vpc_id: str, client: Endpoint) -> None:
         """Ask whether an address that no route leads to is in a connected VPC.
@@ -131,7 +131,7 @@ class _Round:
                 self._follow_attachment_table(vpc_attachment.gateway_id, vpc_attachment.id, client, region)
         for vpc in self._snapshot.vpcs.values():
             if vpc.cidr_of(client.address):
-                self._needed.vpc(vpc.id, vpc.region)
+                self._needed.add_vpc(vpc.id, vpc.region)
 
     def _query_unrouted_vpcs(self, attachment: Attachment, region: str) -> None:
         """Ask for other accounts' VPCs whose routes are not propagated to the attachment's route table."""
@@ -152,7 +152,7 @@ class _Round:
         for subnet in self._snapshot.subnets.values():
             region = self._region(subnet.vpc_id)
             if subnet.id == client.name:
-                self._needed.vpc(subnet.vpc_id, region)
+                self._needed.add_vpc(subnet.vpc_id, region)
             elif client.cidr is not None and not self._ends.members and any(map(client.cidr.overlaps, subnet.cidrs)):
                 self._needed.add(NetworkKind.INTERFACES, region, SelectBy.BY_SUBNET, subnet.id)
 
@@ -166,7 +166,7 @@ class _Round:
         self._needed.add(NetworkKind.INTERFACES, region, SelectBy.BY_INSTANCE, interface.instance_id)
         for other in self._interfaces.values():
             if other.instance_id == interface.instance_id and other.device_index == 0:
-                self._needed.groups(other, region)
+                self._needed.add_security_groups(other, region)
 
     def _follow_translations(self, client: Endpoint, hsm: Endpoint) -> None:
         """Follow the paths of the NAT gateway or node addresses that may replace the client's address."""
@@ -209,7 +209,7 @@ class _Round:
         for route in table.routes:
             for region in self._regions_behind(hsm.vpc_id, route.kind, route.target):
                 self._needed.all |= client_objects([client], region)
-                self._needed.vpc(client.vpc_id, region)
+                self._needed.add_vpc(client.vpc_id, region)
 
     def _query_address_subnet(self, client: Client) -> bool:
         """Ask whether an interface in the address's subnet has a prefix that contains it (EC2, "Prefix delegation")."""
@@ -235,7 +235,7 @@ class _Round:
                 if not far_region:
                     continue
                 if attachment.resource_owner_id != attachment.owner_id:  # its attachments name more accounts
-                    self._needed.transit_gateway(attachment.resource_id, far_region)
+                    self._needed.add_transit_gateway(attachment.resource_id, far_region)
                 yield far_region
 
     def _follow_subnet(self, subnet: Subnet | None, destination: Endpoint) -> bool:
@@ -273,7 +273,7 @@ class _Round:
         for vpc_id in (source_vpc_id, destination_vpc_id):
             self._needed.add(NetworkKind.VPC_ATTACHMENTS, self._region(vpc_id), SelectBy.BY_VPC, vpc_id)
 
-    def _over_peering(self, subnet: Subnet, target: str, destination: Endpoint) -> bool:
+    def _follow_peering(self, subnet: Subnet, target: str, destination: Endpoint) -> bool:
         if self._needed.add(NetworkKind.PEERINGS, self._region(subnet.vpc_id), SelectBy.BY_ID, target):
             return True
         peering = (self._snapshot.peerings or {}).get(target)
@@ -284,18 +284,20 @@ class _Round:
         far_side = peering.far_side(subnet.vpc_id)
         if not any(cidr.holds(destination.address) for cidr in far_side.cidrs):
             return False
-        return self._needed.vpc(far_side.vpc_id, far_side.region) or self._query_region(far_side.region, destination)
+        return self._needed.add_vpc(far_side.vpc_id, far_side.region) or self._query_region(
+            far_side.region, destination
+        )
 
-    def _over_vpn_gateway(self, subnet: Subnet, target: str, destination: Endpoint) -> bool:
+    def _follow_vpn_gateway(self, subnet: Subnet, target: str, destination: Endpoint) -> bool:
         region = self._region(subnet.vpc_id)
         self._needed.add(NetworkKind.VPN_GATEWAYS, region, SelectBy.BY_ID, target)
         if destination.vpc_id:
             self._query_connections(subnet.vpc_id, destination.vpc_id)
         else:
-            self._needed.vpn_gateway_links(target, region)
+            self._needed.add_vpn_gateway_links(target, region)
         return True
 
-    def _through_appliance(self, subnet: Subnet, target: str, destination: Endpoint) -> bool:
+    def _follow_appliance(self, subnet: Subnet, target: str, destination: Endpoint) -> bool:
         select_by = SelectBy.BY_INSTANCE if target.startswith("i-") else SelectBy.BY_ID
         self._needed.add(NetworkKind.INTERFACES, self._region(subnet.vpc_id), select_by, target)
         for interface in self._interfaces.values():
@@ -303,7 +305,7 @@ class _Round:
                 return self._follow_subnet(self._snapshot.subnets.get(interface.subnet_id), destination)
         return True  # the appliance's interface may still be read
 
-    def _through_nat(self, subnet: Subnet, target: str, destination: Endpoint) -> bool:
+    def _follow_nat_gateway(self, subnet: Subnet, target: str, destination: Endpoint) -> bool:
         self._needed.add(NetworkKind.NAT_GATEWAYS, self._region(subnet.vpc_id), SelectBy.BY_ID, target)
         gateway = self._snapshot.nat_gateways.get(target)
         if destination.vpc_id and (gateway is None or gateway.public):
@@ -319,14 +321,14 @@ class _Round:
             self._nat_senders.update(gateway.sender(address, gateway_subnet) for address in gateway.addresses)
         return self._follow_subnet(gateway_subnet, destination)
 
-    def _through_firewall(self, subnet: Subnet, target: str, destination: Endpoint) -> bool:
+    def _follow_firewall(self, subnet: Subnet, target: str, destination: Endpoint) -> bool:
         self._needed.add(NetworkKind.VPC_ENDPOINTS, self._region(subnet.vpc_id), SelectBy.BY_ID, target)
         endpoint = self._snapshot.firewall_endpoints.get(target)
         return endpoint is None or self._follow_subnet(self._snapshot.subnets.get(endpoint.subnet_id), destination)
 
-    def _over_transit_gateway(self, subnet: Subnet, target: str, destination: Endpoint) -> bool:
+    def _follow_transit_gateway(self, subnet: Subnet, target: str, destination: Endpoint) -> bool:
         region = self._region(subnet.vpc_id)
-        if self._needed.transit_gateway(target, region):
+        if self._needed.add_transit_gateway(target, region):
             return True
         attachment = self._snapshot.vpc_attachment(target, subnet.vpc_id)
         return attachment is not None and self._follow_attachment_table(target, attachment.id, destination, region)
@@ -341,7 +343,7 @@ class _Round:
         return self._followed.get(path_key, False)
 
     def _follow_transit_table(self, attachment: Attachment, destination: Endpoint, region: str) -> bool:
-        if self._needed.transit_table(attachment.table_id, region):
+        if self._needed.add_transit_route_table(attachment.table_id, region):
             return True
         list_ids = self._snapshot.missing_transit_lists.get(attachment.table_id, ())
         if self._needed.add(NetworkKind.PREFIX_LISTS, region, SelectBy.BY_ID, *list_ids):
@@ -360,7 +362,7 @@ class _Round:
             for backup in backup_attachments(
                 self._snapshot, attachment.gateway_id, attachment.table_id, route, destination.address
             ):
-                self._needed.attachment_links(backup, region)
+                self._needed.add_attachment_links(backup, region)
         hops = [self._attachment(attachment.gateway_id, attachment_id) for attachment_id, _, _ in route.attachments]
         reached = [self._follow_attachment(hop, destination, region) for hop in hops if hop is not None]
         return any(reached)
@@ -377,7 +379,7 @@ class _Round:
         if hop.kind not in PEERINGS:
             return False
         far_region = self._needed.region_across(hop, region)
-        if not far_region or self._needed.transit_gateway(hop.resource_id, far_region):
+        if not far_region or self._needed.add_transit_gateway(hop.resource_id, far_region):
             return True
         return self._follow_attachment_table(hop.resource_id, hop.id, destination, far_region)
 
@@ -388,7 +390,7 @@ class _Round:
         return hop.resource_id == destination.hidden_vpc
 
     def _follow_into_vpc(self, hop: Attachment, destination: Endpoint, region: str) -> bool:
-        if self._needed.vpc(hop.resource_id, region) or self._query_region(region, destination):
+        if self._needed.add_vpc(hop.resource_id, region) or self._query_region(region, destination):
             return True
         vpc_attachment = self._snapshot.vpc_attachment(hop.gateway_id, hop.resource_id)
         if vpc_attachment is None:
@@ -399,7 +401,7 @@ class _Round:
 
     def _follow_site_attachment(self, hop: Attachment, region: str) -> None:
         """Ask for the links to an on-premises network, and follow the packets that come in through them."""
-        self._needed.attachment_links(hop, region)
+        self._needed.add_attachment_links(hop, region)
         self._follow_to_hsms(hop, region)
 
     def _follow_to_hsms(self, hop: Attachment, region: str) -> None:
@@ -413,10 +415,10 @@ class _Round:
         self._needed.add(NetworkKind.VPC_ATTACHMENTS, region, SelectBy.BY_VPC, vpc_id)
         for vpc_attachment in self._snapshot.vpc_attachments or ():
             if vpc_attachment.vpc_id == vpc_id:
-                self._needed.transit_gateway(vpc_attachment.gateway_id, region)
+                self._needed.add_transit_gateway(vpc_attachment.gateway_id, region)
         for gateway in site_gateways(self._snapshot, vpc_id):
             if not gateway.attachments:
-                self._needed.vpn_gateway_links(gateway.gateway_id, region)
+                self._needed.add_vpn_gateway_links(gateway.gateway_id, region)
             for attachment in gateway.attachments:
                 self._follow_site_attachment(attachment, region)
 
@@ -462,10 +464,10 @@ class _Round:
 
 
 _FOLLOW: dict[TargetKind, Callable[[_Round, Subnet, str, Endpoint], bool]] = {
-    TargetKind.PEERING: _Round._over_peering,
-    TargetKind.TRANSIT_GATEWAY: _Round._over_transit_gateway,
-    TargetKind.VPN_GATEWAY: _Round._over_vpn_gateway,
-    TargetKind.INTERFACE: _Round._through_appliance,
-    TargetKind.NAT: _Round._through_nat,
-    TargetKind.ENDPOINT: _Round._through_firewall,
+    TargetKind.PEERING: _Round._follow_peering,
+    TargetKind.TRANSIT_GATEWAY: _Round._follow_transit_gateway,
+    TargetKind.VPN_GATEWAY: _Round._follow_vpn_gateway,
+    TargetKind.INTERFACE: _Round._follow_appliance,
+    TargetKind.NAT: _Round._follow_nat_gateway,
+    TargetKind.ENDPOINT: _Round._follow_firewall,
 }

@@ -2,8 +2,8 @@
 
 If such a response counted as complete, a working path could look blocked: a gateway would seem detached, an attachment
 would seem to have no route table, and a Direct Connect gateway no virtual interfaces. So `NetCollector` passes the
-snapshot's sections (AWS's rows by resource kind) to `without_incomplete`, which sets incomplete sections to null and
-reports what is missing.
+snapshot's sections (AWS's rows by resource kind) to `drop_incomplete_sections`, which sets incomplete sections to null
+and reports what is missing.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from hsmctl.net.answers import MissingData
 from hsmctl.net.needed_objects import NeededObject, text
 from hsmctl.net.rules.accounts import Accounts
 from hsmctl.net.rules.aws_query import JsonObject, NetworkKind, SelectBy
-from hsmctl.net.rules.hidden_owners import unread_account
+from hsmctl.net.rules.hidden_owners import describe_unread_account
 from hsmctl.net.rules.json_row import row_of
 from hsmctl.net.rules.missing_data import ACTIONS
 
@@ -33,7 +33,7 @@ _WAYPOINTS = {
 """The kinds of resources that a route can lead to, each with the name of its id field."""
 
 
-def without_incomplete(
+def drop_incomplete_sections(
     sections: Sections, requested: Collection[NeededObject], account: str
 ) -> tuple[dict[str, object], tuple[MissingData, ...]]:
     """Return the sections with the incomplete ones set to None, and the data that is missing.
@@ -164,7 +164,7 @@ def _rows(sections: Sections, kind: NetworkKind) -> list[JsonObject]:
 
 
 def _owned_by_unread_account(kind: NetworkKind, values: tuple[str, ...], owner: str, accounts: Accounts) -> MissingData:
-    why = f"it belongs to {unread_account(accounts, owner)}"
+    why = f"it belongs to {describe_unread_account(accounts, owner)}"
     return MissingData(
         kind=kind, region="", values=values, action="sts:AssumeRole", why=why, denied=False, account=owner
     )

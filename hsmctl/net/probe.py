@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.evidence import Failed, Ok, Outcome
-from hsmctl.base.fanout import each
+from hsmctl.base.fanout import fan_out
 from hsmctl.base.settings.clusters import differs_by_cluster
 from hsmctl.connection import Connection, Service
 from hsmctl.host.client_host import ClientHost
@@ -114,7 +114,7 @@ class NetProbes(Service):
         def probe_pair(pair: ProbePair) -> ProbeResult:
             return self._prober(cluster_id).probe(hosts[pair.client].host(), pair.target, deadline)
 
-        return each(_staggered_pairs(tuple(hosts), targets), probe_pair, clock=self.clock, deadline=deadline)
+        return fan_out(_staggered_pairs(tuple(hosts), targets), probe_pair, clock=self.clock, deadline=deadline)
 
     def _probe_by_command(
         self, hosts: Mapping[str, _HostConnection], targets: Sequence[ProbeTarget], cluster_id: str, deadline: float
@@ -127,7 +127,7 @@ class NetProbes(Service):
         def probe_from_client(client: str) -> tuple[ProbeResult, ...]:
             return self._prober(cluster_id).probe_by_command(hosts[client].host(), targets, deadline)
 
-        for client, outcome in each(tuple(hosts), probe_from_client, clock=self.clock, deadline=deadline):
+        for client, outcome in fan_out(tuple(hosts), probe_from_client, clock=self.clock, deadline=deadline):
             for index, target in enumerate(targets):
                 if isinstance(outcome, Failed):
                     yield ProbePair(client, target), outcome

@@ -35,7 +35,7 @@ class QueryAccounts:
     requested: Collection[NeededObject]
     """The objects that earlier rounds requested."""
 
-    def for_object(self, needed: NeededObject) -> set[str]:
+    def choose_accounts(self, needed: NeededObject) -> set[str]:
         """Return the ids of the accounts to query for an object.
 
         The set is empty if the object is known already, or if no accessible account can see it.

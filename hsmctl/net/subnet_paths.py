@@ -16,10 +16,10 @@ from hsmctl.net.collect import NetCollector
 from hsmctl.net.endpoints import Endpoints, without_absent_hsms
 from hsmctl.net.explain import explain, load
 from hsmctl.net.rules.cidr import Cidr
-from hsmctl.net.rules.endpoint import Client, ClientKind, named_client
+from hsmctl.net.rules.endpoint import Client, ClientKind, parse_client_source
 from hsmctl.net.rules.finding import FindingCode, NetFinding, NetSeverity
 from hsmctl.net.rules.locate import locate_client, planned_hsm
-from hsmctl.net.rules.members import as_range
+from hsmctl.net.rules.members import resolve_subnet_to_range
 from hsmctl.net.rules.snapshot import Snapshot
 
 NOT_ON_THE_WAY = (FindingCode.SG_INGRESS_NO_MATCH, FindingCode.SG_REF_NOT_PRESERVED, FindingCode.HSM_NOT_ACTIVE)
@@ -43,7 +43,7 @@ class SubnetPath:
 class SubnetPaths(Service):
     """Reads the current network path from a client to a cluster's subnets."""
 
-    def of_client(self, source: str, cluster: Cluster, new_zones: Collection[str]) -> SubnetPath:
+    def check_client(self, source: str, cluster: Cluster, new_zones: Collection[str]) -> SubnetPath:
         """Check the paths to the cluster's HSMs, and to its subnets in `new_zones`, which are to get an HSM.
 
         Raises UsageError if `source` is none of these.
@@ -51,7 +51,7 @@ class SubnetPaths(Service):
         Args:
             source: The client's AWS id, address or address range.
         """
-        client = named_client(source)
+        client = parse_client_source(source)
         hsms = _present_and_planned_hsms(cluster, new_zones)
         ends = Endpoints(cluster=replace(cluster, hsms=hsms), clients=(client,), families=client.families or (4,))
         inquiry = load(self.use(NetCollector).collect(ends).document)
@@ -74,7 +74,7 @@ def _identify_client(snapshot: Snapshot, client: Client) -> SubnetPath:
     """Return a `SubnetPath` with only the client's addresses and ids filled in."""
     if client.kind is ClientKind.GROUP:
         return SubnetPath(names=(client.name,))
-    client = as_range(snapshot, client, 4)
+    client = resolve_subnet_to_range(snapshot, client, 4)
     if client.cidr is not None:
         return SubnetPath(prefix=client.cidr)
     endpoint = locate_client(snapshot, client, (client.families or (4,))[0], None).endpoint

@@ -39,7 +39,7 @@ class OldPassword(Inputs):
 class ReplacedPasswords(Service):
     """Reads the password changes that the journal has recorded."""
 
-    def of_backup(self, backup: Backup) -> Iterator[str]:
+    def describe_backup_passwords(self, backup: Backup) -> Iterator[str]:
         """Yield sentences that say where the passwords of a backup's users are stored.
 
         There is one for the admin, and one for each user whose password was changed after the backup.

@@ -9,11 +9,11 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Sequence
 
-from hsmctl.aws.iam_policy import PolicyRole, PolicyScope, Statement
+from hsmctl.aws.iam_policy import IamStatement, PolicyRole, PolicyScope
 from hsmctl.base.secret import PENDING_SUFFIX, REPLACED_SUFFIX, Source, SourceKind
 from hsmctl.base.secret_names import without_version
 from hsmctl.base.settings import Context
-from hsmctl.base.settings.clusters import every_variant, filled
+from hsmctl.base.settings.clusters import every_variant, fill_cluster_name
 from hsmctl.host.rules.user import ADMIN_NAME, KMS_USER
 
 _ROLES_READING_ALL = (PolicyRole.PROVISIONER, PolicyRole.KMS, PolicyRole.BREAK_GLASS)
@@ -33,7 +33,7 @@ def password_statements(
     sinks: Sequence[Source] = (),
     crypto_users: Collection[str] = (),
     readable: Sequence[Source] = (),
-) -> Iterator[Statement]:
+) -> Iterator[IamStatement]:
     """Yield the statements that a role needs for the passwords of all of the context's clusters.
 
     Every role except backup reads the passwords of the context's crypto users. A provisioner reads and saves all
@@ -44,7 +44,7 @@ def password_statements(
         crypto_users: Further crypto users whose passwords the role may read.
         readable: Further places that the role may only read.
     """
-    cluster_settings = [filled(variant, "*") for variant in every_variant(context)]
+    cluster_settings = [fill_cluster_name(variant, "*") for variant in every_variant(context)]
     saved_sources = [source for settings in cluster_settings for source in _sources_to_save(role, settings)]
     read_sources = [
         *(source for settings in cluster_settings for source in _sources_to_read(role, settings, crypto_users)),
@@ -73,7 +73,7 @@ def password_statements(
         ("ParametersReplaced", (*_PARAMETER_READ, "ssm:PutParameter"), replaced_arns),
     ):
         if resources:
-            yield Statement(sid=sid, actions=actions, resources=resources)
+            yield IamStatement(sid=sid, actions=actions, resources=resources)
 
 
 def users_of_unknown_role(role: PolicyRole, context: Context) -> set[str]:

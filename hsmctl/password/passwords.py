@@ -20,9 +20,9 @@ from typing import cast
 
 from hsmctl.aws.cluster import Cluster
 from hsmctl.aws.secrets import AwsPassword
-from hsmctl.base.errors import Conflict, UsageError, after_change, explained
+from hsmctl.base.errors import Conflict, UsageError, after_change, file_errors
 from hsmctl.base.password_flaws import is_placeholder
-from hsmctl.base.polling import Wait, until
+from hsmctl.base.polling import Wait, poll_until
 from hsmctl.base.private_files import private_folder
 from hsmctl.base.secret import Prompt, PromptKind, Secret, Source, SourceKind, aws_source
 from hsmctl.base.settings.clusters import PLACEHOLDER, cluster_folder_roots, placeholder_value
@@ -33,7 +33,7 @@ from hsmctl.change.rules.uses import Uses
 from hsmctl.connection import Service
 from hsmctl.host.rules.user import check_password
 from hsmctl.password.io.storage import PasswordStorage, password_storage
-from hsmctl.password.same_place import Location, is_same_place
+from hsmctl.password.same_place import SecretLocation, is_same_place
 
 PASSWORD_LENGTH = 24
 """The length of generated passwords. CloudHSM allows 8 to 32 characters. A password cannot have a colon, because that
@@ -57,16 +57,16 @@ class Passwords(Service):
         The result is empty if the password must be typed.
         """
         if PLACEHOLDER in sink:
-            resolved_cluster = self.account.anywhere(cluster) if isinstance(cluster, str) else cluster
+            resolved_cluster = self.account.find_in_any_region(cluster) if isinstance(cluster, str) else cluster
             sink = sink.replace(PLACEHOLDER, placeholder_value(resolved_cluster.cluster_id, resolved_cluster.name))
         if sink:
             return self.storage(sink, user).word
         return self.place_of(self.connection.context_of(cluster).password_source(user), user)
 
     @property
-    def home(self) -> Location:
+    def home(self) -> SecretLocation:
         """Return the region and account in which the context looks up the name of a secret or a parameter."""
-        return Location(self.context.region, self.context.account_id)
+        return SecretLocation(self.context.region, self.context.account_id)
 
     def place_of(self, source: Source | None, user: str) -> str:
         """Return the place for a source: empty for a prompt, and `FROM_CONTEXT` if it cannot be written to."""
@@ -92,7 +92,7 @@ class Passwords(Service):
             return AwsPassword(self.aws, source, user)
         return password_storage(place)
 
-    def says(self, place: str, user: str) -> str:
+    def describe_place(self, place: str, user: str) -> str:
         """Return a description of a place for plans and messages."""
         if place == FROM_CONTEXT:
             return "the source set in the context"
@@ -106,17 +106,17 @@ class Passwords(Service):
             Denied: it is empty, and belongs to another account.
         """
         if place == FROM_CONTEXT:
-            check_settable(self.saved(place, user, cluster), self.says(place, user))
+            check_settable(self.read_saved(place, user, cluster), self.describe_place(place, user))
             return True
         storage = self.storage(place, user)
         password = storage.read()
         if password is None:
             storage.check_free()
             return False
-        check_settable(password, self.says(place, user))
+        check_settable(password, self.describe_place(place, user))
         return True
 
-    def saved(self, place: str, user: str, cluster: Cluster | str | None) -> Secret:
+    def read_saved(self, place: str, user: str, cluster: Cluster | str | None) -> Secret:
         """Return the password in a place.
 
         Raises:
@@ -133,7 +133,9 @@ class Passwords(Service):
             raise Conflict(storage.says, "the saved password is missing", "find out who moved or deleted it")
         return password
 
-    def provided(self, place: str, user: str, cluster: Cluster | str | None, *, pending: bool = False) -> Wait[Secret]:
+    def obtain_password(
+        self, place: str, user: str, cluster: Cluster | str | None, *, pending: bool = False
+    ) -> Wait[Secret]:
         """Return the password to set: the one in the place, or else a new one, which is saved there first.
 
         Raises UsageError if CloudHSM does not accept the password, or the two typed ones differ.
@@ -143,35 +145,35 @@ class Passwords(Service):
             pending: Whether to use the store beside the place that holds the user's next password during a rotation.
         """
         if not place:
-            return self.typed(user, cluster)
+            return self.prompt_for_new(user, cluster)
         if place == FROM_CONTEXT:
-            password = self.saved(place, user, cluster)
+            password = self.read_saved(place, user, cluster)
         else:
             storage = self.storage(place, user)
             if pending:
                 storage = storage.pending()
             password = storage.read() or (yield from self.save(storage, new_password()))
-        check_settable(password, self.says(place, user))
+        check_settable(password, self.describe_place(place, user))
         return password
 
-    def typed(self, user: str, cluster: Cluster | str | None) -> Secret:
+    def prompt_for_new(self, user: str, cluster: Cluster | str | None) -> Secret:
         """Prompt twice for a new password, and return it.
 
         Raises UsageError if CloudHSM does not accept it, or the two entries differ.
         """
-        password = self.connection.asked(Prompt(PromptKind.NEW_PASSWORD, user), cluster)
+        password = self.connection.secret_for_change(Prompt(PromptKind.NEW_PASSWORD, user), cluster)
         check_password(password.reveal())
         if is_placeholder(password.reveal()):
             why = "it is a placeholder, which hsmctl does not set as a password"
             raise UsageError(f"the new password of {user}", why, "choose a strong password")
-        if self.connection.asked(Prompt(PromptKind.NEW_PASSWORD, user, again=True), cluster) != password:
+        if self.connection.secret_for_change(Prompt(PromptKind.NEW_PASSWORD, user, again=True), cluster) != password:
             raise UsageError(f"the new password of {user}", "the two entries do not match", "try again")
         return password
 
     def new_secrets(self, place: str, user: str, cluster: Cluster | str | None) -> Iterator[StepSecret]:
         """Yield the secret that `obtain_password` would prompt for, so that it can be asked for in advance."""
         if not place:
-            yield StepSecret(read=partial(self.typed, user, cluster), is_new=True)
+            yield StepSecret(read=partial(self.prompt_for_new, user, cluster), is_new=True)
 
     def save(self, storage: PasswordStorage, password: Secret) -> Wait[Secret]:
         """Save a password and read it back.
@@ -184,7 +186,7 @@ class Passwords(Service):
         self._make_cluster_folder(storage.word)
         storage.put(password)
         with after_change(f"{storage.says} was written"):
-            stored_password = yield from self.visible(storage, storage.read)
+            stored_password = yield from self.wait_until_visible(storage, storage.read)
         if stored_password != password:
             raise Conflict(
                 storage.says,
@@ -193,13 +195,13 @@ class Passwords(Service):
             )
         return password
 
-    def visible(self, storage: PasswordStorage, read: Callable[[], Secret | None]) -> Wait[Secret]:
+    def wait_until_visible(self, storage: PasswordStorage, read: Callable[[], Secret | None]) -> Wait[Secret]:
         """Wait until `read` finds a password that was just stored.
 
         Raises:
             Unreachable: the storage does not show it in time.
         """
-        password = yield from until(
+        password = yield from poll_until(
             read,
             lambda password: password is not None,
             lambda _: f"the password is not yet visible in {storage.says}",
@@ -221,12 +223,12 @@ class Passwords(Service):
         for file in place_uses(place).files:
             folder = Path(file).parent
             for root in cluster_folder_roots(self.context):
-                with explained(folder, "created"):
+                with file_errors(folder, "created"):
                     if root.is_dir() and root.resolve() in folder.parents and not folder.exists():
                         private_folder(folder)
 
 
-def _has_set(operation: Operation, place: str, home: Location) -> bool:
+def _has_set(operation: Operation, place: str, home: SecretLocation) -> bool:
     """Return whether a completed step of the operation, other than a wait, has this place as its sink."""
     changes = (record for record in operation.steps if record.step.effect is not Effect.WAIT)
     sinks = (record.step.inputs.get("sink") for record in changes if record.state is StepState.DONE)

@@ -27,14 +27,14 @@ from hsmctl.base.settings.entries import ClusterEntry
 from hsmctl.base.settings.hints import PASSWORD_SOURCE, USER, ClusterSection, config_set_in, password_key, set_token
 from hsmctl.base.settings.loader import config_path, read
 from hsmctl.base.settings.typed import typed_source
-from hsmctl.base.text_format import some
+from hsmctl.base.text_format import list_names
 from hsmctl.change.rules.plan import Precondition
 from hsmctl.connection import Service
 from hsmctl.host.rules.user import KMS_USER, Role
 from hsmctl.password.history import ReplacedPasswords, real_place, source_text
 from hsmctl.password.passwords import FROM_CONTEXT, Passwords
 from hsmctl.password.rules.stored_password import StoredPassword
-from hsmctl.password.same_place import Location, is_same_place
+from hsmctl.password.same_place import SecretLocation, is_same_place
 
 _WITHOUT_USERS = (
     ClusterState.CREATE_IN_PROGRESS,
@@ -101,7 +101,7 @@ class PasswordPlaces(Service):
             return owners
         return sorted(journal_cluster_ids)
 
-    def shared_by_unrelated(self, clusters: Sequence[Cluster]) -> list[SharedPlace]:
+    def find_shared_places(self, clusters: Sequence[Cluster]) -> list[SharedPlace]:
         """Return the places that two of these clusters read, although they are not copies of each other."""
         shared: dict[tuple[str, str], SharedPlace] = {}
         oldest_first = sorted(clusters, key=lambda cluster: str(cluster.created))
@@ -129,7 +129,7 @@ class PasswordPlaces(Service):
             for token in context.tokens:
                 if (token.cluster, token.user.lower()) == (cluster.cluster_id, user):
                     return set_token(token.name, password=place)
-        section = own_section(self.context, cluster, self.account.described)
+        section = own_section(self.context, cluster, self.account.describe_clusters)
         return section.command(self.settings(cluster, section, user, place))
 
     def missing_place_command(self, cluster_id: str, *users: str) -> Command:
@@ -192,7 +192,7 @@ class PasswordPlaces(Service):
             return None if is_only else ClusterSection(cluster_id)
         if cluster_id in self.context.cluster or not cluster_id.startswith(ID_PREFIX):
             return ClusterSection(cluster_id)
-        return own_section(self.context, self.account.anywhere(cluster_id), self.account.described)
+        return own_section(self.context, self.account.find_in_any_region(cluster_id), self.account.describe_clusters)
 
     def settings(self, cluster: Cluster | str, section: ClusterSection | None, user: str, place: str) -> dict[str, str]:
         """Return the settings for a section or the context that make checks and changes read this place."""
@@ -203,12 +203,12 @@ class PasswordPlaces(Service):
 
     def sole_use(self, cluster: Cluster, user: str, place: str) -> Precondition:
         """Return the precondition that no other cluster logs in with a password that is to be replaced."""
-        place_text = self.use(Passwords).says(place, user)
+        place_text = self.use(Passwords).describe_place(place, user)
         readers = [other for other in self._readers_of(cluster, user, place) if self._may_have_user(other, user)]
         why = ""
         fix = ""
         if readers:
-            why = some([reader.cluster_id for reader in readers])
+            why = list_names([reader.cluster_id for reader in readers])
             fix = "copy the password to a place of its own, and name that: " + self.own_place_command(readers[0], user)
             context_names = self._contexts_reading(readers[0], user, place)
             if self.context.name not in context_names:
@@ -229,7 +229,8 @@ class PasswordPlaces(Service):
         """
         for title in self._contexts_elsewhere(user, place):
             yield (
-                f"{title} also reads {self.use(Passwords).says(place, user)}, for another region or account; its"
+                f"{title} also reads {self.use(Passwords).describe_place(place, user)}, "
+                "for another region or account; its"
                 " clusters keep the old password and will refuse the new one. To avoid that, add --sink WHERE"
             )
 
@@ -250,7 +251,7 @@ class PasswordPlaces(Service):
                 if self._is_among(place, _places(context, other)):
                     why = f"the context reads the password of {other or 'a token'} from there"
                     raise Conflict(
-                        f"{passwords.says(place, user)} cannot hold the password of {user}",
+                        f"{passwords.describe_place(place, user)} cannot hold the password of {user}",
                         why,
                         "give --sink another place",
                     )
@@ -263,7 +264,9 @@ class PasswordPlaces(Service):
         """
         if role is Role.ADMIN or cluster.source_backup_id or self._other_clusters(cluster):
             return True
-        return any(self._is_among(place, _places(context, user), Location()) for context in self._other_contexts())
+        return any(
+            self._is_among(place, _places(context, user), SecretLocation()) for context in self._other_contexts()
+        )
 
     def reuse_warnings(self, cluster: Cluster, user: str, place: str) -> Iterator[str]:
         """Yield a warning if a user is about to get a stored password that another cluster has too."""
@@ -273,8 +276,9 @@ class PasswordPlaces(Service):
         owners |= self._clusters_set_from(place) - {cluster.cluster_id}
         if owners:
             yield (
-                f"{user} gets the same password as on {some(sorted(owners))}, from "
-                f"{self.use(Passwords).says(place, user)}; to give each cluster its own, put {{cluster}} in that name"
+                f"{user} gets the same password as on {list_names(sorted(owners))}, from "
+                f"{self.use(Passwords).describe_place(place, user)}; to give each cluster its own, "
+                f"put {{cluster}} in that name"
             )
 
     def _clusters_set_from(self, place: str) -> set[str]:
@@ -288,13 +292,13 @@ class PasswordPlaces(Service):
         """Return "the context NAME" for each context of another region or account that names the place."""
         titles = []
         for context in self._other_contexts():
-            home = Location(context.region, context.account_id)
+            home = SecretLocation(context.region, context.account_id)
             places = {their_place for variant in every_variant(context) for their_place in _places(variant, user)}
             if home.differs_from(self.use(Passwords).home) and self._is_among(place, places, home):
                 titles.append(f"the context {context.name}")
         return titles
 
-    def _is_among(self, place: str, places: set[str], their_home: Location | None = None) -> bool:
+    def _is_among(self, place: str, places: set[str], their_home: SecretLocation | None = None) -> bool:
         """Return whether a place is one of `places`, in any spelling.
 
         Args:
@@ -325,14 +329,14 @@ class PasswordPlaces(Service):
         """
         if context.clusters:
             return cluster.cluster_id in context.clusters
-        if Location(context.region, context.account_id).differs_from(self.use(Passwords).home):
+        if SecretLocation(context.region, context.account_id).differs_from(self.use(Passwords).home):
             return False
         has_same_account = bool(context.account_id) and context.account_id == self.context.account_id
         return has_same_account or context.profile == self.context.profile
 
     def _other_clusters(self, cluster: Cluster) -> list[Cluster]:
         """Return the other clusters of the region that have users."""
-        clusters = self.account.described()
+        clusters = self.account.describe_clusters()
         return [other for other in clusters if other.cluster_id != cluster.cluster_id and _has_users(other)]
 
     def _other_contexts(self) -> list[Context]:

@@ -99,7 +99,7 @@ class PasswordRotation(Service):
         refused_operations = (operation for operation in operations if operation.state is OperationState.REFUSED)
         return all(operation.found.get(FINGERPRINT) != fingerprint(password) for operation in refused_operations)
 
-    def setting_of_pending(self, storage: PasswordStorage) -> StepRecord | None:
+    def find_step_that_set_pending(self, storage: PasswordStorage) -> StepRecord | None:
         """Return the step that has, or may have, set the pending password on the HSMs.
 
         Return None if there is no such step, or if that password is already the current one too.
@@ -128,7 +128,7 @@ class PasswordRotation(Service):
             fix = "check that the stored password works: " + Command("sync check", cluster=SAME_CLUSTER)
             raise OperationFailed(storage.says, why, fix)
 
-    def staged(self, storage: PasswordStorage, expected_fingerprint: str, copy_suffix: str) -> Wait[Secret]:
+    def read_staged(self, storage: PasswordStorage, expected_fingerprint: str, copy_suffix: str) -> Wait[Secret]:
         """Return the password with this fingerprint, whether it is still pending or already in place.
 
         Raises Conflict if another password is pending.
@@ -148,7 +148,7 @@ class PasswordRotation(Service):
             return None
 
         try:
-            return (yield from self.use(Passwords).visible(pending, read_own))
+            return (yield from self.use(Passwords).wait_until_visible(pending, read_own))
         except Unreachable as error:
             if pending.read() is None:
                 fix = "resume it later; if the password was changed elsewhere, abandon the operation"
@@ -172,7 +172,7 @@ class PasswordRotation(Service):
                 return password
             return None
 
-        yield from self.use(Passwords).visible(storage, read_new)
+        yield from self.use(Passwords).wait_until_visible(storage, read_new)
 
 
 def allowed_suffix(storage: PasswordStorage, suffix: str) -> str:

@@ -18,19 +18,19 @@ _RANDOM_END = re.compile(r"-[A-Za-z0-9]{6}$")
 
 
 @dataclass(frozen=True, slots=True)
-class Location:
+class SecretLocation:
     """The region and account where a secret is, or where a name is looked up. None means unknown."""
 
     region: str | None = None
     account: str | None = None
 
-    def differs_from(self, other: Location) -> bool:
+    def differs_from(self, other: SecretLocation) -> bool:
         """Return whether the two locations are known to differ."""
         pairs = ((self.region, other.region), (self.account, other.account))
         return any(ours and theirs and ours != theirs for ours, theirs in pairs)
 
 
-def is_same_place(first: str, first_home: Location, second: str, second_home: Location) -> bool:
+def is_same_place(first: str, first_home: SecretLocation, second: str, second_home: SecretLocation) -> bool:
     """Return whether two places are the same; an unknown region or account matches any.
 
     Args:
@@ -54,12 +54,12 @@ def _json_field(source: Source) -> str:
     return source.json_field or "password"
 
 
-def _resolve(source: Source, home: Location) -> tuple[Location, tuple[str, ...]]:
+def _resolve(source: Source, home: SecretLocation) -> tuple[SecretLocation, tuple[str, ...]]:
     """Return where a source is, and the names that it may have there; the name as written comes first."""
     location = home
     name = source.aws_name
     if arn := _ARN.fullmatch(name):
-        location = Location(arn["region"], arn["account"])
+        location = SecretLocation(arn["region"], arn["account"])
         name = arn["name"]
     if source.kind is not SourceKind.SECRETS_MANAGER:
         return location, (name.removeprefix("/"),)

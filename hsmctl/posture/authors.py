@@ -68,7 +68,7 @@ class ChangeAuthors(Service):
         authors: dict[str, str] = {}
         for name in [change.name for change in changes if change.kind == ObjectKind.PRINCIPAL][:_MOST_PRINCIPALS]:
             try:
-                events = self.use(iam_trail).of_resource(name.partition("/")[2], since, until).events
+                events = self.use(iam_trail).resource_events(name.partition("/")[2], since, until).events
             except HsmctlError as error:
                 return authors, (f"events of IAM: {error}",)
             authors[name] = _join_callers(

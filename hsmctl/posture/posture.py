@@ -18,12 +18,12 @@ from hsmctl.aws.cluster import Backup, BackupState, Cluster
 from hsmctl.base.command import Command
 from hsmctl.base.errors import Conflict, Denied
 from hsmctl.base.evidence import Ok, Outcome
-from hsmctl.base.fanout import each
+from hsmctl.base.fanout import fan_out
 from hsmctl.base.settings import ContextKind
 from hsmctl.base.settings.hints import set_client, set_token_cluster
 from hsmctl.base.text_format import printable
 from hsmctl.base.time_limit import deadline_for_extras, seconds_left
-from hsmctl.cluster.audit_logs import MEDIUM_LOG, AuditLogs, LogRequest, shortly_before
+from hsmctl.cluster.audit_logs import MEDIUM_LOG, AuditLogs, LogRequest, reading_deadline
 from hsmctl.cluster.backups import Backups
 from hsmctl.cluster.io.audit_log import AwsAuditLog
 from hsmctl.cluster.io.backups import AwsBackups
@@ -32,7 +32,7 @@ from hsmctl.cluster.io.customer_ca import FileCustomerCa
 from hsmctl.cluster.rules.backup import shared_with
 from hsmctl.cluster.rules.hsm_log import HsmLog
 from hsmctl.cluster.rules.log_search import FAILED_LOGINS
-from hsmctl.cluster.rules.past_drills import failure_of
+from hsmctl.cluster.rules.past_drills import last_drill_if_failed
 from hsmctl.connection import Service
 from hsmctl.host.rules.probe import PORTS
 from hsmctl.host.rules.user import HsmUser
@@ -42,13 +42,13 @@ from hsmctl.key.rules.lint import LintOptions, LintResult
 from hsmctl.net.admitted_hosts import AdmittedHost, AdmittedHosts
 from hsmctl.net.collect import NetCollector
 from hsmctl.net.endpoints import Endpoints, without_absent_hsms
-from hsmctl.net.rules.endpoint import named_client
+from hsmctl.net.rules.endpoint import parse_client_source
 from hsmctl.net.rules.exposure import Registered, find_exposure
-from hsmctl.posture.io.batches import in_batches
+from hsmctl.posture.io.batches import read_in_batches
 from hsmctl.posture.io.iam import AwsAccountAccess
 from hsmctl.posture.io.records import AwsAccountRecords
 from hsmctl.posture.io.vpc_settings import AwsVpcSettings
-from hsmctl.posture.rules.backup_rules import newest_first, pending_early
+from hsmctl.posture.rules.backup_rules import backups_deleted_early, newest_first
 from hsmctl.posture.rules.facts import (
     KEY_COVERAGE,
     AccountFacts,
@@ -175,7 +175,7 @@ class PostureChecks(Service):
             Conflict: a named cluster does not exist.
         """
         deadline = self.clock.monotonic() + options.seconds
-        statuses = self.use(StatusChecks).look(
+        statuses = self.use(StatusChecks).read_statuses(
             StatusOptions(ids=options.ids, seconds=options.seconds * _SHARE_FOR_STATUS)
         )
         if not options.ids:
@@ -233,7 +233,7 @@ class PostureChecks(Service):
             if fact in needed
         ]
         outcomes: dict[str, dict[str, Outcome[Any]]] = {scope: {} for scope in readers}
-        for query, outcome in each(queries, lambda query: query.read(), clock=self.clock, deadline=deadline):
+        for query, outcome in fan_out(queries, lambda query: query.read(), clock=self.clock, deadline=deadline):
             outcomes[query.about][query.fact] = outcome
         return outcomes
 
@@ -252,7 +252,7 @@ class PostureChecks(Service):
             "copies": self.copies_elsewhere,
             "stores": self.connection.key_stores.all,
             "watches": records.watches,
-            "backups": self.use(Backups).usable,
+            "backups": self.use(Backups).usable_backups,
             "subnets": vpcs.subnets,
             "flow_logs": vpcs.flow_logs,
             "api_endpoints": vpcs.api_endpoints,
@@ -266,7 +266,7 @@ class PostureChecks(Service):
             "policies": lambda: self._read_policies(cluster, with_keys=KEY_COVERAGE in needed),
             "network": lambda: self._network_access(cluster),
             "sharing": lambda: self._read_sharing(cluster),
-            "customer_ca": lambda: self.use(FileCustomerCa).located(cluster),
+            "customer_ca": lambda: self.use(FileCustomerCa).verify_and_describe(cluster),
             "weak_hash": lambda: CertificateChecker().weak_hash(cluster.certificates.cluster or ""),
             "audit_log": lambda: self.use(AwsAccountRecords).audit_log(cluster.cluster_id),
             "keys": lambda: self._check_keys(cluster, deadline),
@@ -296,7 +296,7 @@ class PostureChecks(Service):
         request = LogRequest(
             cluster_id=cluster_id, since=since, until=now, whole_up_to=MEDIUM_LOG, searches=(FAILED_LOGINS,)
         )
-        logs = self.use(AuditLogs).read(request, hsm_ids, shortly_before(deadline, self.clock))
+        logs = self.use(AuditLogs).read(request, hsm_ids, reading_deadline(deadline, self.clock))
         errors = [log.error for log in logs.values() if log.error]
         if errors and not any(log.entries for log in logs.values()):
             raise errors[0]
@@ -315,11 +315,11 @@ class PostureChecks(Service):
         """Read the resource policy of each ready backup of the cluster, to find out with whom it is shared."""
         backups = self.plane.backups(cluster.cluster_id)
         ready = [backup for backup in newest_first(backups, cluster, BackupState.READY) if backup.arn]
-        policies = in_batches(self.connection, [backup.arn for backup in ready], self.use(AwsBackups).policy)
+        policies = read_in_batches(self.connection, [backup.arn for backup in ready], self.use(AwsBackups).policy)
         accounts = {backup.backup_id: shared_with(policy) for backup, policy in zip(ready, policies, strict=True)}
         marked = (
             *(backup for backup in ready if backup.never_expires),
-            *pending_early(backups, cluster, self.clock.now()),
+            *backups_deleted_early(backups, cluster, self.clock.now()),
         )
         return BackupSharing(accounts=accounts, marked=marked)
 
@@ -331,7 +331,7 @@ class PostureChecks(Service):
         unread: dict[str, str] = {}
         read_regions = list[str]()
         denied = list[str]()
-        for region, outcome in each(
+        for region, outcome in fan_out(
             other_regions,
             lambda region: self.aws.plane_in(region, 1).backups(),
             clock=self.clock,
@@ -345,7 +345,7 @@ class PostureChecks(Service):
             else:
                 unread[region] = str(outcome.error)
         drills = self.use(Backups).drills()
-        failed = tuple(backup for backup in copies if failure_of(backup, drills))
+        failed = tuple(backup for backup in copies if last_drill_if_failed(backup, drills))
         return BackupCopies(
             copies=tuple(copies), unread=unread, regions=tuple(read_regions), denied=tuple(denied), failed=failed
         )
@@ -353,7 +353,7 @@ class PostureChecks(Service):
     def _network_access(self, cluster: Cluster) -> NetworkAccess:
         """Find out who can reach a cluster's HSMs, besides the registered clients."""
         entries = self.connection.context_of(cluster).clients
-        clients = tuple(named_client(entry.source, entry.name) for entry in entries if entry.source)
+        clients = tuple(parse_client_source(entry.source, entry.name) for entry in entries if entry.source)
         families = dict.fromkeys(family for client in clients for family in client.families or (4,))
         endpoints = Endpoints(cluster=without_absent_hsms(cluster), clients=clients, families=tuple(families) or (4,))
         collection = self.use(NetCollector).collect_exposure(endpoints)
@@ -361,7 +361,7 @@ class PostureChecks(Service):
         registered = Registered(clients=endpoints.clients, hsms=endpoints.hsms)
         exposure = find_exposure(snapshot, registered, tuple(PORTS), members_known=True)
         addresses = Registered(clients=endpoints.clients, hsms=()).prefixes(snapshot)
-        hosts, _ = self.use(AdmittedHosts).behind(cluster, exposure, collection, registered)
+        hosts, _ = self.use(AdmittedHosts).find_in_exposure(cluster, exposure, collection, registered)
         return NetworkAccess(
             exposure=exposure, snapshot=snapshot, clients=addresses, hosts=tuple(self._with_registrations(hosts))
         )

@@ -23,7 +23,7 @@ from hsmctl.cluster.rules.safety_checks import existing_hsms
 from hsmctl.connection import Service
 from hsmctl.password.places import PasswordPlaces
 from hsmctl.recovery.io.account import AwsRecoveryAccount
-from hsmctl.recovery.rules.capacity import LEAST_DAYS, Days, LimitUse, by_day, measured
+from hsmctl.recovery.rules.capacity import LEAST_DAYS, Days, LimitUse, add_measurement, by_day
 from hsmctl.recovery.rules.finding import MORE_QUOTA, OK, UNKNOWN, WARN
 from hsmctl.recovery.timed_reads import TimedReads
 from hsmctl.state.remember import remember
@@ -67,7 +67,7 @@ class Capacities(Service):
                 "HSMs",
                 HSMS,
                 "use a second cluster",
-                lambda measured_cluster, base: measured(base, len(existing_hsms(measured_cluster))),
+                lambda measured_cluster, base: add_measurement(base, len(existing_hsms(measured_cluster))),
             ),
             ("HSMs in the region", DOCUMENTED_HSMS, MORE_QUOTA, self._measure_region_hsms),
             ("clusters in the region", DOCUMENTED_CLUSTERS, MORE_QUOTA, self._measure_region_clusters),
@@ -81,14 +81,16 @@ class Capacities(Service):
             checks = self.connection.history.checks(cluster.cluster_id, self.clock.now() - _HISTORY_WINDOW)
             checked_days = by_day(Sample(check.at, check.keys) for check in checks if check.keys)
             if len(checked_days) > len(days):
-                return measured(replace(limit, note="history of the keys that sync check saw"), used, checked_days)
-        return measured(limit, used, days)
+                return add_measurement(
+                    replace(limit, note="history of the keys that sync check saw"), used, checked_days
+                )
+        return add_measurement(limit, used, days)
 
     def _measure_users(self, cluster: Cluster, limit: LimitUse) -> LimitUse:
-        return measured(limit, *self._read_metric(cluster, USER_METRIC, lambda free: limit.limit - free))
+        return add_measurement(limit, *self._read_metric(cluster, USER_METRIC, lambda free: limit.limit - free))
 
     def _measure_sessions(self, cluster: Cluster, limit: LimitUse) -> LimitUse:
-        return measured(limit, *self._read_metric(cluster, "HsmSessionCount"))
+        return add_measurement(limit, *self._read_metric(cluster, "HsmSessionCount"))
 
     def _read_metric(self, cluster: Cluster, name: str, to_used: Callable[[float], float] = float) -> tuple[int, Days]:
         """Read a CloudWatch metric, and return its current value and its daily maximum on the fullest HSM.
@@ -116,7 +118,9 @@ class Capacities(Service):
         unknown.
         """
         total, _ = self._read_metric(cluster, KEY_METRIC)
-        upper_bound = measured(replace(limit, note="at most this many; the count includes symmetric keys"), total)
+        upper_bound = add_measurement(
+            replace(limit, note="at most this many; the count includes symmetric keys"), total
+        )
         if upper_bound.level is OK:
             return upper_bound
         stored_checks = self.use(EvidenceChecks).recall(cluster)
@@ -142,8 +146,8 @@ class Capacities(Service):
             note = listing.scope.line
         elif count.unlisted:
             note = f"lower bound ({count.unlisted:,} keys are not visible)"
-        use = measured(replace(limit, note=note), count.listed)
-        if use.level is OK and measured(limit, count.listed + count.unlisted).level is not OK:
+        use = add_measurement(replace(limit, note=note), count.listed)
+        if use.level is OK and add_measurement(limit, count.listed + count.unlisted).level is not OK:
             return replace(use, level=UNKNOWN, fix=listing.scope.fix or use.fix)
         return use
 
@@ -159,7 +163,7 @@ class Capacities(Service):
 def _judge_quota(limit: LimitUse, used: int, quota: Quota) -> LimitUse:
     """Judge the use of a quota. A full one is only a warning: it stops nothing that runs, and can be raised."""
     note = "AWS default; could not read the account's quota" if quota.documented else ""
-    use = measured(replace(limit, limit=quota.value, note=note), used)
+    use = add_measurement(replace(limit, limit=quota.value, note=note), used)
     if use.level is OK:
         return use
     return replace(use, level=UNKNOWN if quota.documented else WARN)

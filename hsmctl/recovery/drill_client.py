@@ -18,18 +18,18 @@ from datetime import datetime
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict, HsmctlError, Unreachable
-from hsmctl.base.fanout import within
+from hsmctl.base.fanout import run_within
 from hsmctl.base.settings.hints import ADDRESS, set_client
-from hsmctl.base.text_format import counted
+from hsmctl.base.text_format import pluralize
 from hsmctl.cluster.audit_logs import MEDIUM_LOG, AuditLogs, LogRequest
 from hsmctl.cluster.io.audit_log import AwsAuditLog
 from hsmctl.cluster.io.security_groups import AwsClusterGroups
 from hsmctl.cluster.rules.audit_log import CREATES, TOMBSTONE
-from hsmctl.cluster.rules.log_search import searches_for
+from hsmctl.cluster.rules.log_search import key_and_user_searches
 from hsmctl.connection import Service
 from hsmctl.host.io.cli_console import CliConsole
 from hsmctl.host.rules.client_check import ClientState, ConfiguredCluster
-from hsmctl.net.rules.endpoint import named_client
+from hsmctl.net.rules.endpoint import parse_client_source
 from hsmctl.recovery.io.drill_hosts import HostDrillFiles
 from hsmctl.recovery.rules.drill import RestoredContents
 from hsmctl.recovery.rules.drill_steps import DrillClient
@@ -50,7 +50,7 @@ class DrillReader(Service):
             host: The operator's choice; None for the first host that serves the source cluster.
             group: The source cluster's security group if the temporary cluster is in the same VPC, and otherwise empty.
         """
-        state = self.connection.clients.look(host or self.connection.console.serving_host(source))
+        state = self.connection.clients.inspect(host or self.connection.console.serving_host(source))
         _source_cluster_index(state, source)
         own_file = self.use(HostDrillFiles).takes_own_file(state.host)
         if not own_file:
@@ -94,7 +94,7 @@ class DrillReader(Service):
 
         if manifest.taken_at <= backup_at:
             with suppress(HsmctlError):  # without it the logs decide, or the verdict is unknown
-                today = within(read_today, host, clock=self.clock)
+                today = run_within(read_today, host, clock=self.clock)
                 evidence = replace(evidence, today=(*today.users, *today.keys))
         return evidence
 
@@ -106,13 +106,15 @@ class DrillReader(Service):
             hsm_ids = [stream for stream in self.use(AwsAuditLog).streams(cluster_id, since) if stream != cluster_id]
         except HsmctlError as error:
             return InterimEvidence(log_failure=str(error))
-        searches = searches_for(map(handle_of, references))
+        searches = key_and_user_searches(map(handle_of, references))
         request = LogRequest(cluster_id=cluster_id, since=since, until=until, whole_up_to=MEDIUM_LOG, searches=searches)
         logs = self.use(AuditLogs).read(request, hsm_ids)
         return InterimEvidence(
             logs={hsm_id: log.entries for hsm_id, log in logs.items()},
             log_failure=next((log.doubt for log in logs.values() if log.doubt), ""),
-            left_out=frozenset(opcode for log in logs.values() for opcode in log.left_out_of({*CREATES, TOMBSTONE})),
+            left_out=frozenset(
+                opcode for log in logs.values() for opcode in log.left_out_opcodes({*CREATES, TOMBSTONE})
+            ),
         )
 
     def unconfigure(self, host: str, cluster_id: str, *, own_file: bool) -> None:
@@ -121,14 +123,14 @@ class DrillReader(Service):
             self.use(HostDrillFiles).remove(host, cluster_id)
         elif any(
             configured.cluster_id == cluster_id
-            for configured in _configured_clusters(self.connection.clients.look(host))
+            for configured in _configured_clusters(self.connection.clients.inspect(host))
         ):
             self.connection.clients.configure(host, "cli", ["remove-cluster", "--cluster-id", cluster_id])
 
     def _configure(self, host: str, cluster: Cluster, source: str, *, own_file: bool) -> str:
         """Configure cloudhsm-cli for the temporary cluster; return the path of its separate file, or else ""."""
         self.unconfigure(host, cluster.cluster_id, own_file=own_file)
-        state = self.connection.clients.look(host)
+        state = self.connection.clients.inspect(host)
         index = _source_cluster_index(state, source)
         if own_file:
             return self.use(HostDrillFiles).write(host, cluster, index)
@@ -143,7 +145,7 @@ class DrillReader(Service):
         users = console.users()
         listings = self.use(KeyListings)
         logins = listings.logins(manifest.cluster_id, users, may_prompt=True, only=manifest.listed_by)
-        listing = listings.through(console, logins)
+        listing = listings.list_on_console(console, logins)
         reasons = {other.user: other.why for other in listing.unlisted}
         unread = {
             user: reasons.get(user, "the backup does not have this user")
@@ -168,7 +170,7 @@ class DrillReader(Service):
 
     def _resolve_prefixes(self, source: str, host: str) -> tuple[str, ...]:
         """Resolve a client's `source` (an AWS resource id, address or CIDR) to CIDR blocks; none for IPv6."""
-        client = named_client(source, host)
+        client = parse_client_source(source, host)
         if source.startswith(("sg-", "subnet-")):
             origins = self.use(AwsClusterGroups).origins(self.account.region, source)
             return tuple(dict.fromkeys(origin.prefix for origin in origins))
@@ -236,4 +238,4 @@ def _check_connected(console: CliConsole, cluster: Cluster) -> None:
     except HsmctlError as error:
         raise Unreachable(what, str(error), hint) from error
     if connected != len(cluster.active_hsms):
-        raise Unreachable(what, f"it reports {counted(connected, 'HSM')}, not {len(cluster.active_hsms)}", hint)
+        raise Unreachable(what, f"it reports {pluralize(connected, 'HSM')}, not {len(cluster.active_hsms)}", hint)

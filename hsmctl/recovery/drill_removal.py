@@ -16,7 +16,7 @@ from hsmctl.aws.cluster import BackupState, Cluster, ClusterState, HsmState
 from hsmctl.aws.errors import CloudHsmRefusal
 from hsmctl.base.command import Blank, Command
 from hsmctl.base.errors import Conflict, Unreachable, after_change
-from hsmctl.base.polling import Wait, until
+from hsmctl.base.polling import Wait, poll_until
 from hsmctl.change.operations import Runner
 from hsmctl.change.rules.interlock import SafetyCheck
 from hsmctl.change.rules.operation import StepResults
@@ -55,7 +55,7 @@ class DrillRemoval(Service):
     def _repeat_until_done(self, attempt: Attempt, step: Step, earlier_results: StepResults) -> Wait[StepResults]:
         """Repeat an attempt until nothing is left, for up to an hour."""
         try_once = partial(_run_attempt, attempt, DrillInputs.of(step.inputs), earlier_results["cluster_id"])
-        waiting = until(
+        waiting = poll_until(
             try_once,
             lambda remaining: not remaining,
             str,

@@ -21,9 +21,9 @@ from hsmctl.access.mtls_guard import MtlsGuard
 from hsmctl.aws.cluster import Backup, Cluster
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict, HsmctlError
-from hsmctl.base.polling import Wait, until
+from hsmctl.base.polling import Wait, poll_until
 from hsmctl.base.settings.hints import SET_PRICE
-from hsmctl.base.text_format import counted, instant, lasting
+from hsmctl.base.text_format import elapsed_text, instant, pluralize
 from hsmctl.change.operations import Playbook, Runner
 from hsmctl.change.rules.interlock import SafetyCheck
 from hsmctl.change.rules.operation import Operation, OperationFailed, StepResults
@@ -39,7 +39,7 @@ from hsmctl.cluster.playbook import ClusterSteps
 from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.cluster.rules.cluster_steps import NewCluster
 from hsmctl.cluster.rules.creation_checks import HSM_TYPE, RETENTION_DAYS, ClusterSubnet
-from hsmctl.cluster.rules.past_drills import RECORD
+from hsmctl.cluster.rules.past_drills import DRILL_RECORD_KIND
 from hsmctl.cluster.rules.safety_checks import existing_hsms
 from hsmctl.connection import Service, is_stored
 from hsmctl.password.places import PasswordPlaces
@@ -59,9 +59,9 @@ from hsmctl.recovery.rules.drill import (
 )
 from hsmctl.recovery.rules.drill_steps import (
     REMOVAL,
-    AdmissionInputs,
     ComparisonInputs,
     DrillAction,
+    DrillAdmissionInputs,
     DrillClient,
     DrillHostInputs,
     DrillInputs,
@@ -69,7 +69,7 @@ from hsmctl.recovery.rules.drill_steps import (
 )
 from hsmctl.recovery.rules.finding import MORE_QUOTA
 from hsmctl.recovery.rules.interim import InterimEvidence
-from hsmctl.status.rules.drill_leftovers import NOUN, SOURCE_TAG, TAG, TEMPORARY, DrillLeftover, leftovers
+from hsmctl.status.rules.drill_leftovers import NOUN, SOURCE_TAG, TAG, TEMPORARY, DrillLeftover, find_leftovers
 from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC
 
 _KEY_COUNT_TIMEOUT = timedelta(minutes=10)
@@ -127,13 +127,13 @@ class Drills(Service):
         )
         inputs = DrillInputs(drill=drill_id, source=source, backup=backup.backup_id, region=restore_plan.region)
         checks = (precondition for precondition in restore_plan.preconditions if not precondition.waived)
-        mtls_checks = self.use(MtlsGuard).check_restore(backup, [self.connection.clients.look(client.name)])
+        mtls_checks = self.use(MtlsGuard).check_restore(backup, [self.connection.clients.inspect(client.name)])
         return replace(
             restore_plan,
             title=f"restore test of {backup.backup_id} of {source} in a temporary cluster",
             noun=NOUN,
             subject=f"drill-{source}",
-            steps=inputs.added_to(steps),
+            steps=inputs.add_to_steps(steps),
             preconditions=(
                 _signature_precondition(signed_manifest),
                 *checks,
@@ -154,7 +154,7 @@ class Drills(Service):
         inputs = DrillInputs(
             drill=leftover.drill, source=leftover.source, backup=leftover.backup, region=self.plane.region
         )
-        steps = replace(inputs, temporary_cluster=leftover.cluster_id).added_to(steps)
+        steps = replace(inputs, temporary_cluster=leftover.cluster_id).add_to_steps(steps)
         warnings = (
             ()
             if original_steps
@@ -165,7 +165,9 @@ class Drills(Service):
 
     def _find_leftover(self, cluster_id: str | None) -> DrillLeftover:
         plane = self.plane
-        all_leftovers = leftovers(self.account.described(), plane.backups(), self.connection.operations.all())
+        all_leftovers = find_leftovers(
+            self.account.describe_clusters(), plane.backups(), self.connection.operations.all()
+        )
         matches = [leftover for leftover in all_leftovers if cluster_id in (None, leftover.cluster_id)]
         if not all_leftovers:
             raise Conflict(
@@ -184,7 +186,7 @@ class Drills(Service):
     def _load_manifest(self, backup: Backup, options: DrillOptions) -> VerifiedManifest:
         """Verify the chosen or nearest manifest, and check that its crypto users' passwords are available."""
         file = options.manifest or self.use(Manifests).nearest(origin(backup), self._backup_time(backup))
-        signed = self.use(Manifests).verified(file, options.signer)
+        signed = self.use(Manifests).read_verified(file, options.signer)
         manifest = signed.manifest
         if manifest.cluster_id != origin(backup):
             why = f"it describes {manifest.cluster_id}, but the backup is of {origin(backup)}"
@@ -231,7 +233,7 @@ class Drills(Service):
 
     def _comparison_inputs(self, backup: Backup, signed: VerifiedManifest) -> ComparisonInputs:
         backup_time = self._backup_time(backup)
-        ready = ready_backups(self.use(Backups).usable(), origin(backup))
+        ready = ready_backups(self.use(Backups).usable_backups(), origin(backup))
         previous_backup_id = next(
             (candidate.backup_id for candidate in ready if self._backup_time(candidate) < backup_time), ""
         )
@@ -244,7 +246,7 @@ class Drills(Service):
         used = sum(len(existing_hsms(cluster)) for cluster in clusters)
         quota_source = "documented default; Service Quotas could not be read" if quota.documented else "Service Quotas"
         return Precondition(
-            what=f"the account's quota allows {counted(new_hsms, 'more HSM')}",
+            what=f"the account's quota allows {pluralize(new_hsms, 'more HSM')}",
             problem="the account's HSM quota is reached",
             holds=quota.documented or used + new_hsms <= quota.value,
             unknown=quota.documented,
@@ -254,8 +256,8 @@ class Drills(Service):
 
     def _describe_cost(self, hsms: int, steps: Sequence[Step]) -> str:
         usage = (
-            f"{counted(hsms, 'HSM')} for about "
-            f"{lasting(sum((step.usual for step in steps if step.usual), timedelta()))}"
+            f"{pluralize(hsms, 'HSM')} for about "
+            f"{elapsed_text(sum((step.usual for step in steps if step.usual), timedelta()))}"
         )
         price = self.context.price_per_hour
         if price is None:
@@ -295,7 +297,9 @@ class Drills(Service):
         return result
 
     def _read_result(self, step: Step) -> DrillResult | None:
-        return drill_results(self.journal.summary().records_of(RECORD)).get(DrillInputs.of(step.inputs).drill)
+        return drill_results(self.journal.summary().records_of(DRILL_RECORD_KIND)).get(
+            DrillInputs.of(step.inputs).drill
+        )
 
     def _find_by_tag(self, step: Step, _: StepResults) -> StepResults | None:
         """Find the cluster that an interrupted step has created.
@@ -310,7 +314,7 @@ class Drills(Service):
     def _admit_client(self, step: Step, earlier_results: StepResults) -> Wait[StepResults]:
         yield "calling AuthorizeSecurityGroupIngress"
         cluster = self.account.cluster(earlier_results["cluster_id"])
-        self.use(AwsClusterGroups).admit(cluster, AdmissionInputs.of(step.inputs).peers)
+        self.use(AwsClusterGroups).admit(cluster, DrillAdmissionInputs.of(step.inputs).peers)
         return {}
 
     def _compare(self, step: Step, earlier_results: StepResults) -> Wait[StepResults]:
@@ -324,7 +328,7 @@ class Drills(Service):
             )
         except HsmctlError as error:
             result = replace(result, says=str(error), fix=error.hint)
-        self.journal.append(RECORD, {"cluster": result.cluster_id, "what": str(result), "result": result})
+        self.journal.append(DRILL_RECORD_KIND, {"cluster": result.cluster_id, "what": str(result), "result": result})
         return {"result": str(result)}
 
     def _passwords_to_ask(self, step: Step, _: Operation) -> Iterator[StepSecret]:
@@ -370,7 +374,7 @@ class Drills(Service):
         message = "waiting for CloudWatch to count the keys of other users"
         poll_interval = self.connection.poll_interval
         try:
-            counts = yield from until(
+            counts = yield from poll_until(
                 read_counts, bool, lambda _: message, clock=self.clock, every=poll_interval, limit=_KEY_COUNT_TIMEOUT
             )
         except HsmctlError:
@@ -395,7 +399,7 @@ class Drills(Service):
 def _signature_precondition(signed: VerifiedManifest) -> Precondition:
     """Return a precondition that shows the verified manifest in the plan. It always holds."""
     manifest = signed.manifest
-    contents = f"{counted(len(manifest.users), 'user')} and {manifest.scope.keys}"
+    contents = f"{pluralize(len(manifest.users), 'user')} and {manifest.scope.keys}"
     why = f"{contents} at {instant(manifest.taken_at)}, signed by SHA-256 {signed.signer[:16]}…"
     return Precondition(what="the manifest's signature is valid", holds=True, why=why)
 

@@ -75,7 +75,7 @@ class Manifests(Service):
         signed.keep(file)
         return VerifiedManifest(manifest, copy or file, signed.digest, signed.signer), scope
 
-    def kept(self, cluster_id: str) -> dict[datetime, Path]:
+    def stored_files(self, cluster_id: str) -> dict[datetime, Path]:
         """Return the files of a cluster's manifests on this machine, by the time they were taken."""
         files_by_time = {}
         for file in (self.folder / cluster_id).glob("*.json"):
@@ -85,7 +85,7 @@ class Manifests(Service):
 
     def nearest(self, cluster_id: str, backup_at: datetime) -> Path:
         """Return the file of the last manifest before a backup, or else of the first one after it."""
-        files_by_time = self.kept(cluster_id)
+        files_by_time = self.stored_files(cluster_id)
         if not files_by_time:
             hint = (
                 Command("recovery manifest", cluster=cluster_id, options={"--sign": Blank("KEY")})
@@ -96,7 +96,7 @@ class Manifests(Service):
             max((taken_at for taken_at in files_by_time if taken_at <= backup_at), default=min(files_by_time))
         ]
 
-    def verified(self, file: Path, signer: Path | None) -> VerifiedManifest:
+    def read_verified(self, file: Path, signer: Path | None) -> VerifiedManifest:
         """Read a manifest that was signed by the key in the file `signer`, or else by a key in the journal.
 
         Raises Conflict if the manifest was changed, and Denied if its key is unknown.

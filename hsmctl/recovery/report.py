@@ -18,18 +18,18 @@ from hsmctl.cluster.backups import Backups
 from hsmctl.cluster.io.customer_ca import FileCustomerCa
 from hsmctl.cluster.io.security_groups import AwsClusterGroups
 from hsmctl.cluster.parked import ParkedClusters
-from hsmctl.cluster.rules.past_drills import RECORD, PastDrill, unresolved_failure, without_failed
+from hsmctl.cluster.rules.past_drills import DRILL_RECORD_KIND, PastDrill, unresolved_failure, without_failed_backups
 from hsmctl.connection import Service
 from hsmctl.recovery.io.account import AwsRecoveryAccount
 from hsmctl.recovery.manifests import Manifests
 from hsmctl.recovery.rules import proof, standby
-from hsmctl.recovery.rules.client_loss import entries_for, knows
+from hsmctl.recovery.rules.client_loss import entries_for, has_address_of
 from hsmctl.recovery.rules.drill import DrillResult, drill_results, ready_backups
 from hsmctl.recovery.rules.finding import BAD, RecoveryFinding, worst
 from hsmctl.recovery.rules.proof import PROOF_AGE, RecoveryReport
 from hsmctl.recovery.rules.standby import StandbyRegion
 from hsmctl.recovery.timed_reads import TimedReads
-from hsmctl.status.rules.drill_leftovers import leftovers
+from hsmctl.status.rules.drill_leftovers import find_leftovers
 
 
 class RecoveryReports(Service):
@@ -52,20 +52,20 @@ class RecoveryReports(Service):
         drills = self._drill_results(cluster.cluster_id)
         past_drills = self.use(Backups).drills()
         home_findings = tuple(self._home_findings(cluster, backups, drills, past_drills, most, reads))
-        usable_backups = ready_backups(without_failed(backups, past_drills), cluster.cluster_id)
+        usable_backups = ready_backups(without_failed_backups(backups, past_drills), cluster.cluster_id)
         newest_backup_id = next((backup.backup_id for backup in usable_backups), "BACKUP")
         regions = wait_for_regions()
-        if standby_region := standby.best(regions, region):
-            copy_finding = standby.of_copy(standby_region, newest_backup_id, past_drills, self.clock.now())
+        if standby_region := standby.choose_region(regions, region):
+            copy_finding = standby.judge_copy(standby_region, newest_backup_id, past_drills, self.clock.now())
             standby_findings = (
                 copy_finding,
                 *self._standby_findings(cluster, standby_region, max(1, len(cluster.active_hsms)), past_drills, reads),
             )
         else:
-            standby_findings = (standby.of_no_region(regions, newest_backup_id),)
+            standby_findings = (standby.judge_missing_standby(regions, newest_backup_id),)
         if proof.is_just_restored(cluster, backups, past_drills, self.clock.now()):
-            home_findings = tuple(proof.before_first_backup(finding, cluster) for finding in home_findings)
-            standby_findings = (proof.before_first_backup(standby_findings[0], cluster), *standby_findings[1:])
+            home_findings = tuple(proof.soften_before_first_backup(finding, cluster) for finding in home_findings)
+            standby_findings = (proof.soften_before_first_backup(standby_findings[0], cluster), *standby_findings[1:])
         return RecoveryReport(
             cluster_id=cluster.cluster_id,
             level=worst((*home_findings, *standby_findings)),
@@ -90,7 +90,7 @@ class RecoveryReports(Service):
 
     def _drill_results(self, cluster_id: str) -> list[DrillResult]:
         """Return the cluster's drills, newest first."""
-        all_results = drill_results(self.journal.summary().records_of(RECORD)).values()
+        all_results = drill_results(self.journal.summary().records_of(DRILL_RECORD_KIND)).values()
         return sorted(
             (result for result in all_results if result.cluster_id == cluster_id), key=lambda result: result.at
         )[::-1]
@@ -115,22 +115,26 @@ class RecoveryReports(Service):
         operations = self.connection.operations.current()
         own_leftovers = [
             leftover
-            for leftover in leftovers(self.plane.clusters(), backups, operations)
+            for leftover in find_leftovers(self.plane.clusters(), backups, operations)
             if leftover.source == cluster_id
         ]
         running_ids = [
             operation.operation_id for operation in operations if self.connection.operations.holder(operation)
         ]
-        yield from proof.of_leftovers(own_leftovers, running_ids)
-        yield proof.of_customer_ca(reads.start("the customer CA", lambda: self.use(FileCustomerCa).located(cluster))())
+        yield from proof.judge_leftovers(own_leftovers, running_ids)
+        yield proof.judge_customer_ca(
+            reads.start("the customer CA", lambda: self.use(FileCustomerCa).verify_and_describe(cluster))()
+        )
         parking = self.use(ParkedClusters).parking(cluster)
         if parking and parking.risk:
             yield RecoveryFinding("backup", BAD, parking.risk, str(parking.fix))
         else:
-            yield proof.of_backup(cluster, without_failed(backups, past_drills), now)
-        yield proof.of_manifest(cluster_id, max(self.use(Manifests).kept(cluster_id), default=None), now, max_age)
-        yield from proof.of_bad_drills(drills, unresolved_failure(cluster_id, past_drills), now)
-        yield proof.of_proof(cluster_id, proof.newest_proof(drills), now, max_age)
+            yield proof.judge_backup_age(cluster, without_failed_backups(backups, past_drills), now)
+        yield proof.judge_manifest_age(
+            cluster_id, max(self.use(Manifests).stored_files(cluster_id), default=None), now, max_age
+        )
+        yield from proof.judge_unsuccessful_drills(drills, unresolved_failure(cluster_id, past_drills), now)
+        yield proof.judge_proof_age(cluster_id, proof.newest_proof(drills), now, max_age)
 
     def _standby_findings(
         self,
@@ -143,9 +147,9 @@ class RecoveryReports(Service):
         """Yield the findings on the region's quotas, clone and clients, for a cluster with this many HSMs."""
         wait_for_quotas = reads.start("Service Quotas", lambda: self.use(AwsRecoveryAccount).quotas(region.name))
         clients = self._ready_clients(cluster, region, reads)
-        yield from standby.of_quotas(region, hsm_count, wait_for_quotas())
-        yield standby.of_clone(region, hsm_count, past_drills, self.clock.now())
-        yield standby.of_clients(region, clients)
+        yield from standby.judge_quotas(region, hsm_count, wait_for_quotas())
+        yield standby.judge_clone(region, hsm_count, past_drills, self.clock.now())
+        yield standby.judge_clients(region, clients)
 
     def _ready_clients(self, cluster: Cluster, region: StandbyRegion, reads: TimedReads) -> dict[str, Outcome[bool]]:
         """Return for each client whether it is ready to use the standby region.
@@ -164,5 +168,5 @@ class RecoveryReports(Service):
         )()
 
     def _is_configured_for(self, clone: Cluster, host: str) -> bool:
-        entries = entries_for(self.connection.clients.look(host), clone)
-        return any(knows(entry, clone.active_hsms) for entry in entries.values())
+        entries = entries_for(self.connection.clients.inspect(host), clone)
+        return any(has_address_of(entry, clone.active_hsms) for entry in entries.values())

@@ -11,7 +11,7 @@ from typing import TypeVar
 
 from hsmctl.base.clock import Clock
 from hsmctl.base.evidence import Outcome
-from hsmctl.base.fanout import FanOut, late
+from hsmctl.base.fanout import FanOut, timeout_outcome
 
 T = TypeVar("T")
 
@@ -34,6 +34,6 @@ class TimedReads:
 
         def wait() -> dict[str, Outcome[T]]:
             arrived = dict(fan_out.outcomes(self.deadline))
-            return {name: arrived.get(index) or late(name) for index, name in enumerate(names)}
+            return {name: arrived.get(index) or timeout_outcome(name) for index, name in enumerate(names)}
 
         return wait

@@ -17,7 +17,7 @@ from hsmctl.net.collect import NetCollector
 from hsmctl.net.endpoints import Endpoints, without_absent_hsms
 from hsmctl.net.expected_clients import ExpectedClients
 from hsmctl.net.explain import explain, load
-from hsmctl.net.rules.endpoint import Client, named_client
+from hsmctl.net.rules.endpoint import Client, parse_client_source
 from hsmctl.net.rules.finding import NetVerdict, PairResult
 from hsmctl.net.rules.locate import Located, locate_client, locate_hsm
 from hsmctl.net.rules.snapshot import Snapshot
@@ -52,7 +52,7 @@ class WhatIfs(Service):
             "the keys", lambda: self._read_keys(cluster, _KEY_TIME_SHARE * seconds, via, may_prompt=may_prompt)
         )
         unhealthy = reads.start("CloudWatch", lambda: self._read_unhealthy_hsms(cluster))
-        backups = reads.start("CloudHSM", lambda: self.use(Backups).usable(cluster.cluster_id))
+        backups = reads.start("CloudHSM", lambda: self.use(Backups).usable_backups(cluster.cluster_id))
         stores = reads.start("KMS", self.connection.key_stores.all)
         clients = self._read_clients(cluster, reads)
         return LossFacts(
@@ -74,9 +74,9 @@ class WhatIfs(Service):
     def _read_clients(self, cluster: Cluster, reads: TimedReads) -> tuple[ClientFacts, ...]:
         """Read each client's configuration from its host, and its position in the network from AWS."""
         entries = self.use(ExpectedClients).entries(cluster)
-        sources = {entry.name: named_client(entry.source, entry.name) for entry in entries if entry.source}
+        sources = {entry.name: parse_client_source(entry.source, entry.name) for entry in entries if entry.source}
         hosts = self.connection.host_names(cluster, self.connection.clients.names())
-        wait_for_states = reads.start_each(hosts, self.connection.clients.look)
+        wait_for_states = reads.start_each(hosts, self.connection.clients.inspect)
         places: dict[str, Outcome[ClientPlace]] = {}
         if sources and cluster.active_hsms:
             network = reads.start("the network", lambda: self._locate_clients(without_absent_hsms(cluster), sources))()

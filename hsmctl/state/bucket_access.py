@@ -18,7 +18,7 @@ from hsmctl.base.clock import Clock
 from hsmctl.base.command import Blank, Command
 from hsmctl.base.errors import HsmctlError, Unreachable
 from hsmctl.base.evidence import Failed
-from hsmctl.base.fanout import each
+from hsmctl.base.fanout import fan_out
 from hsmctl.state.io.s3_bucket import Bucket, BucketObject
 from hsmctl.state.io.state_copy import StateCopy
 
@@ -86,14 +86,14 @@ class BucketAccess:
         for start in range(0, len(keys), _BATCH_SIZE):
             batch = keys[start : start + _BATCH_SIZE]
             objects_by_key = {}
-            for key, outcome in each(batch, self.get, clock=self._clock):
+            for key, outcome in fan_out(batch, self.get, clock=self._clock):
                 if isinstance(outcome, Failed):
                     raise outcome.error
                 if outcome.value:
                     objects_by_key[key] = outcome.value
             yield objects_by_key
 
-    def insist(self, request: Callable[[], T]) -> T:
+    def call_with_retries(self, request: Callable[[], T]) -> T:
         """Call `request`, and retry it a few times if the bucket times out.
 
         This is for requests that a short delay of S3 must not fail. There is no retry if the bucket has never answered

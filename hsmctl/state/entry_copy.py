@@ -23,7 +23,7 @@ from hsmctl.state.rules.chain import (
     entry_number,
     missing_text,
     parse_entry,
-    stamped,
+    records_with_machine,
 )
 
 _EVERY_ENTRY = f"{ENTRIES}*"
@@ -56,7 +56,7 @@ class EntryCopy:
         """Yield the records of the entries from `first` to `last`."""
         for page in self.pages(first, last):
             for entry in filter(None, map(parse_entry, page.values())):
-                yield from stamped(entry)
+                yield from records_with_machine(entry)
 
     def last_digest_of(self, machine: str) -> str | None:
         """Return the hash of a machine's newest entry; None if the copy has none."""
@@ -68,7 +68,7 @@ class EntryCopy:
                     last_digest = digest(body)
         return last_digest
 
-    def lost_in(self, bodies: Mapping[int, bytes]) -> dict[int, str]:
+    def find_lost_entries(self, bodies: Mapping[int, bytes]) -> dict[int, str]:
         """Compare the bucket's entries with the copy, and return a message by number for each loss.
 
         An entry is reported if its content differs, or if the bucket's journal ends before the copy does. The hashes in

@@ -21,7 +21,7 @@ from threading import RLock
 
 from hsmctl.base.command import Command
 from hsmctl.base.errors import Conflict, HsmctlError, Unreachable
-from hsmctl.change.rules.summary import Record, Summary
+from hsmctl.change.rules.summary import JournalSummary, Record
 from hsmctl.state.bucket_access import BucketAccess, BucketFailed
 from hsmctl.state.entry_copy import EntryCopy
 from hsmctl.state.io.s3_bucket import BucketObject
@@ -36,7 +36,7 @@ from hsmctl.state.rules.chain import (
     entry_number,
     missing_text,
     parse_entry,
-    stamped,
+    records_with_machine,
 )
 from hsmctl.state.shared_summary import SharedSummary
 
@@ -62,7 +62,7 @@ class EntryLog:
         self._running_changes = 0
         self._has_sought_summary = False
 
-    def summary(self) -> Summary:
+    def summary(self) -> JournalSummary:
         """Return the summary of the records as last read, including the unsent ones."""
         with self._lock:
             return self._chain.summarizer.summary_with(self._unsent_records())
@@ -177,13 +177,13 @@ class EntryLog:
             bodies = {entry_number(key): stored.body for key, stored in objects.items()}
             verified = Chain()
             verified.extend(bodies)
-            verified.problems = self._entries.lost_in(bodies) | verified.problems
+            verified.problems = self._entries.find_lost_entries(bodies) | verified.problems
             self._entries.complete(objects)
             self._discard_summary()
             self._summary.store(verified)
             self._summary.share(verified, is_verified=True)
             entries = filter(None, map(parse_entry, bodies.values()))
-            return verified, [record for entry in entries for record in stamped(entry)]
+            return verified, [record for entry in entries for record in records_with_machine(entry)]
 
     def replace_copy(self) -> dict[str, str]:
         """Make the copy equal to the bucket, and return the documents that only the old copy had."""
@@ -228,7 +228,7 @@ class EntryLog:
         self._loaded_chain = None
 
     def _unsent_records(self) -> list[Record]:
-        return [record for entry in self.unsent() for record in stamped(entry)]
+        return [record for entry in self.unsent() for record in records_with_machine(entry)]
 
     def _reload_if_copy_grew(self) -> None:
         """Reload the chain if another process of this machine has added entries to the copy.

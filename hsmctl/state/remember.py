@@ -19,18 +19,18 @@ from typing import TYPE_CHECKING
 from hsmctl.base.errors import Conflict, Unreachable
 from hsmctl.state.recall import recall_if_readable
 from hsmctl.state.rules.observation import (
-    Finding,
     Memory,
     Method,
     Observation,
     Scope,
     Sighting,
+    StoredFinding,
     Subject,
     Topic,
     cut_off_id,
     sentence_finding,
 )
-from hsmctl.state.rules.open_problems import compact, unclosed
+from hsmctl.state.rules.open_problems import compact, unclosed_problems
 
 if TYPE_CHECKING:
     from hsmctl.state.io.history_file import History
@@ -65,7 +65,7 @@ def remember(history: History, cluster_id: str, earlier: Memory, observations: S
         earlier: The memory as it was before the cluster was read. The observations can close only the problems in it,
             not one that another process has reported in the meantime.
     """
-    subjects_with_problems = {problem.finding.subject for problem in unclosed(earlier.observations)}
+    subjects_with_problems = {problem.finding.subject for problem in unclosed_problems(earlier.observations)}
     informative = [
         replace(observation, follows=earlier.position)
         for observation in observations
@@ -106,7 +106,7 @@ def remember_cut_off(history: History, cluster_id: str, now: datetime, host: str
     """
     memory = recall_if_readable(history, cluster_id, now)
     finding = replace(sentence_finding(Subject(Topic.CLIENT, host), says), problem_id=cut_off_id(host))
-    open_findings = (problem.finding for problem in unclosed(memory.observations))
+    open_findings = (problem.finding for problem in unclosed_problems(memory.observations))
     if not any(
         open_finding.subject == finding.subject and open_finding.problem_id != finding.problem_id
         for open_finding in open_findings
@@ -114,14 +114,16 @@ def remember_cut_off(history: History, cluster_id: str, now: datetime, host: str
         remember(history, cluster_id, memory, [Observation(at=now, scope=Scope(), findings=(finding,))])
 
 
-def remember_deletion(history: History, cluster_id: str, now: datetime, is_deleted: Callable[[Finding], bool]) -> None:
+def remember_deletion(
+    history: History, cluster_id: str, now: datetime, is_deleted: Callable[[StoredFinding], bool]
+) -> None:
     """Store that hsmctl has deleted a key or user, so that its absence is not later reported as a loss.
 
     Args:
         is_deleted: Tells whether an open finding is about the deleted key or user.
     """
     memory = recall_if_readable(history, cluster_id, now)
-    findings = (problem.finding for problem in unclosed(memory.observations))
+    findings = (problem.finding for problem in unclosed_problems(memory.observations))
     sightings = {finding.problem_id: Sighting.DELETION_SENT for finding in findings if is_deleted(finding)}
     observation = Observation(at=now, scope=Scope(method=Method.OPERATOR), sightings=sightings)
     remember(history, cluster_id, memory, [observation])

@@ -25,7 +25,15 @@ from hsmctl.state.bucket_access import BucketFailed
 from hsmctl.state.host_targets import HOSTS_OF
 from hsmctl.state.io.history_file import History
 from hsmctl.state.io.state_copy import StateCopy
-from hsmctl.state.rules.check_file import CHECKS, check_line, day_folder, packed, parse_check, scope_file, unpacked
+from hsmctl.state.rules.check_file import (
+    CHECKS,
+    check_line,
+    compress_lines,
+    day_folder,
+    decompress_lines,
+    parse_check,
+    scope_file,
+)
 from hsmctl.state.rules.earlier_releases import ProblemRow
 from hsmctl.state.rules.memory_file import memory_key, pack_memory, unpack_memory
 from hsmctl.state.rules.observation import NEVER, Memory
@@ -175,9 +183,9 @@ class SharedHistory:
         """Add lines to a file of checks in the bucket, and retry if another machine writes it at the same time."""
         for _ in range(_TRIES):
             stored = self._bucket.get(key)
-            stored_lines = set(unpacked(stored.body)) if stored else set()
+            stored_lines = set(decompress_lines(stored.body)) if stored else set()
             if lines <= stored_lines or self._bucket.put(
-                key, packed(stored_lines | lines), stored.version if stored else None
+                key, compress_lines(stored_lines | lines), stored.version if stored else None
             ):
                 return
         raise Unreachable(f"{self._bucket.url}/{key}", "too many machines are writing to it", "try again")
@@ -230,7 +238,7 @@ def _merge_memories(team: Memory | None, local_memory: Memory) -> Memory:
 
 def _parse_checks(key: str, body: bytes) -> list[PastCheck]:
     """Return the checks in a file, and warn if some of its lines are damaged."""
-    checks = [parse_check(line) for line in unpacked(body)]
+    checks = [parse_check(line) for line in decompress_lines(body)]
     if None in checks:
         _logger.warning("checks are missing: %s of the shared state is damaged", key)
     return [check for check in checks if check]

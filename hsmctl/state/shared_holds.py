@@ -71,7 +71,7 @@ class SharedHolds:
             self.journal.store({_release_name(hold): ""})
         self.local.release(cluster_id)
 
-    def joining(self, clusters: Collection[str], documents: Mapping[str, str]) -> dict[str, str]:
+    def documents_to_upload(self, clusters: Collection[str], documents: Mapping[str, str]) -> dict[str, str]:
         """Return the documents that upload this machine's local holds on these clusters.
 
         If the team already has a hold on a cluster, the local reason is appended to it.

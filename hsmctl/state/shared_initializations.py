@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping
 from pathlib import Path
 
-from hsmctl.base.errors import explained
+from hsmctl.base.errors import file_errors
 from hsmctl.state.io.initialization_files import TRANSCRIPT, InitializationStore
 from hsmctl.state.shared_journal import SharedJournal
 
@@ -30,12 +30,12 @@ class SharedInitializations(InitializationStore):
         self._journal.store({_document_name(cluster_id, name): text for name, text in documents.items()})
         super().keep(cluster_id, documents)
 
-    def joining(self, clusters: Collection[str], documents: Mapping[str, str]) -> dict[str, str]:
+    def documents_to_upload(self, clusters: Collection[str], documents: Mapping[str, str]) -> dict[str, str]:
         """Return the local documents to upload when this machine starts to use the team's bucket.
 
         A cluster is left out if it is not among `clusters`, or if the team's `documents` already have its transcript.
         """
-        with explained(self._folder, "read"):
+        with file_errors(self._folder, "read"):
             return {
                 _document_name(cluster_id, path.name): path.read_text(errors="replace")
                 for pattern in _SHAREABLE_FILES

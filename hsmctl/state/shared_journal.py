@@ -16,7 +16,7 @@ from datetime import datetime
 from secrets import token_hex
 
 from hsmctl.base.clock import Clock
-from hsmctl.change.rules.summary import Summary
+from hsmctl.change.rules.summary import JournalSummary
 from hsmctl.state.bucket_access import BucketAccess, BucketFailed
 from hsmctl.state.entry_log import EntryLog
 from hsmctl.state.io.journal_file import new_record
@@ -67,7 +67,7 @@ class SharedJournal:
         with self.bucket.optional(NOT_SENT):
             self.synchronize()
 
-    def summary(self) -> Summary:
+    def summary(self) -> JournalSummary:
         """Return the summary of all machines' records; from the local copy if the bucket fails."""
         self.refresh()
         return self.log.summary()

@@ -21,7 +21,7 @@ from threading import Event, Lock, Thread
 from hsmctl.base.clock import Clock
 from hsmctl.base.command import Blank, Command
 from hsmctl.base.errors import Conflict, HsmctlError
-from hsmctl.base.text_format import age, lasting
+from hsmctl.base.text_format import age, elapsed_text
 from hsmctl.change.storage import Locks
 from hsmctl.state.bucket_access import BucketAccess
 from hsmctl.state.io.s3_bucket import BucketObject
@@ -53,7 +53,7 @@ class HeldLease:
                 self._write()
 
     @contextmanager
-    def renewed(self) -> Iterator[None]:
+    def keep_renewing(self) -> Iterator[None]:
         """Renew the lease in the background during the `with` block, and release it at the end."""
         stop = Event()
         Thread(target=self._renew_until, args=(stop,), name="lease", daemon=True).start()
@@ -115,8 +115,9 @@ class HeldLease:
         unlock = Command("team unlock", self._target, cluster=None, options={"--reason": Blank("TEXT")})
         return Conflict(
             f"{self._target} is being changed",
-            f"by {stored_lease} for {age(self._clock.now(), stored_lease.since)}, last seen {lasting(stored.age)} ago",
-            f"wait (the lock expires {lasting(LIFE)} after its process stops), or break it: " + unlock,
+            f"by {stored_lease} for {age(self._clock.now(), stored_lease.since)}, "
+            f"last seen {elapsed_text(stored.age)} ago",
+            f"wait (the lock expires {elapsed_text(LIFE)} after its process stops), or break it: " + unlock,
         )
 
 
@@ -152,7 +153,7 @@ class SharedLocks:
         The journal is synchronized once the lock is taken, so the block sees all that earlier holders have sent.
         """
         held_lease = HeldLease(name, self._new_lease(), self.bucket, self.clock)
-        with self.journal.log.running_change(), self.local.hold(name), held_lease.renewed():
+        with self.journal.log.running_change(), self.local.hold(name), held_lease.keep_renewing():
             self._held[name] = held_lease
             with self.bucket.unless_offline():
                 held_lease.renew()

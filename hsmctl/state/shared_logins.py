@@ -59,7 +59,7 @@ class _Result(StrEnum):
 
 
 @dataclass(frozen=True, slots=True)
-class _Attempt:
+class _SharedLogin:
     """A login with the password from one source, as the bucket stores the latest of them."""
 
     cluster: str
@@ -120,7 +120,7 @@ class SharedLogins:
                 yield
             return
         cluster = replica.cluster_id or replica.name
-        attempt = _Attempt(cluster, login.user.lower(), _shared_name(password.source), password.version)
+        attempt = _SharedLogin(cluster, login.user.lower(), _shared_name(password.source), password.version)
         if self._own_result(attempt) == _Result.REFUSED and self._was_reset(attempt):
             breaker.forget(cluster, login)
             self._store_own_result(attempt, "")
@@ -149,7 +149,7 @@ class SharedLogins:
         password = login.password
         if password.source is None:
             return False
-        attempt = _Attempt(cluster_id, login.user.lower(), _shared_name(password.source), password.version)
+        attempt = _SharedLogin(cluster_id, login.user.lower(), _shared_name(password.source), password.version)
         result = None
         with self._bucket.optional("passwords that were refused on other machines are unknown"):
             result = _current_result(self._get(attempt), attempt)
@@ -175,9 +175,9 @@ class SharedLogins:
 
     def reset(self, refusal: RefusedLogin) -> None:
         """Allow the team one more login with a blocked source; raises BucketFailed."""
-        self._write(_Attempt(refusal.cluster_or_token, refusal.user, refusal.source), _Result.RESET)
+        self._write(_SharedLogin(refusal.cluster_or_token, refusal.user, refusal.source), _Result.RESET)
 
-    def _take_turn(self, attempt: _Attempt, login: Login, deadline: float) -> str | None:
+    def _take_turn(self, attempt: _SharedLogin, login: Login, deadline: float) -> str | None:
         """Wait until no other machine is trying this source, then announce this login.
 
         Returns the version of the announcement's object. Returns None if the login may go ahead unannounced, because
@@ -207,21 +207,21 @@ class SharedLogins:
                 raise Unreachable(f"user {login.user}", "another machine's login has no answer yet", "try again")
             self._clock.sleep(_POLL_SECONDS)
 
-    def _share_refusal(self, attempt: _Attempt) -> None:
+    def _share_refusal(self, attempt: _SharedLogin) -> None:
         with self._bucket.optional(LOCKOUT_RISK):
             self._write(attempt, _Result.REFUSED)
             _logger.warning("%s is now blocked for the team; `login status` lists it", attempt.source)
             if not self._own_result(attempt):
                 self._store_own_result(attempt, _Result.REFUSED)
 
-    def _was_reset(self, attempt: _Attempt) -> bool:
+    def _was_reset(self, attempt: _SharedLogin) -> bool:
         """Return whether the refusal that this machine has shared was reset since."""
         last = None
         with self._bucket.optional(_NOT_SHARED):
             last = _parse(self._bucket.get(attempt.key))
         return last is not None and last.result is not _Result.REFUSED and last.version in ("", attempt.version)
 
-    def _write(self, attempt: _Attempt, result: _Result) -> None:
+    def _write(self, attempt: _SharedLogin, result: _Result) -> None:
         """Store a result in the bucket, whatever result is there."""
         for _ in range(_TRIES):
             stored = self._get(attempt)
@@ -229,36 +229,36 @@ class SharedLogins:
                 return
         raise Unreachable(f"{self._bucket.url}/{attempt.key}", "too many machines are writing to it", "try again")
 
-    def _get(self, attempt: _Attempt) -> BucketObject | None:
-        return self._bucket.insist(partial(self._bucket.get, attempt.key))
+    def _get(self, attempt: _SharedLogin) -> BucketObject | None:
+        return self._bucket.call_with_retries(partial(self._bucket.get, attempt.key))
 
-    def _put(self, attempt: _Attempt, result: _Result, replaces: str | None) -> str | None:
-        return self._bucket.insist(partial(self._bucket.put, attempt.key, attempt.body(result), replaces))
+    def _put(self, attempt: _SharedLogin, result: _Result, replaces: str | None) -> str | None:
+        return self._bucket.call_with_retries(partial(self._bucket.put, attempt.key, attempt.body(result), replaces))
 
-    def _own_result(self, attempt: _Attempt) -> str:
+    def _own_result(self, attempt: _SharedLogin) -> str:
         """Return "accepted" if the source ever worked on this machine, "refused" if this machine blocked it, or ""."""
         with suppress(HsmctlError):  # the bucket is asked instead
             return self._copy.note(attempt.note)
         return ""
 
-    def _store_own_result(self, attempt: _Attempt, result: str) -> None:
+    def _store_own_result(self, attempt: _SharedLogin, result: str) -> None:
         with suppress(HsmctlError):  # a full disk must not fail a login
             self._copy.set_note(attempt.note, result)
 
 
-def _parse(stored: BucketObject | None) -> _Attempt | None:
+def _parse(stored: BucketObject | None) -> _SharedLogin | None:
     """Parse a stored attempt. Return None for a missing or damaged object, which the next login replaces."""
     if stored is None:
         return None
     try:
         document = json_document(stored.body)
         cluster, user, source, version = (str(document[name]) for name in ("cluster", "user", "source", "version"))
-        return _Attempt(cluster, user, source, version, _Result(document["result"]))
+        return _SharedLogin(cluster, user, source, version, _Result(document["result"]))
     except (KeyError, TypeError, ValueError):
         return None
 
 
-def _current_result(stored: BucketObject | None, attempt: _Attempt) -> _Result | None:
+def _current_result(stored: BucketObject | None, attempt: _SharedLogin) -> _Result | None:
     """Return the stored result, if it still says something about this version of the source."""
     last = _parse(stored)
     if stored is None or last is None or last.version != attempt.version:

@@ -28,7 +28,7 @@ from hsmctl.state.io.journal_file import operator_name
 from hsmctl.state.io.s3_bucket import Bucket
 from hsmctl.state.io.state_copy import StateCopy
 from hsmctl.state.local_state import LocalState
-from hsmctl.state.rules.belonging import MOVED_TO, ContextNames, joining_records
+from hsmctl.state.rules.belonging import MOVED_TO, ContextNames, records_to_upload
 from hsmctl.state.rules.chain import SharedEntry
 from hsmctl.state.shared_history import SharedHistory
 from hsmctl.state.shared_holds import SharedHolds
@@ -72,7 +72,7 @@ class SharedState:
 
         The id depends on the folder's inode, so a copy of the folder counts as another machine.
         """
-        random = self.copy.first_note("machine", token_hex(16))
+        random = self.copy.set_note_if_absent("machine", token_hex(16))
         return f"{socket.gethostname()}/{_short_hash(random, self._local.folder.stat().st_ino)[:6]}"
 
     def _join(self) -> None:
@@ -99,15 +99,15 @@ class SharedState:
 
         Their ids are hashes of their content, so two processes that upload at the same time add them only once.
         """
-        records = joining_records([*self._local.journal.records()], self.log.records, context)
+        records = records_to_upload([*self._local.journal.records()], self.log.records, context)
         parts = [
             records[start : start + _RECORDS_IN_AN_ENTRY] for start in range(0, len(records), _RECORDS_IN_AN_ENTRY)
         ]
         entries = [SharedEntry(entry_id=_short_hash(part), machine=self.machine, records=(*part,)) for part in parts]
         team_documents = self.log.documents()
-        if new_documents := self.holds.joining(context.names, team_documents) | self.initializations.joining(
+        if new_documents := self.holds.documents_to_upload(
             context.names, team_documents
-        ):
+        ) | self.initializations.documents_to_upload(context.names, team_documents):
             entries.insert(
                 0, SharedEntry(entry_id=_short_hash(new_documents), machine=self.machine, documents=new_documents)
             )

@@ -12,7 +12,7 @@ from dataclasses import replace
 from typing import NamedTuple, TypeVar
 
 from hsmctl.aws.cluster import Backup, Cluster, existing_clusters
-from hsmctl.base.fanout import within
+from hsmctl.base.fanout import run_within
 from hsmctl.connection import Connection
 from hsmctl.status.rules.status import ClusterStatus
 from hsmctl.status.status import StatusChecks, StatusOptions
@@ -65,7 +65,7 @@ class BatchReader:
         if now >= self._account_until:
             self.account = account.caller().account
             self._account_until = now + SLOW_SECONDS
-        clusters = existing_clusters(account.described(ids))
+        clusters = existing_clusters(account.describe_clusters(ids))
         if context_ids := self._connection.context.clusters:
             return [cluster for cluster in clusters if cluster.cluster_id in context_ids]
         return clusters
@@ -81,7 +81,7 @@ class BatchReader:
         return cached.backups
 
     def _read_with_timeout(self, read: Callable[[], T]) -> T:
-        return within(read, "CloudHSM", clock=self._clock, deadline=self._clock.monotonic() + self._options.seconds)
+        return run_within(read, "CloudHSM", clock=self._clock, deadline=self._clock.monotonic() + self._options.seconds)
 
 
 def _without_time_series(status: ClusterStatus) -> ClusterStatus:

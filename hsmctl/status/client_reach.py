@@ -18,7 +18,7 @@ from hsmctl.net.endpoints import Endpoints, without_absent_hsms
 from hsmctl.net.expected_clients import ExpectedClients
 from hsmctl.net.explain import explain, load
 from hsmctl.net.links import client_links
-from hsmctl.net.rules.endpoint import Client, named_client
+from hsmctl.net.rules.endpoint import Client, parse_client_source
 from hsmctl.net.rules.finding import NetFinding, NetVerdict, PairResult
 from hsmctl.net.rules.links import Link
 from hsmctl.status.rules.facts import ClientReach
@@ -26,11 +26,11 @@ from hsmctl.status.rules.facts import ClientReach
 _WORST_FIRST = (NetVerdict.BLOCKED, NetVerdict.UNKNOWN, NetVerdict.DEGRADED, NetVerdict.REACHABLE)
 
 
-def reach(connection: Connection, cluster: Cluster) -> ClientReach:
+def read_client_reach(connection: Connection, cluster: Cluster) -> ClientReach:
     """Read the network configuration, and return the worst verdict of each client. It is thread-safe."""
     present_cluster = without_absent_hsms(cluster)
     entries = connection.use(ExpectedClients).entries(cluster)
-    clients = tuple(named_client(entry.source, entry.name) for entry in entries if entry.source)
+    clients = tuple(parse_client_source(entry.source, entry.name) for entry in entries if entry.source)
     if not (present_cluster.hsms and clients):
         return ClientReach(verdicts={})
     endpoints = Endpoints(cluster=present_cluster, clients=clients, families=families_of(clients))
@@ -58,7 +58,7 @@ def reach_by_paths(
         links: The peerings, VPN tunnels and Direct Connect interfaces of each client.
     """
     expected = connection.use(ExpectedClients)
-    clients = {entry.name: named_client(entry.source, entry.name) for entry in entries if entry.source}
+    clients = {entry.name: parse_client_source(entry.source, entry.name) for entry in entries if entry.source}
     families = families_of(clients.values())
     worst_pairs = {}
     reached_counts = {}

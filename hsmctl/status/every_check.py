@@ -18,13 +18,13 @@ from typing import Any, NamedTuple
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import Conflict, Denied, Unreachable
 from hsmctl.base.evidence import Failed, Ok, Outcome, value_or
-from hsmctl.base.fanout import each
+from hsmctl.base.fanout import fan_out
 from hsmctl.connection import Connection, Service
 from hsmctl.host.rules.client_check import ClientFinding
 from hsmctl.status.rules.facts import Facts
 from hsmctl.status.rules.status import ClusterStatus, worst_first
 from hsmctl.status.status import StatusChecks, StatusOptions
-from hsmctl.sync.check_sources import plain_levels
+from hsmctl.sync.check_sources import default_levels
 from hsmctl.sync.checks import SyncChecks
 from hsmctl.sync.key_listing import KeyListings
 from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel
@@ -38,7 +38,7 @@ _PART_FOR_CHECKS = 0.95
 """The fraction of the remaining time that the checks get. The rest lets a late one report what it has seen."""
 
 
-class _Check(NamedTuple):
+class _CheckName(NamedTuple):
     """The name of one check of one cluster. Its text appears in the message of a timeout."""
 
     noun: str
@@ -58,7 +58,7 @@ class EveryCheck(Service):
                 if self._can_list_keys(cluster):
                     self.use(KeyListings).ask_passwords(cluster.cluster_id)
 
-    def look(
+    def read_statuses(
         self, options: StatusOptions, check_clients: CheckClients, *, may_prompt: bool = False
     ) -> tuple[ClusterStatus, ...]:
         """Return the status of every cluster, worst first. A check that fails or is late loses only its own result.
@@ -67,19 +67,19 @@ class EveryCheck(Service):
         """
         deadline = self.clock.monotonic() + options.seconds
         status_checks = self.use(StatusChecks)
-        statuses = status_checks.look(replace(options, host=False))
+        statuses = status_checks.read_statuses(replace(options, host=False))
         clusters = [status.cluster for status in statuses if _serves_clients(status.cluster)]
         seconds = (deadline - self.clock.monotonic()) * _PART_FOR_CHECKS
         until = self.clock.monotonic() + seconds
-        checks: dict[_Check, Callable[[], Any]] = {}
+        checks: dict[_CheckName, Callable[[], Any]] = {}
         for cluster in clusters:
-            checks[_Check("client", cluster.cluster_id)] = partial(check_clients, self.connection, cluster, seconds)
+            checks[_CheckName("client", cluster.cluster_id)] = partial(check_clients, self.connection, cluster, seconds)
             if self._can_list_keys(cluster):
-                checks[_Check("sync", cluster.cluster_id)] = partial(
+                checks[_CheckName("sync", cluster.cluster_id)] = partial(
                     self._check_keys, cluster, until, may_prompt=may_prompt
                 )
         _ = self.connection.history, self.connection.console  # made now, so that all threads use the same
-        outcomes = dict(each(list(checks), lambda check: checks[check](), clock=self.clock, deadline=deadline))
+        outcomes = dict(fan_out(list(checks), lambda check: checks[check](), clock=self.clock, deadline=deadline))
 
         joined_statuses = []
         for status in statuses:
@@ -89,13 +89,13 @@ class EveryCheck(Service):
                 continue
             facts = replace(status.facts, at=self.clock.now(), memory=status_checks.stored(cluster_id))
             facts = _with_checks(
-                facts, outcomes.get(_Check("sync", cluster_id)), outcomes[_Check("client", cluster_id)]
+                facts, outcomes.get(_CheckName("sync", cluster_id)), outcomes[_CheckName("client", cluster_id)]
             )
             joined_statuses.append(status_checks.evaluate(facts, options, deadline))
         return worst_first(joined_statuses)
 
     def _can_list_keys(self, cluster: Cluster) -> bool:
-        return EvidenceLevel.LOGIN in plain_levels(self.connection.context_of(cluster))
+        return EvidenceLevel.LOGIN in default_levels(self.connection.context_of(cluster))
 
     def _check_keys(self, cluster: Cluster, until: float, *, may_prompt: bool) -> CoverageReport:
         levels = frozenset(EvidenceLevel)

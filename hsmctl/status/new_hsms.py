@@ -38,6 +38,6 @@ def _ids_in_journal(connection: Connection) -> Iterator[str]:
 
 def _ids_in_cloudtrail(connection: Connection) -> Iterator[str]:
     now = connection.clock.now()
-    for event in connection.use(AwsCloudTrail).of_operation("CreateHsm", now - FIRST_METRICS, now).events:
+    for event in connection.use(AwsCloudTrail).operation_events("CreateHsm", now - FIRST_METRICS, now).events:
         if not event.error:
             yield from event.mentions

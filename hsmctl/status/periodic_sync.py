@@ -15,7 +15,7 @@ from datetime import datetime, timedelta
 
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import HsmctlError, UsageError
-from hsmctl.base.fanout import within
+from hsmctl.base.fanout import run_within
 from hsmctl.base.settings.hints import ADD_CLIENT
 from hsmctl.base.time_limit import end_of_limit
 from hsmctl.connection import Connection, Service, is_stored
@@ -46,7 +46,9 @@ class PeriodicSyncChecks(Service):
         """
         try:
             deadline = min(until, end_of_limit(self.clock))
-            clusters = within(lambda: self._due_clusters(every, only), "CloudHSM", clock=self.clock, deadline=deadline)
+            clusters = run_within(
+                lambda: self._due_clusters(every, only), "CloudHSM", clock=self.clock, deadline=deadline
+            )
         except HsmctlError as error:
             yield f"no sync check: {error}"
             return
@@ -69,7 +71,7 @@ class PeriodicSyncChecks(Service):
         self.account.caller()  # refuses another account than the context's
         clusters = [
             cluster
-            for cluster in self.account.described(tuple(self.context.clusters))
+            for cluster in self.account.describe_clusters(tuple(self.context.clusters))
             if needs_key_check(cluster)
             and not is_only_counted(self.connection.context_of(cluster))
             and (only is None or cluster.cluster_id in only)
@@ -110,7 +112,7 @@ class PeriodicSyncChecks(Service):
     def _needs_no_login(self, cluster: Cluster, deadline: float) -> bool:
         """Return whether the settings accept counting the keys of every crypto user that the client host reports."""
         listings = self.use(KeyListings)
-        listing = within(
+        listing = run_within(
             lambda: listings.list(cluster, only=()), "the client host", clock=self.clock, deadline=deadline
         )
         return listing.needs_no_login

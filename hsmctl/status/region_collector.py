@@ -100,14 +100,14 @@ class RegionCollector:
                 self._waiting -= 1
             return [self._results.get(name) for name in names]
 
-    def asked_for(self) -> set[str]:
+    def probed_cluster_ids(self) -> set[str]:
         """Return the ids of the clusters that are being kept fresh."""
         with self._changed:
             return self._requested_at.keys() - {LISTING}
 
     def size(self) -> int:
         """Return the number of clusters that are being kept fresh."""
-        return len(self.asked_for())
+        return len(self.probed_cluster_ids())
 
     def stop(self) -> None:
         """Forget all clusters, which ends the thread."""

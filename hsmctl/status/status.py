@@ -16,13 +16,13 @@ from datetime import timedelta
 from functools import partial
 from typing import Any, NamedTuple
 
-from hsmctl.aws.cluster import Backup, Cluster, ClusterState, called, existing_clusters, is_id
+from hsmctl.aws.cluster import Backup, Cluster, ClusterState, existing_clusters, find_cluster, is_id
 from hsmctl.aws.cluster_section import own_section
 from hsmctl.base.clock import Clock
 from hsmctl.base.command import Command, ShellContext
 from hsmctl.base.errors import Conflict, HsmctlError, TimedOut, Unreachable
 from hsmctl.base.evidence import Failed, Ok, Outcome, value_or
-from hsmctl.base.fanout import each, within
+from hsmctl.base.fanout import fan_out, run_within
 from hsmctl.base.pem import read_certificates
 from hsmctl.base.settings.clients import client_host_names, has_client_host
 from hsmctl.base.time_limit import seconds_left
@@ -38,12 +38,18 @@ from hsmctl.password.places import PasswordPlaces
 from hsmctl.password.rules.stored_password import StoredPassword
 from hsmctl.state.recall import recall
 from hsmctl.state.rules.observation import Memory, Topic
-from hsmctl.status.client_reach import reach
+from hsmctl.status.client_reach import read_client_reach
 from hsmctl.status.new_hsms import new_hsms
 from hsmctl.status.rules.facts import CertificateExpiry, Facts
 from hsmctl.status.rules.starting import hsms_without_metrics
 from hsmctl.status.rules.status import OLDEST_BACKUP, ClusterStatus, cluster_status, worst_first
-from hsmctl.status.rules.unfinished import UnfinishedWork, beside, named_by, of_unread_work, once_each
+from hsmctl.status.rules.unfinished import (
+    UnfinishedWork,
+    reported_operation_ids,
+    take_unreported,
+    unread_work,
+    work_beside_clusters,
+)
 from hsmctl.status.unfinished import UnfinishedWorkFinder
 from hsmctl.sync.check_sources import is_only_counted, required_users
 from hsmctl.sync.evidence_check import EvidenceChecks
@@ -115,7 +121,7 @@ class _Journal(NamedTuple):
 class StatusChecks(Service):
     """Reads and judges the clusters of one region of a context."""
 
-    def look(self, options: StatusOptions) -> tuple[ClusterStatus, ...]:
+    def read_statuses(self, options: StatusOptions) -> tuple[ClusterStatus, ...]:
         """Return the status of every cluster, worst first.
 
         Raises:
@@ -124,10 +130,10 @@ class StatusChecks(Service):
             Conflict: a named cluster does not exist.
         """
         deadline = self.clock.monotonic() + options.seconds
-        clusters = within(lambda: self.clusters(options.ids), "CloudHSM", clock=self.clock, deadline=deadline)
+        clusters = run_within(lambda: self.clusters(options.ids), "CloudHSM", clock=self.clock, deadline=deadline)
         return self.judge(clusters, options, deadline, self.plane.backups)
 
-    def look_again(self, statuses: Sequence[ClusterStatus]) -> tuple[ClusterStatus, ...]:
+    def refresh_statuses(self, statuses: Sequence[ClusterStatus]) -> tuple[ClusterStatus, ...]:
         """Refresh these statuses cheaply, with new metrics and stored state.
 
         The clusters' descriptions are kept, and so are networks and backups, which cost requests for each cluster.
@@ -172,11 +178,11 @@ class StatusChecks(Service):
             _FactQuery("", "stores", self.connection.key_stores.all),
             _FactQuery("", "operations", self._read_journal),
             _FactQuery("", "drills", self.use(Backups).drills),
-            _FactQuery("", "journal_losses", self.connection.operations.lost),
+            _FactQuery("", "journal_losses", self.connection.operations.damage_warnings),
             *(_FactQuery(cluster_id, "backups", partial(backups, cluster_id)) for cluster_id in facts_by_cluster),
         ]
         shared_facts: dict[str, Any] = {}
-        for query, outcome in each(queries, lambda query: query.ask(), clock=self.clock, deadline=deadline):
+        for query, outcome in fan_out(queries, lambda query: query.ask(), clock=self.clock, deadline=deadline):
             facts_by_cluster.get(query.cluster_id, shared_facts)[query.field] = _with_hint(outcome, options)
 
         journal = shared_facts.pop("operations")
@@ -223,7 +229,7 @@ class StatusChecks(Service):
             return status
         read = partial(new_hsms, self.connection, ids_without_metrics)
         try:
-            new_ids = within(read, "CloudTrail", clock=self.clock, deadline=deadline)
+            new_ids = run_within(read, "CloudTrail", clock=self.clock, deadline=deadline)
         except Unreachable:
             return status
         return cluster_status(replace(facts, new_hsms=new_ids), options.oldest_backup)
@@ -238,7 +244,7 @@ class StatusChecks(Service):
             source = self.connection.checking_source(cluster_id, user)
             return self.use(PasswordPlaces).stored_password(facts.cluster, user, source)
 
-        outcomes = each(users, look_up, clock=self.clock, deadline=deadline)
+        outcomes = fan_out(users, look_up, clock=self.clock, deadline=deadline)
         return {user: outcome.value for user, outcome in outcomes if isinstance(outcome, Ok)}
 
     def stored(self, cluster_id: str) -> Outcome[Memory]:
@@ -257,7 +263,7 @@ class StatusChecks(Service):
         """Return the clusters with these ids or names; without any, those of the context that are not deleted."""
         if not all(map(is_id, names)):
             clusters = self._read_clusters(())  # AWS cannot be asked for a name
-            named_ids = {called(name, clusters).cluster_id for name in names}
+            named_ids = {find_cluster(name, clusters).cluster_id for name in names}
             return [cluster for cluster in clusters if cluster.cluster_id in named_ids]
         cluster_ids = tuple(names or self.context.clusters)
         clusters = self._read_clusters(cluster_ids)
@@ -274,9 +280,9 @@ class StatusChecks(Service):
     def _read_clusters(self, cluster_ids: tuple[str, ...]) -> list[Cluster]:
         """Read these clusters, or all, while the account is being checked."""
         account = self.account
-        account.ahead(("status", *cluster_ids), partial(account.described, cluster_ids))
+        account.prefetch(("status", *cluster_ids), partial(account.describe_clusters, cluster_ids))
         account.caller()  # fails if the account is not the context's
-        return list(account.described(cluster_ids))
+        return list(account.describe_clusters(cluster_ids))
 
     def _cluster_queries(
         self, cluster: Cluster, options: StatusOptions, metrics: RecentMetrics, until: float
@@ -298,7 +304,7 @@ class StatusChecks(Service):
             yield _FactQuery(cluster_id, "coverage", lambda: self._read_coverage(cluster, levels, metrics, until))
             yield _FactQuery(cluster_id, "sessions", lambda: metrics.samples(_SESSIONS, active_hsms))
         if options.reach and cluster.hsms and self._has_client_sources(cluster):
-            yield _FactQuery(cluster_id, "reach", lambda: reach(self.connection, cluster))
+            yield _FactQuery(cluster_id, "reach", lambda: read_client_reach(self.connection, cluster))
 
     def _has_client_sources(self, cluster: Cluster) -> bool:
         return any(entry.source for entry in self.connection.context_of(cluster).clients)
@@ -404,19 +410,21 @@ def read_regions(regions: Sequence[RegionReader], clock: Clock, seconds: float) 
     for region in regions:
         queries.append(_FactQuery(str(region), "clusters", region.look))
         queries.append(_FactQuery(str(region), "operations", region.unfinished))
-    outcomes = dict(each(queries, lambda query: query.ask(), clock=clock, deadline=deadline))
+    outcomes = dict(fan_out(queries, lambda query: query.ask(), clock=clock, deadline=deadline))
     cluster_outcomes = [outcomes[query] for query in queries if query.field == "clusters"]
     work_outcomes = [outcomes[query] for query in queries if query.field == "operations"]
 
-    listed_ids = named_by(status for outcome in cluster_outcomes for status in value_or(outcome, ()))
+    listed_ids = reported_operation_ids(status for outcome in cluster_outcomes for status in value_or(outcome, ()))
     results = []
     for region, clusters, work in zip(regions, cluster_outcomes, work_outcomes, strict=True):
-        unlisted_work = once_each(beside(value_or(clusters, ()), _work_or_unknown(work)), listed_ids)
+        unlisted_work = take_unreported(
+            work_beside_clusters(value_or(clusters, ()), _work_or_unknown(work)), listed_ids
+        )
         results.append(RegionStatus(region, clusters, unlisted_work))
     return tuple(results)
 
 
 def _work_or_unknown(outcome: Outcome[tuple[UnfinishedWork, ...]]) -> tuple[UnfinishedWork, ...]:
     if isinstance(outcome, Failed):
-        return (of_unread_work("operations", outcome.error),)
+        return (unread_work("operations", outcome.error),)
     return outcome.value

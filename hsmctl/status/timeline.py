@@ -19,10 +19,10 @@ from hsmctl.aws.cluster import Cluster
 from hsmctl.base.command import Command
 from hsmctl.base.errors import Conflict, HsmctlError
 from hsmctl.base.evidence import Failed
-from hsmctl.base.fanout import each, within
+from hsmctl.base.fanout import fan_out, run_within
 from hsmctl.base.time_limit import deadline_for_extras
 from hsmctl.change.rules.plan import Plan
-from hsmctl.cluster.audit_logs import LARGE_LOG, MEDIUM_LOG, AuditLogs, LogRequest, shortly_before
+from hsmctl.cluster.audit_logs import LARGE_LOG, MEDIUM_LOG, AuditLogs, LogRequest, reading_deadline
 from hsmctl.cluster.io.audit_log import AwsAuditLog
 from hsmctl.cluster.rules.log_search import FAILURES
 from hsmctl.connection import Service
@@ -36,16 +36,16 @@ from hsmctl.status.rules.timeline import (
     SourceRead,
     Timeline,
     TimelineEvent,
+    audit_log_events,
+    build_timeline,
     changes_by_others,
-    is_about,
+    convert_trail_event,
+    is_about_cluster,
+    journal_events,
     log_note,
     log_remark,
-    of_journal,
-    of_stream,
-    of_trail,
-    timeline,
 )
-from hsmctl.sync.key_labels import KeyLabels
+from hsmctl.sync.key_labels import KeyLabelCache
 
 HISTORY = timedelta(days=90)
 """How far CloudTrail's event history goes back."""
@@ -118,7 +118,7 @@ class Timelines(Service):
         """
         deadline = self.clock.monotonic() + seconds
         scope = _Scope(cluster_id, since, until, wanted, deadline)
-        self.account.ahead(scope, partial(self._start_hsm_sources, scope))
+        self.account.prefetch(scope, partial(self._start_hsm_sources, scope))
         queries = [
             _SourceQuery(EventSource.CLOUDTRAIL, "cloudhsm", self._cloudhsm_events),
             _SourceQuery(EventSource.NETWORK, "interfaces", self._discover_network_sources),
@@ -132,11 +132,13 @@ class Timelines(Service):
             events += [event for answer, _ in answers for event in answer.events]
             sources += [source for answer, source in answers if not answer.more_queries]
             queries = [query for answer, _ in answers for query in answer.more_queries]
-        return timeline(cluster_id, since, until, with_labels(events, self.use(KeyLabels).recall(cluster_id)), sources)
+        return build_timeline(
+            cluster_id, since, until, with_labels(events, self.use(KeyLabelCache).recall(cluster_id)), sources
+        )
 
     def read_ahead(self) -> None:
         """Start to read the recent changes that `add_activity_warnings` needs."""
-        self.account.ahead(_RECENT_EVENTS, self._recent_events)
+        self.account.prefetch(_RECENT_EVENTS, self._recent_events)
 
     def add_activity_warnings(self, plan: Plan) -> Plan:
         """Add warnings to a plan: who else changed its cluster recently, or that this is unknown.
@@ -148,25 +150,25 @@ class Timelines(Service):
         read = partial(self._changes_by_others, plan.cluster_id)
         deadline = deadline_for_extras(self.clock)
         try:
-            events = within(read, "CloudTrail", clock=self.clock, deadline=deadline)
+            events = run_within(read, "CloudTrail", clock=self.clock, deadline=deadline)
             warnings = tuple(_activity_warning(event, self.clock.now()) for event in events)
         except HsmctlError as error:
             warnings = (f"could not check whether someone else is changing this cluster: {error}",)
         return replace(plan, warnings=(*plan.warnings, *warnings))
 
     def _changes_by_others(self, cluster_id: str) -> tuple[CloudTrailEvent, ...]:
-        recent = self.account.once(_RECENT_EVENTS, self._recent_events)
+        recent = self.account.read_once(_RECENT_EVENTS, self._recent_events)
         return changes_by_others(recent.events, cluster_id, self.account.caller().arn)
 
     def _recent_events(self) -> CloudTrailEvents:
         now = self.clock.now()
-        return self.use(AwsCloudTrail).of_service(now - RECENT, now)
+        return self.use(AwsCloudTrail).cloudhsm_changes(now - RECENT, now)
 
     def _start_hsm_sources(self, scope: _Scope) -> None:
         """Start to read the interfaces and logs of the present HSMs, without waiting for the list of log streams."""
-        for cluster in self.account.described([scope.cluster_id]):
+        for cluster in self.account.describe_clusters([scope.cluster_id]):
             for query in (*self._network_queries(cluster), *(self._stream_query(hsm.hsm_id) for hsm in cluster.hsms)):
-                self.account.ahead((scope, str(query)), partial(query.read, scope))
+                self.account.prefetch((scope, str(query)), partial(query.read, scope))
 
     def _run_queries(
         self, queries: Sequence[_SourceQuery], scope: _Scope, deadline: float
@@ -174,9 +176,9 @@ class Timelines(Service):
         """Run one round of queries in parallel, and return the events and the state of each source, in order."""
 
         def read(query: _SourceQuery) -> _SourceEvents:
-            return self.account.once((scope, str(query)), partial(query.read, scope))
+            return self.account.read_once((scope, str(query)), partial(query.read, scope))
 
-        arrivals = each(queries, read, clock=self.clock, deadline=deadline)
+        arrivals = fan_out(queries, read, clock=self.clock, deadline=deadline)
         answers = []
         for query, outcome in sorted(arrivals, key=lambda arrival: queries.index(arrival[0])):
             answer = _SourceEvents(error=outcome.error) if isinstance(outcome, Failed) else outcome.value
@@ -193,16 +195,18 @@ class Timelines(Service):
         return answers
 
     def _journal_events(self, scope: _Scope) -> _SourceEvents:
-        return _SourceEvents([*of_journal(self.journal.records(scope.since), scope.cluster_id)])
+        return _SourceEvents([*journal_events(self.journal.records(scope.since), scope.cluster_id)])
 
     def _cloudhsm_events(self, scope: _Scope) -> _SourceEvents:
-        recorded = self.use(AwsCloudTrail).of_service(scope.since, scope.until)
-        about_cluster = [event for event in recorded.events if is_about(event, scope.cluster_id, recorded.events)]
-        events = [of_trail(event, scope.cluster_id, EventSource.CLOUDTRAIL) for event in about_cluster]
+        recorded = self.use(AwsCloudTrail).cloudhsm_changes(scope.since, scope.until)
+        about_cluster = [
+            event for event in recorded.events if is_about_cluster(event, scope.cluster_id, recorded.events)
+        ]
+        events = [convert_trail_event(event, scope.cluster_id, EventSource.CLOUDTRAIL) for event in about_cluster]
         return _SourceEvents(events, self._gap_remark(recorded, scope.since))
 
     def _discover_network_sources(self, scope: _Scope) -> _SourceEvents:
-        clusters = self.account.described([scope.cluster_id])
+        clusters = self.account.describe_clusters([scope.cluster_id])
         if not clusters:
             raise Conflict(
                 f"{scope.cluster_id} no longer exists",
@@ -217,10 +221,10 @@ class Timelines(Service):
         return [_SourceQuery(EventSource.NETWORK, name, partial(self._resource_events, name)) for name in names if name]
 
     def _resource_events(self, name: str, scope: _Scope) -> _SourceEvents:
-        recorded = self.use(AwsCloudTrail).of_resource(name, scope.since, scope.until)
+        recorded = self.use(AwsCloudTrail).resource_events(name, scope.since, scope.until)
         # CloudHSM's own events about an interface are already in the list.
         changes = [event for event in recorded.events if not event.read_only and event.service != "cloudhsm"]
-        events = [of_trail(event, scope.cluster_id, EventSource.NETWORK) for event in changes]
+        events = [convert_trail_event(event, scope.cluster_id, EventSource.NETWORK) for event in changes]
         return _SourceEvents(events, self._gap_remark(recorded, scope.since))
 
     def _discover_log_streams(self, scope: _Scope) -> _SourceEvents:
@@ -239,14 +243,14 @@ class Timelines(Service):
             searches=(FAILURES,),
             names_actors=True,
         )
-        log = self.use(AuditLogs).read(request, [hsm_id], shortly_before(scope.deadline, self.clock))[hsm_id]
-        events = of_stream(hsm_id, log.entries, self.clock.now(), has_other_hsms=self._has_several_hsms(scope))
+        log = self.use(AuditLogs).read(request, [hsm_id], reading_deadline(scope.deadline, self.clock))[hsm_id]
+        events = audit_log_events(hsm_id, log.entries, self.clock.now(), has_other_hsms=self._has_several_hsms(scope))
         has_all_alarms = not log_remark(log, Importance.ALARM)
         return _SourceEvents(list(events), log_remark(log, scope.wanted), log.error, log_note(log), has_all_alarms)
 
     def _has_several_hsms(self, scope: _Scope) -> bool:
         try:
-            return any(len(cluster.active_hsms) > 1 for cluster in self.account.described([scope.cluster_id]))
+            return any(len(cluster.active_hsms) > 1 for cluster in self.account.describe_clusters([scope.cluster_id]))
         except HsmctlError:  # the query about the interfaces reports it
             return False
 

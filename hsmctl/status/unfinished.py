@@ -14,11 +14,11 @@ from typing import TypeVar
 
 from hsmctl.aws.cluster import ClusterState
 from hsmctl.base.errors import HsmctlError
-from hsmctl.base.fanout import within
+from hsmctl.base.fanout import run_within
 from hsmctl.change.rules.operation import Operation, OperationState
 from hsmctl.connection import Service
-from hsmctl.status.rules.drill_leftovers import drill_of, leftovers
-from hsmctl.status.rules.unfinished import UnfinishedWork, of_interrupted, of_remains, of_unread_work
+from hsmctl.status.rules.drill_leftovers import drill_of, find_leftovers
+from hsmctl.status.rules.unfinished import UnfinishedWork, interrupted_work, leftover_work, unread_work
 
 T = TypeVar("T")
 
@@ -60,8 +60,8 @@ class UnfinishedWorkFinder(Service):
             operations = self._read_with_deadline(self.connection.operations.current, "the journal", deadline)
             interrupted = self._read_with_deadline(lambda: self.interrupted(operations), "the journal", deadline)
         except HsmctlError as error:
-            return (of_unread_work("operations", error),)
-        work = tuple(map(of_interrupted, self._filter_by_region(interrupted, deadline)))
+            return (unread_work("operations", error),)
+        work = tuple(map(interrupted_work, self._filter_by_region(interrupted, deadline)))
         abandoned_drills = [operation for operation in operations if _is_abandoned_drill(operation)]
         if not self._filter_by_region(abandoned_drills, deadline):
             return work
@@ -70,9 +70,9 @@ class UnfinishedWorkFinder(Service):
                 lambda: self._find_drill_leftovers(operations), "CloudHSM", deadline
             )
         except HsmctlError as error:
-            return *work, of_unread_work("leftovers of drills", error)
+            return *work, unread_work("leftovers of drills", error)
 
-    def beside_probes(self, seconds: float) -> tuple[UnfinishedWork, ...]:
+    def read_unprobed(self, seconds: float) -> tuple[UnfinishedWork, ...]:
         """Return the unfinished work that is on no existing cluster.
 
         This is for `metrics serve --probe-only`, where the scrape of each cluster shows that cluster's own.
@@ -106,16 +106,18 @@ class UnfinishedWorkFinder(Service):
         return not operation.plan.account or operation.plan.region in ("", self.plane.region)
 
     def _read_with_deadline(self, read: Callable[[], T], source: str, deadline: float) -> T:
-        return within(read, source, clock=self.clock, deadline=deadline)
+        return run_within(read, source, clock=self.clock, deadline=deadline)
 
     def _find_drill_leftovers(self, operations: Sequence[Operation]) -> list[UnfinishedWork]:
         """Return what the journal's closed restore tests have left in AWS, as `recovery clean` finds it."""
         clusters = {cluster.cluster_id: cluster for cluster in self.plane.clusters()}
         remains = []
-        for leftover in leftovers([*clusters.values()], self.plane.backups(), operations):
+        for leftover in find_leftovers([*clusters.values()], self.plane.backups(), operations):
             if leftover.operation and not leftover.resume:  # an open drill is listed as interrupted
                 cluster = clusters.get(leftover.cluster_id)
-                remains.append(of_remains(leftover.cluster_id, leftover.drill, cluster, leftover.operation.updated_at))
+                remains.append(
+                    leftover_work(leftover.cluster_id, leftover.drill, cluster, leftover.operation.updated_at)
+                )
         return remains
 
 

@@ -13,10 +13,10 @@ from hsmctl.aws.cluster import Cluster, ClusterState
 from hsmctl.base.command import Command
 from hsmctl.base.errors import Conflict, HsmctlError
 from hsmctl.base.evidence import Failed
-from hsmctl.base.fanout import each
+from hsmctl.base.fanout import fan_out
 from hsmctl.base.time_limit import end_of_limit
 from hsmctl.connection import Service
-from hsmctl.sync.check_sources import choose_sources, plain_levels
+from hsmctl.sync.check_sources import choose_sources, default_levels
 from hsmctl.sync.checks import KnownTarget, SyncChecks
 from hsmctl.sync.key_listing import KeyListings
 from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel
@@ -48,7 +48,7 @@ class AllClusterChecks(Service):
         """
         request = replace(request, via=request.via or self._default_level(request))
         choose_sources(self.context, request, None)  # refuses wrong options once, and not in every row
-        clusters = self.account.clusters() or (self.account.only(None),)
+        clusters = self.account.clusters() or (self.account.cluster_or_only(None),)
         if request.via not in (EvidenceLevel.CONTROL, EvidenceLevel.HOST):
             for cluster in clusters:
                 if cluster.active_hsms and not self._why_skipped(cluster):
@@ -57,7 +57,7 @@ class AllClusterChecks(Service):
         cluster_ids = sorted({*(cluster.cluster_id for cluster in clusters), *self.context.clusters})
         _ = self.connection.history, self.connection.console  # made now, so that all threads use the same
         outcomes: dict[str, ClusterOutcome] = {}
-        for cluster_id, outcome in each(
+        for cluster_id, outcome in fan_out(
             cluster_ids, lambda name: self._check_cluster(name, request, deadline), clock=self.clock, deadline=deadline
         ):
             outcomes[cluster_id] = outcome.error if isinstance(outcome, Failed) else outcome.value
@@ -71,12 +71,12 @@ class AllClusterChecks(Service):
 
         Without an explicit level, each cluster's check would also compare the tokens of other clusters.
         """
-        if request.client or EvidenceLevel.LOGIN in plain_levels(self.context):
+        if request.client or EvidenceLevel.LOGIN in default_levels(self.context):
             return EvidenceLevel.LOGIN
         return EvidenceLevel.CONTROL
 
     def _check_cluster(self, cluster_id: str, request: SyncRequest, deadline: float) -> SyncResult | Skipped:
-        cluster = self.account.anywhere(cluster_id)
+        cluster = self.account.find_in_any_region(cluster_id)
         if cluster.state is ClusterState.DELETED:
             why = "the setting clusters still names it"
             raise Conflict(f"{cluster_id} is deleted", why, Command("cluster list", cluster=None))

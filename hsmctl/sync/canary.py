@@ -18,10 +18,10 @@ from functools import partial
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict, Denied, HsmctlError
 from hsmctl.base.evidence import Failed, Ok
-from hsmctl.base.text_format import counted
-from hsmctl.base.time_limit import end_of_limit, patience, seconds_left
+from hsmctl.base.text_format import pluralize
+from hsmctl.base.time_limit import answer_timeout, end_of_limit, seconds_left
 from hsmctl.connection import Service
-from hsmctl.sync.key_coverage import Coverage, KeyCoverage
+from hsmctl.sync.key_coverage import KeyCoverage, KeyPresence
 from hsmctl.sync.replica_check import ReplicaChecks
 from hsmctl.token.key_search import KeySearch
 from hsmctl.token.rules.key import Identity, Key, KeyKind, KeySpec, ObjectClass
@@ -52,7 +52,7 @@ class Canary:
     """The time until every HSM or token had the key; None if that did not happen in time, or is unknown."""
     missing_on: tuple[str, ...]
     """The HSMs or tokens that still lacked the key at the end of the wait."""
-    coverage: Coverage | None = None
+    coverage: KeyPresence | None = None
     """Whether every HSM had the key, according to cloudhsm-cli; only for a cluster that is one token."""
 
     @property
@@ -112,7 +112,7 @@ class Canaries(Service):
         if other_objects:
             raise Denied(
                 f"no test key created as {inventory.user}",
-                f"this user can see {counted(other_objects, 'other object')}",
+                f"this user can see {pluralize(other_objects, 'other object')}",
                 "create a crypto user that is used only for sync canary, and give --crypto-user NAME",
             )
 
@@ -127,7 +127,7 @@ class Canaries(Service):
         try:
             with self.connection.tokens.open(origin, login, began + seconds) as token:
                 token.generate(spec)
-            copied_by = min(began + seconds, self.clock.monotonic() + patience())
+            copied_by = min(began + seconds, self.clock.monotonic() + answer_timeout())
             missing_on = self._wait_for_copies(identity, replicas, copied_by, began + seconds)
             coverage = None
             seconds_taken = None
@@ -192,7 +192,7 @@ class Canaries(Service):
             try:
                 halfway = (self.clock.monotonic() + end) / 2  # one that hangs leaves time for the others
                 with self.connection.tokens.open(replica, self.connection.login(replica), halfway) as token:
-                    for key in _find_if_unique(identity, KeySearch.on(token)):
+                    for key in _find_if_unique(identity, KeySearch.for_token(token)):
                         existed = True
                         token.objects.destroy(key)
             except HsmctlError:

@@ -69,8 +69,8 @@ def choose_sources(context: Context, request: SyncRequest, cluster_id: str | Non
     if via or request.reads_tokens or not has_evidence(context, cluster_id):
         return Sources(compares=True, all_tokens=all_tokens)
     if has_several_tokens:
-        return Sources(levels=plain_levels(context), compares=True, all_tokens=all_tokens)
-    return Sources(levels=frozenset(EvidenceLevel) if request.client else plain_levels(context))
+        return Sources(levels=default_levels(context), compares=True, all_tokens=all_tokens)
+    return Sources(levels=frozenset(EvidenceLevel) if request.client else default_levels(context))
 
 
 def has_evidence(context: Context, cluster_id: str | None) -> bool:
@@ -90,7 +90,7 @@ def has_evidence(context: Context, cluster_id: str | None) -> bool:
     return any(map(is_cluster_token, context.tokens))
 
 
-def plain_levels(context: Context) -> frozenset[EvidenceLevel]:
+def default_levels(context: Context) -> frozenset[EvidenceLevel]:
     """Return the levels of evidence that are read if no option chooses them.
 
     These are all levels if a client host or a token reaches the HSMs, and otherwise only CloudWatch's counts.
@@ -102,7 +102,7 @@ def plain_levels(context: Context) -> frozenset[EvidenceLevel]:
 
 def is_only_counted(context: Context) -> bool:
     """Return whether nothing reaches the cluster's HSMs, and the setting `count_only` accepts that."""
-    return context.count_only and EvidenceLevel.HOST not in plain_levels(context)
+    return context.count_only and EvidenceLevel.HOST not in default_levels(context)
 
 
 def _compares_tokens(context: Context, cluster_id: str | None) -> bool:

@@ -21,7 +21,7 @@ from hsmctl.aws.cluster_section import own_section
 from hsmctl.base.alarm import alarm, time_limit_error
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict, ExitCode, HsmctlError, Unreachable, UsageError
-from hsmctl.base.fanout import within
+from hsmctl.base.fanout import run_within
 from hsmctl.base.settings.hints import ADD_CLIENT, ADD_CRYPTO_USER, set_token_cluster
 from hsmctl.base.time_limit import current_limit, end_of_limit, seconds_left
 from hsmctl.cluster.parked import ParkedClusters
@@ -33,7 +33,7 @@ from hsmctl.state.recall import recall_if_readable
 from hsmctl.state.remember import remember
 from hsmctl.state.rules.observation import Memory, Observation, Scope
 from hsmctl.state.rules.past_check import PastCheck
-from hsmctl.sync.check_sources import Sources, choose_sources, is_only_counted, plain_levels, required_users
+from hsmctl.sync.check_sources import Sources, choose_sources, default_levels, is_only_counted, required_users
 from hsmctl.sync.evidence_check import EvidenceChecks
 from hsmctl.sync.key_listing import KeyListings
 from hsmctl.sync.replica_check import ReplicaChecks
@@ -98,7 +98,7 @@ class KnownTarget:
 
     def cluster(self) -> Cluster:
         """Return the known cluster, else the only one."""
-        return self.known_cluster or self.connection.account.only(None)
+        return self.known_cluster or self.connection.account.cluster_or_only(None)
 
     def clusters(self) -> Sequence[Cluster]:
         """Return the one cluster of this target."""
@@ -154,7 +154,7 @@ class SyncChecks(Service):
         """Compare HSMs or tokens over PKCS#11, and store the outcome. Time at a password prompt does not count."""
         deadline = self._end_time(request)
         sources = choose_sources(self.context, request, target.cluster_id)
-        replicas = within(
+        replicas = run_within(
             lambda: target.replicas(request.names, all_tokens=sources.all_tokens),
             "AWS",
             clock=self.clock,
@@ -259,7 +259,7 @@ class SyncChecks(Service):
         """Return how the cluster was parked, if all its HSMs were deleted on purpose; else None."""
         if cluster.active_hsms:
             return None
-        return within(lambda: self.use(ParkedClusters).parking(cluster), "AWS", clock=self.clock, deadline=deadline)
+        return run_within(lambda: self.use(ParkedClusters).parking(cluster), "AWS", clock=self.clock, deadline=deadline)
 
     def _check_evidence(self, target: Target, request: SyncRequest, levels: frozenset[EvidenceLevel]) -> EvidenceResult:
         """Check a cluster by its evidence. Without --timeout it runs on this thread, where a password can be typed."""
@@ -267,13 +267,13 @@ class SyncChecks(Service):
         if deadline is None:
             with alarm(seconds_left(), time_limit_error):
                 return self._cluster_result(target.cluster(), levels, request.client, request.requirements, None)
-        cluster = within(target.cluster, "the cluster", clock=self.clock, deadline=deadline)
+        cluster = run_within(target.cluster, "the cluster", clock=self.clock, deadline=deadline)
         return self._cluster_result(cluster, levels, request.client, request.requirements, deadline)
 
     def _check_each_hsm(self, target: Target, request: SyncRequest, sources: Sources) -> SyncResult:
         """Compare the HSMs one by one; if that fails, check the evidence of the whole cluster."""
         deadline = self._end_time(request)
-        cluster = within(target.cluster, "the cluster", clock=self.clock, deadline=deadline)
+        cluster = run_within(target.cluster, "the cluster", clock=self.clock, deadline=deadline)
         if self._parking(cluster, deadline):
             return self._check_evidence(target, request, sources.levels)
         try:
@@ -311,7 +311,7 @@ class SyncChecks(Service):
         cluster_ids = dict.fromkeys(token.cluster_id for token in tokens)
         result = self._add_cluster_evidence(
             result,
-            lambda: [self.account.anywhere(cluster_id) for cluster_id in cluster_ids],
+            lambda: [self.account.find_in_any_region(cluster_id) for cluster_id in cluster_ids],
             replace(request, requirements=Requirements()),
             frozenset(EvidenceLevel),
         )
@@ -331,7 +331,7 @@ class SyncChecks(Service):
         deadline = self._evidence_deadline(request)
         clusters = []
         try:
-            for cluster in within(find_clusters, "AWS", clock=self.clock, deadline=deadline):
+            for cluster in run_within(find_clusters, "AWS", clock=self.clock, deadline=deadline):
                 cluster_result = self._cluster_result(cluster, levels, request.client, request.requirements, deadline)
                 clusters.append(cluster_result)
         except HsmctlError as error:
@@ -350,12 +350,12 @@ class SyncChecks(Service):
         context = self.connection.context_of(cluster)
         required = self._required_users(cluster.cluster_id)
         if is_only_counted(context) and not host:
-            levels = plain_levels(context)
+            levels = default_levels(context)
             requirements = replace(requirements, listed_keys=False)
         report = self.check_cluster(cluster, levels, host, deadline)
         result = evidence_result(cluster, levels, report, requirements, required)
-        if result.report.problems and not (host or context.count_only or EvidenceLevel.HOST in plain_levels(context)):
-            section = own_section(self.context, cluster, self.account.described)
+        if result.report.problems and not (host or context.count_only or EvidenceLevel.HOST in default_levels(context)):
+            section = own_section(self.context, cluster, self.account.describe_clusters)
             result = replace(result, report=offer_counting(result.report, section))
         return result
 

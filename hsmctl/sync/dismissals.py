@@ -12,14 +12,14 @@ from collections.abc import Iterable
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.command import Command
 from hsmctl.base.errors import Conflict
-from hsmctl.base.text_format import brief, some
+from hsmctl.base.text_format import list_names, short_label
 from hsmctl.connection import Service
 from hsmctl.host.rules.probe import LOCAL
 from hsmctl.state.recall import recall
 from hsmctl.state.remember import store
 from hsmctl.state.rules.certificate_list import ListedCertificate, list_certificates
 from hsmctl.state.rules.certificates import CertificateKind, CertificateReading, certificate_readings
-from hsmctl.state.rules.observation import Finding, Method, Observation, Scope, Sighting, Topic
+from hsmctl.state.rules.observation import Method, Observation, Scope, Sighting, StoredFinding, Topic
 from hsmctl.state.rules.open_problems import open_problems
 from hsmctl.sync.holds import check_reason
 
@@ -56,12 +56,12 @@ class Dismissals(Service):
             expiring = (
                 certificate for certificate in list_certificates(readings.values(), now) if certificate.needs_renewal
             )
-            open_names = {brief(_dismissal_names(finding)[0]) for finding in findings}
+            open_names = {short_label(_dismissal_names(finding)[0]) for finding in findings}
             open_names.update(
-                brief(certificate.name) for certificate in expiring if certificate.kind is CertificateKind.STORED
+                short_label(certificate.name) for certificate in expiring if certificate.kind is CertificateKind.STORED
             )
-            what = f"{cluster_id} has no stored problem named {brief(name)}"
-            why = f"stored problems: {some(sorted(open_names)) or 'none'}"
+            what = f"{cluster_id} has no stored problem named {short_label(name)}"
+            why = f"stored problems: {list_names(sorted(open_names)) or 'none'}"
             raise Conflict(what, why, Command("status", cluster=cluster_id))
         record = {"cluster": cluster_id, "reason": reason, "problems": sentences, "break_glass": break_glass}
         self.journal.append("problem-dismissed", {**record, "what": f"dismissed {name}: {reason}"})
@@ -100,7 +100,7 @@ class Dismissals(Service):
         return named
 
 
-def _dismissal_names(finding: Finding) -> list[str]:
+def _dismissal_names(finding: StoredFinding) -> list[str]:
     """Return the names by which the operator can dismiss a finding; the first is the one to show."""
     if finding.subject.topic is Topic.LOGIN:
         return [finding.subject.name]

@@ -24,7 +24,7 @@ from hsmctl.aws.cluster import Backup, Cluster, HsmState
 from hsmctl.aws.cluster_section import own_section
 from hsmctl.base.errors import Denied, HsmctlError
 from hsmctl.base.evidence import Failed, Ok, Outcome
-from hsmctl.base.fanout import each, within
+from hsmctl.base.fanout import fan_out, run_within
 from hsmctl.base.settings.clients import has_client_host
 from hsmctl.base.time_limit import deadline_for_extras
 from hsmctl.change.rules.operation import Operation, OperationState
@@ -32,21 +32,27 @@ from hsmctl.cluster.audit_logs import AuditLogs, LogRequest
 from hsmctl.cluster.certificate_notes import CertificateNotes
 from hsmctl.cluster.io.audit_log import AwsAuditLog
 from hsmctl.cluster.rules.audit_log import WRITES
-from hsmctl.cluster.rules.count_gaps import SETTLED, latest, latest_despite_failures, latest_together, recent
-from hsmctl.cluster.rules.hsm_log import HsmLog, shortcoming
-from hsmctl.cluster.rules.log_search import searches_for
+from hsmctl.cluster.rules.count_gaps import (
+    SETTLED,
+    latest_common_counts,
+    latest_counts_despite_failures,
+    latest_hsm_counts,
+    select_recent,
+)
+from hsmctl.cluster.rules.hsm_log import HsmLog, why_logs_are_incomplete
+from hsmctl.cluster.rules.log_search import key_and_user_searches
 from hsmctl.cluster.safety_checks import UNHEALTHY
 from hsmctl.connection import Service
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.serving import NotServed, SkippedHost
-from hsmctl.host.rules.user import Role, Trouble, with_retired
+from hsmctl.host.rules.user import Role, UserDefect, with_retired
 from hsmctl.password.places import PasswordPlaces
 from hsmctl.password.rules.stored_password import StoredPassword
 from hsmctl.state.recall import recall_if_readable
 from hsmctl.state.remember import remember
 from hsmctl.state.rules.observation import Memory, Observation, Sighting
 from hsmctl.state.rules.open_problems import OpenProblem, open_problems
-from hsmctl.sync.key_labels import KeyLabels
+from hsmctl.sync.key_labels import KeyLabelCache
 from hsmctl.sync.key_listing import KeyListings, ListingLogins
 from hsmctl.sync.owner_passwords import password_command
 from hsmctl.sync.recent_metrics import RecentMetrics
@@ -54,14 +60,14 @@ from hsmctl.sync.rules.evidence.cluster_evidence import (
     KEY_METRIC,
     USER_METRIC,
     ClusterEvidence,
-    CoverageFinding,
     EvidenceKind,
     EvidenceLevel,
-    EvidenceSeverity,
+    SyncFinding,
+    SyncSeverity,
 )
 from hsmctl.sync.rules.evidence.cluster_findings import explain_new_hsms
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport, judge
-from hsmctl.sync.rules.evidence.key_ages import key_ages, last_key_digests, listed_at, listing_details
+from hsmctl.sync.rules.evidence.key_ages import earlier_listing_times, key_ages, last_key_digests, listing_details
 from hsmctl.sync.rules.evidence.key_events import handle_of
 from hsmctl.sync.rules.evidence.key_location import MISSING
 from hsmctl.sync.rules.evidence.observed import as_sync_check, observe_report
@@ -69,7 +75,7 @@ from hsmctl.sync.rules.evidence.refused_listings import with_unavailable_keys
 from hsmctl.sync.rules.key_count import keeps_changing
 from hsmctl.sync.rules.key_listing import ClusterKeyListing
 from hsmctl.sync.rules.next_steps import with_next_steps
-from hsmctl.sync.rules.problem_findings import current_finding, with_earlier_looks
+from hsmctl.sync.rules.problem_findings import current_finding, merge_with_earlier_checks
 from hsmctl.sync.rules.sightings import CLOCKS_APART, logged_sighting
 from hsmctl.sync.rules.situation import Situation, earlier_actions
 from hsmctl.sync.second_listing import CopyWait
@@ -90,7 +96,7 @@ _RESERVED_SECONDS = 2.0
 """The seconds that are reserved before the time limit, to ask AWS why a client host has not answered."""
 _RESERVED_SHARE = 0.15
 """The largest share of the remaining time that is reserved in this way."""
-_LOCKED_STATES = frozenset({Trouble.LOCKED, Trouble.LOCKED_SOMEWHERE})
+_LOCKED_STATES = frozenset({UserDefect.LOCKED, UserDefect.LOCKED_SOMEWHERE})
 _JOINING_OR_LEAVING = (HsmState.CREATE_IN_PROGRESS, HsmState.DELETE_IN_PROGRESS)
 
 
@@ -170,7 +176,7 @@ class EvidenceChecks(Service):
                 description, levels, host, host_deadline, wait=wait, may_prompt=may_prompt, absent_users=absent_users
             )
         began = self.clock.now()
-        evidence = _join_evidence(description, self._read(parts, host_deadline))
+        evidence = _join_evidence(description, self._read_parts(parts, host_deadline))
         if evidence.key_scope and evidence.key_scope.rests_on_count:
             has_uncounted_key = self.use(KeyListings).has_uncounted_key(
                 cluster.cluster_id, evidence.series[KEY_METRIC], evidence.keys or (), began, deadline
@@ -197,7 +203,7 @@ class EvidenceChecks(Service):
         def is_busy() -> bool:
             read = partial(metrics.samples, KEY_METRIC, evidence.active)
             try:
-                samples = within(
+                samples = run_within(
                     read, "CloudWatch", clock=self.clock, deadline=deadline_for_extras(self.clock, deadline)
                 )
             except HsmctlError:  # the counts' own part of the check reports it
@@ -249,7 +255,7 @@ class EvidenceChecks(Service):
         """
         now = self.clock.now()
         problems = open_problems(memory.observations, cluster, now)
-        report = replace(report, findings=with_earlier_looks(report.findings, problems, cluster, now))
+        report = replace(report, findings=merge_with_earlier_checks(report.findings, problems, cluster, now))
         observation = replace(
             self.with_deletions(cluster.cluster_id, observe_report(report, problems, now), problems, deadline),
             details=listing_details(report.evidence, began, now),
@@ -259,10 +265,10 @@ class EvidenceChecks(Service):
         if is_sync_check:
             if vanished := self.find_vanished(cluster, (*memory.observations, observation), deadline):
                 report = judge(report.evidence, vanished)
-                report = replace(report, findings=with_earlier_looks(report.findings, problems, cluster, now))
+                report = replace(report, findings=merge_with_earlier_checks(report.findings, problems, cluster, now))
             observation = as_sync_check(observation, report)
         evidence = report.evidence
-        certificate_notes = self.use(CertificateNotes).of_host_report(
+        certificate_notes = self.use(CertificateNotes).observations_from_host_report(
             memory, evidence.anchors, evidence.host, evidence.client_certificate
         )
         return replace(report, observation=observation, certificate_notes=tuple(certificate_notes))
@@ -290,7 +296,7 @@ class EvidenceChecks(Service):
                 cluster_id=cluster_id,
                 since=seen_at - CLOCKS_APART,
                 until=missed_at + CLOCKS_APART,
-                searches=searches_for(handles),
+                searches=key_and_user_searches(handles),
             )
             logs = self.use(AuditLogs).read(request, hsm_ids, deadline_for_extras(self.clock, deadline))
             for problem in absent_problems:
@@ -301,7 +307,7 @@ class EvidenceChecks(Service):
 
     def find_vanished(
         self, cluster: Cluster, observations: Sequence[Observation], deadline: float | None
-    ) -> list[CoverageFinding]:
+    ) -> list[SyncFinding]:
         """Return findings for keys and users that had a problem and are gone without a logged deletion.
 
         Each finding names the backups that may still have the key or user.
@@ -314,7 +320,9 @@ class EvidenceChecks(Service):
         backups: Sequence[Backup] = ()
         until = deadline_for_extras(self.clock, deadline)
         try:
-            backups = within(lambda: self.plane.backups(cluster.cluster_id), "AWS", clock=self.clock, deadline=until)
+            backups = run_within(
+                lambda: self.plane.backups(cluster.cluster_id), "AWS", clock=self.clock, deadline=until
+            )
         except HsmctlError as error:
             _logger.info("backups were not read: %s", error)
         findings = (current_finding(problem, cluster, backups) for problem in problems)
@@ -339,7 +347,7 @@ class EvidenceChecks(Service):
                 logs |= self.logs(evidence, former_ids, SETTLED, deadline)
         ages = key_ages(evidence, memory, {hsm_id: log.entries for hsm_id, log in logs.items()})
         evidence = replace(evidence, ages=ages)
-        return replace(evidence, listed_at=listed_at(evidence, memory))
+        return replace(evidence, listed_at=earlier_listing_times(evidence, memory))
 
     def _logging_hsm_ids(self, evidence: ClusterEvidence, deadline: float | None) -> set[str]:
         """Return the HSMs that can have logged the creation of a new key, including those that have just left."""
@@ -347,7 +355,7 @@ class EvidenceChecks(Service):
         until = deadline_for_extras(self.clock, deadline)
         hsm_ids = set(evidence.active)
         try:
-            hsm_ids.update(within(list_streams, "CloudWatch Logs", clock=self.clock, deadline=until))
+            hsm_ids.update(run_within(list_streams, "CloudWatch Logs", clock=self.clock, deadline=until))
         except HsmctlError as error:
             _logger.info("the audit logs were not listed: %s", error)
         return hsm_ids - {evidence.cluster_id}  # the stream of the certificate storage
@@ -377,7 +385,7 @@ class EvidenceChecks(Service):
                 situation, actions=actions, interrupted=self._interrupted_operation_ids(cluster, operations)
             )
             situation = replace(situation, hold=self.connection.holds.of(cluster.cluster_id))
-            situation = replace(situation, section=own_section(self.context, cluster, self.account.described))
+            situation = replace(situation, section=own_section(self.context, cluster, self.account.describe_clusters))
         except HsmctlError as error:
             _logger.info("the journal or the holds were not read: %s", error)
         store_passwords = password_command(self.connection, cluster.cluster_id, situation.unlisted_owners)
@@ -392,7 +400,7 @@ class EvidenceChecks(Service):
         connected = len(console.hsms())
         users = with_retired(console.users(), retired_names)
         evidence = replace(evidence, host=console.host, connected=connected, users=users)
-        if entry := console.configuration().of(evidence.cluster_id):
+        if entry := console.configuration().entry_for(evidence.cluster_id):
             evidence = replace(evidence, configured=entry.addresses)
         try:
             values, tokens = console.quorum()
@@ -418,17 +426,17 @@ class EvidenceChecks(Service):
         self, read: Callable[[ClusterEvidence], ClusterEvidence], evidence: ClusterEvidence, deadline: float | None
     ) -> ClusterEvidence:
         """Return the evidence as `read` extends it, or unchanged if that fails or is not done by the deadline."""
-        (outcome,) = self._read({EvidenceLevel.CONTROL: lambda: read(evidence)}, deadline).values()
+        (outcome,) = self._read_parts({EvidenceLevel.CONTROL: lambda: read(evidence)}, deadline).values()
         return outcome.value if isinstance(outcome, Ok) else evidence
 
-    def _read(
+    def _read_parts(
         self, parts: Mapping[EvidenceLevel, Callable[[], ClusterEvidence]], deadline: float | None
     ) -> Mapping[EvidenceLevel, Outcome[ClusterEvidence]]:
         """Read the evidence of each part: one after the other without a deadline, else at the same time."""
         if deadline is None:
             return {level: Ok(read()) for level, read in parts.items()}
         levels_by_source = {_SOURCES[level]: level for level in parts}
-        outcomes = each(
+        outcomes = fan_out(
             tuple(levels_by_source), lambda name: parts[levels_by_source[name]](), clock=self.clock, deadline=deadline
         )
         outcomes_by_level = {levels_by_source[name]: outcome for name, outcome in outcomes}
@@ -445,7 +453,10 @@ class EvidenceChecks(Service):
         users = [user.name for user in evidence.users or () if {*user.troubles} & _LOCKED_STATES]
         now = self.clock.now()
         request = LogRequest(
-            cluster_id=evidence.cluster_id, since=now - period, until=now, searches=searches_for(handles, users)
+            cluster_id=evidence.cluster_id,
+            since=now - period,
+            until=now,
+            searches=key_and_user_searches(handles, users),
         )
         return self.use(AuditLogs).read(request, hsm_ids, deadline_for_extras(self.clock, deadline))
 
@@ -508,7 +519,7 @@ class EvidenceChecks(Service):
                 evidence = self._add_host_report(evidence, console, anchors=evidence.hsm_type != _TYPE_WITHOUT_MTLS)
                 if EvidenceLevel.LOGIN not in levels:
                     return evidence
-                entry = console.configuration().of(evidence.cluster_id)
+                entry = console.configuration().entry_for(evidence.cluster_id)
                 if entry and entry.client_certificate:
                     pem = self.use(CertificateNotes).read_file(console.host, entry.client_certificate)
                     evidence = replace(evidence, client_certificate=(entry.client_certificate, pem))
@@ -543,10 +554,10 @@ class EvidenceChecks(Service):
         if deadline:  # earlier still, so that a slow listing can return the keys that it has read
             listing_deadline = self._host_deadline(deadline)
         listings = self.use(KeyListings)
-        listing = listings.through(
+        listing = listings.list_on_console(
             console, logins, deadline=listing_deadline, after_listing=read_enforcement, wait=wait
         )
-        self.use(KeyLabels).remember(evidence.cluster_id, listing)
+        self.use(KeyLabelCache).remember(evidence.cluster_id, listing)
         evidence = replace(_with_listing(evidence, listing), enforcement=enforcement)
         for user, error in listing.unaccepted_errors.items():
             if user in absent_users:
@@ -563,7 +574,7 @@ class EvidenceChecks(Service):
         stored = StoredPassword(user=user.lower())
         with suppress(HsmctlError):  # it only completes the advice
             stored = self.use(PasswordPlaces).stored_password(
-                self.account.anywhere(evidence.cluster_id), user.lower(), source
+                self.account.find_in_any_region(evidence.cluster_id), user.lower(), source
             )
         return replace(
             _add_failure(evidence, EvidenceLevel.LOGIN, error),
@@ -579,7 +590,7 @@ def _with_counts(evidence: ClusterEvidence, metrics: RecentMetrics, now: datetim
         samples = {name: metrics.samples(name, evidence.active) for name in _METRICS}
     except HsmctlError as error:
         return _add_failure(evidence, EvidenceLevel.CONTROL, error)
-    counts = {name: latest_together(recent(values, now)) for name, values in samples.items()}
+    counts = {name: latest_common_counts(select_recent(values, now)) for name, values in samples.items()}
     return replace(evidence, counts=counts, series=samples)
 
 
@@ -590,11 +601,11 @@ def _with_health(evidence: ClusterEvidence, metrics: RecentMetrics, now: datetim
     except HsmctlError as error:
         _logger.info("%s was not read: %s", UNHEALTHY, error)
         return evidence
-    unhealthy_ids = tuple(hsm_id for hsm_id, value in latest(samples).items() if value)
+    unhealthy_ids = tuple(hsm_id for hsm_id, value in latest_hsm_counts(samples).items() if value)
     if not unhealthy_ids:
         return evidence
     counts = {
-        metric: latest_despite_failures(recent(series, now), unhealthy_ids)
+        metric: latest_counts_despite_failures(select_recent(series, now), unhealthy_ids)
         for metric, series in evidence.series.items()
     }
     return replace(evidence, unhealthy=unhealthy_ids, counts=counts)
@@ -644,15 +655,15 @@ def _with_logs(evidence: ClusterEvidence, logs: Mapping[str, HsmLog], began: dat
     return replace(
         evidence,
         logs={hsm_id: log.entries for hsm_id, log in logs.items() if log.entries or not log.error},
-        doubtful_logs=frozenset(hsm_id for hsm_id, log in logs.items() if log.doubt or log.left_out_of(WRITES)),
-        log_shortcoming=shortcoming(logs.values(), began if evidence.as_user else None),
+        doubtful_logs=frozenset(hsm_id for hsm_id, log in logs.items() if log.doubt or log.left_out_opcodes(WRITES)),
+        log_shortcoming=why_logs_are_incomplete(logs.values(), began if evidence.as_user else None),
     )
 
 
-def _logs_can_locate(finding: CoverageFinding) -> bool:
+def _logs_can_locate(finding: SyncFinding) -> bool:
     """Return whether audit logs can show which HSM causes the finding."""
     is_about_users = finding.kind in (EvidenceKind.USER, EvidenceKind.QUORUM)
-    return finding.severity is EvidenceSeverity.DRIFT and (is_about_users or finding.cause == MISSING)
+    return finding.severity is SyncSeverity.DRIFT and (is_about_users or finding.cause == MISSING)
 
 
 def _with_listing(evidence: ClusterEvidence, listing: ClusterKeyListing) -> ClusterEvidence:

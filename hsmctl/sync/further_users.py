@@ -14,7 +14,7 @@ from dataclasses import replace
 
 from hsmctl.base.errors import HsmctlError, Interrupted
 from hsmctl.base.evidence import Ok
-from hsmctl.base.fanout import FanOut, within
+from hsmctl.base.fanout import FanOut, run_within
 from hsmctl.connection import Connection
 from hsmctl.sync.key_listing import KeyListings, ListingLogins
 from hsmctl.sync.rules.key_listing import ClusterKeyListing
@@ -81,7 +81,7 @@ class FurtherUsers:
             if user not in logins.left_out.errors:
                 self._logins[replica.cluster_id] = replace(logins, left_out=logins.left_out.with_error(user, error))
 
-    def comparable(self, readings: Sequence[Reading]) -> list[Reading]:
+    def restrict_to_common_users(self, readings: Sequence[Reading]) -> list[Reading]:
         """Return the readings without the keys of users who could not be listed on every cluster that has them."""
         left_out = self._users_to_leave_out()
         return [without_users(reading, left_out) for reading in readings]
@@ -116,7 +116,7 @@ class FurtherUsers:
         listed_by = list(dict.fromkeys(user for _, inventory in inventories for user in inventory.users))
         logins = self._logins.get(cluster_id, ListingLogins((), ClusterKeyListing()))
         totals = [inventory.total for _, inventory in inventories if inventory.total is not None]
-        counted_keys = max(totals, default=logins.left_out.count.beside(listed_keys))
+        counted_keys = max(totals, default=logins.left_out.count.comparable_count(listed_keys))
         if cluster_id not in self._has_user_list:
             return KeyScope.of(listed_keys, listed_by, None, counted_keys)
         why = "another side of the comparison did not list this user's keys"
@@ -152,7 +152,7 @@ class FurtherUsers:
                 clock = self._connection.clock
                 until = clock.monotonic() + (deadline - clock.monotonic()) * _PART_FOR_USERS
                 try:
-                    logins = within(
+                    logins = run_within(
                         lambda: self._choose_logins(cluster_id, until), "user list", clock=clock, deadline=until
                     )
                     self._has_user_list.add(cluster_id)
@@ -181,7 +181,7 @@ class FurtherUsers:
         )
         if not left_out_users or self._connection.context.conveniences.hsms_are_tokens:
             return logins
-        count = self._listings.count(self._connection.account.anywhere(cluster_id), deadline=deadline)
+        count = self._listings.count(self._connection.account.find_in_any_region(cluster_id), deadline=deadline)
         return replace(logins, left_out=replace(logins.left_out, count=count))
 
     def _read_configured_logins(self, cluster_id: str) -> ListingLogins:

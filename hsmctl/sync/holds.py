@@ -13,7 +13,7 @@ from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.change.storage import Hold, HoldsUnread
 from hsmctl.connection import Service
 from hsmctl.state.recall import recall_if_readable
-from hsmctl.state.rules.open_problems import unclosed
+from hsmctl.state.rules.open_problems import unclosed_problems
 from hsmctl.sync.rules.situation import HOLD_SET
 from hsmctl.sync.rules.verdict import SyncVerdict
 
@@ -73,7 +73,9 @@ class ClusterHolds(Service):
         check = memory.last_check(now)
         if check and check.verdict == SyncVerdict.NOT_IN_SYNC:
             return True
-        return any(problem.finding.key and not problem.finding.is_new for problem in unclosed(memory.observations))
+        return any(
+            problem.finding.key and not problem.finding.is_new for problem in unclosed_problems(memory.observations)
+        )
 
     def release(self, cluster_id: str, reason: str) -> Hold:
         """Release the hold on a cluster and return it.

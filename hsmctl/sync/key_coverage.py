@@ -3,7 +3,7 @@
 PKCS#11 shows a cluster as one token, which lists a key as soon as one HSM has it. Only cloudhsm-cli on a client host
 reports a key's coverage: `full` if every connected HSM has the key, else `inconsistent`. So `full` counts only if that
 host is connected to every HSM that AWS lists as ACTIVE or DEGRADED. `sync canary` and the commands that create keys
-show the resulting `Coverage`. A `Replica` here is a token, or a single HSM of the lab.
+show the resulting `KeyPresence`. A `Replica` here is a token, or a single HSM of the lab.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from hsmctl.base.errors import Conflict, HsmctlError
 from hsmctl.base.marks import Mark
 from hsmctl.base.pem import from_hex
 from hsmctl.base.settings.hints import ADD_CLIENT, set_token_cluster
-from hsmctl.base.text_format import counted
+from hsmctl.base.text_format import pluralize
 from hsmctl.base.time_limit import end_of_limit
 from hsmctl.connection import Connection, Service
 from hsmctl.host.rules.reported import ReportedKey
@@ -40,7 +40,7 @@ _LAST_ANSWER_SECONDS = 15.0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Coverage:
+class KeyPresence:
     """Whether some keys are on every HSM behind a cluster's token."""
 
     everywhere: bool | None
@@ -64,7 +64,7 @@ class Coverage:
 class KeyCoverage(Service):
     """Asks cloudhsm-cli for facts about keys that PKCS#11 does not show: their coverage and their quorum."""
 
-    def wait(self, replicas: Sequence[Replica], keys: Sequence[Identity], deadline: float) -> Coverage | None:
+    def wait(self, replicas: Sequence[Replica], keys: Sequence[Identity], deadline: float) -> KeyPresence | None:
         """Wait until every HSM behind these tokens has the keys, at most until the monotonic `deadline`.
 
         Return None if no token stands for a cluster, so that there is nothing more to check.
@@ -76,7 +76,7 @@ class KeyCoverage(Service):
         """Start cloudhsm-cli in the background while keys are being created. The caller closes the watch."""
         return CoverageWatch(self.connection, replicas)
 
-    def without_quorum(self, replica: Replica, login: Login, keys: Iterable[Identity]) -> frozenset[Identity]:
+    def keys_without_quorum(self, replica: Replica, login: Login, keys: Iterable[Identity]) -> frozenset[Identity]:
         """Return those of the keys whose use needs no approval; none if cloudhsm-cli cannot be asked."""
         if not replica.cluster_id or not self.connection.host_names(replica.cluster_id):
             return frozenset()
@@ -100,7 +100,7 @@ class CoverageWatch:
 
     def __init__(self, connection: Connection, replicas: Sequence[Replica]) -> None:
         self._connection = connection
-        self._without_asking: Coverage | None = None
+        self._without_asking: KeyPresence | None = None
         self.session: BackgroundSession | None = None
         cluster_tokens = [replica for replica in replicas if replica.cluster_id or "cloudhsm" in replica.address]
         if not cluster_tokens or any(replica.is_single_hsm for replica in replicas):
@@ -116,7 +116,7 @@ class CoverageWatch:
         else:
             self.session = BackgroundSession(connection, replica)
 
-    def ask(self, keys: Sequence[Identity], deadline: float) -> Callable[[], Coverage | None]:
+    def ask(self, keys: Sequence[Identity], deadline: float) -> Callable[[], KeyPresence | None]:
         """Start to poll until every HSM has the keys, and return a function that waits for the result.
 
         The result is None if no token stands for a cluster.
@@ -126,7 +126,7 @@ class CoverageWatch:
         until = max(deadline, end_of_limit(self._connection.clock)) + _LAST_ANSWER_SECONDS
         answer = self.session.ask(partial(self._poll, self.session, keys, deadline), until)
 
-        def coverage() -> Coverage:
+        def coverage() -> KeyPresence:
             try:
                 return answer()
             except HsmctlError as error:
@@ -141,7 +141,7 @@ class CoverageWatch:
 
     def _poll(
         self, background: BackgroundSession, keys: Sequence[Identity], deadline: float, session: CliSession
-    ) -> Coverage:
+    ) -> KeyPresence:
         """Poll the keys' coverage until it is full, and then check that the host is connected to every HSM."""
         cluster_id = background.cluster_id
         host = background.host
@@ -150,14 +150,16 @@ class CoverageWatch:
         while keys := _keys_not_on_every_hsm(session, keys, check):
             if clock.monotonic() >= deadline or background.is_closed:
                 says = f"not on every HSM in time: cloudhsm-cli reports inconsistent coverage for {keys[0]}"
-                return Coverage(everywhere=False, says=says, fix=check)
+                return KeyPresence(everywhere=False, says=says, fix=check)
             clock.sleep(_POLL_SECONDS)
         connected = len(session.hsms())
-        members = self._connection.account.anywhere(cluster_id).member_count
+        members = self._connection.account.find_in_any_region(cluster_id).member_count
         if connected < members:
             why = f"{host} is connected to {connected} of {members} HSMs"
             return _unknown_coverage(why, Command("client check", host, cluster=SAME_CLUSTER))
-        return Coverage(everywhere=True, says=f"on every HSM, as cloudhsm-cli reports for {counted(connected, 'HSM')}")
+        return KeyPresence(
+            everywhere=True, says=f"on every HSM, as cloudhsm-cli reports for {pluralize(connected, 'HSM')}"
+        )
 
 
 def reported_keys(session: CliSession, identity: Identity) -> list[ReportedKey]:
@@ -202,5 +204,5 @@ def _keys_not_on_every_hsm(session: CliSession, identities: Sequence[Identity], 
     return incomplete
 
 
-def _unknown_coverage(why: str, fix: str, *, asked: bool = True) -> Coverage:
-    return Coverage(everywhere=None, says=f"replication to each HSM was not checked: {why}", fix=fix, asked=asked)
+def _unknown_coverage(why: str, fix: str, *, asked: bool = True) -> KeyPresence:
+    return KeyPresence(everywhere=None, says=f"replication to each HSM was not checked: {why}", fix=fix, asked=asked)

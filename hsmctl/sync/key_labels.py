@@ -20,7 +20,7 @@ from hsmctl.sync.rules.key_listing import ClusterKeyListing
 _logger = logging.getLogger(__name__)
 
 
-class KeyLabels(Service):
+class KeyLabelCache(Service):
     """Stores and loads the labels that key listings on this machine have shown."""
 
     def remember(self, cluster_id: str, listing: ClusterKeyListing) -> None:

@@ -22,24 +22,24 @@ from hsmctl.aws.cluster import Cluster
 from hsmctl.aws.metrics import Samples
 from hsmctl.base.errors import Conflict, Denied, HsmctlError, Interrupted, TimedOut
 from hsmctl.base.evidence import Failed
-from hsmctl.base.fanout import each, late, within
-from hsmctl.base.progress import Activity, followed
-from hsmctl.base.time_limit import end_of_limit, patience
+from hsmctl.base.fanout import fan_out, run_within, timeout_outcome
+from hsmctl.base.progress import Activity, record_activity
+from hsmctl.base.time_limit import answer_timeout, end_of_limit
 from hsmctl.cluster.audit_logs import AuditLogs, LogRequest
-from hsmctl.cluster.rules.count_gaps import latest, recent
+from hsmctl.cluster.rules.count_gaps import latest_hsm_counts, select_recent
 from hsmctl.connection import Service, is_stored
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import KMS_USER, HsmUser, Role, check_may_log_in, find
 from hsmctl.password.places import PasswordPlaces
 from hsmctl.sync.check_sources import required_users
-from hsmctl.sync.key_labels import KeyLabels
+from hsmctl.sync.key_labels import KeyLabelCache
 from hsmctl.sync.recent_metrics import RecentMetrics
 from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC
 from hsmctl.sync.rules.evidence.key_events import has_unlisted_key
-from hsmctl.sync.rules.key_count import KeyCount, keeps_changing
+from hsmctl.sync.rules.key_count import HighestKeyCount, keeps_changing
 from hsmctl.sync.rules.key_listing import ClusterKeyListing
 from hsmctl.sync.rules.key_scope import UnlistedReason, UnlistedUser
-from hsmctl.sync.second_listing import CopyWait, listed_again
+from hsmctl.sync.second_listing import CopyWait, refresh_differing_keys
 from hsmctl.token.login import Login
 from hsmctl.token.rules.key_availability import KeyUnavailable
 
@@ -48,7 +48,7 @@ if TYPE_CHECKING:
     from hsmctl.host.io.cli_session import CliSession
 
 _logger = logging.getLogger(__name__)
-_AT_ONCE = 4
+_MAX_PARALLEL_USERS = 4
 """Users that list at the same time; sshd allows ten sessions on a connection (MaxSessions)."""
 
 
@@ -94,8 +94,8 @@ class KeyListings(Service):
         metrics.read_ahead([KEY_METRIC])
         with self.connection.console.open(cluster.cluster_id, host) as console:
             logins = self.logins(cluster.cluster_id, console.users(), may_prompt=may_prompt, first=first, only=only)
-            listing = self.through(console, logins, deadline=deadline)
-        self.use(KeyLabels).remember(cluster.cluster_id, listing)
+            listing = self.list_on_console(console, logins, deadline=deadline)
+        self.use(KeyLabelCache).remember(cluster.cluster_id, listing)
         return replace(listing, count=self.count(cluster, metrics, deadline, listing))
 
     def logins(
@@ -170,7 +170,7 @@ class KeyListings(Service):
                 except HsmctlError as error:
                     _logger.info("the password of %s was not read: %s", name, error)
 
-    def through(
+    def list_on_console(
         self,
         console: CliConsole,
         logins: ListingLogins,
@@ -193,15 +193,15 @@ class KeyListings(Service):
             only_count: List no key, and return their number in `missed_keys`.
         """
         logins_by_user = {login.user.lower(): login for login in logins.logins}
-        sessions = threading.Semaphore(_AT_ONCE)
+        sessions = threading.Semaphore(_MAX_PARALLEL_USERS)
         has_ended = threading.Event()
         activities: dict[str, Activity] = {}
 
         def list_keys(user: str) -> _UserKeys:
-            with sessions, followed() as activity:
+            with sessions, record_activity() as activity:
                 activities[user] = activity
                 if has_ended.is_set():
-                    raise late(user).error
+                    raise timeout_outcome(user).error
                 read = partial(
                     self._list_user_keys, login=logins_by_user[user], after_listing=after_listing, having=having
                 )
@@ -213,7 +213,7 @@ class KeyListings(Service):
                     return self._retry_without_availability_check(refusal, console, read, wait)
 
         try:
-            outcomes = dict(each(tuple(logins_by_user), list_keys, clock=self.clock, deadline=deadline))
+            outcomes = dict(fan_out(tuple(logins_by_user), list_keys, clock=self.clock, deadline=deadline))
         finally:
             has_ended.set()
         listing = logins.left_out
@@ -235,7 +235,7 @@ class KeyListings(Service):
         metrics: RecentMetrics | None = None,
         deadline: float | None = None,
         listing: ClusterKeyListing | None = None,
-    ) -> KeyCount:
+    ) -> HighestKeyCount:
         """Read CloudWatch's count of token keys. It is unknown unless every ACTIVE HSM has a recent count.
 
         The count is minutes old. If it is the only sign that `listing` is complete, the audit logs are searched for a
@@ -244,14 +244,14 @@ class KeyListings(Service):
         hsm_ids = [hsm.hsm_id for hsm in cluster.active_hsms]
         read = partial((metrics or RecentMetrics(self.connection, [cluster])).samples, KEY_METRIC, hsm_ids)
         try:
-            samples = within(read, "CloudWatch", clock=self.clock, deadline=self._count_deadline(deadline))
+            samples = run_within(read, "CloudWatch", clock=self.clock, deadline=self._count_deadline(deadline))
         except HsmctlError:
-            return KeyCount()
+            return HighestKeyCount()
         now = self.clock.now()
-        counts = latest(recent(samples, now))
+        counts = latest_hsm_counts(select_recent(samples, now))
         if not counts or len(counts) != len(hsm_ids):
-            return KeyCount()
-        count = KeyCount(max(counts.values()), keeps_changing(samples.values()))
+            return HighestKeyCount()
+        count = HighestKeyCount(max(counts.values()), keeps_changing(samples.values()))
         if count.is_changing or (listing and not replace(listing, count=count).scope.rests_on_count):
             return count
         keys = listing.keys if listing else ()
@@ -272,7 +272,7 @@ class KeyListings(Service):
         return has_unlisted_key({hsm_id: log.entries for hsm_id, log in logs.items()}, keys, listed_at)
 
     def _count_deadline(self, deadline: float | None) -> float:
-        return min(self.clock.monotonic() + patience(), deadline or end_of_limit(self.clock))
+        return min(self.clock.monotonic() + answer_timeout(), deadline or end_of_limit(self.clock))
 
     def _with_mfa_user(
         self, listing: ClusterKeyListing, cluster_id: str, name: str, *, is_wanted: bool
@@ -335,7 +335,7 @@ class KeyListings(Service):
             with console.login(login, Role.CRYPTO_USER) as session:
                 if having:
                     return _UserKeys(session.keys(having)[0], 0)
-                keys, total = listed_again(session, *session.keys(), self.connection, wait)
+                keys, total = refresh_differing_keys(session, *session.keys(), self.connection, wait)
                 user_keys = _UserKeys(keys, max(0, (total or 0) - len(keys)))
                 if after_listing:
                     after_listing(session)

@@ -12,23 +12,23 @@ from dataclasses import replace
 from itertools import count
 
 from hsmctl.aws.cluster import Cluster
-from hsmctl.base.command import SAME_CLUSTER, Command, joined
+from hsmctl.base.command import SAME_CLUSTER, Command, join_text
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.progress import PROGRESS
-from hsmctl.base.text_format import counted
+from hsmctl.base.text_format import pluralize
 from hsmctl.base.time_limit import end_of_limit, seconds_left
 from hsmctl.change.operations import Playbook
 from hsmctl.change.rules.interlock import LAST_COPY_WAIVER, SafetyCheck
 from hsmctl.change.rules.operation import StepResults
 from hsmctl.change.rules.plan import Plan, Precondition, Step
 from hsmctl.cluster.rules.actions import ClusterAction
-from hsmctl.cluster.rules.hsm_steps import deletions_from
+from hsmctl.cluster.rules.hsm_steps import remaining_deletions
 from hsmctl.cluster.rules.safety_checks import awaiting_new_counts, has_keys
 from hsmctl.cluster.safety_checks import Waivers
 from hsmctl.connection import Service, is_stored
 from hsmctl.host.rules.user import HsmUser
 from hsmctl.state.recall import recall
-from hsmctl.state.rules.observation import Finding, Observation, Topic
+from hsmctl.state.rules.observation import Observation, StoredFinding, Topic
 from hsmctl.state.rules.open_problems import OpenProblem, open_problems
 from hsmctl.sync.checks import SyncChecks
 from hsmctl.sync.evidence_check import EvidenceChecks
@@ -81,11 +81,13 @@ class RemovalCheck(Service):
                 steps.append(checked_step)
             else:
                 steps.append(step)
-        return replace(plan, steps=tuple(steps)).waiving({LAST_COPY_WAIVER: last_copy_reason})
+        return replace(plan, steps=tuple(steps)).with_waivers({LAST_COPY_WAIVER: last_copy_reason})
 
     def added_to(self, playbook: Playbook) -> Playbook:
         """Teach a playbook to repeat this check, and to add it to every deletion that lacks it."""
-        return playbook.guarding(ClusterAction.DELETE_HSM, SafetyCheck.LAST_COPY, self._recheck, _add_missing_check)
+        return playbook.with_required_check(
+            ClusterAction.DELETE_HSM, SafetyCheck.LAST_COPY, self._recheck, _add_missing_check
+        )
 
     def reads_keys(self, cluster: Cluster) -> bool:
         """Return whether the check lists the keys itself, which needs a stored login and a client host."""
@@ -157,7 +159,7 @@ class _LastCopySearch:
             most_pauses = min((allowed_pauses(problem.finding, report) for problem in at_risk), default=0)
             if self._failure or pauses >= most_pauses:
                 break
-            PROGRESS.debug("waiting for AWS to copy %s", counted(len(at_risk), "new key"))
+            PROGRESS.debug("waiting for AWS to copy %s", pluralize(len(at_risk), "new key"))
             self._service.clock.sleep(self._service.connection.poll_interval)
         copies = list(copies_at_risk(at_risk, report, self._leaving, began))
         owners = unlisted_owners(report.evidence, self._observations(report), self._service.clock.now())
@@ -238,7 +240,7 @@ class _LastCopySearch:
             if Topic.KEYS in topics and not self._obstacle:
                 self._service.use(SyncChecks).read_each_hsm(self._cluster, seconds=seconds_left())
         except HsmctlError as error:
-            self._obstacle = joined(": ", (str(error), error.hint))
+            self._obstacle = join_text(": ", (str(error), error.hint))
 
     def _is_safe(self, problem: OpenProblem, report: CoverageReport) -> bool:
         """Return whether the key or user of this problem is known to be on an HSM that remains."""
@@ -256,7 +258,7 @@ class _LastCopySearch:
         )
 
 
-def _reference(finding: Finding) -> str:
+def _reference(finding: StoredFinding) -> str:
     return finding.key.reference if finding.key else ""
 
 
@@ -265,7 +267,7 @@ def _leaving_hsm_ids(step: Step, plan: Plan) -> tuple[str, ...]:
 
     The last HSM of a cluster counts as remaining, because the cluster is restored from its backup.
     """
-    return tuple(deletion.hsm for deletion in deletions_from(step, plan) if not deletion.last)
+    return tuple(deletion.hsm for deletion in remaining_deletions(step, plan) if not deletion.last)
 
 
 def _with_check(step: Step, check: Precondition) -> Step:

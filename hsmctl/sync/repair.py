@@ -108,7 +108,7 @@ class KeyRepair(Service):
             action: replace(runner, uses=crypto_user_uses, secrets=self._secrets) for action, runner in runners.items()
         }
         preconditions = self.use(ChangePreconditions)
-        return Playbook(runners, preconditions.readers, preconditions.looking, check_result=_report_differences)
+        return Playbook(runners, preconditions.readers, preconditions.shared_readers, check_result=_report_differences)
 
     def plan_attribute(
         self, cluster: Cluster, access: AdminAccess, key: str, name: str, value: str, *, owner: str | None = None

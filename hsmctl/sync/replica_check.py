@@ -23,37 +23,45 @@ from typing import TYPE_CHECKING
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict, Denied, HsmctlError, Unreachable
 from hsmctl.base.evidence import Ok, Outcome
-from hsmctl.base.fanout import FanOut, each
+from hsmctl.base.fanout import FanOut, fan_out
 from hsmctl.base.settings.hints import NAMES, config_set
-from hsmctl.base.text_format import counted
+from hsmctl.base.text_format import pluralize
 from hsmctl.base.time_limit import more_time
 from hsmctl.cluster.rules.count_gaps import SETTLED
 from hsmctl.connection import Service
 from hsmctl.state.rules.observation import Memory
-from hsmctl.state.rules.open_problems import unclosed
+from hsmctl.state.rules.open_problems import unclosed_problems
 from hsmctl.sync.evidence_check import EvidenceChecks
 from hsmctl.sync.further_users import FurtherUsers
 from hsmctl.sync.key_coverage import KeyCoverage
-from hsmctl.sync.rules.history import scope
+from hsmctl.sync.rules.history import history_scope
 from hsmctl.sync.rules.replicas.comparison import Report, compare, only_cluster, with_key_scopes
 from hsmctl.sync.rules.replicas.comparison_findings import ListedKeys, listed_by_name, observe_hsms, observe_tokens
 from hsmctl.sync.rules.replicas.confirmation import (
     KeyOnReplica,
     differing_copies,
     differing_replicas,
+    find_lost_keys,
+    mark_unconfirmed,
     not_made_before,
-    once_held,
     replicas_to_compare,
-    standing,
     with_new_keys,
     with_proofs,
 )
-from hsmctl.sync.rules.replicas.user_keys import joined
+from hsmctl.sync.rules.replicas.user_keys import merge_user_keys
 from hsmctl.token.io.agent_tokens import Token
 from hsmctl.token.key_search import KeySearch
 from hsmctl.token.login import Login
 from hsmctl.token.rules.key import Identity, Key
-from hsmctl.token.rules.proof import NONCE_BYTES, USED, USES_PER_SECOND, ProofPermission, refusals, refused, usable
+from hsmctl.token.rules.proof import (
+    NONCE_BYTES,
+    USED,
+    USES_PER_SECOND,
+    ProofPermission,
+    forbidden_keys,
+    usable_identities,
+    with_refusal_reasons,
+)
 from hsmctl.token.rules.replica import Inventory, Reading, Replica
 from hsmctl.token.signature_checks import Signatures
 
@@ -102,7 +110,7 @@ class ReplicaChecks(Service):
         def read(replica: Replica) -> Inventory:
             return self.read(replica, logins.get(replica.name), deadline, nonce)
 
-        for replica, outcome in each(replicas, read, clock=self.clock, deadline=deadline):
+        for replica, outcome in fan_out(replicas, read, clock=self.clock, deadline=deadline):
             yield Reading(replica, outcome)
 
     def search(
@@ -117,10 +125,10 @@ class ReplicaChecks(Service):
             if login is None:
                 raise _absent_error(replica)
             with self.connection.tokens.open(replica, login, deadline) as token:
-                keys = tuple(find(KeySearch.on(token)))
+                keys = tuple(find(KeySearch.for_token(token)))
             return Inventory(keys=keys, taken_at=self.clock.now(), user=login.user)
 
-        for replica, outcome in each(replicas, search_on, clock=self.clock, deadline=deadline):
+        for replica, outcome in fan_out(replicas, search_on, clock=self.clock, deadline=deadline):
             yield Reading(replica, outcome)
 
     def logins(self, replicas: Sequence[Replica]) -> Mapping[str, Login]:
@@ -190,12 +198,12 @@ class ReplicaChecks(Service):
         seen_twice: frozenset[KeyOnReplica] = frozenset()
         for moment in (began + seconds / 2, deadline):
             for index, outcome in first_readings.outcomes(moment):
-                reading = run.add_first(index, outcome)
+                reading = run.add_first_reading(index, outcome)
                 on_reading(reading)
                 if self.clock.monotonic() < moment:
-                    run.foresee(reading)
-            seen_twice |= run.confirmed(seen_twice)
-        report = self.with_new_keys(standing(run.report(), seen_twice), memory, {})
+                    run.verify_ahead(reading)
+            seen_twice |= run.confirm_differences(seen_twice)
+        report = self.with_new_keys(mark_unconfirmed(run.report(), seen_twice), memory, {})
         report = with_key_scopes(report, further_users.key_scopes(report.readings), further_users.failures())
         users = [user for key_scope in report.key_scopes.values() for user in key_scope.listed_by]
         listed_keys = None
@@ -219,7 +227,7 @@ class ReplicaChecks(Service):
         except (Unreachable, Conflict) as error:
             _logger.info("earlier checks were not read: %s", error)
             return report
-        findings = (problem.finding for problem in unclosed(memory.observations))
+        findings = (problem.finding for problem in unclosed_problems(memory.observations))
         reported_labels = {finding.key.label for finding in findings if finding.key and not finding.is_new}
         new_keys = {identity: time for identity, time in new_keys.items() if str(identity) not in reported_labels}
         return with_new_keys(report, new_keys, self.clock.now(), SETTLED)
@@ -248,7 +256,7 @@ class ReplicaChecks(Service):
         now = self.clock.now()
         if listed is None:
             return replace(report, observation=observe_tokens(report, now))
-        problems = unclosed(memory.observations)
+        problems = unclosed_problems(memory.observations)
         observation = observe_hsms(report, listed, users, problems, now, every_hsm=every_hsm)
         observation = self.use(EvidenceChecks).with_deletions(cluster_id, observation, problems, deadline)
         return replace(report, observation=observation)
@@ -259,11 +267,11 @@ class ReplicaChecks(Service):
         A key is left out if a replica that lacks it had it earlier: that key was lost, and is not being copied.
         """
         now = self.clock.now()
-        first_seen = self.connection.history.sighted(scope(report))
-        checks = self.connection.history.checks(scope(report), now - SETTLED)
+        first_seen = self.connection.history.sighted(history_scope(report))
+        checks = self.connection.history.checks(history_scope(report), now - SETTLED)
         recent_checks = [check for check in checks if now - check.at < self.grace]
         times = {**not_made_before(report, first_seen, recent_checks), **made_at}
-        lost = once_held(report, first_seen, checks)
+        lost = find_lost_keys(report, first_seen, checks)
         return {identity: time for identity, time in times.items() if identity not in lost}
 
     def _prove(
@@ -276,25 +284,25 @@ class ReplicaChecks(Service):
         if self.permission.everything and not seen:
             return token.prove(nonce)
         inventory = token.prove(nonce, only=())
-        seen_keys = {key.answering(None) for key in seen}
-        unseen = usable(
-            replace(inventory, keys=tuple(key for key in inventory.keys if key.answering(None) not in seen_keys))
+        seen_keys = {key.with_proof(None) for key in seen}
+        unseen = usable_identities(
+            replace(inventory, keys=tuple(key for key in inventory.keys if key.with_proof(None) not in seen_keys))
         )
         without_quorum = frozenset[Identity]()
         if "cloudhsm" in replica.address and unseen:
-            without_quorum = self.use(KeyCoverage).without_quorum(replica, login, unseen)
-        reasons = refusals(replica, inventory, self.permission, _verifier().certify, without_quorum)
+            without_quorum = self.use(KeyCoverage).keys_without_quorum(replica, login, unseen)
+        reasons = forbidden_keys(replica, inventory, self.permission, _verifier().certify, without_quorum)
         allowed = unseen - set(reasons)
         if self.permission.everything:
             return token.prove(nonce, allowed)
         seconds_needed = len(allowed) / USES_PER_SECOND
         if self.clock.monotonic() + seconds_needed > deadline:
             raise Unreachable(
-                f"{replica.name}: not enough time to use {counted(len(allowed), 'key')}",
+                f"{replica.name}: not enough time to use {pluralize(len(allowed), 'key')}",
                 f"at {USES_PER_SECOND:.0f} keys per second it takes {seconds_needed:.0f} s",
                 more_time(seconds_needed),
             )
-        return refused(token.prove(nonce, allowed, USES_PER_SECOND), reasons)
+        return with_refusal_reasons(token.prove(nonce, allowed, USES_PER_SECOND), reasons)
 
 
 def _verifier() -> SignatureVerifier:
@@ -353,7 +361,7 @@ class _ComparisonRun:
             except HsmctlError as error:
                 self._further_users.add_failure(replica, user, error)
             else:
-                inventory = joined(inventory, {**inventory.by_user, user: further_inventory.keys})
+                inventory = merge_user_keys(inventory, {**inventory.by_user, user: further_inventory.keys})
                 inventory = replace(inventory, unreadable=inventory.unreadable + further_inventory.unreadable)
         return inventory
 
@@ -363,16 +371,16 @@ class _ComparisonRun:
             self._attempts.append(replica)
         return self._reader.read(replica, login, self._deadline, nonce, seen=seen, skip_unreadable=True)
 
-    def add_first(self, index: int, outcome: Outcome[Inventory]) -> Reading:
+    def add_first_reading(self, index: int, outcome: Outcome[Inventory]) -> Reading:
         """Store the first result of a replica."""
         if isinstance(outcome, Ok) and self._signatures:
             self._uses += sum(key.proof is not None and key.proof.kind in USED for key in outcome.value.keys)
         return self._store(index, outcome)
 
-    def foresee(self, reading: Reading) -> None:
+    def verify_ahead(self, reading: Reading) -> None:
         """Verify the signatures of a reading while other replicas are still being read."""
         if self._signatures:
-            self._signatures.foresee(reading)
+            self._signatures.verify_early(reading)
 
     def _store(self, index: int, outcome: Outcome[Inventory]) -> Reading:
         self._report = None
@@ -383,17 +391,17 @@ class _ComparisonRun:
         """Compare the readings so far. A replica without an answer counts as unreadable."""
         if self._report is None:
             readings: Sequence[Reading] = [
-                self._readings.get(index) or Reading(replica, self._first_readings.late(index))
+                self._readings.get(index) or Reading(replica, self._first_readings.timeout_at(index))
                 for index, replica in enumerate(self._replicas)
             ]
-            readings = self._further_users.comparable(readings)
+            readings = self._further_users.restrict_to_common_users(readings)
             if self._signatures:
-                readings = self._signatures.settled(readings)
+                readings = self._signatures.verify_all(readings)
             report = compare(readings)
             self._report = replace(report, reads=len(self._attempts), uses=self._uses)
         return self._report
 
-    def confirmed(self, seen_twice: Collection[KeyOnReplica]) -> frozenset[KeyOnReplica]:
+    def confirm_differences(self, seen_twice: Collection[KeyOnReplica]) -> frozenset[KeyOnReplica]:
         """Read replicas again to confirm differences, and return the confirmed (key, replica index) pairs.
 
         The order matters. First the replicas with a difference are read: a key that was just being created has arrived

@@ -21,17 +21,17 @@ from hsmctl.aws.cluster import Cluster, Hsm, HsmState
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict, Denied, HsmctlError, Unreachable, UsageError
 from hsmctl.base.evidence import Failed, Ok
-from hsmctl.base.fanout import each, within
+from hsmctl.base.fanout import fan_out, run_within
 from hsmctl.base.settings.hints import ADD_CRYPTO_USER
-from hsmctl.base.text_format import counted
+from hsmctl.base.text_format import pluralize
 from hsmctl.cluster.rules.count_gaps import SETTLED
-from hsmctl.cluster.rules.hsm_log import shortcoming
+from hsmctl.cluster.rules.hsm_log import why_logs_are_incomplete
 from hsmctl.connection import Service
 from hsmctl.host.rules.reported import ReportedKey, connected_hsms
 from hsmctl.host.rules.user import HsmUser
 from hsmctl.state.rules.observation import Memory
 from hsmctl.sync.evidence_check import EvidenceChecks
-from hsmctl.sync.key_labels import KeyLabels
+from hsmctl.sync.key_labels import KeyLabelCache
 from hsmctl.sync.key_listing import KeyListings, ListingLogins
 from hsmctl.sync.replica_check import ReplicaChecks
 from hsmctl.sync.rules.evidence.cluster_evidence import ClusterEvidence
@@ -41,7 +41,14 @@ from hsmctl.sync.rules.key_listing import ClusterKeyListing
 from hsmctl.sync.rules.replicas.comparison import Report, compare, with_key_scopes
 from hsmctl.sync.rules.replicas.comparison_findings import ListedKey, ListedKeys
 from hsmctl.sync.rules.replicas.confirmation import differing_replicas
-from hsmctl.sync.rules.replicas.hsm_listings import Listing, as_key, contradiction, keys_of, steady, with_unknown_keys
+from hsmctl.sync.rules.replicas.hsm_listings import (
+    ReportedListing,
+    as_key,
+    drop_changing_keys,
+    find_contradiction,
+    hsms_with_unknown_keys,
+    keys_by_hsm,
+)
 from hsmctl.sync.rules.required_keys import user_failures
 from hsmctl.sync.rules.sightings import seen_key
 from hsmctl.token.login import Login
@@ -71,8 +78,8 @@ class ReplicaCliChecks(Service):
         Args:
             memory: The cluster's stored observations, which tell the age of keys and the problems that are open.
         """
-        report, made_at, listed, listing = within(
-            lambda: self._read(cluster, host, memory, deadline, may_prompt=may_prompt),
+        report, made_at, listed, listing = run_within(
+            lambda: self._read_and_compare(cluster, host, memory, deadline, may_prompt=may_prompt),
             "the client host",
             clock=self.clock,
             deadline=deadline + 1,
@@ -99,7 +106,7 @@ class ReplicaCliChecks(Service):
                     users[hsm_id] = session.users()
         return users
 
-    def _read(
+    def _read_and_compare(
         self, cluster: Cluster, host: str | None, memory: Memory, deadline: float, *, may_prompt: bool
     ) -> tuple[Report, Mapping[Identity, datetime], ListedKeys, ClusterKeyListing]:
         """List the cluster and each HSM, repeat what is doubtful, and compare the HSMs.
@@ -113,27 +120,29 @@ class ReplicaCliChecks(Service):
             addresses = _addresses(cluster, console)
             listing_logins = self.use(KeyListings).logins(cluster.cluster_id, console.users(), may_prompt=may_prompt)
             run = _ListingRun(self, console.isolated(listing_logins.logins), listing_logins, addresses, deadline)
-            cluster_listing = run.whole_cluster(console.host)
+            cluster_listing = run.list_whole_cluster(console.host)
             logins = run.logins
-            listings = run.single_hsms(hsms)
+            listings = run.list_hsms(hsms)
 
             def compare_listings() -> Report:
-                columns = zip(hsms, keys_of(cluster_listing, listings), strict=True)
+                columns = zip(hsms, keys_by_hsm(cluster_listing, listings), strict=True)
                 return compare(
                     [self._reading(cluster, hsm, addresses[hsm.hsm_id], keys, logins[0]) for hsm, keys in columns]
                 )
 
             report = compare_listings()
             reads = 1 + len(hsms)
-            doubtful_indexes = sorted(differing_replicas(report) | with_unknown_keys(cluster_listing, listings))
-            if doubtful_indexes or contradiction(cluster_listing, listings):
+            doubtful_indexes = sorted(differing_replicas(report) | hsms_with_unknown_keys(cluster_listing, listings))
+            if doubtful_indexes or find_contradiction(cluster_listing, listings):
                 second_listings = dict(
-                    zip(doubtful_indexes, run.single_hsms([hsms[index] for index in doubtful_indexes]), strict=True)
+                    zip(doubtful_indexes, run.list_hsms([hsms[index] for index in doubtful_indexes]), strict=True)
                 )
-                later_listing = run.whole_cluster(console.host)
+                later_listing = run.list_whole_cluster(console.host)
                 reads += len(doubtful_indexes) + 1
-                cluster_listing, listings = steady(cluster_listing, later_listing, listings, second_listings)
-                if why := contradiction(cluster_listing, listings):
+                cluster_listing, listings = drop_changing_keys(
+                    cluster_listing, later_listing, listings, second_listings
+                )
+                if why := find_contradiction(cluster_listing, listings):
                     raise Unreachable("the readings contradict each other", why, _TRY_AGAIN)
                 report = compare_listings()
         clusters_now = self.plane.clusters([cluster.cluster_id])
@@ -143,7 +152,7 @@ class ReplicaCliChecks(Service):
         by_hsm = {hsm.hsm_id: listing for hsm, listing in zip(hsms, listings, strict=True)}
         made_at, log_shortcoming = self._new_keys(cluster, cluster_listing, by_hsm, memory, began, deadline)
         listing = replace(run.left_out, keys=tuple(cluster_listing.keys.values()), listed_by=scope.users)
-        self.use(KeyLabels).remember(cluster.cluster_id, listing)
+        self.use(KeyLabelCache).remember(cluster.cluster_id, listing)
         if listing.unlisted:
             listing = replace(listing, count=self.use(KeyListings).count(cluster, deadline=deadline, listing=listing))
         report = replace(report, scope=scope, reads=len(logins) * reads, log_shortcoming=log_shortcoming)
@@ -152,8 +161,8 @@ class ReplicaCliChecks(Service):
     def _new_keys(
         self,
         cluster: Cluster,
-        cluster_listing: Listing,
-        listings: Mapping[str, Listing],
+        cluster_listing: ReportedListing,
+        listings: Mapping[str, ReportedListing],
         memory: Memory,
         began: datetime,
         deadline: float,
@@ -181,7 +190,7 @@ class ReplicaCliChecks(Service):
                 made_at[as_key(key).identity] = age.made_at
         if all(age.earliest or age.was_everywhere or age.is_overdue for age in ages.values()):
             return made_at, ""
-        return made_at, shortcoming(hsm_logs.values(), began)
+        return made_at, why_logs_are_incomplete(hsm_logs.values(), began)
 
     def _reading(self, cluster: Cluster, hsm: Hsm, address: str, keys: tuple[Key, ...], login: Login) -> Reading:
         replica = Replica(
@@ -215,7 +224,7 @@ class _ListingRun:
         self._listed: dict[str, tuple[ReportedKey, str]] = {}
         """By reference, every key that the cluster has listed, and the user who did."""
 
-    def listed_keys(self, listings: Mapping[str, Listing]) -> ListedKeys:
+    def listed_keys(self, listings: Mapping[str, ReportedListing]) -> ListedKeys:
         """Return the keys by identity (class, id and label), each with the HSMs that have it.
 
         A key whose label or id differs between HSMs appears under each of its identities. A key that changed during the
@@ -230,7 +239,7 @@ class _ListingRun:
                 listed.setdefault(identity, []).append(ListedKey(seen_key(key), user, tuple(copies), agrees))
         return listed
 
-    def whole_cluster(self, host: str) -> Listing:
+    def list_whole_cluster(self, host: str) -> ReportedListing:
         """Log in to the whole cluster as each crypto user, and list the keys.
 
         In the first listing, a user whose login is refused is left out from then on. Raises HsmctlError if no crypto
@@ -260,13 +269,13 @@ class _ListingRun:
             raise next(iter(self.left_out.errors.values()), no_user)
         self._has_listed = True
         self._differing = [reference for reference, key in keys.items() if key.differing]
-        return Listing(session.serials, keys)
+        return ReportedListing(session.serials, keys)
 
-    def single_hsms(self, hsms: Sequence[Hsm]) -> list[Listing]:
+    def list_hsms(self, hsms: Sequence[Hsm]) -> list[ReportedListing]:
         """List these HSMs in parallel, and return their listings in the same order. Raise the first failure."""
         hsm_ids = [hsm.hsm_id for hsm in hsms]
         listings = {}
-        for hsm_id, outcome in each(hsm_ids, self._list_hsm, clock=self._clock, deadline=self._deadline):
+        for hsm_id, outcome in fan_out(hsm_ids, self._list_hsm, clock=self._clock, deadline=self._deadline):
             if isinstance(outcome, Failed):
                 self._failures.append(outcome.error)
                 with self._login_lock:  # a login that is under way must be recorded before another check logs in
@@ -274,21 +283,21 @@ class _ListingRun:
             listings[hsm_id] = outcome.value
         return [listings[hsm_id] for hsm_id in hsm_ids]
 
-    def _list_hsm(self, hsm_id: str) -> Listing:
+    def _list_hsm(self, hsm_id: str) -> ReportedListing:
         listings = [self._list_hsm_as_user(hsm_id, login) for login in self.logins]
         keys = {reference: key for listing in listings for reference, key in listing.keys.items()}
-        return Listing(listings[0].serials, keys)
+        return ReportedListing(listings[0].serials, keys)
 
-    def _list_hsm_as_user(self, hsm_id: str, login: Login) -> Listing:
+    def _list_hsm_as_user(self, hsm_id: str, login: Login) -> ReportedListing:
         with self._sessions:
             self._stop_after_failure()
             try:
                 with self._cli.open(hsm_id, self._addresses[hsm_id], self._deadline) as session:
                     if len(session.serials) != 1:
-                        why = f"it lists {counted(len(session.serials), 'HSM')} although it reaches only one"
+                        why = f"it lists {pluralize(len(session.serials), 'HSM')} although it reaches only one"
                         raise Unreachable("cloudhsm-cli", why)
                     self._log_in(hsm_id, session, login)
-                    return Listing(session.serials, self._list_keys(session))
+                    return ReportedListing(session.serials, self._list_keys(session))
             except HsmctlError as error:
                 raise self._record_failure(hsm_id, error) from error
 
@@ -330,7 +339,7 @@ def _addresses(cluster: Cluster, console: CliConsole) -> Mapping[str, str]:
             "it has no ACTIVE HSM, or one without an address",
             Command("hsm list", cluster=SAME_CLUSTER),
         )
-    entry = console.configuration().of(cluster.cluster_id)
+    entry = console.configuration().entry_for(cluster.cluster_id)
     configured = entry.addresses if entry else ()
     return {hsm.hsm_id: hsm.addresses_for(configured)[0] for hsm in hsms}
 

@@ -45,7 +45,7 @@ class CopyWait:
         return min(now + _COPY_SECONDS, (now + self.deadline) / 2)
 
 
-def listed_again(
+def refresh_differing_keys(
     session: CliSession,
     keys: Sequence[ReportedKey],
     total: int | None,

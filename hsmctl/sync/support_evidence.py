@@ -22,12 +22,12 @@ from hsmctl import __version__
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import UsageError
 from hsmctl.base.evidence import Failed
-from hsmctl.base.json_encoding import encoded
+from hsmctl.base.json_encoding import json_value
 from hsmctl.base.output_files import FileKind, write_output
-from hsmctl.base.text_format import counted
+from hsmctl.base.text_format import pluralize
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.state.rules.past_check import Cell, PastCheck
-from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC, CoverageFinding
+from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC, SyncFinding
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
 from hsmctl.sync.rules.replicas.compared_key import ComparedKey
 from hsmctl.sync.rules.replicas.comparison import Report
@@ -61,7 +61,7 @@ class EvidenceFile:
     """Keys in the file: those that differ, or are still changing."""
 
 
-def write(file: Path, report: Report | CoverageReport, facts: EvidenceFacts, *, names: bool) -> EvidenceFile:
+def write(file: Path, report: Report | CoverageReport, facts: EvidenceFacts, *, with_names: bool) -> EvidenceFile:
     """Write the file, and return its checksum and the number of keys in it.
 
     Raises UsageError if the file exists, and Denied if it cannot be written there.
@@ -70,12 +70,12 @@ def write(file: Path, report: Report | CoverageReport, facts: EvidenceFacts, *, 
         with_names: Whether to include the labels and ids of the keys.
     """
     if isinstance(report, Report):
-        keys = list(_compared_key_entries(report, names=names))
+        keys = list(_compared_key_entries(report, names=with_names))
         check_fields = _comparison_fields(report)
     else:
-        keys = list(_reported_key_entries(report, names=names))
+        keys = list(_reported_key_entries(report, names=with_names))
         check_fields = _coverage_fields(report)
-    content = json.dumps(encoded(_document(check_fields, facts, keys)), indent=1).encode() + b"\n"
+    content = json.dumps(json_value(_document(check_fields, facts, keys)), indent=1).encode() + b"\n"
     write_output(file, EVIDENCE_FILE, content)
     return EvidenceFile(sha256=hashlib.sha256(content).hexdigest(), keys=len(keys))
 
@@ -100,7 +100,7 @@ def _comparison_fields(report: Report) -> Mapping[str, object]:
     """Return the file's fields for a comparison of replicas, without its sentence, which names crypto users."""
     return {
         "verdict": report.verdict,
-        "says": f"{report.verdict}: {counted(len(report.differences), 'differing key')}",
+        "says": f"{report.verdict}: {pluralize(len(report.differences), 'differing key')}",
         "reads": report.reads,
         "scope": {"visible": report.scope.visible, "total": report.scope.total, "full": report.scope.full},
         "replicas": [_replica_entry(reading) for reading in report.readings],
@@ -114,7 +114,7 @@ def _coverage_fields(report: CoverageReport) -> Mapping[str, object]:
     total = max(evidence.counts.get(KEY_METRIC, {}).values(), default=None)
     return {
         "verdict": report.verdict,
-        "says": f"{report.verdict}: {counted(len(report.problems), 'problem')}",
+        "says": f"{report.verdict}: {pluralize(len(report.problems), 'problem')}",
         "reads": len(evidence.as_users),
         "scope": {"visible": len(evidence.keys or ()), "total": total, "full": report.full_scope},
         "connected": evidence.connected,
@@ -159,7 +159,7 @@ def _reported_key_entries(report: CoverageReport, *, names: bool) -> Iterator[Ma
         }
 
 
-def _cell(finding: CoverageFinding, hsm_id: str) -> Cell:
+def _cell(finding: SyncFinding, hsm_id: str) -> Cell:
     return Cell.MISSING if hsm_id in finding.hsms else Cell.UNPROVEN
 
 
@@ -167,7 +167,7 @@ def _key_id(key: ReportedKey) -> str:
     return str(key.attributes.get("id", "")).removeprefix("0x")
 
 
-def _location_fields(finding: CoverageFinding) -> Mapping[str, object]:
+def _location_fields(finding: SyncFinding) -> Mapping[str, object]:
     """Return the fields that say on which HSMs a finding is, how certain that is, and since when."""
     return {
         "kind": finding.kind,

@@ -76,7 +76,7 @@ class KeySearch:
         self._has_all = False
 
     @classmethod
-    def on(cls, token: Token) -> KeySearch:
+    def for_token(cls, token: Token) -> KeySearch:
         """Start a search on a logged-in token."""
         return cls(_TokenSource(token))
 
@@ -210,7 +210,7 @@ class KeySearch:
 
 def related_keys(token: Token, key: Key) -> tuple[Key, ...]:
     """Return a key with the objects that share its label or id, and with the other half of its pair."""
-    search = KeySearch.on(token)
+    search = KeySearch.for_token(token)
     search.find_related([key])
     return search.keys
 

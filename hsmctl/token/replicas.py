@@ -14,7 +14,7 @@ from typing import NamedTuple
 from urllib.parse import quote
 
 from hsmctl.aws.cluster import Cluster, HsmState
-from hsmctl.base.command import Command, joined
+from hsmctl.base.command import Command, join_text
 from hsmctl.base.errors import HsmctlError, Unreachable, UsageError
 from hsmctl.base.settings import Context
 from hsmctl.base.settings.clients import client_hint, has_client_host
@@ -99,7 +99,7 @@ def cluster_tokens(context: Context, cluster_id: str, host: str | None = None) -
     return tuple(replicas)
 
 
-def as_crypto_user(replicas: Sequence[Replica], user: str) -> tuple[Replica, ...]:
+def with_crypto_user(replicas: Sequence[Replica], user: str) -> tuple[Replica, ...]:
     """Return the replicas with this crypto user instead of their own, if one is given.
 
     Raises:
@@ -145,9 +145,9 @@ def no_token_error(context: Context, cluster_id: str | None, missing: MissingSet
         fix = missing.fix
         if not (names_aws(context) or context.clients):
             fix += "; or use a SoftHSM token of your own: " + _add_softhsm_command(context)
-        return UsageError("cannot read keys", joined("; ", reasons), fix)
+        return UsageError("cannot read keys", join_text("; ", reasons), fix)
     kind = Unreachable if context.tokens else UsageError
-    return kind(f"cannot read the keys of {cluster_id}", joined("; ", reasons), missing.fix)
+    return kind(f"cannot read the keys of {cluster_id}", join_text("; ", reasons), missing.fix)
 
 
 def _add_softhsm_command(context: Context) -> Command:
@@ -162,7 +162,7 @@ def _add_softhsm_command(context: Context) -> Command:
     return config_set({**settings, "read_only": "false"}, context="softhsm")
 
 
-def no_entry(cluster_id: str) -> MissingSetting:
+def missing_token_entry(cluster_id: str) -> MissingSetting:
     """Return the hint for a cluster without a token entry, which a comparison of tokens cannot read."""
     command = set_token(NAME, module=FILE, host=HOST, cluster=cluster_id, user=USER, password=PASSWORD_SOURCE)
     return MissingSetting("this check needs an entry for its PKCS#11 library", "add it: " + command)

@@ -31,7 +31,7 @@ class Signatures:
         self._certify = cache(verifier.certify)
         self._nonce = nonce
 
-    def foresee(self, reading: Reading) -> None:
+    def verify_early(self, reading: Reading) -> None:
         """Verify one replica's signatures with its own public keys, and cache the results.
 
         All processors are used, because each signature takes a millisecond.
@@ -41,7 +41,7 @@ class Signatures:
             with ThreadPoolExecutor() as pool:
                 list(pool.map(verify, _split_inventory(reading.outcome.value, os.cpu_count() or 1)))
 
-    def settled(self, readings: Iterable[Reading]) -> tuple[Reading, ...]:
+    def verify_all(self, readings: Iterable[Reading]) -> tuple[Reading, ...]:
         """Return the readings with all signatures verified. Call it when every replica has answered."""
         with ThreadPoolExecutor() as pool:
             return verify_signatures(readings, self._nonce, self._fits, self._certify, pool.map)

@@ -45,7 +45,7 @@ class TokenOpener:
     login: Callable[[Replica], Login]
     """Returns the user and password for a replica. It may prompt for the password."""
 
-    def look(self, replicas: Sequence[Replica], seconds: float, work: Work[T]) -> T:
+    def read(self, replicas: Sequence[Replica], seconds: float, work: Work[T]) -> T:
         """Run work that changes nothing on the first replica that answers, within `seconds`.
 
         A lost session is opened again once. Each replica but the last gets half of the remaining time, so that one that
@@ -66,7 +66,7 @@ class TokenOpener:
         raise error
 
     @contextmanager
-    def opened(self, replicas: Sequence[Replica], seconds: float) -> Iterator[tuple[Replica, Token]]:
+    def open_first(self, replicas: Sequence[Replica], seconds: float) -> Iterator[tuple[Replica, Token]]:
         """Yield the first replica that answers, with its token. The work is never repeated on another.
 
         Raises the errors of `read`. After Unreachable during the work, the requested change may have been made.
@@ -86,7 +86,7 @@ class TokenOpener:
 
     def change(self, replicas: Sequence[Replica], seconds: float, work: Work[T]) -> T:
         """Run work that changes something or uses a key, once, on the first replica that answers."""
-        with self.opened(replicas, seconds) as (replica, token):
+        with self.open_first(replicas, seconds) as (replica, token):
             return work(replica, token)
 
     def deadline(self, replicas: Sequence[Replica], seconds: float) -> float:
@@ -152,7 +152,7 @@ def explain_unsupported(token: Token, what: str, wanted: Sequence[str], instead:
 
 def permanent_identity(replica: Replica, token: Token) -> str:
     """Return the token's cluster id, or else its serial number, or else its name."""
-    return replica.lasting("" if replica.cluster_id else token.objects.describe().serial)
+    return replica.permanent_id("" if replica.cluster_id else token.objects.describe().serial)
 
 
 def exact_identity(replica: Replica, token: Token) -> str:
@@ -175,7 +175,7 @@ def find_one(token: Token, name: KeyName, classes: Sequence[ObjectClass] = (), w
     Raises:
         Conflict: No object matches, none has a usable class, or several match.
     """
-    search = KeySearch.on(token)
+    search = KeySearch.for_token(token)
     matches = search.find_named([name])
     if (
         ObjectClass.PRIVATE in classes

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from hsmctl.screens.forms.job import Situation
+from hsmctl.screens.forms.job import FormSituation
 from hsmctl.screens.forms.picks import host_picks
 from hsmctl.screens.state.typed_settings import ADDRESS
 
@@ -31,7 +31,7 @@ _STORES = (
 )
 
 
-def create_user(situation: Situation) -> Layout:
+def create_user(situation: FormSituation) -> Layout:
     """Ask for the name, the role and where the password comes from."""
     form = situation.form
     context = situation.context
@@ -69,8 +69,8 @@ def create_user(situation: Situation) -> Layout:
         name_help = "1 to 31 letters, digits and underscores."
         fields = (
             replace(form["name"], picks=(), help=name_help, remark=_name_remark(name, users)),
-            replace(form["role"], help=role_help).choosing(_ROLES),
-            store_field.choosing((usual_password, *_STORES)),
+            replace(form["role"], help=role_help).as_choice(_ROLES),
+            store_field.as_choice((usual_password, *_STORES)),
             location_field,
             *_cluster_field(situation),
             replace(form["admin"], label="Log in as", rare=True),
@@ -95,7 +95,7 @@ def _name_remark(name: str, users: dict[str, HsmUser]) -> tuple[Mark, str] | Non
     return None
 
 
-def add_client(situation: Situation) -> Layout:
+def add_client(situation: FormSituation) -> Layout:
     """Ask which host becomes a client; for one that the context lacks, also how it is reached."""
     form = situation.form
     context = situation.connection.context
@@ -179,7 +179,7 @@ def new_host_fields(name: str) -> tuple[Field, ...]:
     )
 
 
-def _cluster_field(situation: Situation) -> tuple[Field, ...]:
+def _cluster_field(situation: FormSituation) -> tuple[Field, ...]:
     """Ask for the cluster, unless the screen has filled it in."""
     if "cluster" in situation.filled:
         return ()

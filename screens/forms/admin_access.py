@@ -13,15 +13,15 @@ from dataclasses import replace
 from itertools import count
 from typing import NamedTuple
 
-from hsmctl.screens.forms.job import Situation
+from hsmctl.screens.forms.job import FormSituation
 from hsmctl.screens.forms.key_fields import chosen_rows
-from hsmctl.screens.state.short_names import listed
+from hsmctl.screens.state.short_names import join_first_names
 
 from hsmctl.access.quorum import Quorums
 from hsmctl.app.form_fields import Field, FieldValues, Form, Layout, first
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.marks import Mark
-from hsmctl.base.text_format import counted
+from hsmctl.base.text_format import pluralize
 from hsmctl.host.rules.quorum import OFF, QuorumTopic
 from hsmctl.host.rules.user import ADMIN_NAME
 
@@ -59,7 +59,7 @@ class AdminNeeds(NamedTuple):
         return bool(first(values, "admin_key")) or not self.keyless_admin(form, values)
 
 
-def read_admin_needs(situation: Situation) -> AdminNeeds:
+def read_admin_needs(situation: FormSituation) -> AdminNeeds:
     """Find out what a change needs, on a thread and without a login. If that fails, its plan will say why."""
     form = situation.form
     if form.path[0] == "key":
@@ -79,7 +79,7 @@ def read_admin_needs(situation: Situation) -> AdminNeeds:
     return AdminNeeds(approvals, approvers, mfa_admins.difference(situation.context.admin_keys))
 
 
-def _key_approvals(situation: Situation) -> int:
+def _key_approvals(situation: FormSituation) -> int:
     """Return the largest quorum of the chosen keys: that for changing them, or else that for using them."""
     form = situation.form
     if not form.field("bundle"):
@@ -89,7 +89,7 @@ def _key_approvals(situation: Situation) -> int:
     return max((quorum for quorum in quorums if quorum and quorum > OFF), default=0)
 
 
-def with_admin_fields(layout: Layout, situation: Situation) -> Layout:
+def with_admin_fields(layout: Layout, situation: FormSituation) -> Layout:
     """Return a layout that shows the approval file and the MFA key if needed. Call it on a thread."""
     needs = read_admin_needs(situation)
     if not (needs.approvals or needs.keyless_admins):
@@ -115,9 +115,9 @@ def with_admin_fields(layout: Layout, situation: Situation) -> Layout:
 
 
 def _approval_field(field: Field, needs: AdminNeeds, file_name: str) -> Field:
-    remark = f"Needs {counted(needs.approvals, 'approval')}"
+    remark = f"Needs {pluralize(needs.approvals, 'approval')}"
     if needs.approvers:
-        remark += f" among {listed(needs.approvers, 4)}"
+        remark += f" among {join_first_names(needs.approvers, 4)}"
     help_text = "hsmctl writes the request to this file, and waits until the approvers have signed it."
     return replace(field, rare=False, suggested=file_name, help=help_text, remark=(Mark.ATTENTION, remark))
 

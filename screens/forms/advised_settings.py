@@ -18,7 +18,7 @@ from hsmctl.base.command import Blank, Command
 from hsmctl.base.errors import UsageError
 from hsmctl.base.settings.editor import ConfigFile
 from hsmctl.base.settings.hints import BLANKS, FILE, PASSWORD_SOURCE
-from hsmctl.base.settings.keys import dotted
+from hsmctl.base.settings.keys import dotted_name
 
 _HELP = {"price_per_hour": "In USD for one HSM, such as 1.60."}
 _PASSWORD_HELP = "Its place, never the password: secretsmanager:NAME, ssm:NAME or file:PATH."  # noqa: S105
@@ -96,4 +96,4 @@ def _typed_key(key: str, values: FieldValues) -> str:
     if not section:
         return key
     group = section.split(".")[:-1]
-    return dotted((*group, first(values, section))) + key.removeprefix(section)
+    return dotted_name((*group, first(values, section))) + key.removeprefix(section)

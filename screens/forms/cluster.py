@@ -18,8 +18,8 @@ from dataclasses import replace
 from urllib.parse import quote
 
 from hsmctl.screens.forms.access import new_host_fields, takes_new_hosts
-from hsmctl.screens.forms.generated import generated
-from hsmctl.screens.forms.job import Situation
+from hsmctl.screens.forms.generated import generated_layout
+from hsmctl.screens.forms.job import FormSituation
 from hsmctl.screens.forms.picks import host_picks, subnet_pick, zone_picks
 from hsmctl.screens.state.file_lookups import FILES
 from hsmctl.screens.state.typed_settings import CA_FILE, HOSTS
@@ -29,7 +29,7 @@ from hsmctl.aws.cluster import Cluster, ClusterState
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.marks import Mark
 from hsmctl.base.settings import Context
-from hsmctl.base.text_format import counted
+from hsmctl.base.text_format import pluralize
 from hsmctl.cluster.io.subnets import AwsClusterPlacement
 from hsmctl.initialization.rules.up_steps import needs_activation, needs_signature
 from hsmctl.token.replicas import missing_setting
@@ -41,12 +41,12 @@ _MODES = (Pick("fips", "FIPS"), Pick("non_fips", "Non-FIPS"))
 _SINK_HELP = "Where the generated password is saved. hsmctl asks for it until the context names it as passwords.admin."
 
 
-def add_hsm(situation: Situation) -> Layout:
+def add_hsm(situation: FormSituation) -> Layout:
     """Ask for the AZ and the number, and show what the HSMs cost."""
     form = situation.form
     cluster = situation.cluster
     if cluster is None or "cluster" not in situation.filled or len(situation.typed.get("zones", ())) > 1:
-        return generated(situation)
+        return generated_layout(situation)
     is_first = cluster.state is ClusterState.UNINITIALIZED
     context = situation.context
 
@@ -62,8 +62,8 @@ def add_hsm(situation: Situation) -> Layout:
             fixed = {"zones": (chosen_zone,) * count, "count": ()}
         return replace(
             form,
-            help=f"{cluster.name or cluster.cluster_id} has {counted(len(cluster.hsms), 'HSM')}.",
-            fields=(zone_field.choosing((balanced, *zone_picks(cluster))), count_field),
+            help=f"{cluster.name or cluster.cluster_id} has {pluralize(len(cluster.hsms), 'HSM')}.",
+            fields=(zone_field.as_choice((balanced, *zone_picks(cluster))), count_field),
             note=_cost_note(context, count, len(cluster.hsms)),
             fixed=fixed,
         )
@@ -93,19 +93,19 @@ def _cost_note(context: Context, count: int, present: int = 0) -> str:
         return ""
     if context.price_per_hour is None:
         noun = "more HSM" if present else "HSM"
-        return f"Cost: {counted(count, noun)}, billed by the hour"
+        return f"Cost: {pluralize(count, noun)}, billed by the hour"
     hourly = count * context.price_per_hour
     return f"Cost: +{hourly:.2f} USD per hour, about {hourly * _HOURS_A_MONTH:,.0f} USD a month"
 
 
-def cluster_up(situation: Situation) -> Layout:
+def cluster_up(situation: FormSituation) -> Layout:
     """Return the form that restores a given backup, finishes a named cluster, or creates a new one."""
     if "backup" in situation.typed:
         return _restore_layout(situation)
     return _create_or_finish_layout(situation)
 
 
-def _restore_layout(situation: Situation) -> Layout:
+def _restore_layout(situation: FormSituation) -> Layout:
     """Return the form that creates a cluster from the backup that was typed or selected."""
     form = situation.form
     context = situation.connection.context
@@ -173,7 +173,7 @@ def _host_fields(context: Context, values: FieldValues) -> tuple[Field, ...]:
     return hosts, host, *(replace(field, hidden=is_known or not name) for field in new_host_fields(name))
 
 
-def _create_or_finish_layout(situation: Situation) -> Layout:
+def _create_or_finish_layout(situation: FormSituation) -> Layout:
     """Return the form for a new cluster; for an existing one, it shows only the fields of the remaining steps."""
     form = situation.form
     context = situation.connection.context
@@ -234,7 +234,7 @@ def _create_or_finish_layout(situation: Situation) -> Layout:
         fields = (
             name,
             _number_field(form["hsms"], values, label="HSMs", suggested="2"),
-            mode.choosing(_MODES),
+            mode.as_choice(_MODES),
             subnets,
             *(
                 replace(field, hidden=field.hidden or not will_sign)
@@ -261,24 +261,24 @@ def _create_or_finish_layout(situation: Situation) -> Layout:
     return layout
 
 
-def _find_cluster(name: str, situation: Situation) -> Cluster | None:
+def _find_cluster(name: str, situation: FormSituation) -> Cluster | None:
     clusters = (cluster for cluster in situation.clusters if cluster.state is not ClusterState.DELETED)
     return next((cluster for cluster in clusters if name and name in (cluster.name, cluster.cluster_id)), None)
 
 
-def _free_name(name: str, situation: Situation) -> str:
+def _free_name(name: str, situation: FormSituation) -> str:
     candidates = (name, *(f"{name}-{number}" for number in range(2, len(situation.clusters) + 2)))
     return next(candidate for candidate in candidates if _find_cluster(candidate, situation) is None)
 
 
-def _name_field(situation: Situation, values: FieldValues) -> Field:
+def _name_field(situation: FormSituation, values: FieldValues) -> Field:
     remark = None
     if other := _find_cluster(first(values, "name"), situation):
         remark = (Mark.ATTENTION, f"{other.cluster_id} has this name; no new cluster is created")
     return replace(situation.form["name"], help="The cluster's Name tag, such as orders.", remark=remark)
 
 
-def _subnets_field(situation: Situation, original: Cluster | None) -> Field:
+def _subnets_field(situation: FormSituation, original: Cluster | None) -> Field:
     """Return the field for subnets: folded if the context or the original cluster has them, else a list."""
     field = replace(
         situation.form["subnets"], setting="subnets", label="Subnets", help="One subnet in each AZ, all in one VPC."
@@ -296,7 +296,7 @@ def _subnets_field(situation: Situation, original: Cluster | None) -> Field:
     return replace(field, picks=picks, required=bool(picks) and "backup" not in situation.typed)
 
 
-def _ca_tokens(situation: Situation) -> tuple[Pick, ...]:
+def _ca_tokens(situation: FormSituation) -> tuple[Pick, ...]:
     """Return the places that can hold the CA's key: the context's tokens, and clusters usable as tokens."""
     picks = [Pick(token.name) for token in situation.connection.context.tokens]
     for cluster in situation.clusters:
@@ -319,7 +319,7 @@ def _ca_kind_picks(context: Context, tokens: Sequence[Pick]) -> tuple[Pick, ...]
     return tuple(picks)
 
 
-def _ca_fields(situation: Situation, authorities: Sequence[Pick], values: FieldValues) -> Iterator[Field]:
+def _ca_fields(situation: FormSituation, authorities: Sequence[Pick], values: FieldValues) -> Iterator[Field]:
     """Yield the choice of the CA and the fields of every kind; only those of the chosen kind are shown."""
     form = situation.form
     context = situation.connection.context
@@ -331,7 +331,7 @@ def _ca_fields(situation: Situation, authorities: Sequence[Pick], values: FieldV
         certificate = str(context.customer_ca)
     name = first(values, "name") or "cluster"
     ca_help = "The CA that signs the cluster's certificate. It can never be changed."
-    yield Field(name="ca", label="CA", help=ca_help).choosing(authorities, default_kind)
+    yield Field(name="ca", label="CA", help=ca_help).as_choice(authorities, default_kind)
     tokens = _ca_tokens(situation)
     yield replace(form["ca_token"], picks=tokens, required=True, rare=False, hidden=chosen_kind != "token")
     key = replace(form["ca_key"], kind=FieldKind.FILE, required=True, hidden=chosen_kind not in ("files", "token"))

@@ -8,12 +8,12 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from hsmctl.screens.forms.job import Situation
+from hsmctl.screens.forms.job import FormSituation
 
 from hsmctl.app.form_fields import FieldValues, Form, Layout, Pick
 
 
-def compare(situation: Situation) -> Layout:
+def compare(situation: FormSituation) -> Layout:
     """Offer the context's clusters and tokens. If the screen shows one, it is the first side."""
     form = situation.form
     sides = [Pick(cluster.cluster_id, meaning=cluster.name) for cluster in situation.clusters]

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import replace
 
-from hsmctl.screens.forms.job import Situation
+from hsmctl.screens.forms.job import FormSituation
 
 from hsmctl.app.form_fields import Field, FieldValues, first
 from hsmctl.base.settings import ContextKind
@@ -46,7 +46,7 @@ NEEDS: Mapping[str, Mapping[str, str]] = {
 """By command, each field that has an effect only together with another, and the name of that other field."""
 
 
-def fitted(situation: Situation, field: Field, values: FieldValues) -> Field:
+def hide_if_irrelevant(situation: FormSituation, field: Field, values: FieldValues) -> Field:
     """Return the field, hidden if it would have no effect. What was typed after `:` is always shown."""
     if field.name in situation.typed:
         return field
@@ -55,7 +55,7 @@ def fitted(situation: Situation, field: Field, values: FieldValues) -> Field:
     return replace(field, hidden=_is_needless(situation, field, values))
 
 
-def _is_needless(situation: Situation, field: Field, values: FieldValues) -> bool:
+def _is_needless(situation: FormSituation, field: Field, values: FieldValues) -> bool:
     form = situation.form
     command = " ".join(form.path)
     context = situation.connection.context

@@ -8,8 +8,8 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from hsmctl.screens.forms.dependent_fields import fitted
-from hsmctl.screens.forms.job import Situation
+from hsmctl.screens.forms.dependent_fields import hide_if_irrelevant
+from hsmctl.screens.forms.job import FormSituation
 from hsmctl.screens.state.command import ArgumentKind
 
 from hsmctl.app.form_choices import narrow_choices
@@ -20,7 +20,7 @@ _NEW_LABELS = frozenset(("key", verb) for verb in ("generate", "import", "unwrap
 """The commands whose field `label` is the new label of a key."""
 
 
-def generated(situation: Situation) -> Layout:
+def generated_layout(situation: FormSituation) -> Layout:
     """Return the function that builds the default form from the current values."""
     context = situation.connection.context
 
@@ -29,7 +29,9 @@ def generated(situation: Situation) -> Layout:
             situation.form, values, situation.cluster, lab=context.conveniences.hsms_are_tokens
         )
         fields_to_ask = [
-            fitted(situation, field, values) for field in narrowed_form.fields if field.name not in situation.filled
+            hide_if_irrelevant(situation, field, values)
+            for field in narrowed_form.fields
+            if field.name not in situation.filled
         ]
         fields = [_with_label_remark(situation, field, values) for field in sorted(fields_to_ask, key=_required_first)]
         return replace(narrowed_form, fields=tuple(fields))
@@ -37,7 +39,7 @@ def generated(situation: Situation) -> Layout:
     return layout
 
 
-def _with_label_remark(situation: Situation, field: Field, values: FieldValues) -> Field:
+def _with_label_remark(situation: FormSituation, field: Field, values: FieldValues) -> Field:
     """Add a remark below a new label that says whether a listed key already has it."""
     taken_labels = situation.listed.get(ArgumentKind.KEY)
     label = first(values, "label")

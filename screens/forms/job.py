@@ -32,7 +32,7 @@ from hsmctl.connection import Connection
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Situation:
+class FormSituation:
     """What is known when a form opens: the command's fields, the cluster, given values, and the screen's rows."""
 
     form: Form
@@ -59,10 +59,10 @@ class Situation:
         return self.connection.context
 
 
-Job = Callable[[Situation], Layout]
+Job = Callable[[FormSituation], Layout]
 
 
-def with_typed_fields(layout: Layout, situation: Situation) -> Layout:
+def with_typed_fields(layout: Layout, situation: FormSituation) -> Layout:
     """Add the fields that were typed after `:` although the job does not ask for them, so that nothing is dropped."""
 
     def layout_with_typed(values: FieldValues) -> Form:

@@ -9,12 +9,18 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from hsmctl.screens.forms.generated import generated
-from hsmctl.screens.forms.job import Situation
-from hsmctl.screens.forms.key_fields import chosen_key, chosen_rows, listed_labels, new_label, with_the_rest
+from hsmctl.screens.forms.generated import generated_layout
+from hsmctl.screens.forms.job import FormSituation
+from hsmctl.screens.forms.key_fields import (
+    chosen_key,
+    chosen_rows,
+    field_for_new_label,
+    listed_labels,
+    with_remaining_fields,
+)
 
 from hsmctl.app.form_fields import Field, FieldValues, Form, Layout, Pick, first
-from hsmctl.base.text_format import counted
+from hsmctl.base.text_format import pluralize
 from hsmctl.token.rules.key_purpose import POSSIBLE_USES, possible_uses
 
 _OLD_KEY = (
@@ -24,12 +30,12 @@ _OLD_KEY = (
 )
 
 
-def set_attributes(situation: Situation) -> Layout:
+def set_attributes(situation: FormSituation) -> Layout:
     """Offer to turn each use of the key on or off. Other attributes can be typed."""
     form = situation.form
     key = chosen_key(situation)
     if key is None or key.identity.object_class not in POSSIBLE_USES:
-        return generated(situation)
+        return generated_layout(situation)
     uses = possible_uses(key.key_type, key.identity.object_class)
     changes = [f"{name}=false" for name in (*uses, "extractable") if name in key.attributes]
     changes += [f"{use}=true" for use in uses if use not in key.attributes]
@@ -37,34 +43,36 @@ def set_attributes(situation: Situation) -> Layout:
         changes.append("trusted=false" if "trusted" in key.attributes else "trusted=true")
     attributes = replace(form["attributes"], picks=tuple(map(Pick, changes)), takes_new=True)
     pair = replace(form["pair"], hidden=len(chosen_rows(situation)[0].halves) == 1)
-    fields = with_the_rest(situation, attributes, pair)
+    fields = with_remaining_fields(situation, attributes, pair)
     return lambda _: replace(form, fields=fields)
 
 
-def share_keys(situation: Situation) -> Layout:
+def share_keys(situation: FormSituation) -> Layout:
     """Ask only for the users that get or lose the chosen keys."""
     if not chosen_rows(situation):
-        return generated(situation)
-    fields = with_the_rest(situation, replace(situation.form["users"], label="Users", help="Names of crypto users."))
+        return generated_layout(situation)
+    fields = with_remaining_fields(
+        situation, replace(situation.form["users"], label="Users", help="Names of crypto users.")
+    )
     return lambda _: replace(situation.form, fields=fields)
 
 
-def rotate_key(situation: Situation) -> Layout:
+def rotate_key(situation: FormSituation) -> Layout:
     """Ask what becomes of the old key, and for the one label that this needs."""
     form = situation.form
     key = chosen_key(situation)
     if key is None or {"label", "rename_old", "disable_old"} & situation.typed.keys():
-        return generated(situation)
+        return generated_layout(situation)
     taken_labels = listed_labels(situation)
     label = str(key.identity)
 
     def layout(values: FieldValues) -> Form:
         old_key = first(values, "old_key")
-        new_label_field = new_label(form["label"], label, taken_labels, values)
-        old_label_field = new_label(form["rename_old"], f"{label}-old", taken_labels, values)
-        fields = with_the_rest(
+        new_label_field = field_for_new_label(form["label"], label, taken_labels, values)
+        old_label_field = field_for_new_label(form["rename_old"], f"{label}-old", taken_labels, values)
+        fields = with_remaining_fields(
             situation,
-            Field(name="old_key", label="Old key").choosing(_OLD_KEY),
+            Field(name="old_key", label="Old key").as_choice(_OLD_KEY),
             replace(new_label_field, label="New key's label", hidden=old_key == "rename"),
             replace(old_label_field, label="Old key's label", hidden=old_key != "rename"),
             replace(form["disable_old"], hidden=True),
@@ -78,28 +86,28 @@ def rotate_key(situation: Situation) -> Layout:
     return layout
 
 
-def disable_or_enable_keys(situation: Situation) -> Layout:
+def disable_or_enable_keys(situation: FormSituation) -> Layout:
     """Return the form without the field `pair`: the screen has already chosen both halves of each pair."""
     if not chosen_rows(situation):
-        return generated(situation)
-    fields = with_the_rest(situation, replace(situation.form["pair"], hidden=True))
+        return generated_layout(situation)
+    fields = with_remaining_fields(situation, replace(situation.form["pair"], hidden=True))
     return lambda _: replace(situation.form, fields=fields)
 
 
-def delete_keys(situation: Situation) -> Layout:
+def delete_keys(situation: FormSituation) -> Layout:
     """Ask for a reason, and count the objects to delete. The screen has chosen both halves of each pair."""
     form = situation.form
     rows = chosen_rows(situation)
     if not rows:
-        return generated(situation)
+        return generated_layout(situation)
     certificates = sum(row.kind == "certificate" for row in rows)
     counts = {"key": len(rows) - certificates, "certificate": certificates}
-    note = "Deletes " + " and ".join(counted(count, noun) for noun, count in counts.items() if count)
+    note = "Deletes " + " and ".join(pluralize(count, noun) for noun, count in counts.items() if count)
     object_count = sum(len(row.halves) for row in rows)
     if object_count > len(rows):
         note += f" ({object_count} objects in all)"
     reason_help = "Needed unless disabled for 7 days; it is logged."
     reason = replace(form["now"], label="Reason", help=reason_help, rare=False)
-    fields = with_the_rest(situation, reason, replace(form["pair"], hidden=True))
+    fields = with_remaining_fields(situation, reason, replace(form["pair"], hidden=True))
     introduction = "Deletes keys permanently."
     return lambda _: replace(form, help=introduction, fields=fields, note=f"{note}. A plan comes first.")

@@ -12,14 +12,14 @@ from collections.abc import Collection
 from dataclasses import replace
 from itertools import count
 
-from hsmctl.screens.forms.job import Situation
+from hsmctl.screens.forms.job import FormSituation
 from hsmctl.screens.state.file_lookups import FILES
-from hsmctl.screens.state.key_rows import KeyRow
+from hsmctl.screens.state.key_rows import KeyGroupRow
 
 from hsmctl.app.form_fields import Field, FieldValues, Layout, first
 from hsmctl.base.marks import Mark
 from hsmctl.token.rules.key import Key, text
-from hsmctl.token.rules.key_name import label_naming
+from hsmctl.token.rules.key_name import unique_label
 from hsmctl.token.rules.pkcs11_uri import Uri, exact_uris, pair_uri
 
 _ONLY_IN_A_CLUSTER = ("cluster", "share_with", "use_quorum", "manage_quorum", "bundle")
@@ -28,19 +28,19 @@ _MOST_SHORTENED = 20
 must be compared with all keys."""
 
 
-def chosen_rows(situation: Situation) -> list[KeyRow]:
+def chosen_rows(situation: FormSituation) -> list[KeyGroupRow]:
     """Return the rows that the command is about; none if its keys were typed."""
     if not {"key", "keys"} & situation.filled.keys():
         return []
-    return [row for row in situation.selected if isinstance(row, KeyRow)]
+    return [row for row in situation.selected if isinstance(row, KeyGroupRow)]
 
 
-def chosen_key(situation: Situation) -> Key | None:
+def chosen_key(situation: FormSituation) -> Key | None:
     """Return the selected key; of a pair, the private one."""
     return next((row.key for row in chosen_rows(situation)), None)
 
 
-def with_short_names(layout: Layout, situation: Situation) -> Layout:
+def with_short_names(layout: Layout, situation: FormSituation) -> Layout:
     """Return a layout that shows the selected keys by label where the label is unambiguous.
 
     The command still gets their PKCS#11 URIs, in case a label passes to another key meanwhile.
@@ -49,11 +49,11 @@ def with_short_names(layout: Layout, situation: Situation) -> Layout:
     rows = chosen_rows(situation)
     if field is None or not 0 < len(rows) <= _MOST_SHORTENED:
         return layout
-    keys = [half for row in situation.rows if isinstance(row, KeyRow) for half in row.halves]
+    keys = [half for row in situation.rows if isinstance(row, KeyGroupRow) for half in row.halves]
     uri = exact_uris(keys)
     short_names = {}
     for row in rows:
-        if label := label_naming(row.key, keys):
+        if label := unique_label(row.key, keys):
             for half in row.halves:
                 if half.identity.label == row.key.identity.label:
                     short_names[uri(half)] = str(
@@ -65,9 +65,9 @@ def with_short_names(layout: Layout, situation: Situation) -> Layout:
     return lambda values: replace(layout(values), shown_as=shown_as)
 
 
-def listed_labels(situation: Situation) -> frozenset[str]:
+def listed_labels(situation: FormSituation) -> frozenset[str]:
     """Return the labels of all listed objects."""
-    rows = [row for row in situation.rows if isinstance(row, KeyRow)]
+    rows = [row for row in situation.rows if isinstance(row, KeyGroupRow)]
     return frozenset(text(half.identity.label) for row in rows for half in row.halves)
 
 
@@ -83,7 +83,7 @@ def free_label(wanted: str, taken: Collection[str]) -> str:
     return next(label for label in labels if label not in taken)
 
 
-def new_label(field: Field, wanted: str, taken: Collection[str], values: FieldValues) -> Field:
+def field_for_new_label(field: Field, wanted: str, taken: Collection[str], values: FieldValues) -> Field:
     """Return a field that suggests a free label, and says if the one entered is in use."""
     field = replace(field, suggested=free_label(wanted, taken), required=True, picks=())
     label = first(values, field.name)
@@ -99,7 +99,7 @@ def file_stem(key: Key) -> str:
     return re.sub(r"[^\w.-]+", "-", str(key.identity)).strip(".-") or "key"
 
 
-def output_file(situation: Situation, values: FieldValues, stem: str, suffix: str) -> Field:
+def output_file_field(situation: FormSituation, values: FieldValues, stem: str, suffix: str) -> Field:
     """Return the field `out`. It suggests a name that no file has, and refuses one that a file has."""
     field = replace(situation.form["out"], label="Save as", help="")
     if stem:
@@ -123,7 +123,7 @@ def _is_taken(name: str) -> bool:
     return os.path.lexists(os.path.expanduser(name))  # noqa: PTH111 - Path.expanduser raises for an unknown user
 
 
-def with_the_rest(situation: Situation, *main_fields: Field) -> tuple[Field, ...]:
+def with_remaining_fields(situation: FormSituation, *main_fields: Field) -> tuple[Field, ...]:
     """Return the given fields, then the command's other ones, with the optional ones under "Advanced".
 
     Fields that the screen has filled in are left out, and typed ones are always shown.

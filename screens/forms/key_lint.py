@@ -9,7 +9,7 @@ from __future__ import annotations
 from contextlib import suppress
 from dataclasses import replace
 
-from hsmctl.screens.forms.job import Situation
+from hsmctl.screens.forms.job import FormSituation
 from hsmctl.screens.forms.key_fields import chosen_rows
 
 from hsmctl.app.form_fields import FieldValues, Form, Layout, first
@@ -37,7 +37,7 @@ _CAUSES = {
 (KY-01), may have a copy (KY-02), weak algorithm (KY-05), more than one use (KY-06), and shared too widely (KY-09)."""
 
 
-def with_lint_remarks(layout: Layout, situation: Situation) -> Layout:
+def with_lint_remarks(layout: Layout, situation: FormSituation) -> Layout:
     """Add the remarks to a form that creates, changes or shares a key."""
     if situation.form.path not in _VERBS:
         return layout
@@ -56,7 +56,7 @@ def with_lint_remarks(layout: Layout, situation: Situation) -> Layout:
     return layout_with_remarks
 
 
-def _broken_rules(situation: Situation, values: FieldValues) -> list[tuple[str, Broken]]:
+def _broken_rules(situation: FormSituation, values: FieldValues) -> list[tuple[str, Broken]]:
     """Return the id and the result of each lint rule that the resulting key would break."""
     words = (word for name in _ATTRIBUTE_FIELDS for word in values.get(name, ()))
     attributes = parse_attributes(word for word in words if word)

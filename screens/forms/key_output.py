@@ -10,9 +10,9 @@ from __future__ import annotations
 from dataclasses import replace
 from pathlib import PurePath
 
-from hsmctl.screens.forms.generated import generated
-from hsmctl.screens.forms.job import Situation
-from hsmctl.screens.forms.key_fields import chosen_key, file_stem, output_file, with_the_rest
+from hsmctl.screens.forms.generated import generated_layout
+from hsmctl.screens.forms.job import FormSituation
+from hsmctl.screens.forms.key_fields import chosen_key, file_stem, output_file_field, with_remaining_fields
 
 from hsmctl.app.form_fields import FieldValues, Form, Layout, Pick, first
 
@@ -27,12 +27,12 @@ _CIPHERS = {
 }
 
 
-def cipher(situation: Situation) -> Layout:
+def encrypt_or_decrypt(situation: FormSituation) -> Layout:
     """Ask for a file to encrypt or decrypt, and offer the algorithms of the key's type and the cluster's mode."""
     form = situation.form
     key = chosen_key(situation)
     if key is None or key.key_type not in _CIPHERS:
-        return generated(situation)
+        return generated_layout(situation)
     is_fips = situation.cluster is not None and situation.cluster.mode == "FIPS"
     ciphers = [pick for pick in _CIPHERS[key.key_type] if not (is_fips and pick is _PKCS1)]
 
@@ -40,16 +40,16 @@ def cipher(situation: Situation) -> Layout:
         name = first(values, "file")
         algorithm = first(values, "algorithm") or ciphers[0].value
         if form.path[-1] == "encrypt":
-            out = output_file(situation, values, name, ".enc")
+            out = output_file_field(situation, values, name, ".enc")
         else:
             plaintext_name = name.removesuffix(".enc")
             suffix = PurePath(plaintext_name).suffix
-            out = output_file(situation, values, plaintext_name.removesuffix(suffix), suffix)
-        fields = with_the_rest(
+            out = output_file_field(situation, values, plaintext_name.removesuffix(suffix), suffix)
+        fields = with_remaining_fields(
             situation,
             form["file"],
             out,
-            replace(form["algorithm"], help="").choosing(ciphers),
+            replace(form["algorithm"], help="").as_choice(ciphers),
             *(replace(form[name], hidden=algorithm != "aes-gcm") for name in ("aad", "iv_length", "tag_bits")),
             *(replace(form[name], hidden=algorithm != "rsa-oaep") for name in ("digest", "mgf", "oaep_label")),
         )
@@ -58,19 +58,19 @@ def cipher(situation: Situation) -> Layout:
     return layout
 
 
-def with_suggested_file(situation: Situation) -> Layout:
+def with_suggested_file(situation: FormSituation) -> Layout:
     """Return the generated form of export or issue, with a name for the file that it writes."""
     key = chosen_key(situation)
-    default_layout = generated(situation)
+    default_layout = generated_layout(situation)
     if key is None:
         return default_layout
 
     def layout(values: FieldValues) -> Form:
         form = default_layout(values)
         if form.path[-1] == "issue":
-            out = output_file(situation, values, first(values, "csr").removesuffix(".csr"), ".crt")
+            out = output_file_field(situation, values, first(values, "csr").removesuffix(".csr"), ".crt")
         else:
-            out = output_file(situation, values, file_stem(key), f".{first(values, 'encoding') or 'pem'}")
+            out = output_file_field(situation, values, file_stem(key), f".{first(values, 'encoding') or 'pem'}")
         return replace(form, fields=tuple(out if field.name == "out" else field for field in form.fields))
 
     return layout

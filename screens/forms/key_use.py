@@ -10,13 +10,13 @@ from __future__ import annotations
 import re
 from dataclasses import replace
 
-from hsmctl.screens.forms.generated import generated
-from hsmctl.screens.forms.job import Situation
-from hsmctl.screens.forms.key_fields import chosen_key, file_stem, output_file, with_the_rest
+from hsmctl.screens.forms.generated import generated_layout
+from hsmctl.screens.forms.job import FormSituation
+from hsmctl.screens.forms.key_fields import chosen_key, file_stem, output_file_field, with_remaining_fields
 
 from hsmctl.app.form_fields import Field, FieldValues, Form, Layout, Pick, first
 from hsmctl.base.marks import Mark
-from hsmctl.token.rules.algorithms import fitting_hash, is_weak_hash, signing_algorithms
+from hsmctl.token.rules.algorithms import default_hash, is_weak_hash, signing_algorithms
 from hsmctl.token.rules.key import Key
 
 _ALGORITHMS = {
@@ -42,27 +42,27 @@ _SUBJECT = {
 """The field for each attribute of the certificate's subject, in the order in which they are joined."""
 
 
-def sign(situation: Situation) -> Layout:
+def sign(situation: FormSituation) -> Layout:
     """Ask for a file, and offer the algorithms of the key's type."""
     form = situation.form
     key = chosen_key(situation)
     if key is None or not signing_algorithms(key):
-        return generated(situation)
+        return generated_layout(situation)
 
     def layout(values: FieldValues) -> Form:
         file = replace(form["file"], label="File to sign")
-        out = output_file(situation, values, first(values, "file"), ".sig")
+        out = output_file_field(situation, values, first(values, "file"), ".sig")
         return replace(_signature_form(situation, key, values, file, out), help="Signs a file of any size.")
 
     return layout
 
 
-def verify(situation: Situation) -> Layout:
+def verify(situation: FormSituation) -> Layout:
     """Ask for a file and its signature, and offer the algorithms of the key's type."""
     form = situation.form
     key = chosen_key(situation)
     if key is None or not signing_algorithms(key):
-        return generated(situation)
+        return generated_layout(situation)
 
     def layout(values: FieldValues) -> Form:
         signature = form["signature"]
@@ -74,7 +74,7 @@ def verify(situation: Situation) -> Layout:
     return layout
 
 
-def _signature_form(situation: Situation, key: Key, values: FieldValues, *files: Field) -> Form:
+def _signature_form(situation: FormSituation, key: Key, values: FieldValues, *files: Field) -> Form:
     """Return the form shared by sign and verify: the `files`, then the algorithm and its parameters."""
     form = situation.form
     algorithms = signing_algorithms(key)
@@ -84,14 +84,14 @@ def _signature_form(situation: Situation, key: Key, values: FieldValues, *files:
     fixed: FieldValues = {}
     if asks_format and first(values, "ecdsa_format") != "raw":
         fixed = {"der": ("yes",)}
-    fields = with_the_rest(
+    fields = with_remaining_fields(
         situation,
         *files,
-        replace(form["algorithm"], help="", required=True).choosing(
+        replace(form["algorithm"], help="", required=True).as_choice(
             [Pick(algorithm_name, _ALGORITHMS[algorithm_name]) for algorithm_name in algorithms]
         ),
         replace(_hash_field(situation, key, values), hidden=not takes_hash),
-        Field(name="ecdsa_format", label="Format", hidden=not asks_format).choosing(_ECDSA_FORMATS),
+        Field(name="ecdsa_format", label="Format", hidden=not asks_format).as_choice(_ECDSA_FORMATS),
         replace(form["der"], hidden=True),
         replace(form["prehashed"], hidden=algorithm not in _DIGEST_ALGORITHMS),
         replace(form["salt"], hidden=algorithm != "rsa-pss"),
@@ -100,13 +100,13 @@ def _signature_form(situation: Situation, key: Key, values: FieldValues, *files:
     return replace(form, fields=fields, fixed=fixed)
 
 
-def _hash_field(situation: Situation, key: Key, values: FieldValues) -> Field:
+def _hash_field(situation: FormSituation, key: Key, values: FieldValues) -> Field:
     """Return the field for the hash, suggesting the one that fits the key.
 
     For EC signatures in FIPS mode it drops SHA-1 and warns of a hash weaker than the curve, which only older or
     specially configured clients accept.
     """
-    field = replace(situation.form["digest"], suggested=fitting_hash(key.curve))
+    field = replace(situation.form["digest"], suggested=default_hash(key.curve))
     is_fips = situation.cluster is not None and situation.cluster.mode == "FIPS"
     if not (is_fips and situation.form.path[-1] == "sign" and key.key_type == "EC"):
         return field
@@ -115,12 +115,12 @@ def _hash_field(situation: Situation, key: Key, values: FieldValues) -> Field:
     return replace(field, choices=tuple(name for name in field.choices if name != "sha1"))
 
 
-def request_certificate(situation: Situation) -> Layout:
+def request_certificate(situation: FormSituation) -> Layout:
     """Ask for the subject part by part, and suggest the common name as the host name."""
     form = situation.form
     key = chosen_key(situation)
     if key is None or "subject" in situation.typed:
-        return generated(situation)
+        return generated_layout(situation)
     suffix = {"csr": ".csr", "selfsign": ".crt"}[form.path[-1]]
 
     def layout(values: FieldValues) -> Form:
@@ -133,9 +133,9 @@ def request_certificate(situation: Situation) -> Layout:
         hosts = replace(form["hosts"], label="Host names", help="DNS names or IP addresses; TLS clients check these.")
         if re.fullmatch(r"(\*\.)?[\w-]+(\.[\w-]+)+", parts["CN"], re.ASCII):
             hosts = replace(hosts, suggested=parts["CN"])
-        out = output_file(situation, values, file_stem(key), suffix)
+        out = output_file_field(situation, values, file_stem(key), suffix)
         selfsign_fields = [form[name] for name in ("days", "ca") if form.field(name)]
-        fields = with_the_rest(situation, *subject_fields.values(), hosts, *selfsign_fields, out)
+        fields = with_remaining_fields(situation, *subject_fields.values(), hosts, *selfsign_fields, out)
         without_subject = tuple(field for field in fields if field.name != "subject")
         return replace(form, fields=without_subject, fixed={"subject": (subject,)})
 

@@ -10,16 +10,16 @@ from __future__ import annotations
 from collections import defaultdict
 from dataclasses import replace
 
-from hsmctl.screens.forms.generated import generated
-from hsmctl.screens.forms.job import Situation
-from hsmctl.screens.forms.key_fields import chosen_key, file_stem, output_file, with_the_rest
-from hsmctl.screens.state.key_rows import KeyRow, keys_seen_by
+from hsmctl.screens.forms.generated import generated_layout
+from hsmctl.screens.forms.job import FormSituation
+from hsmctl.screens.forms.key_fields import chosen_key, file_stem, output_file_field, with_remaining_fields
+from hsmctl.screens.state.key_rows import KeyGroupRow, keys_seen_by
 
 from hsmctl.app.form_fields import Field, FieldValues, Form, Layout, Pick, first
 from hsmctl.base.marks import Mark
 from hsmctl.key.rules.wrap_options import RSA_WRAPS
 from hsmctl.token.rules.key import Key
-from hsmctl.token.rules.key_name import label_naming
+from hsmctl.token.rules.key_name import unique_label
 from hsmctl.token.rules.key_purpose import POSSIBLE_USES
 from hsmctl.token.rules.pkcs11_uri import exact_uris
 
@@ -27,7 +27,7 @@ _WRAPPING_KEY_SOURCES = (Pick("key", "A key here"), Pick("partner", "A partner's
 _AES_WRAPS = ("aes-kwp", "aes-kw", "aes-gcm", "aes-pkcs5-pad")
 
 
-def wrap_key(situation: Situation) -> Layout:
+def wrap_key(situation: FormSituation) -> Layout:
     """Ask for the one wrapping key that is needed, and offer its algorithms."""
     form = situation.form
     key = chosen_key(situation)
@@ -40,7 +40,7 @@ def wrap_key(situation: Situation) -> Layout:
         if other != key and (not needs_trusted or "trusted" in other.attributes | other.unknown)
     }
     wrapping_key_field = _key_field(form["by"], wrappers, "wrap")
-    source_field = Field(name="way", label="Wrap with", hidden=needs_trusted).choosing(_WRAPPING_KEY_SOURCES)
+    source_field = Field(name="way", label="Wrap with", hidden=needs_trusted).as_choice(_WRAPPING_KEY_SOURCES)
     introduction = "This key is exported only wrapped: encrypted with another key."
     if needs_trusted:
         introduction = "This key is exported only wrapped with a key that an admin has marked as trusted."
@@ -50,14 +50,14 @@ def wrap_key(situation: Situation) -> Layout:
         wrapper = wrappers.get(first(values, "by"))
         is_rsa = is_for_partner or (wrapper is not None and wrapper.key_type == "RSA")
         partner_help = "A file with the partner's RSA public key or certificate."
-        fields = with_the_rest(
+        fields = with_remaining_fields(
             situation,
             source_field,
             replace(wrapping_key_field, hidden=is_for_partner),
             replace(
                 form["partner_file"], label="Public key", help=partner_help, required=True, hidden=not is_for_partner
             ),
-            output_file(situation, values, file_stem(key), ".wrapped"),
+            output_file_field(situation, values, file_stem(key), ".wrapped"),
             replace(form["algorithm"], choices=RSA_WRAPS if is_rsa else _AES_WRAPS, rare=True),
             *(replace(form[name], hidden=not is_rsa, rare=True) for name in ("digest", "mgf", "oaep_label")),
             *(replace(form[name], hidden=first(values, "algorithm") != "aes-gcm") for name in ("aad", "tag_bits")),
@@ -67,24 +67,24 @@ def wrap_key(situation: Situation) -> Layout:
     return layout
 
 
-def unwrap_key(situation: Situation) -> Layout:
+def unwrap_key(situation: FormSituation) -> Layout:
     """Ask for the file, the key that unwraps it, and what the new key is."""
     return _generated_with_usable_keys(situation, "unwrap")
 
 
-def _generated_with_usable_keys(situation: Situation, use: str) -> Layout:
+def _generated_with_usable_keys(situation: FormSituation, use: str) -> Layout:
     """Return the generated form, which offers only the listed keys that have this use."""
     form = situation.form
-    if "partner_file" in situation.typed or not any(isinstance(row, KeyRow) for row in situation.rows):
-        return generated(situation)
+    if "partner_file" in situation.typed or not any(isinstance(row, KeyGroupRow) for row in situation.rows):
+        return generated_layout(situation)
     wrapping_key_field = _key_field(form["by"], _keys_allowing(situation, use), use)
     fields = tuple(wrapping_key_field if field.name == "by" else field for field in form.fields)
-    return generated(replace(situation, form=replace(form, fields=fields)))
+    return generated_layout(replace(situation, form=replace(form, fields=fields)))
 
 
-def _keys_allowing(situation: Situation, use: str) -> dict[str, Key]:
+def _keys_allowing(situation: FormSituation, use: str) -> dict[str, Key]:
     """Return the keys that allow `use` and are visible to the command's user, by an unambiguous label or URI."""
-    rows = [row for row in situation.rows if isinstance(row, KeyRow)]
+    rows = [row for row in situation.rows if isinstance(row, KeyGroupRow)]
     keys = keys_seen_by(first({**situation.filled, **situation.typed}, "crypto_user"), rows)
     able_keys = [key for key in keys if use in key.attributes]
     namesakes = defaultdict(list)
@@ -92,7 +92,7 @@ def _keys_allowing(situation: Situation, use: str) -> dict[str, Key]:
         if key.identity.object_class in POSSIBLE_USES and use in POSSIBLE_USES[key.identity.object_class]:
             namesakes[key.identity.label].append(key)
     uri = exact_uris(keys)
-    return {label_naming(key, namesakes[key.identity.label]) or uri(key): key for key in able_keys}
+    return {unique_label(key, namesakes[key.identity.label]) or uri(key): key for key in able_keys}
 
 
 def _key_field(field: Field, keys: dict[str, Key], use: str) -> Field:

@@ -10,16 +10,23 @@ from __future__ import annotations
 from dataclasses import replace
 from pathlib import Path
 
-from hsmctl.screens.forms.generated import generated
-from hsmctl.screens.forms.job import Situation
-from hsmctl.screens.forms.key_fields import chosen_key, file_stem, listed_labels, new_label, output_file, with_the_rest
+from hsmctl.screens.forms.generated import generated_layout
+from hsmctl.screens.forms.job import FormSituation
+from hsmctl.screens.forms.key_fields import (
+    chosen_key,
+    field_for_new_label,
+    file_stem,
+    listed_labels,
+    output_file_field,
+    with_remaining_fields,
+)
 from hsmctl.screens.state.file_lookups import FILES
 
 from hsmctl.app.form_choices import narrow_choices
 from hsmctl.app.form_fields import Field, FieldValues, Form, Layout, Pick, first
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.marks import Mark
-from hsmctl.base.time_limit import patience
+from hsmctl.base.time_limit import answer_timeout
 from hsmctl.key.io.file_formats import Content, file_parts
 from hsmctl.token.rules.key import KeyKind, ObjectClass
 from hsmctl.token.rules.mechanism import MAKES
@@ -48,7 +55,7 @@ _OBJECTS = (
 )
 
 
-def generate_key(situation: Situation) -> Layout:
+def generate_key(situation: FormSituation) -> Layout:
     """Ask for the type, then for what a key of that type can have."""
     taken_labels = listed_labels(situation)
     token_kinds = _token_kinds(situation)
@@ -63,9 +70,9 @@ def generate_key(situation: Situation) -> Layout:
         purpose = first(values, "purpose")
         if purpose not in form["purpose"].choices:
             purpose = form["purpose"].default
-        fields = with_the_rest(
+        fields = with_remaining_fields(
             situation,
-            new_label(form["label"], f"{kind}-{purpose}", taken_labels, values),
+            field_for_new_label(form["label"], f"{kind}-{purpose}", taken_labels, values),
             form["kind"],
             form["size"],
             form["purpose"],
@@ -77,7 +84,7 @@ def generate_key(situation: Situation) -> Layout:
     return layout
 
 
-def _token_kinds(situation: Situation) -> list[KeyKind]:
+def _token_kinds(situation: FormSituation) -> list[KeyKind]:
     """Return the key types that the screen's token can generate; an empty list if that is unknown."""
     name = first(situation.filled, "replica")
     if not name:
@@ -85,17 +92,17 @@ def _token_kinds(situation: Situation) -> list[KeyKind]:
     connection = situation.connection
     try:
         replicas = [connection.token(name)]
-        facts = connection.token_opener.look(replicas, patience(), lambda _, token: token.objects.describe())
+        facts = connection.token_opener.read(replicas, answer_timeout(), lambda _, token: token.objects.describe())
     except HsmctlError:  # the command names the cause
         return []
     return [kind for kind, mechanisms in MAKES.items() if any(map(facts.offers, mechanisms))]
 
 
-def derive_secret(situation: Situation) -> Layout:
+def derive_secret(situation: FormSituation) -> Layout:
     """Ask for what the key's own method needs: HKDF for a secret key, ECDH for a private one."""
     key = chosen_key(situation)
     if key is None or situation.typed:
-        return generated(situation)
+        return generated_layout(situation)
     taken_labels = listed_labels(situation)
     is_ecdh = key.identity.object_class is not ObjectClass.SECRET
     introduction = "Derives a secret from this key with HKDF."
@@ -107,16 +114,18 @@ def derive_secret(situation: Situation) -> Layout:
     def layout(values: FieldValues) -> Form:
         form = narrow_choices(situation.form, values, situation.cluster, lab=lab)
         is_for_file = is_ecdh or first(values, "result") == "file"
-        out = output_file(situation, values, file_stem(key), ".secret")
-        fields = with_the_rest(
+        out = output_file_field(situation, values, file_stem(key), ".secret")
+        fields = with_remaining_fields(
             situation,
             replace(form["peer"], label="Public key", help=peer_help, required=True, hidden=not is_ecdh),
             replace(form["hkdf"], label="Hash", help="", suggested="sha256", hidden=is_ecdh),
             *(replace(form[name], hidden=is_ecdh) for name in ("info", "bits", "salt")),
-            Field(name="result", label="Result", hidden=is_ecdh).choosing(_RESULTS),
+            Field(name="result", label="Result", hidden=is_ecdh).as_choice(_RESULTS),
             replace(out, required=True, hidden=not is_for_file),
             replace(
-                new_label(form["label"], f"{key.identity}-derived", taken_labels, values), help="", hidden=is_for_file
+                field_for_new_label(form["label"], f"{key.identity}-derived", taken_labels, values),
+                help="",
+                hidden=is_for_file,
             ),
             *(replace(form[name], hidden=is_for_file) for name in ("kind", "key_id", "purpose")),
         )
@@ -125,7 +134,7 @@ def derive_secret(situation: Situation) -> Layout:
     return layout
 
 
-def import_key(situation: Situation) -> Layout:
+def import_key(situation: FormSituation) -> Layout:
     """Ask for a file, say what it holds, and ask for a type only if the file does not tell it."""
     form = situation.form
     taken_labels = listed_labels(situation)
@@ -137,10 +146,10 @@ def import_key(situation: Situation) -> Layout:
         file = replace(
             form["file"], help="PEM, DER, PKCS#12, JWK, OpenSSH or plain bytes.", remark=_contents_remark(contents)
         )
-        fields = with_the_rest(
+        fields = with_remaining_fields(
             situation,
             file,
-            new_label(form["label"], Path(name).stem, taken_labels, values),
+            field_for_new_label(form["label"], Path(name).stem, taken_labels, values),
             _kind_field(situation, is_raw=is_raw),
             replace(narrow_choices(form, values, situation.cluster, lab=False)["purpose"], rare=True),
             replace(form["extractable"], hidden=contents in ([Content.PUBLIC], [Content.CERTIFICATE])),
@@ -153,14 +162,14 @@ def import_key(situation: Situation) -> Layout:
     return layout
 
 
-def _kind_field(situation: Situation, *, is_raw: bool) -> Field:
+def _kind_field(situation: FormSituation, *, is_raw: bool) -> Field:
     """Return the import's field `kind`: the key type for plain bytes, else which object to take from the file."""
     field = situation.form["kind"]
     if "kind" in situation.typed:
         return field
     if is_raw:
-        return replace(field, label="Type", help="Plain bytes do not tell their type.").choosing(_RAW_KINDS)
-    return replace(field, label="Take", help="What to take from a file with several.", rare=True).choosing(_OBJECTS)
+        return replace(field, label="Type", help="Plain bytes do not tell their type.").as_choice(_RAW_KINDS)
+    return replace(field, label="Take", help="What to take from a file with several.", rare=True).as_choice(_OBJECTS)
 
 
 def _file_contents(name: str) -> list[str] | None:

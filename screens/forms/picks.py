@@ -10,14 +10,14 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import replace
 
-from hsmctl.screens.forms.job import Situation
+from hsmctl.screens.forms.job import FormSituation
 from hsmctl.screens.state.command import ArgumentKind
 
 from hsmctl.app.form_fields import Field, FieldKind, Form, Pick
 from hsmctl.aws.cluster import Backup, BackupState, Cluster
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.settings import Context
-from hsmctl.base.text_format import age, counted
+from hsmctl.base.text_format import age, pluralize
 from hsmctl.cluster.rules.creation_checks import ClusterSubnet
 
 _KINDS: Mapping[str, ArgumentKind] = {
@@ -53,7 +53,7 @@ def argument_kind(form: Form, field: Field) -> ArgumentKind:
     return _KINDS.get(field.takes, ArgumentKind.NOTHING)
 
 
-def with_picks(situation: Situation) -> Form:
+def with_picks(situation: FormSituation) -> Form:
     """Return the form with what can be picked in each field that is asked for. It may ask AWS."""
     form = situation.form
     fields = []
@@ -77,7 +77,7 @@ def _may_be_file(form: Form, field: Field) -> bool:
     return (form.path[0], field.name) in (("cluster", "ca_key"), ("mtls", "file"))
 
 
-def _picks(situation: Situation, kind: ArgumentKind) -> tuple[Pick, ...]:
+def _picks(situation: FormSituation, kind: ArgumentKind) -> tuple[Pick, ...]:
     if kind is ArgumentKind.CLIENT:
         return host_picks(situation.context)
     if kind is ArgumentKind.ZONE and situation.cluster:
@@ -92,7 +92,7 @@ def _picks(situation: Situation, kind: ArgumentKind) -> tuple[Pick, ...]:
     return tuple(Pick(value, meaning=zones.get(value, "")) for value in situation.listed.get(kind, ()))
 
 
-def _region_picks(situation: Situation) -> tuple[Pick, ...]:
+def _region_picks(situation: FormSituation) -> tuple[Pick, ...]:
     """Return the other regions that the account has enabled, those of the same area first."""
     try:
         current_region = situation.connection.account.region
@@ -116,7 +116,7 @@ def host_picks(context: Context) -> tuple[Pick, ...]:
 def zone_picks(cluster: Cluster) -> tuple[Pick, ...]:
     """Return the AZs in which the cluster has a subnet, each with its number of HSMs."""
     hsms = cluster.hsms_by_zone()
-    return tuple(Pick(zone, meaning=counted(len(hsms[zone]), "HSM")) for zone in sorted(cluster.subnets))
+    return tuple(Pick(zone, meaning=pluralize(len(hsms[zone]), "HSM")) for zone in sorted(cluster.subnets))
 
 
 def subnet_pick(subnet: ClusterSubnet) -> Pick:
@@ -125,7 +125,7 @@ def subnet_pick(subnet: ClusterSubnet) -> Pick:
     return Pick(subnet.subnet_id, meaning=" · ".join(filter(None, facts)))
 
 
-def backup_picks(situation: Situation) -> tuple[Pick, ...]:
+def backup_picks(situation: FormSituation) -> tuple[Pick, ...]:
     """Return the region's backups that fit the command, newest first. If AWS does not list them, an ID can be typed."""
     wanted_state = BackupState.READY
     if situation.form.path == ("backup", "restore"):
@@ -138,7 +138,7 @@ def backup_picks(situation: Situation) -> tuple[Pick, ...]:
     return tuple(backup_pick(situation, backup) for backup in newest_first if backup.state is wanted_state)
 
 
-def backup_pick(situation: Situation, backup: Backup) -> Pick:
+def backup_pick(situation: FormSituation, backup: Backup) -> Pick:
     """Return a backup with its cluster and its age."""
     names = {cluster.cluster_id: cluster.name for cluster in situation.clusters}
     cluster_id = backup.cluster_id or backup.source_cluster

@@ -14,12 +14,12 @@ from hsmctl.screens.forms.access import add_client, create_user
 from hsmctl.screens.forms.admin_access import with_admin_fields
 from hsmctl.screens.forms.cluster import add_hsm, cluster_up
 from hsmctl.screens.forms.compare import compare
-from hsmctl.screens.forms.generated import generated
-from hsmctl.screens.forms.job import Job, Situation, with_typed_fields
+from hsmctl.screens.forms.generated import generated_layout
+from hsmctl.screens.forms.job import FormSituation, Job, with_typed_fields
 from hsmctl.screens.forms.key_change import delete_keys, disable_or_enable_keys, rotate_key, set_attributes, share_keys
 from hsmctl.screens.forms.key_fields import with_short_names
 from hsmctl.screens.forms.key_lint import with_lint_remarks
-from hsmctl.screens.forms.key_output import cipher, with_suggested_file
+from hsmctl.screens.forms.key_output import encrypt_or_decrypt, with_suggested_file
 from hsmctl.screens.forms.key_use import request_certificate, sign, verify
 from hsmctl.screens.forms.key_wrap import unwrap_key, wrap_key
 from hsmctl.screens.forms.new_key import derive_secret, generate_key, import_key
@@ -33,12 +33,12 @@ JOBS: Mapping[tuple[str, ...], Job] = {
     ("cluster", "up"): cluster_up,
     ("hsm", "add"): add_hsm,
     ("key", "csr"): request_certificate,
-    ("key", "decrypt"): cipher,
+    ("key", "decrypt"): encrypt_or_decrypt,
     ("key", "delete"): delete_keys,
     ("key", "derive"): derive_secret,
     ("key", "disable"): disable_or_enable_keys,
     ("key", "enable"): disable_or_enable_keys,
-    ("key", "encrypt"): cipher,
+    ("key", "encrypt"): encrypt_or_decrypt,
     ("key", "export"): with_suggested_file,
     ("key", "generate"): generate_key,
     ("key", "import"): import_key,
@@ -57,14 +57,14 @@ JOBS: Mapping[tuple[str, ...], Job] = {
 }
 
 
-def layout_for(situation: Situation, *, at_once: bool = False) -> Layout:
+def layout_for(situation: FormSituation, *, at_once: bool = False) -> Layout:
     """Return the layout of a command's form; runs on a thread.
 
     A command that runs `at_once` gets the generated form, so that no suggestion is added to what was typed.
     """
     situation = replace(situation, form=with_picks(situation))
     job = JOBS.get(situation.form.path)
-    layout = generated(situation)
+    layout = generated_layout(situation)
     if job and not at_once:
         layout = with_typed_fields(job(situation), situation)
     layout = with_admin_fields(layout, situation)

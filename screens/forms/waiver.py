@@ -14,7 +14,7 @@ from functools import partial
 from pathlib import Path
 
 from hsmctl.screens.state.capitals import capital
-from hsmctl.screens.state.key_rows import KeyRow
+from hsmctl.screens.state.key_rows import KeyGroupRow
 from hsmctl.screens.state.saved_settings import is_saved, save_settings
 
 from hsmctl.app.form_fields import Field, FieldKind, FieldValues, Form, Pick, first
@@ -31,7 +31,7 @@ _PLACE = "place"
 """The scope of a waiver for all keys of the cluster or token."""
 
 
-def waiver_form(row: KeyRow, place_name: str, today: date) -> Form:
+def waiver_form(row: KeyGroupRow, place_name: str, today: date) -> Form:
     """Return the form for the findings on a key; `place_name` is that of its cluster or token."""
     findings = {violation.rule.rule_id: violation.saw for violation in row.violations}
     boxes = (
@@ -52,14 +52,14 @@ def waiver_form(row: KeyRow, place_name: str, today: date) -> Form:
             check=partial(_end_date_error, today),
         ),
         *boxes,
-        Field(name="scope", label="For", help="A label counts in every cluster of the context.").choosing(scopes),
+        Field(name="scope", label="For", help="A label counts in every cluster of the context.").as_choice(scopes),
     )
     introduction = "The key stays as it is, and audits list the finding as accepted."
     title = f"Accept the advice on {row.key.identity}"
     return Form(path=("accept",), title=title, help=introduction, fields=fields, changes=False, plans=False)
 
 
-def typed_waivers(row: KeyRow, place: str, values: FieldValues, today: date) -> list[Waiver]:
+def typed_waivers(row: KeyGroupRow, place: str, values: FieldValues, today: date) -> list[Waiver]:
     """Return the waivers for the values of the form; `place` is the id of the cluster, or the name of the token.
 
     Raises:

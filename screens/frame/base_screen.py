@@ -132,7 +132,7 @@ class BaseScreen(DataScreen):
                 session.notice_age()
             self._reloader.catch_up()
             self._zoom.end_if_gone()
-            self.hsmctl_app.name_skipped_hosts()
+            self.hsmctl_app.report_skipped_hosts()
             self.update_header()
             self.verdict.update()
 
@@ -218,7 +218,7 @@ class BaseScreen(DataScreen):
         """Tell Textual whether a key's command is enabled. One that opens a screen always is, and warns itself."""
         if action == "run" and self.is_mounted:
             command = self.menu.named(str(parameters[0]))
-            return command.noun or command.runs(self)
+            return command.noun or command.can_run_on(self)
         return True
 
     async def action_run(self, name: str) -> None:
@@ -296,7 +296,7 @@ class BaseScreen(DataScreen):
         elif problems := self.cluster_problems() or self.hsmctl_app.sessions.problems:
             await self._fix_unselected(problem or problems[0])
         elif hints := [error_hint(error) for error in self.read_errors if error.hint]:
-            await open_fix(self, self.runner, step_action(Fix.of_hint(hints[0])))
+            await open_fix(self, self.runner, step_action(Fix.from_hint(hints[0])))
         else:
             self.notify("Nothing to fix")
 

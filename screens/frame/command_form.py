@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING
 
 import click
 from hsmctl.screens.forms.admin_access import read_admin_needs
-from hsmctl.screens.forms.job import Situation, with_advised_fields
+from hsmctl.screens.forms.job import FormSituation, with_advised_fields
 from hsmctl.screens.forms.picks import LISTED, argument_kind
 from hsmctl.screens.forms.registry import layout_for
 from hsmctl.screens.frame.plan_change import CANCELLED, changes_allowed, confirm_and_apply, run_covered
@@ -36,7 +36,7 @@ from hsmctl.screens.widgets.form_window import FormAdvice, FormWindow
 from hsmctl.screens.widgets.glyph import Spans
 from hsmctl.screens.widgets.result_window import ResultWindow
 
-from hsmctl.app.form_fields import Field, FieldKind, FieldValues, Form, FormAnswer, first, settled
+from hsmctl.app.form_fields import Field, FieldKind, FieldValues, Form, FormAnswer, first, prepare_initial_form
 from hsmctl.base.errors import Conflict, HsmctlError, LoginBlocked, PinRefused, UsageError
 from hsmctl.base.settings import Context, ContextKind
 
@@ -317,7 +317,7 @@ class _FormRun:
         layout = await self.window.wait(call(partial(layout_for, self._situation(typed), at_once=at_once)))
         if layout is None:
             return
-        initial_form = settled(layout, {**self.filled, **typed})
+        initial_form = prepare_initial_form(layout, {**self.filled, **typed})
         asks_nothing = all(field.rare and not (field.required or field.suggested) for field in initial_form.shown)
         if self.form.plans and asks_nothing and not (refused or typed or advice):
             self.screen.hsmctl_app.key_queue.skipped_form = True
@@ -423,7 +423,7 @@ class _FormRun:
             target = first(self.filled, field_name)
             if target and field_name not in shown_field_names:
                 cluster = self.session.fleet.cluster(target)
-                if cluster and len(self.session.fleet.called(cluster.name)) == 1:
+                if cluster and len(self.session.fleet.clusters_named(cluster.name)) == 1:
                     target = cluster.name
                 targets.append(target)
         return " · ".join(dict.fromkeys(targets))
@@ -434,7 +434,7 @@ class _FormRun:
             raise Conflict("nothing is left to plan", " ".join(answer.lines[:1]), "press esc")
         return answer.plan
 
-    def _situation(self, typed: FieldValues) -> Situation:
+    def _situation(self, typed: FieldValues) -> FormSituation:
         """Collect what the form's layout depends on: the cluster, the known values and the screen's rows."""
         screen = self.screen
         fleet = self.session.fleet
@@ -444,7 +444,7 @@ class _FormRun:
         kinds = {argument_kind(self.form, field) for field in self.form.fields}
         if self.form.field("label"):
             kinds.add(ArgumentKind.KEY)
-        return Situation(
+        return FormSituation(
             form=self.form,
             connection=self.session.connection,
             cluster=fleet.cluster(first({**typed, **self.filled}, "cluster")) or screen.cluster,

@@ -31,7 +31,7 @@ class CommandMenu:
 
     def available_commands(self) -> tuple[UiCommand, ...]:
         """Return the commands that can be used now."""
-        return tuple(command for command in self._screen.commands if command.runs(self._screen))
+        return tuple(command for command in self._screen.commands if command.can_run_on(self._screen))
 
     def keys_of(self, command: UiCommand) -> tuple[str, ...]:
         """Return the keys of a command as shown to users, without those that this screen uses otherwise."""

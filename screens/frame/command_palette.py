@@ -27,24 +27,26 @@ class CommandProvider(Provider):
 
     async def discover(self) -> Hits:
         """Yield all commands."""
-        for keys, command, run in self._runs():
-            yield DiscoveryHit(_entry_line(keys, command, Content(command.name), self._room), run, text=command.name)
+        for keys, command, run in self._entries():
+            yield DiscoveryHit(
+                _entry_line(keys, command, Content(command.name), self._line_width), run, text=command.name
+            )
 
     async def search(self, query: str) -> Hits:
         """Yield the commands whose name or description matches."""
         matcher = self.matcher(query)
-        for keys, command, run in self._runs():
+        for keys, command, run in self._entries():
             score = max(matcher.match(command.name), matcher.match(command.help) / 2)
             if score > 0:
-                line = _entry_line(keys, command, matcher.highlight(command.name), self._room)
+                line = _entry_line(keys, command, matcher.highlight(command.name), self._line_width)
                 yield Hit(score, line, run, text=command.name)
 
     @property
-    def _room(self) -> int:
+    def _line_width(self) -> int:
         """Return the width of a line."""
         return min(_MAX_WINDOW_WIDTH, self.screen.size.width) - _FRAME_WIDTH
 
-    def _runs(self) -> Iterator[tuple[str, UiCommand, Callable[[], Awaitable[None]]]]:
+    def _entries(self) -> Iterator[tuple[str, UiCommand, Callable[[], Awaitable[None]]]]:
         """Yield the keys, command and callback of each entry, the screen's own commands first.
 
         Nothing is yielded while a window is on top, because it has its own keys.

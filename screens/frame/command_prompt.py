@@ -70,7 +70,7 @@ class CommandPrompt:
         commands = screen.commands
         if line:  # the commands of other screens need all screens imported, so not for the empty line
             commands = reachable_commands(commands, screen)
-        return completions(line, [command for command in commands if command.runs(screen)], screen.arguments)
+        return completions(line, [command for command in commands if command.can_run_on(screen)], screen.arguments)
 
     def _preview(self, line: str) -> str:
         """Return what a line would do, or why it cannot be run."""

@@ -20,7 +20,7 @@ _KEY_LIST = re.compile(f"{_KEY_PATTERN}(?:,{_KEY_PATTERN})*")
 """Key names as Textual spells them, separated by commas."""
 
 
-def checked_keys(keys: Mapping[str, str]) -> Mapping[str, str]:
+def validate_keys(keys: Mapping[str, str]) -> Mapping[str, str]:
     """Check the configured keys and return them.
 
     Raises:

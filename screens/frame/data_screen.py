@@ -34,7 +34,7 @@ from textual.geometry import Size
 from textual.screen import Screen
 
 from hsmctl.base.fix import NO_FIX, Fix
-from hsmctl.base.text_format import counted
+from hsmctl.base.text_format import pluralize
 
 if TYPE_CHECKING:
     from textual.types import CSSPathType
@@ -67,7 +67,7 @@ def screen_of_problem(problem: Problem) -> str:
     return screen_of(problem)
 
 
-class Location(NamedTuple):
+class ScreenLocation(NamedTuple):
     """What is needed to open a screen again: its name, its cluster or token, and its selected row."""
 
     noun: str
@@ -170,9 +170,9 @@ class DataScreen(Screen[None]):
         return next((hsm.hsm_id for hsm in self.cluster.hsms if hsm.hsm_id == self.selected_id), "")
 
     @property
-    def location(self) -> Location:
+    def location(self) -> ScreenLocation:
         """The location with which the app can return to this screen and row."""
-        return Location(self.noun, self.chosen_cluster, self.table.current_identity, self.token)
+        return ScreenLocation(self.noun, self.chosen_cluster, self.table.current_identity, self.token)
 
     @property
     def opened_by(self) -> UiCommand:
@@ -324,7 +324,7 @@ class DataScreen(Screen[None]):
         """Return the note below the table."""
         if shown < total:
             return f"{shown:,} of {total:,}"
-        return counted(total, "row")
+        return pluralize(total, "row")
 
     def filter_rows(self, query: str) -> None:
         """Show only the items that match the query."""

@@ -19,7 +19,7 @@ from textual.app import App
 
 from hsmctl.base.csv_text import csv_text
 from hsmctl.base.errors import Conflict, UsageError
-from hsmctl.base.home_paths import at_home
+from hsmctl.base.home_paths import expand_home
 from hsmctl.base.output_files import FileKind, write_output
 
 FORMATS = ("csv", "json", "svg")
@@ -33,12 +33,12 @@ async def save_view(app: App[Any], table: Table[Any], name: str) -> Path:
         UsageError: the file name has no known ending.
         Conflict: the file exists, or cannot be created.
     """
-    path = await call(lambda: at_home(name.strip()).absolute())
-    file_format = ending(path)
+    path = await call(lambda: expand_home(name.strip()).absolute())
+    file_format = format_of_path(path)
     if file_format == "svg":
         text = svg(app, "hsmctl")
     else:
-        text = await call(lambda: formatted(file_format, records(table)))
+        text = await call(lambda: format_records(file_format, table_records(table)))
     await call(lambda: write_output(path, _EXPORT, text.encode("utf-8", "backslashreplace")))
     return path
 
@@ -54,7 +54,7 @@ def file_name(path: Sequence[str], timestamp: str, extension: str) -> str:
     return f"{stem}-{timestamp}.{extension}"
 
 
-def ending(path: Path) -> str:
+def format_of_path(path: Path) -> str:
     """Return the format that the file name asks for.
 
     Raises:
@@ -66,7 +66,7 @@ def ending(path: Path) -> str:
     return suffix
 
 
-def records(table: Table[Any]) -> list[dict[str, str]]:
+def table_records(table: Table[Any]) -> list[dict[str, str]]:
     """Return the shown rows as dictionaries. A column that covers several HSMs gives one entry for each."""
     columns = [column for column in table.rows.columns if column.name not in table.hidden]
     return [
@@ -74,7 +74,7 @@ def records(table: Table[Any]) -> list[dict[str, str]]:
     ]
 
 
-def formatted(file_format: str, rows: Sequence[Mapping[str, str]]) -> str:
+def format_records(file_format: str, rows: Sequence[Mapping[str, str]]) -> str:
     """Return the records as CSV or JSON."""
     if file_format == "json":
         return json.dumps(rows, ensure_ascii=False, indent=1) + "\n"

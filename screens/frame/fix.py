@@ -14,7 +14,7 @@ from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, NamedTuple
 
-from hsmctl.screens.frame.unavailable_command import OWN_WAYS, read_line, why_refused
+from hsmctl.screens.frame.unavailable_command import UI_EQUIVALENTS, read_line, why_refused
 from hsmctl.screens.state import command_list as commands
 from hsmctl.screens.state.background_threads import call
 from hsmctl.screens.state.capitals import capital
@@ -85,7 +85,7 @@ def fix_action(fix: Fix) -> FixAction | None:
         return FixAction("Check the host", commands.CLIENTS.name, client=suggested.arguments[0])
     if suggested.verb == "cluster up" and "--signed-cert" in suggested.options:
         return FixAction("Continue", "proceed", text)  # the wizard asks for the certificate
-    command = OWN_WAYS.get(suggested.verb)
+    command = UI_EQUIVALENTS.get(suggested.verb)
     if command is None or suggested.options.get("--local"):
         return FixAction(
             fix.title or command_title(suggested), form_line(suggested), text, fix.says if fix.command else ""
@@ -175,10 +175,10 @@ async def open_fix(screen: DataScreen, runner: CommandRunner, action: FixAction)
     elif command is commands.REFRESH:
         screen.hsmctl_app.look(afresh=True)
     elif command is commands.CHECK and screen.cluster and not refusal:
-        _check(screen, screen.cluster, arguments)
+        _run_suggested_check(screen, screen.cluster, arguments)
     elif command is commands.EVIDENCE and screen.cluster and not screen.fleet.check(screen.cluster).complete:
         screen.notify("The file needs a new check. Press f again when that has ended.")
-        _check(screen, screen.cluster, "")
+        _run_suggested_check(screen, screen.cluster, "")
     elif command and not refusal:
         await runner.perform(command, arguments, suggested=True)
         screen.hsmctl_app.show_client(action.client)
@@ -201,7 +201,7 @@ def _show_and_copy(screen: DataScreen, action: FixAction, refusal: str) -> None:
     copy_text(screen.app, text_to_copy)
 
 
-def _check(screen: DataScreen, cluster: Cluster, arguments: str) -> None:
+def _run_suggested_check(screen: DataScreen, cluster: Cluster, arguments: str) -> None:
     """Run a sync check with the fix's arguments, for this once and without leaving the screen."""
     from hsmctl.screens.state.check_arguments import check_options
     from hsmctl.screens.state.sync_check import CheckOptions

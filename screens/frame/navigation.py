@@ -48,7 +48,7 @@ class Navigation:
             self._go_to_hsm(name or screen.hsm_id)
         elif cluster or not name:
             screen.hsmctl_app.go(noun, cluster)
-        elif namesakes := screen.hsmctl_app.sessions.fleet.called(name):
+        elif namesakes := screen.hsmctl_app.sessions.fleet.clusters_named(name):
             cluster_ids = ", ".join(namesake.cluster_id for namesake in namesakes)
             screen.warn(f"several clusters are called {name}: {cluster_ids}")
         elif noun in _TOKEN_SCREENS and screen.hsmctl_app.sessions.tokens:
@@ -124,7 +124,7 @@ class Navigation:
         if noun not in _TOKEN_SCREENS:
             return None
         if name:
-            if app.sessions.fleet.called(name):
+            if app.sessions.fleet.clusters_named(name):
                 return None
             return next((token for token in (*screen.session.tokens, *app.sessions.tokens) if token.name == name), None)
         if token := screen.token or app.last_token:

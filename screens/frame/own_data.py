@@ -24,7 +24,7 @@ from hsmctl.base.command import Command
 from hsmctl.base.errors import HsmctlError, TimedOut
 from hsmctl.base.fix import NO_FIX, Fix
 from hsmctl.base.marks import Mark
-from hsmctl.base.progress import Activity, followed
+from hsmctl.base.progress import Activity, record_activity
 from hsmctl.base.settings.clients import has_client_host
 
 if TYPE_CHECKING:
@@ -86,7 +86,7 @@ class OwnData(Generic[Data]):
 
     def read(self) -> None:
         """Begin to read; a reading that is still running is dropped."""
-        self._screen.verdict.draw(self._verdict)
+        self._screen.verdict.draw(self._banner_lines)
         self._screen.run_worker(self._read, group="own data", exclusive=True)  # type: ignore[arg-type]
 
     def forget(self) -> None:
@@ -126,7 +126,7 @@ class OwnData(Generic[Data]):
         self._progress = ""
         timer = self._screen.set_interval(_PROGRESS_INTERVAL, partial(self._show_progress, activity))
         try:
-            with followed(activity):
+            with record_activity(activity):
                 return await self._ask()
         except TimedOut:
             self._show_progress(activity)
@@ -142,7 +142,7 @@ class OwnData(Generic[Data]):
             self._show_part(activity)
             self._screen.verdict.update()
 
-    def _verdict(self, room: Size) -> Iterator[Spans]:
+    def _banner_lines(self, room: Size) -> Iterator[Spans]:
         """Yield the banner's lines: the error, the progress of the first read, or the verdict on the data."""
         if self.error:
             yield from verdict_lines(Mark.UNREADABLE, "unknown", f"Could not read {self._what}", room.width)

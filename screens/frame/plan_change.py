@@ -27,11 +27,11 @@ from hsmctl.screens.state.session_group import context_name
 from hsmctl.screens.state.shared_forms import APPROVE
 from textual.worker import WorkerError
 
-from hsmctl.app.plan_secrets import PlanSecrets, Question, Refusal
+from hsmctl.app.plan_secrets import PlanSecrets, RefusedAnswer, SecretQuestion
 from hsmctl.app.plans import client_choice, with_warnings
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.settings import ContextKind
-from hsmctl.base.text_format import clipped
+from hsmctl.base.text_format import clip_long_words
 from hsmctl.change.rules.operation import Operation, StepState, new_operation
 from hsmctl.change.rules.plan import Plan
 from hsmctl.change.saving import SavedContext, with_save_advice, with_save_step
@@ -181,7 +181,7 @@ async def _wait_for_result(app: SessionApp, window: WaitWindow, change: Coroutin
         if lines := list(result_lines(run)):
             app.push_screen(ResultWindow(capital(run.title), lines))
         else:
-            app.notify(f"Done: {clipped(run.title)}", markup=False)
+            app.notify(f"Done: {clip_long_words(run.title)}", markup=False)
 
 
 async def _confirm_and_resume(screen: BaseScreen, window: WaitWindow, operation: Operation) -> None:
@@ -306,7 +306,7 @@ class _Review:
             operation.plan, questions=questions, cluster_name=name, context=self._session.connection.context
         )
 
-    async def accept(self, answers: Mapping[Question, Secret]) -> Refusal | None:
+    async def accept(self, answers: Mapping[SecretQuestion, Secret]) -> RefusedAnswer | None:
         """Test the typed passwords; return the refused one, or None if all are accepted."""
         return await call(partial(self.secrets.accept, answers))
 
@@ -315,7 +315,7 @@ class _Review:
         screen = self._screen
         earlier_workers = set(screen.app.workers)
         if fix.command is RESUME:
-            operation = await call(partial(self._session.connection.operations.open_one, fix.arguments))
+            operation = await call(partial(self._session.connection.operations.find_open, fix.arguments))
             cover = confirm_and_resume(screen, operation)
         else:
             cover = screen.runner.open_form(fix.command, fix.arguments, suggested=True)

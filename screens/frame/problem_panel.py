@@ -20,7 +20,7 @@ from hsmctl.screens.widgets.glyph import Spans, TextRole, keycap, sign
 from hsmctl.screens.widgets.panel import Panel
 from hsmctl.screens.widgets.table import Table
 
-from hsmctl.base.text_format import age, clock_time, some
+from hsmctl.base.text_format import age, clock_time, list_names
 
 if TYPE_CHECKING:
     from hsmctl.status.rules.problem import Problem
@@ -103,7 +103,7 @@ def whole_clauses(text: str, width: int, most_lines: int) -> str:
 
 
 def _short_title(problem: Problem) -> str:
-    subject = problem.client or problem.about or some(problem.hsms)
+    subject = problem.client or problem.about or list_names(problem.hsms)
     if subject in problem.brief:
         return capital(problem.brief)
     return f"{subject}: {problem.brief}"

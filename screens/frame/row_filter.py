@@ -56,4 +56,4 @@ class RowFilter:
             screen.list_panel.note(note)
         screen.hide_empty_details()
         for line in screen.query_children(FilterLine):  # every second, so it does not search all widgets
-            line.say(shown, total, screen.table.rows.filter_note)
+            line.show_match_count(shown, total, screen.table.rows.filter_note)

@@ -38,7 +38,7 @@ from textual.app import ComposeResult
 
 from hsmctl.base.marks import Mark
 from hsmctl.base.settings import ContextKind
-from hsmctl.base.text_format import age, counted
+from hsmctl.base.text_format import age, pluralize
 
 if TYPE_CHECKING:
     from hsmctl.screens.widgets.operation_strip import OperationStrip
@@ -81,7 +81,9 @@ class ScreenBars:
         if self._tabs:
             self._tabs.mark(_tab_marks(screen))
         usable = [
-            command for command in screen.current_commands if command.runs(screen) and command not in _ALWAYS_SHOWN
+            command
+            for command in screen.current_commands
+            if command.can_run_on(screen) and command not in _ALWAYS_SHOWN
         ]
         self.key_line.show([(self._menu.shortcut(command), command) for command in (*usable, *_ALWAYS_SHOWN)])
         self._update_strip()
@@ -171,7 +173,7 @@ def _status_parts(screen: DataScreen, *, roomy: bool) -> Iterator[Part]:
     if operations := runs + len(app.background_commands.titles):
         count = str(operations)
         if roomy:
-            count = counted(operations, "operation")
+            count = pluralize(operations, "operation")
         yield Part((sign(Mark.PENDING), (f" {count}", TextRole.PLAIN)), OPERATION)
     if minutes := session.arming.minutes:
         yield Part(((f" WRITE {minutes} min ", TextRole.WARN_CHIP),), DISARM)
@@ -208,7 +210,7 @@ def _problem_summary(sessions: SessionGroup) -> Spans:
         return sign(Mark.UNPROVEN), (f" keys checked {age(now, passed_at)} ago", TextRole.MUTED)
     checked = [sessions.fleet.is_checked(cluster) for cluster in sessions.fleet.clusters or ()]
     if any(checked):
-        return sign(Mark.UNPROVEN), (f" {counted(checked.count(False), 'cluster')} not checked", TextRole.MUTED)
+        return sign(Mark.UNPROVEN), (f" {pluralize(checked.count(False), 'cluster')} not checked", TextRole.MUTED)
     return sign(Mark.UNPROVEN), (" keys not checked", TextRole.MUTED)
 
 
@@ -219,7 +221,7 @@ def _overall_state(sessions: SessionGroup, healthy_words: str) -> Spans:
     known_problems = sessions.known_problems
     mark = sign_of(everything, known_problems)
     if known_problems.problems:
-        return sign(mark), (f" {counted(len(known_problems.problems), 'problem')}", role(mark))
+        return sign(mark), (f" {pluralize(len(known_problems.problems), 'problem')}", role(mark))
     if known_problems.is_old:
         return sign(mark), (" outdated", TextRole.MUTED)
     return sign(mark), (f" {healthy_words}", TextRole.PLAIN)

@@ -135,7 +135,7 @@ class SessionApp(BaseApp[None]):
             self._timer.stop()
         self._timer = None
         if self.every:
-            self._timer = self.set_interval(self.every, self.refresh_unasked)
+            self._timer = self.set_interval(self.every, self.refresh_automatically)
 
     def refresh_every(self, seconds: float) -> None:
         """Set the refresh interval."""
@@ -145,9 +145,9 @@ class SessionApp(BaseApp[None]):
 
     def look(self, *, afresh: bool = False) -> None:
         """Read the clusters again in the background. `afresh` also reads the status, even if it is not due."""
-        self._start(partial(self._look, afresh=afresh), "look")
+        self._start_worker(partial(self._refresh_sessions, afresh=afresh), "look")
 
-    def refresh_unasked(self) -> None:
+    def refresh_automatically(self) -> None:
         """Do the automatic refresh: read the data and start the checks that are due."""
         self.look()
         shown_cluster = self.last_cluster
@@ -156,8 +156,8 @@ class SessionApp(BaseApp[None]):
             shown_cluster = clusters[0]
         for session in self.sessions.members:
             is_its_cluster = shown_cluster is not None and self.sessions.of(shown_cluster) is session
-            for cluster in session.due_unasked(shown_cluster if is_its_cluster else None):
-                self._start(partial(session.check_everything, cluster), "check")
+            for cluster in session.clusters_due_for_full_check(shown_cluster if is_its_cluster else None):
+                self._start_worker(partial(session.check_everything, cluster), "check")
 
     def on_app_blur(self) -> None:
         """Read less often while the terminal does not have the focus."""
@@ -168,7 +168,7 @@ class SessionApp(BaseApp[None]):
         was_away = not self.sessions.members[0].has_focus
         self._note_focus(has_focus=True)
         if was_away and self.every:
-            self.refresh_unasked()
+            self.refresh_automatically()
 
     def _note_focus(self, *, has_focus: bool) -> None:
         for session in self.sessions.members:
@@ -178,7 +178,7 @@ class SessionApp(BaseApp[None]):
         """Read the status again where a check has opened or closed a problem."""
         for session in self.sessions.members:
             if session.has_news:
-                self._start(session.refresh_status, "look")
+                self._start_worker(session.refresh_status, "look")
 
     def show_error(self, error: HsmctlError) -> None:
         """Show an error and its next step for a moment."""
@@ -190,7 +190,7 @@ class SessionApp(BaseApp[None]):
             message = for_shell(message, self.session.connection.context)
         super().notify(message, **options)
 
-    def name_skipped_hosts(self) -> None:
+    def report_skipped_hosts(self) -> None:
         """Tell the user that a broken client host was skipped, and refresh so that its stored problem shows."""
         for session in self.sessions.members:
             for notice in session.connection.skip_notices.take():
@@ -209,32 +209,32 @@ class SessionApp(BaseApp[None]):
     def check(self, cluster: Cluster, options: CheckOptions | None = None) -> None:
         """Check a cluster in the background."""
         session = self.sessions.of(cluster) or self.session
-        self._start(partial(session.check, cluster, options), "check")
+        self._start_worker(partial(session.check, cluster, options), "check")
 
     def check_everything(self, cluster: Cluster, options: CheckOptions | None = None) -> None:
         """Read all that `status --all` reads of a cluster, in the background."""
         session = self.sessions.of(cluster) or self.session
-        self._start(partial(session.check_everything, cluster, options), "check")
-        self._start(partial(self._look_at, session, afresh=True), "look")
+        self._start_worker(partial(session.check_everything, cluster, options), "check")
+        self._start_worker(partial(self._refresh_session, session, afresh=True), "look")
 
     def check_without_prompt(self, cluster: Cluster) -> None:
         """Run `check_everything`, but leave out the sync check if a password would have to be typed."""
         session = self.sessions.of(cluster) or self.session
         if session.would_ask_password(cluster):
-            self._start(partial(session.check_hosts, cluster), "check")
-            self._start(partial(self._look_at, session, afresh=True), "look")
+            self._start_worker(partial(session.check_hosts, cluster), "check")
+            self._start_worker(partial(self._refresh_session, session, afresh=True), "look")
         else:
             self.check_everything(cluster)
 
     def check_tokens(self, session: ContextSession, options: CheckOptions | None = None) -> None:
         """Compare the tokens of a context in the background."""
-        self._start(partial(session.check_tokens, options), "check")
+        self._start_worker(partial(session.check_tokens, options), "check")
 
     def save_preferences(self, preferences: Preferences) -> None:
         """Save these preferences."""
         self.preferences = preferences
         if not self._preferences_file.busy:
-            self._start(partial(self._preferences_file.follow, lambda: self.preferences), "memory")
+            self._start_worker(partial(self._preferences_file.follow, lambda: self.preferences), "memory")
 
     def on_unmount(self) -> None:
         """Save what is not saved yet, and the state of the clusters for the next start."""
@@ -300,14 +300,14 @@ class SessionApp(BaseApp[None]):
             return LAB_EVERY
         return AWS_EVERY
 
-    def _start(self, work: Callable[[], Any], group: str) -> None:
+    def _start_worker(self, work: Callable[[], Any], group: str) -> None:
         """Start a worker from a function: a coroutine would print a warning if the app ended before it began."""
         self.run_worker(work, group=group)
 
-    async def _look(self, *, afresh: bool) -> None:
-        await asyncio.gather(*(self._look_at(session, afresh=afresh) for session in self.sessions.members))
+    async def _refresh_sessions(self, *, afresh: bool) -> None:
+        await asyncio.gather(*(self._refresh_session(session, afresh=afresh) for session in self.sessions.members))
 
-    async def _look_at(self, session: ContextSession, *, afresh: bool) -> None:
+    async def _refresh_session(self, session: ContextSession, *, afresh: bool) -> None:
         await session.look()
         for cluster in session.due_checks():
             self.check(cluster)

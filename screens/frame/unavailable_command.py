@@ -23,7 +23,7 @@ from hsmctl.screens.state.command import (
     needs_initialization,
 )
 
-OWN_WAYS: Mapping[str, UiCommand] = {
+UI_EQUIVALENTS: Mapping[str, UiCommand] = {
     "sync hold set": command_list.HOLD,
     "sync hold release": command_list.RELEASE,
     "sync check": command_list.CHECK,
@@ -100,10 +100,10 @@ def read_line(line: str, own_commands: Sequence[UiCommand], screen: CommandTarge
     exact_match = _find_exact_command(name, commands)
     words = [name, *arguments.split()]
     if exact_match and not exact_match.takes and arguments.startswith("-"):  # such as `check --via login`
-        path = next((path for path, command in OWN_WAYS.items() if command.name == exact_match.name), name)
+        path = next((path for path, command in UI_EQUIVALENTS.items() if command.name == exact_match.name), name)
         words = path.split()
         arguments = f"{path.partition(' ')[2]} {arguments}"
-    usable = [command for command in own_commands if command.runs(screen)]
+    usable = [command for command in own_commands if command.can_run_on(screen)]
     ui_command = exact_match or find_command(name, usable) or find_command(name, commands)
     if ui_command and not arguments:
         return ui_command, arguments
@@ -149,7 +149,7 @@ def _shell_command(words: Sequence[str], declared: Sequence[UiCommand]) -> UiCom
         available = in_lab
     else:
         available = always
-    changes = form.changes or (name in OWN_WAYS and OWN_WAYS[name].changes)
+    changes = form.changes or (name in UI_EQUIVALENTS and UI_EQUIVALENTS[name].changes)
     return UiCommand(name=name, help=form.help, form=path, changes=changes, available=available)
 
 
@@ -160,7 +160,7 @@ def _never_available(_: CommandTarget) -> bool:
 
 def why_unavailable(command: UiCommand, screen: CommandTarget) -> str:
     """Return why a command cannot be used now, in a few words; empty if it can."""
-    if command.runs(screen):
+    if command.can_run_on(screen):
         return ""
     if command.available(screen):
         return "the context is read-only"

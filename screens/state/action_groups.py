@@ -14,7 +14,7 @@ from hsmctl.screens.state.command_list import COMMON, SESSION
 
 _NOT_IN_MENU = ("actions", "line", "detail_down", "detail_up", "filter", "more")
 _COMMON_ROW_COMMANDS = ("open", "fix", "describe", "copy", "copy_fix")
-OF_THE_ROW = {
+ROW_COMMANDS_BY_SCREEN = {
     "fleet": "check",
     "overview": "remove replace",
     "cluster": "remove replace",
@@ -47,7 +47,7 @@ def grouped_actions(
         selection: The name of the selected row, if any.
         why_unfit: Returns why a command does not apply to the selected row, or an empty string if it does.
     """
-    row_command_names = (*OF_THE_ROW.get(screen.name, "").split(), *_COMMON_ROW_COMMANDS)
+    row_command_names = (*ROW_COMMANDS_BY_SCREEN.get(screen.name, "").split(), *_COMMON_ROW_COMMANDS)
     selection_heading = f"For {selection}"
     unfit_heading = f"Not for {selection or 'this row'}"
 

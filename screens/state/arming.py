@@ -13,7 +13,7 @@ from hsmctl.base.errors import Denied
 from hsmctl.base.settings import check_may_write
 from hsmctl.connection import Connection
 
-LIFE = timedelta(minutes=10)
+ARMED_DURATION = timedelta(minutes=10)
 
 
 class Arming:
@@ -53,7 +53,7 @@ class Arming:
             raise Denied(f"context {context.name}", "it is protected and needs a reason", ":arm REASON")
         check_may_write(context, reason)
         self._connection.break_glass = reason if context.protect else ""
-        self._until = self._connection.clock.now() + LIFE
+        self._until = self._connection.clock.now() + ARMED_DURATION
 
     def disarm(self) -> None:
         """Forbid changes; running ones continue."""

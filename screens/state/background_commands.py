@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 _PLAN_TOO_LATE_MESSAGE = "the plan was ready too late and nothing was changed; open the form again"
 
 
-class CommandResult(NamedTuple):
+class BackgroundResult(NamedTuple):
     """The output and exit code, or the error, of a command that ended after its window was closed."""
 
     title: str
@@ -51,7 +51,7 @@ class BackgroundCommands:
         self._changed = changed
         self._refresh = refresh
         self.titles: tuple[str, ...] = ()
-        self.results: list[CommandResult] = []
+        self.results: list[BackgroundResult] = []
 
     def add(self, title: str, answer: Future[FormAnswer]) -> None:
         """Show the result of this command when it arrives."""
@@ -66,13 +66,13 @@ class BackgroundCommands:
         try:
             answer = await wait_for(future)
         except HsmctlError as error:
-            self.results.append(CommandResult(title, began, datetime.now(UTC), error=error))
+            self.results.append(BackgroundResult(title, began, datetime.now(UTC), error=error))
             app.notify(error_text(error), title=title, severity="error", markup=False, timeout=15)
         else:
             if answer.plan:
                 message = _PLAN_TOO_LATE_MESSAGE
             else:
-                self.results.append(CommandResult(title, began, datetime.now(UTC), answer.lines, answer.code))
+                self.results.append(BackgroundResult(title, began, datetime.now(UTC), answer.lines, answer.code))
                 message = "\n".join((*answer.lines[:1], "x shows the result"))
             app.notify(message, title=title, markup=False, timeout=30)
         finally:

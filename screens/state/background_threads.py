@@ -39,7 +39,7 @@ class Pool:
         It runs with a copy of the caller's context variables, which hold the time limit and the progress report.
         """
         future: Future[T] = Future()
-        self._work.put(partial(copy_context().run, _run, work, future))
+        self._work.put(partial(copy_context().run, _run_into_future, work, future))
         with self._lock:
             if not self._idle.acquire(blocking=False) and self._threads_left:
                 self._threads_left -= 1
@@ -146,7 +146,7 @@ class _ReaderGone(Exception):
     """Ends work whose results are no longer read."""
 
 
-def _run(work: Callable[[], T], future: Future[T]) -> None:
+def _run_into_future(work: Callable[[], T], future: Future[T]) -> None:
     """Run `work` and store its result or exception in `future`, unless that was already cancelled."""
     if not future.set_running_or_notify_cancel():
         return

@@ -14,7 +14,7 @@ from dataclasses import dataclass
 from hsmctl.screens.state.mark_rank import rank
 
 from hsmctl.base.evidence import Failed, Ok
-from hsmctl.base.text_format import counted
+from hsmctl.base.text_format import pluralize
 from hsmctl.state.rules.past_check import Cell
 from hsmctl.status.rules.comparison_problems import comparison_problems, reason_of
 from hsmctl.status.rules.problem import Problem
@@ -78,7 +78,7 @@ def summarize(report: Report) -> CheckSummary:
         words=report.words,
         different=different,
         wrong=len(report.differences),
-        agreements=tuple(_agreeing(report.rows[len(different) :])),
+        agreements=tuple(_agreeing_row(report.rows[len(different) :])),
         worst=worst,
         problems=comparison_problems(report),
         reasons=dict(_replica_problems(report, different)),
@@ -86,7 +86,7 @@ def summarize(report: Report) -> CheckSummary:
     )
 
 
-def _agreeing(rows: Sequence[ComparedKey]) -> Iterator[AgreeingKeys]:
+def _agreeing_row(rows: Sequence[ComparedKey]) -> Iterator[AgreeingKeys]:
     """Combine the keys that agree, if there are any."""
     if rows:
         yield AgreeingKeys(worst=rows[0].worst, count=len(rows), cells=_weakest_cells({row.cells for row in rows}))
@@ -133,4 +133,4 @@ def _replica_problems(report: Report, different: Sequence[ComparedKey]) -> Itera
 def _name_or_count(names: Sequence[str]) -> str:
     if len(names) == 1:
         return names[0]
-    return counted(len(names), "key")
+    return pluralize(len(names), "key")

@@ -13,7 +13,7 @@ from typing import NamedTuple
 
 from hsmctl.screens.state.fleet_state import KnownProblems
 from hsmctl.screens.state.mark_rank import rank
-from hsmctl.screens.state.short_names import listed
+from hsmctl.screens.state.short_names import join_first_names
 from hsmctl.screens.state.signs import (
     NO_FINDING,
     client_subject,
@@ -26,12 +26,12 @@ from hsmctl.aws.cluster import Cluster
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.evidence import Failed, Ok, Outcome
-from hsmctl.base.fanout import within
+from hsmctl.base.fanout import run_within
 from hsmctl.base.findings import FindingLevel
 from hsmctl.base.fix import NO_FIX, Fix
 from hsmctl.base.marks import Mark, Tone
 from hsmctl.base.settings.entries import ClientEntry
-from hsmctl.base.text_format import counted
+from hsmctl.base.text_format import pluralize
 from hsmctl.base.time_limit import end_of_limit
 from hsmctl.connection import Connection
 from hsmctl.host.rules.client_check import TUNNEL, ClientFinding, ClientState
@@ -265,15 +265,16 @@ def clients_verdict(rows: Sequence[ClientRow]) -> tuple[Mark, str, str]:
     """Return the mark, word and sentence of the screen's banner. Only hosts that were read count as passed."""
     if not rows:
         return Mark.UNPROVEN, "empty", "No client hosts"
-    total = counted(len(rows), "client")
+    total = pluralize(len(rows), "client")
     rows_with_problems = [row for row in rows if row.mark in (Mark.BAD, Mark.ATTENTION, Mark.PARTIAL)]
     unreadable_names = [row.name for row in rows if row.mark is Mark.UNREADABLE]
     if rows_with_problems:
         summary = (
-            f"Problems on {len(rows_with_problems)} of {total}: {listed([row.name for row in rows_with_problems], 3)}"
+            f"Problems on {len(rows_with_problems)} of {total}: "
+            f"{join_first_names([row.name for row in rows_with_problems], 3)}"
         )
         if unreadable_names:
-            summary += f"; could not check {listed(unreadable_names, 2)}"
+            summary += f"; could not check {join_first_names(unreadable_names, 2)}"
         if any(row.mark is Mark.BAD for row in rows_with_problems):
             return Mark.BAD, "failed", summary
         return Mark.ATTENTION, "warning", summary
@@ -281,14 +282,14 @@ def clients_verdict(rows: Sequence[ClientRow]) -> tuple[Mark, str, str]:
         return (
             Mark.UNREADABLE,
             "unknown",
-            f"Could not check {len(unreadable_names)} of {total}: {listed(unreadable_names, 3)}",
+            f"Could not check {len(unreadable_names)} of {total}: {join_first_names(unreadable_names, 3)}",
         )
     readable = [row for row in rows if row.is_readable]
     if awaited_names := [row.name for row in readable if row.outcome is None]:
-        return Mark.PENDING, "checking", f"Waiting for {listed(awaited_names, 3)}"
+        return Mark.PENDING, "checking", f"Waiting for {join_first_names(awaited_names, 3)}"
     if not readable:
         return Mark.UNPROVEN, "not checked", "No client has an SSH host; Network (5) shows their paths"
-    summary = f"No problems found on {counted(len(readable), 'client')}"
+    summary = f"No problems found on {pluralize(len(readable), 'client')}"
     if unchecked := len(rows) - len(readable):
         summary += f"; {unchecked} without an SSH host not checked"
     return NO_FINDING, "passed", summary
@@ -304,7 +305,7 @@ def path_problems(problems: Iterable[Problem], host: str) -> list[Problem]:
     return [problem for problem in host_problems if problem.cause not in check_causes and problem.error is None]
 
 
-def given_clusters(connection: Connection, clusters: Iterable[Cluster], host: str) -> list[Cluster]:
+def clusters_assigned_to(connection: Connection, clusters: Iterable[Cluster], host: str) -> list[Cluster]:
     """Return the clusters to which the context's settings assign a host."""
     return [cluster for cluster in clusters if connection.host_names(cluster, (host,))]
 
@@ -315,10 +316,10 @@ def read_host(connection: Connection, host: str) -> HostReading:
     Raises:
         HsmctlError: the host or AWS did not answer in time.
     """
-    state = within(lambda: connection.clients.look(host), host, clock=connection.clock)
+    state = run_within(lambda: connection.clients.inspect(host), host, clock=connection.clock)
     clusters = connection.account.clusters()
-    served_ids = connection.use(ClientSetups).ownership().clusters_of(state)
-    assigned = given_clusters(connection, clusters, host)
+    served_ids = connection.use(ClientSetups).ownership().configured_cluster_ids(state)
+    assigned = clusters_assigned_to(connection, clusters, host)
     expected_clusters = [
         cluster
         for cluster in clusters

@@ -21,25 +21,25 @@ from hsmctl.screens.state.sync_check import SyncCheck
 from hsmctl.aws.cluster import Cluster, Hsm, HsmState
 from hsmctl.base.marks import Mark
 from hsmctl.state.rules.past_check import Cell
-from hsmctl.status.rules.problem import Cause, Problem, ranked
-from hsmctl.status.rules.region_problems import of_slow_aws, of_unread_region
-from hsmctl.status.rules.unfinished import named_by
+from hsmctl.status.rules.problem import Cause, Problem, rank_problems
+from hsmctl.status.rules.region_problems import slow_aws_problem, unread_region_problem
+from hsmctl.status.rules.unfinished import reported_operation_ids
 
 
 def all_problems(fleet: FleetState) -> tuple[Problem, ...]:
     """Return all problems, worst first."""
     problems = [problem for cluster in fleet.clusters or () for problem in causes_of(cluster, fleet)]
     if error := fleet.unread_because:
-        problems.append(of_unread_region(error))
+        problems.append(unread_region_problem(error))
     problems += fleet.unread
     if fleet.slow_seconds:
-        problems.append(of_slow_aws(fleet.slow_seconds))
-    return ranked([*problems, *unfinished_beside_clusters(fleet)])
+        problems.append(slow_aws_problem(fleet.slow_seconds))
+    return rank_problems([*problems, *unfinished_beside_clusters(fleet)])
 
 
 def unfinished_beside_clusters(fleet: FleetState) -> list[Problem]:
     """Return the problems about unfinished work that no cluster's status already reports."""
-    named = named_by(fleet.statuses.values())
+    named = reported_operation_ids(fleet.statuses.values())
     return [problem for problem in fleet.unfinished if problem.about not in named]
 
 

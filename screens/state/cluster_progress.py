@@ -22,10 +22,10 @@ from hsmctl.change.rules.plan import Plan
 from hsmctl.cluster.io.certificate_rules import CertificateChecker, CertificateSummary
 from hsmctl.cluster.io.security_groups import AwsClusterGroups
 from hsmctl.cluster.rules.initialization import InitializationStatus, InitializationStep
-from hsmctl.cluster.rules.offline_ca import continuation
+from hsmctl.cluster.rules.offline_ca import continuation_command
 from hsmctl.connection import Connection
 from hsmctl.initialization.initialization import SIGNED, Initializations
-from hsmctl.initialization.rules.up_steps import NOUN, needs_activation, needs_signature, stages
+from hsmctl.initialization.rules.up_steps import NOUN, group_steps_by_stage, needs_activation, needs_signature
 from hsmctl.state.rules.initialization import ANCHOR, Initialization
 from hsmctl.status.unfinished import UnfinishedWorkFinder
 
@@ -84,7 +84,11 @@ def is_restore(plan: Plan) -> bool:
 
 def stage_by_step(plan: Plan) -> dict[int, Stage]:
     """Return the stage of each step of a `cluster up`, by its number."""
-    return {number: _STAGE_BY_PLAN_GROUP[name] for name, numbers in stages(plan.steps).items() for number in numbers}
+    return {
+        number: _STAGE_BY_PLAN_GROUP[name]
+        for name, numbers in group_steps_by_stage(plan.steps).items()
+        for number in numbers
+    }
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -119,7 +123,7 @@ class ClusterProgress:
     def after_pause(self) -> Command | None:
         """The command that continues the operation, if that has stopped to wait for an offline CA."""
         if self.cluster and self.operation:
-            return continuation(self.cluster, (self.operation,))
+            return continuation_command(self.cluster, (self.operation,))
         return None
 
     @cached_property
@@ -237,7 +241,7 @@ def read_progress(connection: Connection, cluster_id: str, started_here: Collect
     progress = replace(
         progress,
         cluster=cluster,
-        status=connection.use(Initializations).standing(cluster),
+        status=connection.use(Initializations).get_status(cluster),
         initialization=store.load(name),
         certificates={file: checker.describe(pem) for file in (ANCHOR, SIGNED) if (pem := store.document(name, file))},
         transcript=store.transcript(name),

@@ -35,8 +35,8 @@ from hsmctl.screens.state.stopped_lab import LAB_STOPPED
 
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.marks import Mark, Tone
-from hsmctl.base.text_format import counted, instant
-from hsmctl.cluster.rules.takeover import risk_of
+from hsmctl.base.text_format import instant, pluralize
+from hsmctl.cluster.rules.takeover import takeover_warning
 from hsmctl.status.rules.certificate_findings import unread_kinds
 from hsmctl.status.rules.client_findings import failed_probes
 from hsmctl.status.rules.problem import Cause, Problem, StatusSeverity, StatusTopic
@@ -54,7 +54,7 @@ _AREAS = (
 """The title, screen name and status topic of the areas that need no special treatment."""
 
 
-class Verdict(NamedTuple):
+class VerdictText(NamedTuple):
     """How a screen shows the state of a cluster or of one of its areas: a mark, a word and a sentence."""
 
     mark: Mark
@@ -62,58 +62,58 @@ class Verdict(NamedTuple):
     sentence: str
 
 
-STOPPED = Verdict(Mark.UNREADABLE, "stopped", "The lab is not running")
-_OUTDATED = Verdict(Mark.UNPROVEN, "outdated", "The status is not current. Press r to read it again.")
+STOPPED = VerdictText(Mark.UNREADABLE, "stopped", "The lab is not running")
+_OUTDATED = VerdictText(Mark.UNPROVEN, "outdated", "The status is not current. Press r to read it again.")
 
 
-def cluster_verdict(cluster: Cluster, fleet: FleetState) -> Verdict:
+def cluster_verdict(cluster: Cluster, fleet: FleetState) -> VerdictText:
     """Return the verdict; it is healthy only when every source has answered and the keys were checked."""
     problems = causes_of(cluster, fleet)
     mark = cluster_mark(cluster, fleet)
     if fleet.error is LAB_STOPPED:
         return STOPPED
-    if risk := risk_of(cluster):
-        return Verdict(Mark.BAD, "unsafe", f"{risk}. Press I to activate it.")
+    if risk := takeover_warning(cluster):
+        return VerdictText(Mark.BAD, "unsafe", f"{risk}. Press I to activate it.")
     if cluster.state.awaits_activation:
-        return Verdict(mark, "not ready", "The cluster cannot hold keys yet. Press I to finish it.")
+        return VerdictText(mark, "not ready", "The cluster cannot hold keys yet. Press I to finish it.")
     if fleet.error or (fleet.status_error and not problems):
         says = f"AWS could not be read, so this may be outdated: {fleet.unread_because}"
-        return Verdict(Mark.UNREADABLE, "unknown", says)
+        return VerdictText(Mark.UNREADABLE, "unknown", says)
     if problems:
-        return Verdict(mark, problem_word(problems[0]), _summary(cluster, problems))
+        return VerdictText(mark, problem_word(problems[0]), _summary(cluster, problems))
     if not cluster.hsms:
-        return Verdict(Mark.UNPROVEN, "parked", "The cluster has no HSM, on purpose. Its keys are in its backups.")
-    hsms = f"{counted(len(cluster.hsms), 'HSM')} in {counted(len({hsm.zone for hsm in cluster.hsms}), 'AZ')}"
+        return VerdictText(Mark.UNPROVEN, "parked", "The cluster has no HSM, on purpose. Its keys are in its backups.")
+    hsms = f"{pluralize(len(cluster.hsms), 'HSM')} in {pluralize(len({hsm.zone for hsm in cluster.hsms}), 'AZ')}"
     if mark.tone is Tone.GOOD:
-        return Verdict(mark, "healthy", f"No problems found on {hsms}")
+        return VerdictText(mark, "healthy", f"No problems found on {hsms}")
     if cluster.cluster_id in fleet.old_statuses:
         return _OUTDATED
     if mark is Mark.PENDING:
-        return Verdict(mark, "checking", f"Reading metrics, keys, users and the network of {hsms}")
+        return VerdictText(mark, "checking", f"Reading metrics, keys, users and the network of {hsms}")
     if passed_at := fleet.passed_at(cluster):
-        return checked_earlier(passed_at)
-    return Verdict(mark, "not checked", "No problems so far. Press c to check that every HSM has every key.")
+        return earlier_check_verdict(passed_at)
+    return VerdictText(mark, "not checked", "No problems so far. Press c to check that every HSM has every key.")
 
 
-def checked_earlier(passed_at: datetime) -> Verdict:
+def earlier_check_verdict(passed_at: datetime) -> VerdictText:
     """Return the verdict for keys that passed a stored check only; they may have changed since."""
     says = f"The last sync check passed at {instant(passed_at)}. Press c to check again."
-    return Verdict(Mark.UNPROVEN, "checked earlier", says)
+    return VerdictText(Mark.UNPROVEN, "checked earlier", says)
 
 
-def problem_verdict(problem: Problem) -> Verdict:
+def problem_verdict(problem: Problem) -> VerdictText:
     """Return the verdict of a screen whose worst problem is this one."""
-    return Verdict(problem.mark, problem_word(problem), sentence(problem.summary or problem.says))
+    return VerdictText(problem.mark, problem_word(problem), sentence(problem.summary or problem.says))
 
 
-def verdict_of(subject: Subject, known: KnownProblems, seen: tuple[Mark, str, str]) -> Verdict:
+def verdict_of(subject: Subject, known: KnownProblems, seen: tuple[Mark, str, str]) -> VerdictText:
     """Return the verdict on one part of a cluster, combining known problems with a screen's own result.
 
     Args:
         subject: A predicate that selects the problems about that part.
         seen: The mark, word and sentence for what the screen has read itself.
     """
-    screen_verdict = Verdict(*seen)
+    screen_verdict = VerdictText(*seen)
     if problem := deciding_problem(subject, known, screen_verdict.mark):
         return problem_verdict(problem)
     if sign_of(subject, known, screen_verdict.mark) is screen_verdict.mark:
@@ -134,9 +134,9 @@ def _summary(cluster: Cluster, problems: Sequence[Problem]) -> str:
     """Return the banner's sentence, which counts the problems; the list below it has the details."""
     if all(problem.sync_finding and problem.cause is Cause.MISSING for problem in problems):
         verb = "is" if len(problems) == 1 else "are"
-        return f"{counted(len(problems), 'key')} {verb} {_where_missing(cluster, problems)}"
+        return f"{pluralize(len(problems), 'key')} {verb} {_where_missing(cluster, problems)}"
     names = list(dict.fromkeys(map(_problem_phrase, problems)))
-    return f"{counted(len(problems), 'problem')}: {', '.join(names[:4])}"
+    return f"{pluralize(len(problems), 'problem')}: {', '.join(names[:4])}"
 
 
 def _where_missing(cluster: Cluster, problems: Sequence[Problem]) -> str:
@@ -144,7 +144,7 @@ def _where_missing(cluster: Cluster, problems: Sequence[Problem]) -> str:
     hsms = {name for problem in problems for name in problem.hsms}
     if not hsms:
         return "missing on some HSMs"
-    where = f"{len(hsms)} of {counted(len(cluster.hsms), 'HSM')}"
+    where = f"{len(hsms)} of {pluralize(len(cluster.hsms), 'HSM')}"
     if all(problem.sync_finding and problem.sync_finding.certainty is Certainty.CERTAIN for problem in problems):
         return f"missing on {where}"
     return f"missing, probably on {where}"
@@ -198,7 +198,7 @@ def _hsm_count(cluster: Cluster, mark: Mark | None) -> str:
     If all HSMs are active but the mark is bad, the title is just `HSMs`, since the count would not explain the mark.
     """
     active = len(cluster.active_hsms)
-    total = counted(len(cluster.hsms), "HSM")
+    total = pluralize(len(cluster.hsms), "HSM")
     if active < len(cluster.hsms):
         return f"{active} of {total} active"
     if active and mark and rank(mark) < rank(Mark.PENDING):
@@ -212,7 +212,7 @@ def _area_mark(cluster: Cluster, fleet: FleetState, screen: str, topic: StatusTo
     status = fleet.statuses.get(cluster.cluster_id)
     if status is None:
         return min(marks, key=rank, default=waiting_mark(fleet))
-    if finding := status.on(topic):
+    if finding := status.worst_finding(topic):
         marks.append(finding.mark)
     if topic is StatusTopic.REACH and status.facts and all(mark.tone is Tone.GOOD for mark in marks):
         marks += (probe.verdict.mark for probe in failed_probes(status.facts))
@@ -251,5 +251,5 @@ def _known_cluster(cluster: Cluster, fleet: FleetState) -> KnownCluster:
     for zone, hsms in cluster.hsms_by_zone().items():
         if hsms:
             worst = min((marks[hsm.hsm_id] for hsm in hsms), key=rank)
-            lines.append((worst, f"{zone}  {counted(len(hsms), 'HSM')}"))
+            lines.append((worst, f"{zone}  {pluralize(len(hsms), 'HSM')}"))
     return KnownCluster(cluster_name(cluster), f"{verdict.word.upper()}  {verdict.sentence}", lines)

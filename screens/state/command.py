@@ -90,7 +90,7 @@ def uses_aws(screen: CommandTarget) -> bool:
     return screen.session.uses_aws
 
 
-def about_cluster(screen: CommandTarget) -> bool:
+def shows_cluster(screen: CommandTarget) -> bool:
     """Return whether the screen shows one cluster."""
     return screen.cluster is not None
 
@@ -155,7 +155,7 @@ class UiCommand(NamedTuple):
         """The command's text in the line of keys or on its tab."""
         return label_text(self.label or self.name.replace("_", " "))
 
-    def runs(self, screen: CommandTarget) -> bool:
+    def can_run_on(self, screen: CommandTarget) -> bool:
         """Return whether the command can be used on this screen now."""
         return self.available(screen) and not (self.changes and screen.session.connection.context.read_only)
 

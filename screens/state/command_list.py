@@ -12,12 +12,12 @@ import re
 from hsmctl.screens.state.command import (
     ArgumentKind,
     UiCommand,
-    about_cluster,
     accepts_hsm_changes,
     form_command,
     has_client_host,
     has_readable_keys,
     in_lab,
+    shows_cluster,
     uses_aws,
 )
 
@@ -125,10 +125,10 @@ HOLD = UiCommand(
     name="hold",
     help="put the cluster on hold: nothing can be deleted from it",
     takes=ArgumentKind.REASON,
-    available=about_cluster,
+    available=shows_cluster,
 )
 RELEASE = UiCommand(
-    name="release", help="end the hold on the cluster", takes=ArgumentKind.REASON, changes=True, available=about_cluster
+    name="release", help="end the hold on the cluster", takes=ArgumentKind.REASON, changes=True, available=shows_cluster
 )
 EVIDENCE = UiCommand(
     name="evidence",
@@ -136,7 +136,7 @@ EVIDENCE = UiCommand(
     help="save the differences to a file for AWS Support",
     key="e",
     takes=ArgumentKind.BUNDLE,
-    available=about_cluster,
+    available=shows_cluster,
 )
 SORT = UiCommand(name="sort", help="sort by the next column, or by the named one", key="o", takes=ArgumentKind.COLUMN)
 TURN = UiCommand(name="turn", label="reverse order", help="reverse the sort order", key="O")
@@ -170,7 +170,7 @@ REGION = UiCommand(
 )
 THEME = UiCommand(name="theme", help="change the colour theme", takes=ArgumentKind.THEME, of_app=True)
 QUIT = UiCommand(name="quit", help="quit hsmctl", key="q", of_app=True)
-LOOKING = (SORT, TURN, HIDE, SAVE, PAUSE, EVERY)
+VIEW_COMMANDS = (SORT, TURN, HIDE, SAVE, PAUSE, EVERY)
 SESSION = (ARM, DISARM, CONTEXT, REGION, THEME, STOP, QUIT)
 BASIC = (
     OPEN,
@@ -191,9 +191,9 @@ BASIC = (
     ZOOM,
     SHELL,
 )
-SECTIONS = (("Every screen", BASIC), ("Tables and refresh", LOOKING), ("Session", SESSION))
+SECTIONS = (("Every screen", BASIC), ("Tables and refresh", VIEW_COMMANDS), ("Session", SESSION))
 """Groups in the help for the commands that every screen has."""
-COMMON = (*BASIC, *LOOKING, *SESSION, *NOUNS)
+COMMON = (*BASIC, *VIEW_COMMANDS, *SESSION, *NOUNS)
 """Commands that every screen has."""
 
 

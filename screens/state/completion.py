@@ -11,9 +11,9 @@ from pathlib import Path
 
 from hsmctl.screens.state.file_lookups import FILES
 
-from hsmctl.base.home_paths import at_home
+from hsmctl.base.home_paths import expand_home
 
-MOST = 500
+MAX_FOLDER_ENTRIES = 500
 """The largest number of entries that are read from one folder."""
 
 
@@ -57,9 +57,9 @@ def _list_matching_paths(typed: str) -> Sequence[str]:
     folder, slash, name_prefix = typed.rpartition("/")
     folder_path = Path()
     if slash:
-        folder_path = at_home(folder + slash)
+        folder_path = expand_home(folder + slash)
     try:
-        entries = [(entry.name, entry.is_dir()) for entry in islice(folder_path.iterdir(), MOST)]
+        entries = [(entry.name, entry.is_dir()) for entry in islice(folder_path.iterdir(), MAX_FOLDER_ENTRIES)]
     except OSError:
         return ()
     matches = []

@@ -19,7 +19,7 @@ from hsmctl.base.errors import UsageError
 from hsmctl.base.secret import SourceKind
 from hsmctl.base.settings import Context
 from hsmctl.base.settings.clusters import every_variant
-from hsmctl.base.settings.editor import check_context_name, editing
+from hsmctl.base.settings.editor import check_context_name, edit_config
 from hsmctl.base.settings.keys import parse_key
 from hsmctl.base.settings.loader import context_from, read
 from hsmctl.base.settings.typed import typed_settings, typed_value
@@ -49,7 +49,7 @@ def completion_form(context: Context) -> Form:
     )
 
 
-def completed(context: Context, values: FieldValues, path: Path) -> Context:
+def complete_context(context: Context, values: FieldValues, path: Path) -> Context:
     """Return the context with the form's values, and save them in the file `path` if the user chose that.
 
     Raises HsmctlError if a value is missing or invalid, or the file cannot be written.
@@ -70,7 +70,7 @@ def completed(context: Context, values: FieldValues, path: Path) -> Context:
         name, {"user": context.user, **new_settings} if context.user else new_settings, path
     )
     if answers["save"] != _SESSION_ONLY:
-        with editing(path) as file:
+        with edit_config(path) as file:
             if _needs_copy(context):
                 file.add_context(name, like=context.name)
                 file.set(name, {**_account_settings(context), "read_only": "false"})

@@ -336,13 +336,13 @@ class ContextSession:
 
     async def _note_runs_elsewhere(self) -> None:
         """Record the operations that other processes are running in this account and region."""
-        from hsmctl.screens.state.running_change import of_journal
+        from hsmctl.screens.state.running_change import change_from_journal
 
         fleet = self.fleet
         clock = self.connection.clock
         operations = await call(partial(running_elsewhere, self.connection, fleet.account, fleet.region))
         self._runs_elsewhere = tuple(
-            self._with_cluster_name(of_journal(operation, clock.now())) for operation in operations
+            self._with_cluster_name(change_from_journal(operation, clock.now())) for operation in operations
         )
         self._elsewhere_until = clock.monotonic() + _ELSEWHERE_SECONDS
 
@@ -405,7 +405,7 @@ class ContextSession:
         except HsmctlError as error:
             self._set_fleet(self.fleet._replace(holds_error=error))
 
-    def by_coverage(self, cluster: Cluster) -> bool:
+    def is_checked_by_coverage(self, cluster: Cluster) -> bool:
         """Return whether the cluster is checked by its own reports, not by reading each HSM separately.
 
         A real cluster looks like a single token to its clients, so the check relies on CloudWatch and on cloudhsm-cli's
@@ -445,7 +445,7 @@ class ContextSession:
         rest = max(timedelta(seconds=_LIVE_EVERY), _REST_FACTOR * (clock.now() - began))
         self._repeat_at[cluster.cluster_id] = began + rest
 
-    def due_unasked(self, shown: Cluster | None) -> list[Cluster]:
+    def clusters_due_for_full_check(self, shown: Cluster | None) -> list[Cluster]:
         """Return the clusters for which `check_everything` should now run without the user's request.
 
         These are the clusters whose earlier run is due again, and the cluster on the screen (`shown`) for its first
@@ -566,7 +566,7 @@ class ContextSession:
     async def apply(self, plan: Plan, playbook: Playbook) -> RunningChange:
         """Apply a plan, publish its progress, and return the result."""
         connection = self.connection
-        return await self._run(plan, lambda: connection.operations.apply(plan, playbook))
+        return await self._run_operation(plan, lambda: connection.operations.apply(plan, playbook))
 
     async def resume(self, operation: Operation, playbook: Playbook) -> RunningChange:
         """Resume an interrupted operation that was confirmed again, and return the result."""
@@ -575,13 +575,13 @@ class ContextSession:
         connection = self.connection
         plan = operation.plan
         done = sum(record.state is StepState.DONE for record in operation.steps)
-        return await self._run(
+        return await self._run_operation(
             plan,
             lambda: connection.operations.resume(operation.operation_id, playbook, confirmed=True),
             done,
         )
 
-    async def _run(self, plan: Plan, events: Callable[[], Iterator[Event]], done: int = 0) -> RunningChange:
+    async def _run_operation(self, plan: Plan, events: Callable[[], Iterator[Event]], done: int = 0) -> RunningChange:
         """Run an operation on a thread, publish its progress in `fleet.runs`, and return its final state.
 
         Args:
@@ -610,11 +610,11 @@ class ContextSession:
             run = with_error(run, error, clock.now())
             self._set_fleet(self.fleet._replace(runs=_with_run_at(self.fleet.runs, index, run)))
         if run.operation_id and plan.destructive:
-            from hsmctl.cluster.rules.takeover import risk_after  # the first frame does not wait for it
+            from hsmctl.cluster.rules.takeover import takeover_warning_after  # the first frame does not wait for it
 
             with suppress(HsmctlError):  # the journal may be what has failed
                 operation = await call(partial(self.connection.operations.find, run.operation_id))
-                run = replace(run, risk=risk_after(operation))
+                run = replace(run, risk=takeover_warning_after(operation))
         return run
 
     def _complete_hint(self, error: HsmctlError, cluster_id: str | None) -> None:

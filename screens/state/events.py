@@ -21,7 +21,7 @@ from hsmctl.base.text_format import clock_time
 from hsmctl.change.rules.operation import operations
 from hsmctl.connection import Connection
 from hsmctl.state.rules.past_check import PastCheck
-from hsmctl.status.rules.event_actions import KEY_GENERATED, actions, with_parts
+from hsmctl.status.rules.event_actions import KEY_GENERATED, join_into_actions, with_parts
 from hsmctl.status.rules.timeline import EventSource, Importance, SourceRead, Timeline, TimelineEvent
 from hsmctl.status.timeline import Timelines
 from hsmctl.token.rules.key import text
@@ -55,7 +55,7 @@ def read_events(connection: Connection, cluster_id: str, since: datetime, until:
         )
     events = (*timeline.happenings, *(event for event in local_events if since <= event.at <= until))
     in_order = sorted(events, key=lambda event: event.at)
-    return replace(timeline, happenings=tuple(actions(in_order, operations(records), since)))
+    return replace(timeline, happenings=tuple(join_into_actions(in_order, operations(records), since)))
 
 
 def event_title(event: TimelineEvent) -> str:

@@ -167,12 +167,12 @@ class FleetState(NamedTuple):
 
     def cluster(self, name: str) -> Cluster | None:
         """Return the only cluster with this id or Name tag."""
-        matches = self.called(name)
+        matches = self.clusters_named(name)
         if len(matches) == 1:
             return matches[0]
         return None
 
-    def called(self, name: str) -> list[Cluster]:
+    def clusters_named(self, name: str) -> list[Cluster]:
         """Return the cluster with this id, or all with this Name tag."""
         by_id = {
             cluster.cluster_id: cluster for cluster in reversed(self.clusters or ())

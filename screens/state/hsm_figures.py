@@ -16,7 +16,7 @@ from hsmctl.screens.state.mark_rank import rank
 from hsmctl.aws.cluster import Cluster, Hsm, HsmState
 from hsmctl.base.evidence import Ok
 from hsmctl.base.marks import Mark
-from hsmctl.base.text_format import counted
+from hsmctl.base.text_format import pluralize
 from hsmctl.status.rules.problem import Cause, Problem, StatusTopic
 from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC, USER_METRIC
 from hsmctl.token.rules.hsm_limits import limits
@@ -86,7 +86,7 @@ def figures_by_zone(cluster: Cluster, fleet: FleetState) -> dict[str, list[HsmFi
 
 def _problem_state(problem: Problem, keys_behind: int) -> str:
     if problem.topic is StatusTopic.KEYS and keys_behind:
-        return f"{counted(keys_behind, 'key')} behind"
+        return f"{pluralize(keys_behind, 'key')} behind"
     if problem.topic is StatusTopic.KEYS and problem.cause is Cause.MISSING:
         return "key missing"
     return problem.brief

@@ -15,7 +15,7 @@ from hsmctl.aws.cluster import Cluster
 from hsmctl.aws.metrics import Sample
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.evidence import Failed
-from hsmctl.base.fanout import each
+from hsmctl.base.fanout import fan_out
 from hsmctl.cluster.io.metrics import AwsMetrics
 from hsmctl.cluster.safety_checks import UNHEALTHY
 from hsmctl.connection import Connection
@@ -67,7 +67,7 @@ def read_history(connection: Connection, cluster: Cluster, hsm_ids: Sequence[str
     clock = connection.clock
     read = partial(_read_series, connection, cluster, hsm_ids, since)
     series = {}
-    for name, outcome in each(names, read, clock=clock):
+    for name, outcome in fan_out(names, read, clock=clock):
         if isinstance(outcome, Failed):
             series[name] = HsmSeries(name, (), outcome.error)
         else:

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from datetime import datetime
 
 from hsmctl.change.rules.operation import Operation, operations
-from hsmctl.change.rules.summary import Record, Summary
+from hsmctl.change.rules.summary import JournalSummary, Record
 from hsmctl.change.storage import Journal
 
 _MAX_RECORDS_READ_WHOLE = 5000
@@ -23,7 +23,7 @@ _DAYS = 30
 class JournalPage:
     """The newest records of a journal, oldest first."""
 
-    summary: Summary
+    summary: JournalSummary
     records: tuple[Record, ...]
 
     @property

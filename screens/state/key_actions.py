@@ -6,7 +6,7 @@ out. A row stands for one object or for a key pair, whose objects are its `halve
 
 from __future__ import annotations
 
-from hsmctl.screens.state.key_rows import KeyRow
+from hsmctl.screens.state.key_rows import KeyGroupRow
 
 from hsmctl.token.rules.key_purpose import POSSIBLE_USES, possible_uses
 
@@ -28,7 +28,7 @@ _NEEDED_KINDS = {
 """By command: the kinds of row that it accepts, and the same in words."""
 
 
-def why_unfit_for(row: KeyRow, command: str) -> str:
+def why_unfit_for(row: KeyGroupRow, command: str) -> str:
     """Return why the command of this name does not apply to the key, or an empty string if it does."""
     key = row.key
     kinds, kinds_in_words = _NEEDED_KINDS.get(command, ((row.kind,), ""))
@@ -48,7 +48,7 @@ def why_unfit_for(row: KeyRow, command: str) -> str:
     return ""
 
 
-def _may_allow_use(row: KeyRow, use: str) -> bool:
+def _may_allow_use(row: KeyGroupRow, use: str) -> bool:
     """Return whether the key allows this use, or might because its token does not report that attribute."""
     if use in row.uses or (use, row.kind) == ("verify", "private"):  # its public values may be enough
         return True

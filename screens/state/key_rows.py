@@ -18,7 +18,7 @@ from typing import NamedTuple
 
 from hsmctl.screens.state.fleet_state import KnownProblems
 from hsmctl.screens.state.mark_rank import rank
-from hsmctl.screens.state.short_names import listed
+from hsmctl.screens.state.short_names import join_first_names
 from hsmctl.screens.state.signs import (
     NO_FINDING,
     deciding_problem,
@@ -31,17 +31,17 @@ from hsmctl.screens.state.sync_check import SyncCheck
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict
-from hsmctl.base.findings import Severity
+from hsmctl.base.findings import RuleSeverity
 from hsmctl.base.marks import Mark, Tone
-from hsmctl.base.text_format import counted
+from hsmctl.base.text_format import pluralize
 from hsmctl.base.time_limit import seconds_left
 from hsmctl.cluster.rules.count_gaps import SETTLED
 from hsmctl.connection import Connection
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import FULL, UNKNOWN
-from hsmctl.key.all_keys import AllKeyListings, visible_keys, with_reported_keys
+from hsmctl.key.all_keys import AllKeyListings, merge_reported_keys, visible_keys
 from hsmctl.key.cluster_keys import only_match
-from hsmctl.key.keys import Keys, Listing
+from hsmctl.key.keys import Keys, ReplicaListing
 from hsmctl.key.linter import KeyLinter
 from hsmctl.key.rules.all_keys import AllKeys
 from hsmctl.key.rules.key_age import KeyOrigins, ages_of
@@ -138,7 +138,7 @@ class CliListing(NamedTuple):
     """When the listing began."""
 
 
-class KeyRow(NamedTuple):
+class KeyGroupRow(NamedTuple):
     """One row of the Keys screen: a key pair, or any single object."""
 
     group: KeyGroup
@@ -205,7 +205,7 @@ class KeyRow(NamedTuple):
 class KeyRows(NamedTuple):
     """The rows, worst first, with their counts."""
 
-    rows: Sequence[KeyRow] = ()
+    rows: Sequence[KeyGroupRow] = ()
     marks: Counter[Mark] = Counter()  # noqa: RUF012 - never changed
     kinds: Counter[str] = Counter()  # noqa: RUF012 - never changed
     differing: int = 0
@@ -215,7 +215,7 @@ class KeyRows(NamedTuple):
     """Which crypto users' keys were listed; None for a token outside a cluster."""
 
 
-def list_keys(connection: Connection, cluster: Cluster, check: SyncCheck) -> Listing:
+def list_keys(connection: Connection, cluster: Cluster, check: SyncCheck) -> ReplicaListing:
     """List the keys on the cluster's token; in the lab on one HSM, if possible one without a problem.
 
     Raises:
@@ -234,7 +234,7 @@ def list_keys(connection: Connection, cluster: Cluster, check: SyncCheck) -> Lis
     )
 
 
-def list_token_keys(connection: Connection, name: str) -> Listing:
+def list_token_keys(connection: Connection, name: str) -> ReplicaListing:
     """List the keys on one token of the context.
 
     Raises:
@@ -243,7 +243,7 @@ def list_token_keys(connection: Connection, name: str) -> Listing:
     return connection.use(Keys).list([connection.token(name)], seconds=seconds_left())
 
 
-def read_reports(connection: Connection, listing: Listing) -> CliListing:
+def read_reports(connection: Connection, listing: ReplicaListing) -> CliListing:
     """Ask cloudhsm-cli for owners, sharing and quorum values, and for the keys of users whose password is stored.
 
     Raises:
@@ -256,7 +256,7 @@ def read_reports(connection: Connection, listing: Listing) -> CliListing:
     with connection.console.open(cluster_id) as console:
         connected = len(console.hsms())
         logins = listings.logins(cluster_id, console.users(), first=login)
-        reported = listings.through(console, logins)
+        reported = listings.list_on_console(console, logins)
     if not reported.listed_by:
         raise reported.errors[login.user.lower()]
     if reported.unlisted:
@@ -264,7 +264,7 @@ def read_reports(connection: Connection, listing: Listing) -> CliListing:
     return CliListing(reported, connected, began)
 
 
-def keys_seen_by(user: str, rows: Sequence[KeyRow]) -> list[Key]:
+def keys_seen_by(user: str, rows: Sequence[KeyGroupRow]) -> list[Key]:
     """Return the objects that a command sees if it logs in as this user, by default as the token's own."""
     keys: list[Key] = []
     for row in rows:
@@ -277,7 +277,7 @@ def keys_seen_by(user: str, rows: Sequence[KeyRow]) -> list[Key]:
 def key_rows(
     connection: Connection,
     cluster: Cluster | None,
-    listing: Listing,
+    listing: ReplicaListing,
     check: SyncCheck,
     cli: CliListing | None,
     known: KnownProblems = _NO_PROBLEMS,
@@ -290,7 +290,7 @@ def key_rows(
         cluster: The cluster of the listing; None if a token is shown by itself.
         cli: cloudhsm-cli's reports; None if there are none yet.
     """
-    all_keys = with_reported_keys(listing, cli.listing) if cli else visible_keys(listing)
+    all_keys = merge_reported_keys(listing, cli.listing) if cli else visible_keys(listing)
     keys = all_keys.inventory.keys
     user = all_keys.inventory.user.lower()
     reports = None if isinstance(all_keys.reports, Doubt) else all_keys.reports
@@ -385,16 +385,18 @@ def key_rows(
             return None
         return report
 
-    def row_of(group: KeyGroup) -> KeyRow:
+    def row_of(group: KeyGroup) -> KeyGroupRow:
         halves = group.key, *group.public
         half_reports = [report_of(half) for half in halves]
         sync = min(map(sync_of, halves, half_reports), key=lambda half_sync: rank(half_sync.mark))
         key_violations = [violation for half in halves for violation in violations.get(_key_discriminator(half), ())]
-        key_violations.sort(key=lambda violation: violation.rule.severity not in (Severity.CRITICAL, Severity.HIGH))
+        key_violations.sort(
+            key=lambda violation: violation.rule.severity not in (RuleSeverity.CRITICAL, RuleSeverity.HIGH)
+        )
         age = ages.get(group.key)
         is_foreign = user not in users_of(group.key, reports or {}, user)
         accepted = waived_by_name.get(key_name(group.key), ())
-        row = KeyRow(group, sync.mark, sync.brief, sync, key_violations, half_reports, age, is_foreign, accepted)
+        row = KeyGroupRow(group, sync.mark, sync.brief, sync, key_violations, half_reports, age, is_foreign, accepted)
         if key_violations and not sync.differs:
             return row._replace(mark=Mark.ATTENTION, status=_lint_words(key_violations[0]))
         return row
@@ -409,7 +411,7 @@ def key_rows(
 def rows_so_far(keys: Sequence[Key]) -> KeyRows:
     """Return rows for the first pages of a listing. Nothing is judged, because a key's other half may still come."""
     rows = [
-        KeyRow(group, _UNCHECKED.mark, _UNCHECKED.brief, _UNCHECKED, (), [None] * (1 + len(group.public)))
+        KeyGroupRow(group, _UNCHECKED.mark, _UNCHECKED.brief, _UNCHECKED, (), [None] * (1 + len(group.public)))
         for group in group_pairs(keys)
     ]
     return KeyRows(
@@ -417,7 +419,7 @@ def rows_so_far(keys: Sequence[Key]) -> KeyRows:
     )
 
 
-def _row_sort_key(row: KeyRow) -> tuple[bool, int, bytes, str, bytes]:
+def _row_sort_key(row: KeyGroupRow) -> tuple[bool, int, bytes, str, bytes]:
     """Return the sort key of a row: differing keys first, then worse marks, then by label."""
     object_class, key_id, label = row.key.identity
     return not row.sync.differs, min(rank(row.mark), rank(Mark.INFERRED)), label, object_class, key_id
@@ -467,7 +469,9 @@ def _sync_from_comparison(row: ComparedKey, names: Sequence[str], noun: str) -> 
     """Return a key's sync state from a comparison of the replicas `names`; `noun` is `HSM` or `token`."""
 
     def replicas_with(cell: Cell) -> str:
-        return listed([name for name, replica_cell in zip(names, row.cells, strict=True) if replica_cell is cell], 3)
+        return join_first_names(
+            [name for name, replica_cell in zip(names, row.cells, strict=True) if replica_cell is cell], 3
+        )
 
     if row.worst in _DIFFERENCES:
         brief, says = _DIFFERENCES[row.worst]
@@ -476,7 +480,7 @@ def _sync_from_comparison(row: ComparedKey, names: Sequence[str], noun: str) -> 
         )
     if unread := row.cells.count(Cell.UNREADABLE):
         says = f"Could not read {replicas_with(Cell.UNREADABLE)}"
-        return KeySync(Mark.UNREADABLE, f"unknown on {counted(unread, noun)}", says, f"Read from the other {noun}s")
+        return KeySync(Mark.UNREADABLE, f"unknown on {pluralize(unread, noun)}", says, f"Read from the other {noun}s")
     method = {Cell.PROVED: "Value verified", Cell.REPORTED: "Fingerprints compared"}.get(row.worst, "Metadata compared")
     return _present_everywhere(len(names), method, noun)
 

@@ -25,7 +25,7 @@ from hsmctl.base.settings.clusters import for_cluster
 from hsmctl.change.storage import Hold, HoldsUnread
 from hsmctl.cluster.parked import intended_size
 from hsmctl.host.rules.client_check import ClientFinding
-from hsmctl.status.rules.causes import during_repairs
+from hsmctl.status.rules.causes import adjust_for_repairs
 from hsmctl.status.rules.facts import Comparison, Facts
 from hsmctl.status.rules.own_check import is_overtaken, with_check, with_cluster
 from hsmctl.status.rules.problem import Problem, StatusSeverity, StatusTopic
@@ -45,7 +45,7 @@ class _Sources(NamedTuple):
     results: tuple[object, ...]
     """Large values that are only ever replaced as a whole, so they are compared by identity."""
 
-    def are(self, other: _Sources) -> bool:
+    def matches(self, other: _Sources) -> bool:
         return self.values == other.values and all(map(is_, self.results, other.results))
 
 
@@ -133,8 +133,8 @@ class KnownFacts:
         """
         cluster_id = status.cluster.cluster_id
         plans = [run.plan for run in fleet.unread_runs if run.plan.cluster_id == cluster_id]
-        problems = map(self.repairs.continue_list, status.problems)
-        return during_repairs(problems, now, plans, is_checking=cluster_id in fleet.step_checks)
+        problems = map(self.repairs.with_remaining_steps, status.problems)
+        return adjust_for_repairs(problems, now, plans, is_checking=cluster_id in fleet.step_checks)
 
     def _cluster_status(
         self, cluster: Cluster, fleet: FleetState, context: Context, now: datetime, running_ids: frozenset[str]
@@ -150,7 +150,7 @@ class KnownFacts:
             (status_facts, newer, hosts, check.coverage, check.judgement, check.error, check.at),
         )
         previous = self._judged.get(cluster.cluster_id)
-        if previous and previous[0].are(sources):
+        if previous and previous[0].matches(sources):
             return previous
         size = intended_size(for_cluster(context, cluster.cluster_id, cluster.name))
         facts = replace(with_cluster(status_facts or Facts(cluster=cluster, at=now), cluster), hold=hold, size=size)

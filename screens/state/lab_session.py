@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 
 from hsmctl.screens.state.context_session import ContextSession
 from hsmctl.screens.state.fleet_state import FleetState
-from hsmctl.screens.state.stopped_lab import LAB_STOPPED, is_lab_stopped, of_stopped_lab
+from hsmctl.screens.state.stopped_lab import LAB_STOPPED, is_lab_stopped, with_lab_stopped
 
 if TYPE_CHECKING:
     from hsmctl.screens.state.sync_check import CheckOptions
@@ -60,7 +60,7 @@ class LabSession(ContextSession):
     def _set_fleet(self, fleet: FleetState) -> None:
         if is_lab_stopped(self.connection):
             self._facts.forget()
-            self.fleet = of_stopped_lab(fleet)
+            self.fleet = with_lab_stopped(fleet)
             self._publish(self.fleet)
         elif fleet.status_error is LAB_STOPPED:
             self.invalidate()

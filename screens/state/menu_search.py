@@ -11,7 +11,7 @@ from collections.abc import Sequence
 from hsmctl.screens.state.command import Offer
 
 
-def matching(offers: Sequence[Offer], typed: str) -> list[Offer]:
+def matching_offers(offers: Sequence[Offer], typed: str) -> list[Offer]:
     """Return the entries that match the typed text, best first.
 
     An entry whose key was typed comes first. Any other matches if each typed word begins a word of its title, names or

@@ -54,7 +54,7 @@ class OtherContexts:
             flags = replace(flags, context=context, lab=False)
         if region:
             flags = replace(flags, region=region)
-        connection = self.command.connected(load(flags, self.command.environ))
+        connection = self.command.open_connection(load(flags, self.command.environ))
         if self.ask:
             connection.ask = self.ask
         return connection

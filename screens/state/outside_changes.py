@@ -59,4 +59,6 @@ def read_circumstances(connection: Connection, clusters: Sequence[Cluster], *, l
         observations = recall_if_readable(connection.history, cluster.cluster_id, now).observations
         probes.update((probe.client, probe.address, probe.verdict) for probe in past_probes(observations))
         looks[cluster.cluster_id] = {observation.position for observation in observations}
-    return Circumstances(frozenset(states), frozenset(connection.breaker.refused()), faults, frozenset(probes), looks)
+    return Circumstances(
+        frozenset(states), frozenset(connection.breaker.refused_logins()), faults, frozenset(probes), looks
+    )

@@ -14,7 +14,7 @@ if TYPE_CHECKING:
     from hsmctl.screens.state.command import UiCommand
 
     from hsmctl.app.form_fields import Field
-    from hsmctl.app.plan_secrets import Question
+    from hsmctl.app.plan_secrets import SecretQuestion
     from hsmctl.aws.cluster import Cluster
     from hsmctl.base.command import Command
     from hsmctl.base.settings import Context
@@ -36,7 +36,7 @@ class PlanOffer:
     plan: Plan
     without_clients: Plan | None = None
     """The same change without the update of the client hosts, if `plan` has one."""
-    questions: tuple[Question, ...] = ()
+    questions: tuple[SecretQuestion, ...] = ()
     """The secrets that the user must type before the plan can run."""
     fixes: Mapping[str, PlanFix] = field(default_factory=dict)
     """The UI commands that fix failed checks, by the text of each check's advice."""

@@ -14,10 +14,10 @@ from itertools import pairwise
 from hsmctl.screens.state.window_wording import WindowWording
 
 from hsmctl.app.form_fields import Field
-from hsmctl.base.command import Advice, Command, commands_in, joined, parts_of
+from hsmctl.base.command import Advice, Command, commands_in, join_text, parts_of
 from hsmctl.base.settings import Context
 from hsmctl.base.settings.hints import SET_PRICE
-from hsmctl.base.text_format import counted
+from hsmctl.base.text_format import pluralize
 from hsmctl.change.rules.plan import Plan, Precondition
 from hsmctl.change.rules.plan_checks import fold_checks
 from hsmctl.change.rules.plan_summary import summarize_plan
@@ -62,12 +62,12 @@ def _cost_text(plan: Plan, context: Context | None) -> str:
     changes = [HSM_CHANGES[step.action] for step in plan.steps if step.action in HSM_CHANGES]
     added = sum(changes)
     if added > 0:
-        cost = f"{counted(added, 'more HSM')}, billed by the hour"
+        cost = f"{pluralize(added, 'more HSM')}, billed by the hour"
         if context and context.price_per_hour is None:
             return cost + "; " + SET_PRICE
         return cost
     if added < 0:
-        return f"{counted(-added, 'HSM')} no longer billed"
+        return f"{pluralize(-added, 'HSM')} no longer billed"
     if changes and changes[0] > 0:
         return "1 more HSM, billed until the old one is deleted"
     return ""
@@ -96,7 +96,9 @@ class PlanWording:
         cost = _cost_text(plan, self.context)
         if commands_in(SET_PRICE)[0] not in self.settings:
             cost = cost.removesuffix("; " + SET_PRICE)
-        return replace(plan, title=self.named(plan.title), steps=steps, warnings=warnings, cost=self.text(cost))
+        return replace(
+            plan, title=self.with_cluster_name(plan.title), steps=steps, warnings=warnings, cost=self.text(cost)
+        )
 
     def check(self, check: Precondition) -> Precondition:
         """Return the check, reworded."""
@@ -107,7 +109,7 @@ class PlanWording:
 
     def text(self, text: str) -> str:
         """Return any sentence of the plan, reworded."""
-        return self._wording.reword(self.named(text))
+        return self._wording.reword(self.with_cluster_name(text))
 
     @property
     def _wording(self) -> WindowWording:
@@ -121,13 +123,13 @@ class PlanWording:
             cluster_id=self.cluster_id,
         )
 
-    def named(self, text: str) -> str:
+    def with_cluster_name(self, text: str) -> str:
         """Replace the cluster's id by its name, except in commands and paths, which need the id."""
         if not (self.cluster_id and self.cluster_name):
             return text
         if text.startswith(self.cluster_id):  # a name must not get a capital letter
             text = "cluster " + text
-        return joined("", map(self._part_with_cluster_name, parts_of(text)))
+        return join_text("", map(self._part_with_cluster_name, parts_of(text)))
 
     def _part_with_cluster_name(self, part: str) -> str:
         if isinstance(part, Advice):

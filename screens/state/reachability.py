@@ -16,13 +16,13 @@ from hsmctl.screens.state.mark_rank import rank
 
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.marks import Mark
-from hsmctl.base.text_format import age, counted
+from hsmctl.base.text_format import age, pluralize
 from hsmctl.host.rules.probe import ProbeResult
 from hsmctl.net.links import Histories
 from hsmctl.net.rules.finding import FindingCode, NetVerdict, PairResult
 from hsmctl.net.rules.links import Link, LinkState
 from hsmctl.net.rules.past_probe import PastProbe
-from hsmctl.net.rules.probe_verdict import Agreement, Combined, combine
+from hsmctl.net.rules.probe_verdict import Agreement, Combined, combine_verdicts
 from hsmctl.status.rules.facts import ClientReach
 
 Answer = ProbeResult | HsmctlError
@@ -36,7 +36,7 @@ _SENTENCES = {
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class ClientPaths:
+class PathsOfClient:
     """The paths of one client to all HSMs, for one port and IP version."""
 
     client: str
@@ -81,29 +81,29 @@ class Reachability:
         return tuple(dict.fromkeys(pair.hsm for pair in self.pairs))
 
     @property
-    def client_paths(self) -> Sequence[ClientPaths]:
+    def client_paths(self) -> Sequence[PathsOfClient]:
         """Return the paths by client, worst client first."""
         pairs_by_client: dict[tuple[str, int, int], dict[str, PairResult]] = {}
         for pair in self.pairs:
             pairs_by_client.setdefault((pair.client, pair.port, pair.family), {})[pair.hsm] = pair
         client_paths = [
-            ClientPaths(client=client, name=self.names.get(client, client), port=port, family=family, pairs=pairs)
+            PathsOfClient(client=client, name=self.names.get(client, client), port=port, family=family, pairs=pairs)
             for (client, port, family), pairs in pairs_by_client.items()
         ]
         return sorted(client_paths, key=self._client_sort_key)
 
-    def _client_sort_key(self, paths: ClientPaths) -> tuple[int, int, str]:
+    def _client_sort_key(self, paths: PathsOfClient) -> tuple[int, int, str]:
         return rank(self.mark(self.worst(paths))), -self.problem_count(paths), paths.name
 
-    def worst(self, paths: ClientPaths) -> PairResult:
+    def worst(self, paths: PathsOfClient) -> PairResult:
         """Return the path with the worst result."""
         return min(paths.pairs.values(), key=lambda pair: rank(self.mark(pair)))
 
-    def shown_path(self, paths: ClientPaths, hsm_id: str) -> PairResult:
+    def shown_path(self, paths: PathsOfClient, hsm_id: str) -> PairResult:
         """Return the path to the chosen HSM; the worst one if none is chosen."""
         return paths.pairs.get(hsm_id) or self.worst(paths)
 
-    def problem_count(self, paths: ClientPaths) -> int:
+    def problem_count(self, paths: PathsOfClient) -> int:
         """Count the HSMs to which this client's path is not known to be open."""
         return sum(self.mark(pair) not in (Mark.REPORTED, Mark.PROVED) for pair in paths.pairs.values())
 
@@ -134,16 +134,16 @@ class Reachability:
             return self.admissions[pair.client]
         return "", ""
 
-    def together(self, pair: PairResult) -> Combined | None:
+    def combined_result(self, pair: PairResult) -> Combined | None:
         """Combine AWS's configuration with the probe's result; None if there is no result."""
         answer = self.answer(pair)
         if isinstance(answer, ProbeResult):
-            return combine(pair.verdict.value, answer)
+            return combine_verdicts(pair.verdict.value, answer)
         return None
 
     def mark(self, pair: PairResult) -> Mark:
         """Return the symbol of a path: AWS's configuration, or "proved" if a probe confirms it."""
-        combined = self.together(pair)
+        combined = self.combined_result(pair)
         if combined and combined.agreement is not Agreement.STATIC_DECIDES:  # the probe got as far as the HSM
             return Mark.PROVED if combined.verdict is NetVerdict.REACHABLE else combined.verdict.mark
         if test := self.past_test(pair):
@@ -188,14 +188,14 @@ class Reachability:
         other_clients = {paths.name for paths in client_paths if self.problem_count(paths)} - {client_paths[0].name}
         others_note = ""
         if other_clients:
-            others_note = f" (and {counted(len(other_clients), 'more client')} with problems)"
+            others_note = f" (and {pluralize(len(other_clients), 'more client')} with problems)"
         return mark, _WORDS[mark], _SENTENCES[mark].format(client_paths[0].name, hsm_words) + others_note
 
     def summary(self, now: datetime) -> str:
         """Count the open paths, the tests and the failed requests."""
         open_count = sum(self.mark(pair) not in (Mark.BAD, Mark.UNREADABLE) for pair in self.pairs)
-        tested = [pair for pair in self.pairs if self.together(pair) or self.past_test(pair)]
-        text = f"{open_count} of {counted(len(self.pairs), 'path')}"
+        tested = [pair for pair in self.pairs if self.combined_result(pair) or self.past_test(pair)]
+        text = f"{open_count} of {pluralize(len(self.pairs), 'path')}"
         if tested:
             oldest = min((test.at for test in map(self.past_test, tested) if test), default=now)
             text += f" open; {len(tested)} tested {age(now, oldest)} ago."
@@ -203,9 +203,9 @@ class Reachability:
             text += " allowed by the AWS configuration; not tested."
         down_links = {link.name for links in self.links.values() for link in links if link.state is LinkState.DOWN}
         if down_links:
-            text += f" {counted(len(down_links), 'link')} down; d has details."
+            text += f" {pluralize(len(down_links), 'link')} down; d has details."
         if self.failed_requests:
-            text += f" {counted(self.failed_requests, 'request')} to AWS failed."
+            text += f" {pluralize(self.failed_requests, 'request')} to AWS failed."
         return text
 
     def with_answer(self, client: str, hsm: str, answer: Answer) -> Reachability:

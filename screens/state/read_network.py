@@ -47,7 +47,7 @@ def _analyze_paths(connection: Connection, cluster: Cluster, extra_clients: Sequ
     expected_clients = connection.use(ExpectedClients)
     entries = expected_clients.entries(cluster)
     names = {entry.source: entry.name for entry in entries if entry.source}
-    clients = tuple(map(checked_client, dict.fromkeys((*names, *extra_clients))))
+    clients = tuple(map(parse_typed_client, dict.fromkeys((*names, *extra_clients))))
     if not clients or not cluster.hsms:
         return Reachability()
     families = families_of(clients)
@@ -57,7 +57,8 @@ def _analyze_paths(connection: Connection, cluster: Cluster, extra_clients: Sequ
     links = client_links(inquiry, pairs)
     unadmitted_clients = {pair.client for pair in pairs if lacks_admission(pair)}
     admissions = {
-        client: expected_clients.admission(cluster, names[client]) for client in unadmitted_clients & names.keys()
+        client: expected_clients.admission_advice(cluster, names[client])
+        for client in unadmitted_clients & names.keys()
     }
     if connection.context.read_only:  # no plan can be applied, but the AWS command can be copied
         admissions = {client: (caution, "") for client, (caution, _) in admissions.items()}
@@ -72,7 +73,7 @@ def _analyze_paths(connection: Connection, cluster: Cluster, extra_clients: Sequ
     )
 
 
-def checked_client(word: str) -> Client:
+def parse_typed_client(word: str) -> Client:
     """Return the client that the text names.
 
     Raises:

@@ -22,13 +22,13 @@ from hsmctl.screens.state.sync_check import CheckOptions, SyncCheck
 
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import Conflict, Unreachable
-from hsmctl.base.time_limit import TimeLimit, limited_by
+from hsmctl.base.time_limit import TimeLimit, apply_limit
 from hsmctl.connection import Connection
 from hsmctl.state.rules.past_check import PastCheck
 from hsmctl.sync.checks import KnownTarget, Progress, SyncChecks
-from hsmctl.sync.rules.history import scope
+from hsmctl.sync.rules.history import history_scope
 from hsmctl.sync.rules.replicas.comparison import Report, compare
-from hsmctl.sync.rules.replicas.confirmation import differing_copies, standing
+from hsmctl.sync.rules.replicas.confirmation import differing_copies, mark_unconfirmed
 from hsmctl.sync.rules.result import EvidenceResult, SyncResult
 from hsmctl.token.rules.key import Identity
 from hsmctl.token.rules.replica import Reading, Replica
@@ -60,7 +60,7 @@ async def run_check(
         known_differences = _differences(before.report)
 
     def run(emit: Callable[[Progress | SyncResult], None]) -> None:
-        with limited_by(TimeLimit(typed=options.seconds)):
+        with apply_limit(TimeLimit(typed=options.seconds)):
             emit(connection.use(SyncChecks).check(KnownTarget(connection, cluster), options, emit))
 
     check = before
@@ -95,7 +95,7 @@ def _with_result(connection: Connection, check: SyncCheck, result: Report | Sync
     """
     now = connection.clock.now()
     if isinstance(result, Report):
-        return replace(check, judgement=summarize(result), past=past_checks(connection, scope(result)), at=now)
+        return replace(check, judgement=summarize(result), past=past_checks(connection, history_scope(result)), at=now)
     if isinstance(result, EvidenceResult):
         past = past_checks(connection, result.cluster.cluster_id)
         check = replace(check, coverage=result.report, not_read=result.not_read)
@@ -129,7 +129,7 @@ def _summarize_partial(readings: Sequence[Reading], known_differences: frozenset
         for identity, index in differing_copies(report)
         if (identity, names[index]) in known_differences
     }
-    return summarize(standing(report, seen_twice))
+    return summarize(mark_unconfirmed(report, seen_twice))
 
 
 def _differences(report: Report) -> frozenset[Difference]:

@@ -18,7 +18,7 @@ from hsmctl.change.rules.event import Event, OperationFinished, OperationStarted
 from hsmctl.change.rules.operation import Operation, StepState
 from hsmctl.change.rules.plan import Plan
 
-KEPT = 200
+MAX_MESSAGES = 200
 """Largest number of log lines kept for each operation."""
 
 
@@ -68,7 +68,7 @@ class RunningChange:
         """Return which step is running, and of how many."""
         return position_text(self.plan, max(self.done, self.number - 1))
 
-    def spent(self, number: int, now: datetime) -> timedelta | None:
+    def time_spent(self, number: int, now: datetime) -> timedelta | None:
         """Return the time that a step took, or has taken so far; None if it did not run here."""
         is_current = number == max(self.number, self.done + 1)
         if is_current and self.step_began:
@@ -86,7 +86,7 @@ class RunningChange:
         return StepState.PLANNED
 
 
-def of_journal(operation: Operation, now: datetime) -> RunningChange:
+def change_from_journal(operation: Operation, now: datetime) -> RunningChange:
     """Return an operation that another process is running, as far as the journal shows it."""
     done = len(operation.steps) - len(operation.left)
     return RunningChange(
@@ -127,4 +127,4 @@ def with_error(run: RunningChange, error: HsmctlError, now: datetime) -> Running
 def _with_message(run: RunningChange, text: str, now: datetime) -> RunningChange:
     if run.messages and run.messages[-1][1] == text:
         return run
-    return replace(run, messages=(*run.messages, (now, text))[-KEPT:])
+    return replace(run, messages=(*run.messages, (now, text))[-MAX_MESSAGES:])

@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Any
 
 from hsmctl.base.settings import Context
-from hsmctl.base.settings.editor import ConfigFile, editing
+from hsmctl.base.settings.editor import ConfigFile, edit_config
 from hsmctl.base.settings.loader import read
 from hsmctl.connection import Connection
 
@@ -35,7 +35,7 @@ def save_settings(connection: Connection, path: Path, change: Callable[[ConfigFi
     Raises HsmctlError if a value is invalid or the file cannot be written.
     """
     name = connection.context.name
-    with editing(path) as file:
+    with edit_config(path) as file:
         before = file.contexts()[name]
         change(file)
         after = file.contexts()[name]

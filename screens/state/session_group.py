@@ -211,9 +211,9 @@ class SessionGroup:
 
 
 def _unread_problem(error: HsmctlError, location: str) -> Problem:
-    from hsmctl.status.rules.region_problems import of_unread_region  # the first frame imports no rules
+    from hsmctl.status.rules.region_problems import unread_region_problem  # the first frame imports no rules
 
-    return of_unread_region(error, location)
+    return unread_region_problem(error, location)
 
 
 def context_name(session: ContextSession) -> str:

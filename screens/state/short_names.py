@@ -15,7 +15,7 @@ def state_word(state: str) -> str:
     return state.upper().replace("_IN_PROGRESS", "…")
 
 
-def listed(names: Sequence[str], most: int) -> str:
+def join_first_names(names: Sequence[str], most: int) -> str:
     """Join the first `most` names, and say how many more there are."""
     shown = ", ".join(names[:most])
     if len(names) > most:

@@ -33,14 +33,14 @@ def read_status(connection: Connection) -> tuple[ClusterStatus, ...]:
 
     context = connection.context
     asks_host = context.conveniences.free_reads and bool(context.clients)
-    return connection.use(StatusChecks).look(StatusOptions(host=asks_host))
+    return connection.use(StatusChecks).read_statuses(StatusOptions(host=asks_host))
 
 
 def read_metrics(connection: Connection, statuses: Sequence[ClusterStatus]) -> tuple[ClusterStatus, ...]:
     """Read the metrics of these clusters again, and keep their networks and backups."""
     from hsmctl.status.status import StatusChecks
 
-    return connection.use(StatusChecks).look_again(statuses)
+    return connection.use(StatusChecks).refresh_statuses(statuses)
 
 
 def check_hosts(connection: Connection, cluster: Cluster) -> HostChecks:
@@ -84,10 +84,10 @@ def _runs_in_other_local_process(connection: Connection, operation: Operation) -
 
 def read_unfinished_work(connection: Connection) -> tuple[UnfinishedWork, ...]:
     """Read the interrupted operations, and the resources that restore tests have left behind."""
-    from hsmctl.status.rules.unfinished import of_interrupted
+    from hsmctl.status.rules.unfinished import interrupted_work
     from hsmctl.status.unfinished import UnfinishedWorkFinder
 
     finder = connection.use(UnfinishedWorkFinder)
     if has_only_tokens(connection.context):  # the journal also has the work of other contexts, which needs AWS
-        return tuple(of_interrupted(operation) for operation in finder.interrupted() if not operation.plan.account)
+        return tuple(interrupted_work(operation) for operation in finder.interrupted() if not operation.plan.account)
     return finder.read(seconds_left())

@@ -25,7 +25,7 @@ def is_lab_stopped(connection: Connection) -> bool:
     return connection.use(LabProgram).is_stopped()
 
 
-def of_stopped_lab(fleet: FleetState) -> FleetState:
+def with_lab_stopped(fleet: FleetState) -> FleetState:
     """Return the snapshot for a stopped lab: the last known clusters, without their problems and checks."""
     return fleet._replace(
         error=LAB_STOPPED,

@@ -58,6 +58,6 @@ class TokenReader:
 
 def _describe_token(connection: Connection, name: str) -> TokenFacts:
     replicas = [connection.token(name)]
-    return connection.token_opener.look(
+    return connection.token_opener.read(
         replicas, seconds_left(), lambda _, token: token.objects.describe(only_to_show=True)
     )

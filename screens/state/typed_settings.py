@@ -19,7 +19,7 @@ from hsmctl.app.form_fields import FieldValues, Form, FormAnswer, command_line, 
 from hsmctl.base.command import commands_in
 from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.base.settings import Context, Settings
-from hsmctl.base.settings.editor import editing
+from hsmctl.base.settings.editor import edit_config
 from hsmctl.base.settings.entries import ClusterEntry
 from hsmctl.base.settings.loader import context_from, read
 from hsmctl.base.settings.typed import typed_settings
@@ -148,13 +148,13 @@ class TypedSettings:
             return
         context = self._connection.context
         if self._host:
-            with editing(self._path) as file:
+            with edit_config(self._path) as file:
                 file.set(context.name, typed_settings({"clients": [self._host]}))
             self._saved = replace(self._saved, context=replace(self._saved.context, clients=context.clients))
         for name, table in self._tables.items():
             in_file = read(self._path).get(context.name)
             if in_file and {client.name for client in in_file.clients}.issuperset(table.get("clients", ())):
-                with editing(self._path) as file:
+                with edit_config(self._path) as file:
                     file.set(context.name, typed_settings({"cluster": {name: table}}))
         self._saved = None
 

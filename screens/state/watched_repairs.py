@@ -34,7 +34,7 @@ class WatchedRepairs:
         self._open: dict[str, _OpenRepair] = {}
         self._repairs_awaiting_release: dict[str, Repair] = {}
 
-    def continue_list(self, problem: Problem) -> Problem:
+    def with_remaining_steps(self, problem: Problem) -> Problem:
         """Return the problem; if it is a hold that remains from a repair, attach that repair's steps."""
         if problem.cause is Cause.HELD and (repair := self._repairs_awaiting_release.get(problem.identity.cluster)):
             return replace(problem, remedy=replace(problem.remedy, repair=repair))

@@ -27,7 +27,7 @@ from hsmctl.base.command import (
     OptionAdvice,
     OptionValue,
     for_cluster,
-    joined,
+    join_text,
     option_values,
     parts_of,
     waive,
@@ -91,7 +91,7 @@ class WindowWording:
         hint = error_hint(error)
         if not isinstance(error, TimedOut):
             hint = self.reword(hint, is_advice=True)
-        return joined(" · ", (self.reword(str(error)), hint))
+        return join_text(" · ", (self.reword(str(error)), hint))
 
     def missing_fields(self, advice: Iterable[str]) -> list[Field]:
         """Return the fields that these texts name and the form lacks. The cluster of a form cannot be changed."""
@@ -178,14 +178,14 @@ class WindowWording:
         if _PLACEHOLDER.fullmatch(word) and word not in field.choices:
             word = ""
         if verb in ("omit", "leave out"):
-            return joined(" ", ("clear", _quoted_label(field), word))
+            return join_text(" ", ("clear", _quoted_label(field), word))
         preceding_text = match.string[: match.start()]
         begins_advice = is_advice and (not preceding_text or preceding_text.endswith((", or ", "; or ", ": ")))
         if not (verb or begins_advice):
-            return joined(" ", (_quoted_label(field), word))
+            return join_text(" ", (_quoted_label(field), word))
         if word in field.choices or (word and not word.isalpha()):
             return f"set {_quoted_label(field)} to {word}"
-        return joined(" ", (_instruction(field), word))
+        return join_text(" ", (_instruction(field), word))
 
 
 def with_fields_named(form: Form, options: Sequence[Field]) -> Form:

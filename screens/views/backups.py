@@ -22,12 +22,12 @@ from hsmctl.screens.state.cluster_verdict import problem_verdict
 from hsmctl.screens.state.command import ArgumentKind, UiCommand, form_command, report_command
 from hsmctl.screens.state.command_list import CHECK, FILTER
 from hsmctl.screens.state.context_session import ContextSession
-from hsmctl.screens.state.short_names import listed
+from hsmctl.screens.state.short_names import join_first_names
 from hsmctl.screens.views.initialization.screen import UP
 from hsmctl.screens.widgets.banner import verdict_lines
 from hsmctl.screens.widgets.column import TableColumn
 from hsmctl.screens.widgets.detail import Detail, heading
-from hsmctl.screens.widgets.facts import marked, muted_lines, section
+from hsmctl.screens.widgets.facts import muted_lines, section, status_line
 from hsmctl.screens.widgets.glyph import SPACE, Spans, TextRole, keycap, sign
 from hsmctl.screens.widgets.panel import Panel
 from hsmctl.screens.widgets.table import Table
@@ -99,7 +99,12 @@ class BackupsScreen(ClusterBaseScreen):
         self.backups: Table[Backup] = Table(self._columns(), lambda backup: backup.backup_id, id="backups")
         self.backups.lists_targets = True
         self.own = OwnData(
-            self, "the backups", self._ask, show=self._show_backups, judge=self._verdict, empty=_NO_BACKUP_LINES
+            self,
+            "the backups",
+            self._read_backups,
+            show=self._show_backups,
+            judge=self._verdict,
+            empty=_NO_BACKUP_LINES,
         )
         super().__init__(session, cluster, self.backups)
 
@@ -151,7 +156,7 @@ class BackupsScreen(ClusterBaseScreen):
         super().action_refresh()
         self.hsmctl_app.look(afresh=True)
 
-    async def _ask(self) -> Sequence[Backup]:
+    async def _read_backups(self) -> Sequence[Backup]:
         """Read the cluster's restore tests from the journal, then return its backups from AWS."""
         drills = await call(lambda: past_drills(self.session.connection.journal.summary().records))
         self._drills = [drill for drill in drills if drill.cluster_id == self.cluster.cluster_id]
@@ -192,9 +197,9 @@ class BackupsScreen(ClusterBaseScreen):
         return values
 
     def _verdict(self, _: Sequence[Backup], width: int) -> list[Spans]:
-        return [*self._newest(width), marked((self._newest_copy(), self._last_drill()))]
+        return [*self._backup_verdict_lines(width), status_line((self._copy_status(), self._drill_status()))]
 
-    def _newest_copy(self) -> tuple[Mark, str]:
+    def _copy_status(self) -> tuple[Mark, str]:
         """Return a mark and a phrase for the newest READY copy in another region."""
         if self._copies is None:
             return Mark.PENDING, "Looking for copies"
@@ -208,10 +213,10 @@ class BackupsScreen(ClusterBaseScreen):
             mark = Mark.REPORTED if now - created <= OLDEST_COPY else Mark.ATTENTION
             return mark, f"Copy in {region}, {age(now, created)} old"
         if self._copies.unread:
-            return Mark.UNREADABLE, f"Copies unknown in {listed(list(self._copies.unread), 1)}"
+            return Mark.UNREADABLE, f"Copies unknown in {join_first_names(list(self._copies.unread), 1)}"
         return Mark.ATTENTION, "No copy in another region"
 
-    def _last_drill(self) -> tuple[Mark, str]:
+    def _drill_status(self) -> tuple[Mark, str]:
         """Return a mark and a phrase for the restore tests. An unresolved failure outweighs a pass."""
         now = self.session.connection.clock.now()
         failed = unresolved_failure(self.cluster.cluster_id, self._drills)
@@ -232,12 +237,12 @@ class BackupsScreen(ClusterBaseScreen):
         backup_ids = {backup.backup_id, *(copy.backup_id for copy in self._copies_of(backup))}
         return [drill for drill in self._drills if drill.backup_id in backup_ids]
 
-    def _newest(self, width: int) -> list[Spans]:
+    def _backup_verdict_lines(self, width: int) -> list[Spans]:
         """Return the banner with the status check's result for the backups, and the retention."""
         status = self.fleet.statuses.get(self.cluster.cluster_id)
         finding = None
         if status:
-            finding = status.on(StatusTopic.BACKUP)
+            finding = status.worst_finding(StatusTopic.BACKUP)
         retention = ""
         if self.cluster.backup_retention_days:
             retention = f"Kept for {self.cluster.backup_retention_days} days"
@@ -251,7 +256,7 @@ class BackupsScreen(ClusterBaseScreen):
             return verdict_lines(Mark.UNPROVEN, "not due", "CloudHSM makes no backups in this state", width, retention)
         return verdict_lines(Mark.PENDING, "checking", "Reading the backups", width)
 
-    def _expires(self, backup: Backup) -> str:
+    def _expiry_text(self, backup: Backup) -> str:
         """Return the date on which AWS deletes a backup, "never", or an empty string if unknown."""
         days = self.cluster.backup_retention_days
         if backup.never_expires:
@@ -273,7 +278,7 @@ class BackupsScreen(ClusterBaseScreen):
         facts = (
             ("State", backup.state.replace("_", " ")),
             ("Created", instant(backup.created)),
-            (expiry_label, self._expires(backup)),
+            (expiry_label, self._expiry_text(backup)),
             ("HSM type", f"{backup.hsm_type} {backup.mode}".strip()),
             ("Copied from", f"{backup.source_backup} {backup.source_region}".strip()),
             ("Copied", copied_at),
@@ -284,7 +289,7 @@ class BackupsScreen(ClusterBaseScreen):
             (_region(copy), f"{copy.backup_id} {copy.state.replace('_', ' ')}") for copy in self._copies_of(backup)
         ]
         if self._copies and self._copies.unread:
-            copies.append(("Not read", listed(list(self._copies.unread), 3)))
+            copies.append(("Not read", join_first_names(list(self._copies.unread), 3)))
         drills = [(f"{drill.at:%Y-%m-%d}", f"{_result(drill)}: {drill.says}") for drill in self._drills_of(backup)]
         lines = [*section("Backup", facts, width)]
         if copy_lines := section("Copies in other regions", copies, width):
@@ -328,7 +333,7 @@ class BackupsScreen(ClusterBaseScreen):
             ),
             TableColumn(heading=("AGE",), text=age_text, sort_key=creation_time, width=6, align_right=True),
             TableColumn(heading=("STATE",), text=lambda backup: backup.state.replace("_", " "), width=5, grows=True),
-            TableColumn(heading=("EXPIRES",), text=self._expires, role=TextRole.MUTED, width=10),
+            TableColumn(heading=("EXPIRES",), text=self._expiry_text, role=TextRole.MUTED, width=10),
             TableColumn(heading=("COPIES",), text=copy_regions, width=9, grows=True),
             TableColumn(heading=("TEST",), text=test_result, width=6),
         )

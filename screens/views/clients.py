@@ -24,8 +24,8 @@ from hsmctl.screens.state.client_rows import (
     ClusterCheck,
     HostReading,
     clients_verdict,
+    clusters_assigned_to,
     finding_words,
-    given_clusters,
     path_problems,
     read_host,
     read_probes,
@@ -119,7 +119,7 @@ class ClientsScreen(BaseScreen):
         self._readings: RowData[HostReading] = RowData(self)
         self._probes: Mapping[str, Sequence[PastProbe]] = {}
         self._testing: set[str] = set()
-        self._turns = Semaphore(_MAX_PARALLEL_HOSTS)
+        self._host_slots = Semaphore(_MAX_PARALLEL_HOSTS)
         self.hosts: Table[ClientRow] = Table(self._columns(), lambda row: row.name, id="clients", empty=_NO_HOST)
         super().__init__(session, self.hosts)
 
@@ -171,7 +171,7 @@ class ClientsScreen(BaseScreen):
 
     def reload(self) -> None:
         """Check all hosts again; AWS is asked once for all of them."""
-        self._read([row.name for row in self._rows() if row.is_readable])
+        self._start_host_checks([row.name for row in self._rows() if row.is_readable])
         self.show()
 
     def forget(self) -> None:
@@ -182,11 +182,11 @@ class ClientsScreen(BaseScreen):
         """Move the cursor to the named host as soon as the table lists it."""
         self.hosts.select_when_listed(name)
 
-    def _read(self, hosts: Sequence[str]) -> None:
+    def _start_host_checks(self, hosts: Sequence[str]) -> None:
         """Start a background check of each host. The checks share one cache of AWS's answers."""
         connection = self.session.connection.for_one_reading()
         for host in hosts:
-            self._readings.read(host, partial(self._check, connection, host))
+            self._readings.read(host, partial(self._check_host, connection, host))
 
     def why_unfit(self, command: UiCommand) -> str:
         """Return why a command does not apply to the selected client, or an empty string if it does.
@@ -202,7 +202,7 @@ class ClientsScreen(BaseScreen):
         """Show the results so far, and start checking the hosts that have no result yet."""
         unread = (row.name for row in self._rows() if row.is_readable and row.outcome is None)
         if new_hosts := [host for host in unread if host not in self._readings.awaited]:
-            self._read(new_hosts)
+            self._start_host_checks(new_hosts)
         rows = sorted(self._rows(), key=lambda row: min(rank(row.mark), rank(Mark.PENDING)))
         self.hosts.show(rows)
         note = ""
@@ -240,7 +240,7 @@ class ClientsScreen(BaseScreen):
         elif not any(cluster.active_hsms for cluster in row.clusters):
             self.warn(f"{row.name} has no cluster with an ACTIVE HSM to test")
         elif row.name not in self._testing:
-            self._test(row)
+            self._test_connections(row)
 
     async def action_shell(self, name: str = "") -> None:
         """Open a shell on the selected host."""
@@ -290,7 +290,7 @@ class ClientsScreen(BaseScreen):
         """Yield a row for each client in the settings, with its check result, probes and problems."""
         connection = self.session.connection
         for entry in connection.context.clients:
-            assigned_clusters = given_clusters(connection, self.fleet.clusters or (), entry.name)
+            assigned_clusters = clusters_assigned_to(connection, self.fleet.clusters or (), entry.name)
             row = ClientRow(entry, assigned_clusters, self._readings.outcomes.get(entry.name))
             stored_probes = (probe for cluster in row.clusters for probe in self._probes.get(cluster.cluster_id, ()))
             problems = [problem for cluster in row.clusters for problem in problems_of(cluster, self.fleet)]
@@ -301,29 +301,29 @@ class ClientsScreen(BaseScreen):
                 known=KnownProblems(problems, bool(self.fleet.old_statuses)),
             )
 
-    async def _check(self, connection: Connection, host: str) -> HostReading:
+    async def _check_host(self, connection: Connection, host: str) -> HostReading:
         """Check one host, and pass its findings on to the session, so that other screens show them too."""
         changes = self.session.changes
-        async with self._turns:
+        async with self._host_slots:
             reading = await call(partial(read_host, connection, host))
         for check in reading.checks:
             await self.session.share_hosts(check.cluster, changes, {host: Ok(tuple(check.findings))})
-        await self._take_probes()
+        await self._load_stored_probes()
         return reading
 
     @work(group="probes", exclusive=True)
     async def _read_probes(self) -> None:
-        await self._take_probes()
+        await self._load_stored_probes()
         self.show()
 
-    async def _take_probes(self) -> None:
+    async def _load_stored_probes(self) -> None:
         try:
             self._probes = await call(partial(read_probes, self.session.connection, self.fleet.clusters or ()))
         except HsmctlError as error:
             self.warn(error_text(error))
 
     @work(group="test")
-    async def _test(self, row: ClientRow) -> None:
+    async def _test_connections(self, row: ClientRow) -> None:
         """Probe the HSMs of each of the host's clusters, and show the stored results."""
         self._testing.add(row.name)
         self.hosts.redraw()
@@ -335,7 +335,7 @@ class ClientsScreen(BaseScreen):
             self.warn(error_text(error))
         finally:
             self._testing.discard(row.name)
-        await self._take_probes()
+        await self._load_stored_probes()
         self.update_data(self.fleet)
 
     def _test_cell(self, row: ClientRow) -> Spans:

@@ -30,7 +30,7 @@ from hsmctl.app.form_fields import FieldValues, Form
 from hsmctl.base.findings import FindingLevel
 from hsmctl.base.fix import NO_FIX, Fix
 from hsmctl.base.marks import Mark
-from hsmctl.base.text_format import counted
+from hsmctl.base.text_format import pluralize
 from hsmctl.base.time_limit import seconds_left
 from hsmctl.integration.checks import IntegrationChecks
 from hsmctl.integration.rules.finding import CheckedIntegration, summary, worst
@@ -107,7 +107,7 @@ class IntegrationScreen(BaseScreen):
         self.own = OwnData(
             self,
             "the client hosts",
-            self._ask,
+            self._check_integrations,
             show=self.integrations.show,
             judge=_verdict,
             empty=_NO_INTEGRATION_LINES,
@@ -136,7 +136,7 @@ class IntegrationScreen(BaseScreen):
         if checked := self.integrations.current:
             for finding in checked.worst_first:
                 if finding.fix:
-                    return Fix.of_hint(finding.fix)
+                    return Fix.from_hint(finding.fix)
         return NO_FIX
 
     def form_values(self, form: Form) -> FieldValues | None:
@@ -146,7 +146,7 @@ class IntegrationScreen(BaseScreen):
             return {"name": (checked.name,), "host": (checked.host,)}
         return {}
 
-    async def _ask(self) -> Sequence[CheckedIntegration]:
+    async def _check_integrations(self) -> Sequence[CheckedIntegration]:
         connection = self.session.connection
         checked = await call(lambda: connection.use(IntegrationChecks).check(seconds=seconds_left()))
         return sorted(checked, key=_severity_rank)
@@ -187,7 +187,7 @@ def _verdict(checked: Sequence[CheckedIntegration], width: int) -> list[Spans]:
     level = worst(checked[0].findings)
     not_passed = sum(worst(integration.findings) is not FindingLevel.OK for integration in checked)
     word = dict(zip(FindingLevel, ("failed", "unknown", "warning", "passed"), strict=True))[level]
-    total = counted(len(checked), "integration")
+    total = pluralize(len(checked), "integration")
     if not_passed:
         says = f"{not_passed} of {total} did not pass"
     else:

@@ -35,7 +35,7 @@ from hsmctl.aws.key_store import KEY_STORE_ERRORS, KeyStore, KeyStoreState
 from hsmctl.base.evidence import Ok
 from hsmctl.base.fix import NO_FIX, Fix
 from hsmctl.base.marks import Mark
-from hsmctl.base.text_format import counted, instant
+from hsmctl.base.text_format import instant, pluralize
 from hsmctl.kms.key_reading import KmsKeyReader
 from hsmctl.kms.rules.key import KmsKey
 from hsmctl.kms.rules.key_list import KmsKeyEntry, KmsKeyList
@@ -112,8 +112,8 @@ def _key_line(entry: KmsKeyEntry, key: KmsKey) -> KmsLine:
         "ARN": key.arn,
     }
     kind = "key" if entry.store else "imported"
-    if entry.ends:
-        note = f"ends {entry.ends}"
+    if entry.deletion_date:
+        note = f"ends {entry.deletion_date}"
     else:
         note = entry.problem or key.description
     return KmsLine(
@@ -209,7 +209,14 @@ class KmsScreen(BaseScreen):
     def __init__(self, session: ContextSession) -> None:
         self._stores: Sequence[KeyStore] = ()
         self.lines: Table[KmsLine] = Table(COLUMNS, lambda line: line.identity, id="kms")
-        self.own = OwnData(self, "KMS", self._ask, show=self._fill, judge=self._verdict, empty=_NO_KEY_STORE_LINES)
+        self.own = OwnData(
+            self,
+            "KMS",
+            self._read_stores_and_keys,
+            show=self._show_rows,
+            judge=self._verdict,
+            empty=_NO_KEY_STORE_LINES,
+        )
         super().__init__(session, self.lines)
 
     @property
@@ -227,7 +234,7 @@ class KmsScreen(BaseScreen):
         """Return the fix of the selected key store or key."""
         line = self.lines.current
         if line:
-            return Fix.of_hint(line.fix)
+            return Fix.from_hint(line.fix)
         return NO_FIX
 
     def form_values(self, form: Form) -> FieldValues | None:
@@ -243,7 +250,7 @@ class KmsScreen(BaseScreen):
         values = self.form_values(form) or {}
         return [((f"  {values[name][0]}", TextRole.STRONG),) for name in ("store", "kms_key") if name in values]
 
-    async def _ask(self) -> KmsKeyList:
+    async def _read_stores_and_keys(self) -> KmsKeyList:
         """Read and show the key stores, then return the keys, which take longer and need more permissions.
 
         The stores are also shared with the other screens. The epoch, a counter of changes, lets the session drop them
@@ -254,21 +261,21 @@ class KmsScreen(BaseScreen):
         self._stores = await call(lambda: connection.key_stores.all())
         for cluster in self.session.fleet.clusters or ():
             self.session.share(cluster, epoch, stores=Ok(self._stores))
-        self._fill(self.own.value)
+        self._show_rows(self.own.value)
         return await call(lambda: connection.use(KmsKeyReader).list(self._stores, imported=True))
 
-    def _fill(self, keys: KmsKeyList | None) -> None:
+    def _show_rows(self, keys: KmsKeyList | None) -> None:
         entries = keys.entries if keys else ()
         self.lines.show(list(kms_lines(self._stores, entries)))
 
     def _verdict(self, keys: KmsKeyList, width: int) -> Iterator[Spans]:
         """Yield the banner: the numbers of stores, keys and problems, and what could not be read."""
         problem_marks = [line.mark for line in self.lines.rows.items if line.mark in (Mark.BAD, Mark.ATTENTION)]
-        counts = f"{counted(len(self._stores), 'key store')}, {counted(len(keys.entries), 'KMS key')}"
+        counts = f"{pluralize(len(self._stores), 'key store')}, {pluralize(len(keys.entries), 'KMS key')}"
         if problem_marks:
             word = "failed" if Mark.BAD in problem_marks else "warning"
             yield from verdict_lines(
-                min(problem_marks, key=rank), word, f"{counted(len(problem_marks), 'problem')} in {counts}", width
+                min(problem_marks, key=rank), word, f"{pluralize(len(problem_marks), 'problem')} in {counts}", width
             )
         elif keys.unknown:
             yield from verdict_lines(Mark.UNREADABLE, "incomplete", counts, width)

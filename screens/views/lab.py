@@ -41,7 +41,7 @@ from hsmctl.app.form_fields import FieldValues, Form
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import HsmctlError, UsageError
 from hsmctl.base.marks import Mark
-from hsmctl.base.text_format import age, counted
+from hsmctl.base.text_format import age, pluralize
 from hsmctl.lab_client.io.lab_program import LabProgram
 from hsmctl.lab_client.lab import LabRunner
 from hsmctl.lab_client.values import LabFault, LabFaultKind, LabNode, LabStatus
@@ -246,7 +246,7 @@ class LabScreen(BaseScreen):
         """Messages of the running scenario."""
         self._kinds = Detail()
         self.nodes: Table[LabNode] = Table(self._columns(), lambda node: node.hsm_id, id="nodes")
-        self.own = OwnData(self, "the lab", self._ask, show=self._show, judge=_verdict)
+        self.own = OwnData(self, "the lab", self._read_lab, show=self._show_lab_state, judge=_verdict)
         super().__init__(session, self.nodes)
 
     @property
@@ -329,7 +329,7 @@ class LabScreen(BaseScreen):
             target = None
             if targets:
                 target = targets[0]
-            fault = self._fault(kind, target)
+            fault = self._build_fault(kind, target)
             self._run_in_lab(lambda: f"injected {self.session.connection.use(LabProgram).inject(fault, None).name}")
 
     async def action_clear(self, fault_id: str = "") -> None:
@@ -339,7 +339,7 @@ class LabScreen(BaseScreen):
             return
         only_id = None if fault_id == "all" else fault_id
         self._run_in_lab(
-            lambda: f"cleared {counted(len(self.session.connection.use(LabProgram).clear(only_id)), 'fault')}"
+            lambda: f"cleared {pluralize(len(self.session.connection.use(LabProgram).clear(only_id)), 'fault')}"
         )
 
     async def action_play(self, name: str = "") -> None:
@@ -371,7 +371,7 @@ class LabScreen(BaseScreen):
         except HsmctlError as error:
             app.notify(error_text(error), severity="warning", markup=False)
 
-    async def _ask(self) -> LabState:
+    async def _read_lab(self) -> LabState:
         """Read the lab. The kinds of faults and the scenarios never change, so they are read once."""
         lab = self.session.connection.use(LabRunner)
         if previous := self.own.value:
@@ -393,7 +393,7 @@ class LabScreen(BaseScreen):
             raise UsageError(f"scenario {name}", f"it does not exist; known: {', '.join(scripts)}", ":play NAME")
         yield from lab.scenarios().play(parse(scripts[name]))
 
-    def _fault(self, kind: LabFaultKind, target: str | None) -> LabFault:
+    def _build_fault(self, kind: LabFaultKind, target: str | None) -> LabFault:
         """Build a fault for the selected HSM. `target` is the key, user or region, if this kind takes one."""
         node = self.nodes.current
         hsm_id = node.hsm_id if node and "hsm" in kind.takes else None
@@ -406,7 +406,7 @@ class LabScreen(BaseScreen):
             region=targets.get("region"),
         )
 
-    def _show(self, lab_state: LabState) -> None:
+    def _show_lab_state(self, lab_state: LabState) -> None:
         empty_text = _NO_HSM_LINES if lab_state.status.running else _NO_LAB_LINES
         self.nodes.set_empty_text(empty_text)
         self.nodes.show(
@@ -460,10 +460,10 @@ def _verdict(lab_state: LabState, width: int) -> list[Spans]:
     status = lab_state.status
     if not status.running:
         return verdict_lines(Mark.UNPROVEN, "stopped", "The lab is not running", width)
-    says = f"{sum(node.state == 'running' for node in status.nodes)} of {counted(len(status.nodes), 'HSM')} running"
+    says = f"{sum(node.state == 'running' for node in status.nodes)} of {pluralize(len(status.nodes), 'HSM')} running"
     if lab_state.faults:
         return verdict_lines(
-            Mark.ATTENTION, "faults", f"{counted(len(lab_state.faults), 'fault')} injected, {says}", width
+            Mark.ATTENTION, "faults", f"{pluralize(len(lab_state.faults), 'fault')} injected, {says}", width
         )
     mark = min(map(node_mark, status.nodes), key=rank, default=Mark.REPORTED)
     word = "failed" if mark is Mark.BAD else "running"

@@ -32,7 +32,7 @@ from textual.geometry import Size
 
 from hsmctl.base.marks import Mark
 from hsmctl.base.pem import from_hex
-from hsmctl.base.text_format import age, counted, instant
+from hsmctl.base.text_format import age, instant, pluralize
 from hsmctl.token.rules.key import text
 
 _HIDDEN_FIELDS = ("v", "kind", "at", "previous", "caller", "os_user", "sudo_user", "source", "pid", "operation", "plan")
@@ -130,11 +130,16 @@ class LogScreen(BaseScreen):
     """Reads the journal in the background, and fills the table and the banner with its records."""
 
     def __init__(self, session: ContextSession) -> None:
-        self._failed = 0
+        self._failure_count = 0
         self._page: JournalPage | None = None
         self.records: Table[Record] = Table(self._columns(), lambda record: record.number, id="log")
         self.own = OwnData(
-            self, "the journal", self._ask, show=self._show_records, judge=self._verdict, empty=_EMPTY_JOURNAL_LINES
+            self,
+            "the journal",
+            self._read_records,
+            show=self._show_records,
+            judge=self._verdict,
+            empty=_EMPTY_JOURNAL_LINES,
         )
         super().__init__(session, self.records)
 
@@ -160,23 +165,25 @@ class LogScreen(BaseScreen):
         else:
             self.action_describe()
 
-    async def _ask(self) -> Sequence[Record]:
+    async def _read_records(self) -> Sequence[Record]:
         page = await call(lambda: read_page(self.session.connection.journal, self._page))
         self._page = page
-        return await call(lambda: _records(page.records, page.left_out + 1)[::-1])
+        return await call(lambda: _link_records(page.records, page.left_out + 1)[::-1])
 
     def _show_records(self, records: Sequence[Record]) -> None:
-        self._failed = sum(record.mark is Mark.BAD for record in records)
+        self._failure_count = sum(record.mark is Mark.BAD for record in records)
         self.records.shows_newest = True
         self.records.show(records)
 
     def _verdict(self, records: Sequence[Record], width: int) -> list[Spans]:
-        says = counted(len(records), "record")
+        says = pluralize(len(records), "record")
         if self._page and self._page.left_out:
             says = f"The last {len(records):,} of {self._page.summary.record_count:,} records"
         note = ":verify_journal checks their hashes"
-        if self._failed:
-            return verdict_lines(Mark.ATTENTION, "failures", f"{says}, {self._failed:,} about a failure", width, note)
+        if self._failure_count:
+            return verdict_lines(
+                Mark.ATTENTION, "failures", f"{says}, {self._failure_count:,} about a failure", width, note
+            )
         return verdict_lines(Mark.REPORTED, "no failures", says, width, note)
 
     def describe(self, width: int) -> Description | None:
@@ -223,7 +230,7 @@ class LogScreen(BaseScreen):
         )
 
 
-def _records(lines: Iterable[Mapping[str, Any]], first_number: int = 1) -> list[Record]:
+def _link_records(lines: Iterable[Mapping[str, Any]], first_number: int = 1) -> list[Record]:
     """Number the journal's lines, decode hexadecimal labels, and link each line to the start of its operation."""
     first_records: dict[str, Mapping[str, Any]] = {}
     records = []

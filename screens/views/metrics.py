@@ -28,7 +28,7 @@ from hsmctl.screens.widgets.table import Table
 from textual.geometry import Size
 
 from hsmctl.base.marks import Mark
-from hsmctl.base.text_format import counted
+from hsmctl.base.text_format import pluralize
 from hsmctl.status.rules.alerts import FINDING_ALERTS, FindingAlert
 from hsmctl.status.rules.problem import Problem, StatusSeverity
 
@@ -69,7 +69,7 @@ class AlertCondition:
     def state(self) -> str:
         """Return the text of the CONDITION column: the number of findings, "unknown" or "not met"."""
         if self.met:
-            return counted(len(self.met), "finding")
+            return pluralize(len(self.met), "finding")
         if self.unknown:
             return "unknown"
         return "not met"
@@ -128,13 +128,15 @@ class MetricsScreen(BaseScreen):
         firing_count = sum(bool(condition.met) for condition in alerts)
         unknown_count = sum(condition.unknown and not condition.met for condition in alerts)
         if firing_count:
-            says = f"The conditions of {firing_count} of {counted(len(alerts), 'alert')} are met"
+            says = f"The conditions of {firing_count} of {pluralize(len(alerts), 'alert')} are met"
             return verdict_lines(alerts[0].mark, "would fire", says, room.width)
         if unknown_count:
             return verdict_lines(
-                Mark.UNREADABLE, "unknown", f"{counted(unknown_count, 'alert')} cannot be judged", room.width
+                Mark.UNREADABLE, "unknown", f"{pluralize(unknown_count, 'alert')} cannot be judged", room.width
             )
-        return verdict_lines(Mark.REPORTED, "quiet", f"None of {counted(len(alerts), 'alert')} would fire", room.width)
+        return verdict_lines(
+            Mark.REPORTED, "quiet", f"None of {pluralize(len(alerts), 'alert')} would fire", room.width
+        )
 
     def _detail(self, room: Size) -> list[Spans]:
         condition = self.alerts.current

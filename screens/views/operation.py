@@ -16,7 +16,7 @@ from typing import ClassVar
 from hsmctl.screens.frame.base_screen import BaseScreen
 from hsmctl.screens.frame.data_screen import Description
 from hsmctl.screens.frame.plan_change import confirm_and_resume
-from hsmctl.screens.state.background_commands import CommandResult
+from hsmctl.screens.state.background_commands import BackgroundResult
 from hsmctl.screens.state.background_threads import call
 from hsmctl.screens.state.capitals import capital
 from hsmctl.screens.state.command import UiCommand
@@ -28,7 +28,7 @@ from hsmctl.screens.state.plan_wording import PlanWording
 from hsmctl.screens.state.running_change import RunningChange
 from hsmctl.screens.state.step_counter import numbered_rows, step_count
 from hsmctl.screens.widgets.banner import verdict_lines
-from hsmctl.screens.widgets.column import TableColumn, apart, wrap_spans
+from hsmctl.screens.widgets.column import TableColumn, align_left_and_right, wrap_spans
 from hsmctl.screens.widgets.detail import fact_lines, heading, note_lines
 from hsmctl.screens.widgets.facts import Fact, error_details, error_lines
 from hsmctl.screens.widgets.glyph import SPACE, Spans, TextRole, keycap, role, sign
@@ -43,11 +43,11 @@ from hsmctl.app.left_behind import LeftBehind, left_behind_lines
 from hsmctl.app.plans import leaves_behind
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.marks import Mark
-from hsmctl.base.text_format import age, counted, instant, lasting
+from hsmctl.base.text_format import age, elapsed_text, instant, pluralize
 from hsmctl.change.rules.operation import Operation, OperationState, StepState
 from hsmctl.change.rules.plan import Plan
 from hsmctl.change.rules.plan_rows import row_state
-from hsmctl.cluster.rules.takeover import risk_after
+from hsmctl.cluster.rules.takeover import takeover_warning_after
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -63,11 +63,11 @@ class OperationEntry:
     """The operation as last read from the journal, if it is there."""
     elsewhere: str = ""
     """A phrase that names the other process that is running it; empty if there is none."""
-    result: CommandResult | None = None
+    result: BackgroundResult | None = None
     """Set for a command without a plan, whose window was closed before it answered."""
 
     @property
-    def known_as(self) -> str:
+    def journal_id(self) -> str:
         """Return the id in the journal; a dash if there is none yet."""
         if self.run is not None:
             return self.run.operation_id or "–"
@@ -118,7 +118,7 @@ class OperationEntry:
             return self.journaled.started_at
         return None
 
-    def took(self, now: datetime) -> timedelta | None:
+    def duration(self, now: datetime) -> timedelta | None:
         """Return the time from its start to its end, or until now; None if that is not known."""
         if self.running:
             if self.began:
@@ -168,7 +168,7 @@ class OperationEntry:
         return StepState.PLANNED
 
 
-def _command_entry(result: CommandResult) -> OperationEntry:
+def _command_entry(result: BackgroundResult) -> OperationEntry:
     """Wrap a background command as an entry with an empty plan, so that the table can list it."""
     plan = Plan(title=result.title, region="", account="", made_at=result.began, cluster_id=None, steps=())
     run = RunningChange(plan=plan, began=result.began, ended=result.ended, error=result.error)
@@ -183,14 +183,14 @@ def _discard_if_outdated(operation: Operation | None, run: RunningChange) -> Ope
     return operation
 
 
-def _output_lines(result: CommandResult) -> list[Spans]:
+def _output_lines(result: BackgroundResult) -> list[Spans]:
     return [((line, TextRole.PLAIN),) for line in result.lines]
 
 
 def state_lines(entry: OperationEntry, width: int) -> Iterator[Spans]:
     """Yield an operation's error or interruption and how to continue, or the other process that runs it."""
     reason = entry.journaled.reason if entry.journaled else ""
-    if entry.interrupted and entry.journaled and (risk := risk_after(entry.journaled)):
+    if entry.interrupted and entry.journaled and (risk := takeover_warning_after(entry.journaled)):
         yield from note_lines(sign(Mark.BAD), risk, width)
     if entry.elsewhere:
         yield from note_lines(sign(Mark.PENDING), f"Running {entry.elsewhere}", width)
@@ -224,12 +224,12 @@ def step_lines(entry: OperationEntry, now: datetime, width: int, after: int = 0)
             mark = None
         spent = None
         if entry.run:
-            durations = [entry.run.spent(number, now) for number in row.step_numbers]
+            durations = [entry.run.time_spent(number, now) for number in row.step_numbers]
             if any(duration is not None for duration in durations):
                 spent = sum(filter(None, durations), timedelta())
         usual_text = ""
         if step.usual and state is not StepState.DONE:
-            usual_text = f"usually {lasting(step.usual)}"
+            usual_text = f"usually {elapsed_text(step.usual)}"
         spent_text = ""
         if spent is not None:
             spent_text = _duration_text(spent)
@@ -247,7 +247,7 @@ def step_lines(entry: OperationEntry, now: datetime, width: int, after: int = 0)
         lead = SPACE, bullet, (f" {labels[row.step_numbers[0]]}", TextRole.MUTED)
         first, *more = wrap_spans((*lead, (capital(step.says), says_role)), width - len(times) - 2)
         times_role = TextRole.STRONG if in_progress else TextRole.MUTED
-        yield apart(first, ((times, times_role),), width)
+        yield align_left_and_right(first, ((times, times_role),), width)
         yield from more
         if in_progress and spent is not None and step.usual:
             yield _time_bar(spent / step.usual, width)
@@ -265,7 +265,7 @@ def _time_bar(share: float, width: int) -> Spans:
 
 def _duration_text(time: timedelta) -> str:
     """Return a length of time, without fractions of a second."""
-    return lasting(timedelta(seconds=int(time.total_seconds())))
+    return elapsed_text(timedelta(seconds=int(time.total_seconds())))
 
 
 def log_lines(entry: OperationEntry) -> Iterator[Spans]:
@@ -278,7 +278,7 @@ def log_lines(entry: OperationEntry) -> Iterator[Spans]:
 
 def operation_facts(entry: OperationEntry) -> Iterator[Fact]:
     """Return who started it and when, and the ids it has created or found."""
-    yield "ID", entry.known_as
+    yield "ID", entry.journal_id
     yield "Started", instant(entry.began)
     yield "Cluster", entry.plan.cluster_id or ""
     yield "Region", entry.plan.region
@@ -318,9 +318,9 @@ class OperationScreen(BaseScreen):
     def __init__(self, session: ContextSession) -> None:
         self._page: JournalPage | None = None
         self._journaled: tuple[Operation, ...] = ()
-        self._elsewhere: dict[str, str] = {}
+        self._other_processes: dict[str, str] = {}
         self._error: HsmctlError | None = None
-        self._at: datetime | None = None
+        self._read_at: datetime | None = None
         self.operations: Table[OperationEntry] = Table(
             self._columns(), lambda entry: entry.operation_id, id="operations"
         )
@@ -360,7 +360,7 @@ class OperationScreen(BaseScreen):
     @property
     def data_time(self) -> datetime | None:
         """Return when the list was read."""
-        return self._at
+        return self._read_at
 
     def on_mount(self) -> None:
         """Read the journal."""
@@ -403,14 +403,14 @@ class OperationScreen(BaseScreen):
     async def read(self) -> None:
         """Read the operations in the background."""
         try:
-            (self._journaled, self._elsewhere) = await call(self._operations)
+            (self._journaled, self._other_processes) = await call(self._read_operations)
             self._error = None
-            self._at = self.session.connection.clock.now()
+            self._read_at = self.session.connection.clock.now()
         except HsmctlError as error:
             self._error = error
         self.show()
 
-    def _operations(self) -> tuple[tuple[Operation, ...], dict[str, str]]:
+    def _read_operations(self) -> tuple[tuple[Operation, ...], dict[str, str]]:
         """Return the journal's recent operations, and by operation id the other process that runs each, if any."""
         service = self.session.connection.operations
         self._page = read_page(self.session.connection.journal, self._page)
@@ -431,7 +431,7 @@ class OperationScreen(BaseScreen):
         if entry.result:
             return capital(entry.plan.title), _output_lines(entry.result)
         done, total = step_count(entry.plan, entry.done)
-        state = ("State", f"{entry.state}, {done} of {counted(total, 'step')} done")
+        state = ("State", f"{entry.state}, {done} of {pluralize(total, 'step')} done")
         wording = PlanWording(cluster_id=entry.plan.cluster_id or "", context=self.session.connection.context)
         lines = [*fact_lines((state, *operation_facts(entry))), (), *plan_lines(entry.plan, wording, width)]
         if entry.journaled and (entry.interrupted or entry.journaled.state is OperationState.ABANDONED):
@@ -521,7 +521,7 @@ class OperationScreen(BaseScreen):
             for operation in account_operations
         ]
         entries += map(_command_entry, self.hsmctl_app.background_commands.results)
-        entries = [replace(entry, elsewhere=self._elsewhere.get(entry.operation_id, "")) for entry in entries]
+        entries = [replace(entry, elsewhere=self._other_processes.get(entry.operation_id, "")) for entry in entries]
         return sorted(
             entries, key=lambda entry: (not entry.running, not entry.interrupted, -_timestamp_or_zero(entry.began))
         )
@@ -535,12 +535,12 @@ class OperationScreen(BaseScreen):
             return verdict_lines(Mark.UNPROVEN, "unknown", f"The journal cannot be read: {self._error}", width)
         if interrupted:
             return verdict_lines(
-                Mark.ATTENTION, "interrupted", f"{counted(len(interrupted), 'operation')} did not finish", width
+                Mark.ATTENTION, "interrupted", f"{pluralize(len(interrupted), 'operation')} did not finish", width
             )
         if running:
-            says = f"{counted(len(running), 'operation')} in progress"
+            says = f"{pluralize(len(running), 'operation')} in progress"
             return verdict_lines(Mark.PENDING, "running", says, width, "esc does not stop it")
-        if self._at is None:
+        if self._read_at is None:
             return verdict_lines(Mark.PENDING, "checking", "Reading the journal", width)
         if entries and entries[0].error and entries[0].state != OperationState.ABANDONED:
             return verdict_lines(Mark.ATTENTION, entries[0].state, "The last operation did not succeed", width)
@@ -575,7 +575,7 @@ class OperationScreen(BaseScreen):
             return age(self.session.connection.clock.now(), line.began)
 
         def duration_text(line: OperationEntry) -> str:
-            time = line.took(self.session.connection.clock.now())
+            time = line.duration(self.session.connection.clock.now())
             if time is None:
                 return ""
             return _duration_text(time)
@@ -600,7 +600,7 @@ class OperationScreen(BaseScreen):
                 align_right=True,
             ),
             TableColumn(
-                heading=("ID",), text=lambda line: line.known_as, role=TextRole.MUTED, width=26, from_width=110
+                heading=("ID",), text=lambda line: line.journal_id, role=TextRole.MUTED, width=26, from_width=110
             ),
         )
 

@@ -30,7 +30,7 @@ from textual.geometry import Size
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.fix import NO_FIX, Fix
 from hsmctl.base.marks import Mark
-from hsmctl.base.text_format import counted, instant
+from hsmctl.base.text_format import instant, pluralize
 from hsmctl.posture.posture import PostureChecks, PostureOptions, PostureReport
 from hsmctl.posture.rules.judge import PostureResult
 from hsmctl.posture.rules.observation import PostureOutcome
@@ -90,7 +90,9 @@ class PostureScreen(ClusterBaseScreen):
             COLUMNS, lambda result: (result.rule.rule_id, result.scope), id="posture"
         )
         what = "the cluster, its network, IAM, CloudTrail and alarms"
-        self.own = OwnData(self, what, self._ask, show=lambda report: self.rules.show(report.results), judge=_verdict)
+        self.own = OwnData(
+            self, what, self._run_check, show=lambda report: self.rules.show(report.results), judge=_verdict
+        )
         super().__init__(session, cluster, self.rules)
 
     @property
@@ -111,10 +113,10 @@ class PostureScreen(ClusterBaseScreen):
         """Return the fix of the selected rule."""
         result = self.rules.current
         if result:
-            return Fix.of_hint(next(_fixes(result), ""))
+            return Fix.from_hint(next(_fixes(result), ""))
         return NO_FIX
 
-    async def _ask(self) -> PostureReport:
+    async def _run_check(self) -> PostureReport:
         options = PostureOptions(ids=(self._cluster.cluster_id,))
         return await call(lambda: self.session.connection.use(PostureChecks).check(options))
 
@@ -171,4 +173,4 @@ def _verdict(report: PostureReport, width: int) -> list[Spans]:
         f"{counts[outcome]} {_OUTCOME_LABELS.get(outcome, outcome)}" for outcome in PostureOutcome if counts[outcome]
     )
     says = "; ".join((says, *report.waiver_warnings))
-    return verdict_lines(mark, word, f"{counted(len(report.results), 'rule')}: {says}", width)
+    return verdict_lines(mark, word, f"{pluralize(len(report.results), 'rule')}: {says}", width)

@@ -23,7 +23,7 @@ from hsmctl.screens.views.backups import DRILL
 from hsmctl.screens.widgets.banner import verdict_lines
 from hsmctl.screens.widgets.column import TableColumn
 from hsmctl.screens.widgets.detail import heading
-from hsmctl.screens.widgets.facts import command_lines, finding_lines, marked, muted_lines
+from hsmctl.screens.widgets.facts import command_lines, finding_lines, muted_lines, status_line
 from hsmctl.screens.widgets.glyph import Spans, TextRole, sign
 from hsmctl.screens.widgets.table import Table
 from textual import work
@@ -35,13 +35,13 @@ from hsmctl.base.evidence import Failed
 from hsmctl.base.findings import FindingLevel
 from hsmctl.base.fix import NO_FIX, Fix
 from hsmctl.base.marks import Mark
-from hsmctl.base.text_format import counted, printable
+from hsmctl.base.text_format import pluralize, printable
 from hsmctl.base.time_limit import seconds_left
 from hsmctl.connection import Connection
 from hsmctl.recovery.capacity import Capacities
 from hsmctl.recovery.report import RecoveryReports
 from hsmctl.recovery.rules.finding import RecoveryFinding, unread, worst
-from hsmctl.recovery.rules.what_if import after, losses
+from hsmctl.recovery.rules.what_if import losses, simulate_loss
 from hsmctl.recovery.what_if import WhatIfs
 
 FORMS = (
@@ -78,7 +78,7 @@ def _read_recovery_rows(connection: Connection, cluster: Cluster) -> list[Recove
 
 def _read_zone_loss_rows(connection: Connection, cluster: Cluster) -> list[RecoveryRow]:
     facts = connection.use(WhatIfs).facts(cluster, seconds_left())
-    groups = {f"If {loss.name} fails": after(facts, loss).findings for loss in losses(cluster)}
+    groups = {f"If {loss.name} fails": simulate_loss(facts, loss).findings for loss in losses(cluster)}
     return [RecoveryRow(about, finding) for about, findings in groups.items() for finding in findings]
 
 
@@ -122,8 +122,8 @@ class RecoveryScreen(ClusterBaseScreen):
 
     def __init__(self, session: ContextSession, cluster: Cluster) -> None:
         self._rows_by_part: dict[str, list[RecoveryRow]] = {}
-        self._times: dict[str, datetime] = {}
-        self._reading = set(_PARTS)
+        self._read_times: dict[str, datetime] = {}
+        self._pending_parts = set(_PARTS)
         self._errors: list[HsmctlError] = []
         self.rows: Table[RecoveryRow] = Table(COLUMNS, lambda row: (row.about, row.finding.topic), id="recovery")
         super().__init__(session, cluster, self.rows)
@@ -131,7 +131,7 @@ class RecoveryScreen(ClusterBaseScreen):
     @property
     def data_time(self) -> datetime | None:
         """Return when the oldest part was read."""
-        return min(self._times.values(), default=None)
+        return min(self._read_times.values(), default=None)
 
     @property
     def selected_id(self) -> str | None:
@@ -153,7 +153,7 @@ class RecoveryScreen(ClusterBaseScreen):
         """Return the fix of the selected finding."""
         row = self.rows.current
         if row:
-            return Fix.of_hint(row.finding.fix)
+            return Fix.from_hint(row.finding.fix)
         return NO_FIX
 
     def on_mount(self) -> None:
@@ -173,7 +173,7 @@ class RecoveryScreen(ClusterBaseScreen):
 
     def reload(self) -> None:
         """Read all parts in the background; the old rows stay until then."""
-        self._reading = set(_PARTS)
+        self._pending_parts = set(_PARTS)
         self._errors = []
         self.verdict.update()
         self.workers.cancel_group(self, "recovery")
@@ -190,8 +190,8 @@ class RecoveryScreen(ClusterBaseScreen):
         except HsmctlError as error:
             self._errors.append(error)
             self._rows_by_part[part] = [RecoveryRow("", unread(part, Failed(error)))]
-        self._times[part] = connection.clock.now()
-        self._reading.discard(part)
+        self._read_times[part] = connection.clock.now()
+        self._pending_parts.discard(part)
         rows = (row for name in _PARTS for row in self._rows_by_part.get(name, ()))
         self.rows.show(sorted(rows, key=lambda row: row.finding.level.rank))
         self.verdict.update()
@@ -203,15 +203,15 @@ class RecoveryScreen(ClusterBaseScreen):
         says = ", ".join(
             f"{levels[counted_level]} {word}" for counted_level, word in _COUNT_LABELS.items() if levels[counted_level]
         )
-        if self._reading and level is not FindingLevel.BAD:
+        if self._pending_parts and level is not FindingLevel.BAD:
             verdict = Mark.PENDING, "reading", "Reading backups, regions, keys and clients"
         else:
-            verdict = level.mark, _BANNER_WORDS[level], f"{counted(levels.total(), 'check')}: {says}"
+            verdict = level.mark, _BANNER_WORDS[level], f"{pluralize(levels.total(), 'check')}: {says}"
         parts = ((self._part_mark(part), part) for part in _PARTS)
-        return [*verdict_lines(*verdict, room.width), marked(parts)]
+        return [*verdict_lines(*verdict, room.width), status_line(parts)]
 
     def _part_mark(self, part: str) -> Mark:
-        if part in self._reading:
+        if part in self._pending_parts:
             return Mark.PENDING
         return worst(row.finding for row in self._rows_by_part[part]).mark
 

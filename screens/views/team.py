@@ -32,7 +32,7 @@ from hsmctl.app.team import Team, TeamStatus
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.marks import Mark
 from hsmctl.base.settings.hints import STATE_URL, config_set
-from hsmctl.base.text_format import age, counted
+from hsmctl.base.text_format import age, pluralize
 from hsmctl.state.shared_locks import TeamLock
 
 UNLOCK = form_command("break_lock", "break the selected lock", "team", "unlock")._replace(key="ctrl+d")
@@ -64,7 +64,7 @@ class TeamScreen(BaseScreen):
         self._error: HsmctlError | None = None
         """Why the shared state cannot be used, though something of it is known."""
         self.locks: Table[TeamLock] = Table(self._columns(), lambda lock: lock.target, id="locks")
-        self.own = OwnData(self, "the shared state", self._ask, show=self._show_locks, judge=self._verdict)
+        self.own = OwnData(self, "the shared state", self._read_locks, show=self._show_locks, judge=self._verdict)
         super().__init__(session, self.locks)
 
     @property
@@ -90,7 +90,7 @@ class TeamScreen(BaseScreen):
             return error_details(error, self.runnable)
         return (self.detail_title, self._detail(Size(width, 0)))
 
-    async def _ask(self) -> Sequence[TeamLock]:
+    async def _read_locks(self) -> Sequence[TeamLock]:
         if self.session.connection.context.state is not None:
             self._status, self._error = await call(lambda: self.session.connection.use(Team).status())
         if self._status:
@@ -116,8 +116,8 @@ class TeamScreen(BaseScreen):
                 why = note_lines(sign(Mark.BAD), self.runnable(error_text(self._error)), width)
             return [*verdict_lines(Mark.BAD, "failed", "The shared state cannot be used", width), *why]
         if expired := sum(lock.expired for lock in locks):
-            return verdict_lines(Mark.ATTENTION, "warning", f"{counted(expired, 'lock')} expired", width)
-        says = f"{counted(len(locks), 'lock')}, journals of {counted(len(self._status.machines), 'machine')}"
+            return verdict_lines(Mark.ATTENTION, "warning", f"{pluralize(expired, 'lock')} expired", width)
+        says = f"{pluralize(len(locks), 'lock')}, journals of {pluralize(len(self._status.machines), 'machine')}"
         return verdict_lines(Mark.REPORTED, "shared", says, width)
 
     def _detail(self, room: Size) -> list[Spans]:
@@ -133,7 +133,7 @@ class TeamScreen(BaseScreen):
             ]
         journals = []
         for journal in self._status.machines:
-            says = counted(journal.records, "record")
+            says = pluralize(journal.records, "record")
             if journal.last_at:
                 says += f", last {self._age(journal.last_at)} ago by {journal.last_user}"
             journals.append((journal.machine, says))

@@ -38,7 +38,7 @@ from hsmctl.base.evidence import Failed, Ok, value_or
 from hsmctl.base.marks import Mark, Tone
 from hsmctl.base.settings import Context
 from hsmctl.base.settings.hints import FILE, NAME, set_token
-from hsmctl.base.text_format import counted
+from hsmctl.base.text_format import pluralize
 from hsmctl.token.rules.mechanism import TokenFacts
 
 _MECHANISMS = MECHANISMS._replace(key="i")
@@ -227,7 +227,7 @@ class TokensScreen(OverallScreen):
     def _verdict(self, room: Size) -> list[Spans]:
         tokens = self._sessions.tokens
         outcomes = [self._facts.outcomes.get(token.identity) for token in tokens]
-        total = counted(len(tokens), "token")
+        total = pluralize(len(tokens), "token")
         if not tokens:
             return verdict_lines(Mark.UNPROVEN, "empty", "No tokens", room.width)
         sessions: list[ContextSession] = [token.session for token in tokens]

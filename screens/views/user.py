@@ -53,10 +53,10 @@ from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import Denied, HsmctlError, UsageError
 from hsmctl.base.fix import Fix
 from hsmctl.base.marks import Mark
-from hsmctl.base.text_format import counted
-from hsmctl.host.rules.quorum import TOKEN_LIFE, ApprovalBundle, QuorumToken, approvers_level, largest
+from hsmctl.base.text_format import pluralize
+from hsmctl.host.rules.quorum import TOKEN_LIFE, ApprovalBundle, QuorumToken, approvers_level, largest_quorum_value
 from hsmctl.host.rules.reported import connected_hsms
-from hsmctl.host.rules.user import APPLIANCE, FULL, HsmUser, Trouble
+from hsmctl.host.rules.user import APPLIANCE, FULL, HsmUser, UserDefect
 from hsmctl.status.rules.problem import Problem
 from hsmctl.status.rules.timeline import EventSource, Timeline
 
@@ -64,7 +64,7 @@ from hsmctl.status.rules.timeline import EventSource, Timeline
 def quorum_lines(state: QuorumState) -> Iterator[Spans]:
     """Show the approvals that each service needs, and the approvers."""
     approvers = [user.name for user in state.admins if user.approves]
-    needed = largest(state.values)
+    needed = largest_quorum_value(state.values)
     spare = len(approvers) - needed
     yield (" Approvals needed  ", TextRole.MUTED), (_quorum_values_text(state.values), TextRole.PLAIN)
     mark = approvers_level(state.values, len(approvers)).mark
@@ -177,13 +177,16 @@ _ABOUT_SELECTED_USER = {("user", verb) for verb in ("change-password", "unlock",
 }
 """Commands about the selected user."""
 _DEFECT_TEXTS = {
-    Trouble.ROLE: ("role differs", "Has another role on some HSMs, so logins can fail."),
-    Trouble.COVERAGE: ("not on every HSM", "Logins fail on the HSMs that lack this user. Users are not synchronized."),
-    Trouble.LOCKED: ("locked", "Cannot log in until an admin sets a new password."),
-    Trouble.LOCKED_SOMEWHERE: ("locked on some HSMs", "Logins fail there until an admin sets a new password."),
-    Trouble.MFA: ("MFA differs", "MFA is not the same on every HSM, so logins can fail."),
-    Trouble.QUORUM: ("approver key differs", "Approvals can fail until this admin registers again."),
-    Trouble.UNKNOWN: ("state unknown", "cloudhsm-cli did not report its role, lock or coverage."),
+    UserDefect.ROLE: ("role differs", "Has another role on some HSMs, so logins can fail."),
+    UserDefect.COVERAGE: (
+        "not on every HSM",
+        "Logins fail on the HSMs that lack this user. Users are not synchronized.",
+    ),
+    UserDefect.LOCKED: ("locked", "Cannot log in until an admin sets a new password."),
+    UserDefect.LOCKED_SOMEWHERE: ("locked on some HSMs", "Logins fail there until an admin sets a new password."),
+    UserDefect.MFA: ("MFA differs", "MFA is not the same on every HSM, so logins can fail."),
+    UserDefect.QUORUM: ("approver key differs", "Approvals can fail until this admin registers again."),
+    UserDefect.UNKNOWN: ("state unknown", "cloudhsm-cli did not report its role, lock or coverage."),
 }
 """For each defect of a user, a short name and a sentence about its effect."""
 _USER_OPCODES = frozenset(
@@ -236,7 +239,11 @@ class UserScreen(ClusterBaseScreen):
         self.users: Table[HsmUser] = Table((name, *_COLUMNS), lambda user: (user.name, user.role), id="users")
         self.users.lists_targets = True
         self.own = OwnData(
-            self, "the users with cloudhsm-cli", self._ask, show=self._read_activity_if_shown, judge=self._verdict
+            self,
+            "the users with cloudhsm-cli",
+            self._read_users_and_quorum,
+            show=self._read_activity_if_shown,
+            judge=self._verdict,
         )
         super().__init__(session, cluster, self.users)
 
@@ -300,7 +307,7 @@ class UserScreen(ClusterBaseScreen):
         user = self.users.current
         if user is None:
             return super().describe(width)
-        return user.name, [*self._detail(Size(width, 0)), heading("Quorum"), *self._quorum_part()]
+        return user.name, [*self._detail(Size(width, 0)), heading("Quorum"), *self._quorum_pane_lines()]
 
     def form_values(self, form: Form) -> FieldValues | None:
         """Fill in the cluster, the selected user, and the approval file."""
@@ -331,7 +338,7 @@ class UserScreen(ClusterBaseScreen):
         self._bundle = None
         self.reload()
 
-    async def _ask(self) -> UserListing:
+    async def _read_users_and_quorum(self) -> UserListing:
         """Read the approval file if one is open, then the users, and then the quorum. The users are shown at once."""
         connection = self.session.connection
         cluster = self.cluster
@@ -381,9 +388,9 @@ class UserScreen(ClusterBaseScreen):
         return [*lines, *section("", _facts(user), room.width)]
 
     def _wrapped_quorum(self, room: Size) -> list[Spans]:
-        return [part for line in self._quorum_part() for part in wrap_spans(line, room.width)]
+        return [part for line in self._quorum_pane_lines() for part in wrap_spans(line, room.width)]
 
-    def _quorum_part(self) -> Iterator[Spans]:
+    def _quorum_pane_lines(self) -> Iterator[Spans]:
         """Yield the running changes, the approval file, open tokens, needed approvals, and approvers."""
         listing = self.own.value
         now = self.session.connection.clock.now()
@@ -403,10 +410,10 @@ def _users_verdict(users: Users) -> tuple[Mark, str, str]:
     mark = users.mark
     if unhealthy_users := [user for user in users.users if not user.healthy]:
         word = "failed" if mark is Mark.BAD else "unknown"
-        return mark, word, f"{counted(len(unhealthy_users), 'user')} with problems"
+        return mark, word, f"{pluralize(len(unhealthy_users), 'user')} with problems"
     if mark is Mark.PARTIAL:
         return mark, "incomplete", "The users agree on the connected HSMs"
-    return mark, "passed", f"{counted(len(users.users), 'user')}, the same on every HSM"
+    return mark, "passed", f"{pluralize(len(users.users), 'user')}, the same on every HSM"
 
 
 def _banner_lines(users: Users, verdict: tuple[Mark, str, str], width: int) -> list[Spans]:

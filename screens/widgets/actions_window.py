@@ -10,7 +10,7 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import ClassVar
 
 from hsmctl.screens.state.command import Offer, UiCommand, keycaps
-from hsmctl.screens.state.menu_search import begins_an_entry, matching
+from hsmctl.screens.state.menu_search import begins_an_entry, matching_offers
 from hsmctl.screens.widgets.column import TableColumn
 from hsmctl.screens.widgets.glyph import Spans, TextRole, content
 from hsmctl.screens.widgets.grouped_table import GroupedTable
@@ -125,7 +125,7 @@ class ActionsWindow(ReadingWindow):
         """Add a letter to the filter. Before a filter is begun, a key can instead be a shortcut."""
         character = event.character if event.is_printable else None
         if self._typed is None and not begins_an_entry(self._offers, character or ""):
-            self._first_key(event.key, character)
+            self._handle_shortcut(event.key, character)
         elif character:
             self._filter((self._typed or "") + character)
 
@@ -133,7 +133,7 @@ class ActionsWindow(ReadingWindow):
         """Add the text to the filter."""
         self._filter((self._typed or "") + " ".join(event.text.split()))
 
-    def _first_key(self, key: str, character: str | None) -> None:
+    def _handle_shortcut(self, key: str, character: str | None) -> None:
         """Handle a key while there is no filter: move, close, run the command with that key, or begin the filter."""
         offer = next((offer for offer in self._offers if keycaps(key)[0] in offer.keys), None)
         if character == "/":
@@ -154,7 +154,7 @@ class ActionsWindow(ReadingWindow):
         if typed is not None:
             line = (" / ", TextRole.KEY), (typed, TextRole.STRONG), ("_", TextRole.ACCENT)
         self._filter_line.update(content([line]))
-        offers = matching(self._offers, typed or "")
+        offers = matching_offers(self._offers, typed or "")
         self._menu.show_groups({"": offers} if typed else self._groups)
         if offers:
             self._menu.select(offers[0].command.name)

@@ -56,7 +56,7 @@ class ApprovalWindow(ReadingWindow):
 
     def on_mount(self) -> None:
         """Poll the change and its request file twice a second."""
-        self.set_interval(0.5, self._follow)
+        self.set_interval(0.5, self._poll_change)
 
     def action_copy(self) -> None:
         """Copy the command that approvers run."""
@@ -68,7 +68,7 @@ class ApprovalWindow(ReadingWindow):
         if self._request:
             self._open_signing(self._request.arguments[0])
 
-    async def _follow(self) -> None:
+    async def _poll_change(self) -> None:
         """Show the signatures or the change's last message, and close the window once the change has ended."""
         for run in self._session.fleet.runs[self._run_index :][:1]:
             self._request = run.approval_request

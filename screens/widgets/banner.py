@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from hsmctl.screens.widgets.column import apart, wrap_spans
+from hsmctl.screens.widgets.column import align_left_and_right, wrap_spans
 from hsmctl.screens.widgets.detail import Detail
 from hsmctl.screens.widgets.glyph import SPACE, Spans, TextRole, chip
 from textual.geometry import Size
@@ -47,5 +47,5 @@ def verdict_lines(
     first, *more = wrap_spans((SPACE, chip(mark, word), SPACE, (f" {sentence}", TextRole.STRONG)), width, most)
     fits = sum(len(text) for text, _ in first) + len(note) + 2 <= width
     if fits:
-        first = apart(first, ((note, TextRole.MUTED),), width)
+        first = align_left_and_right(first, ((note, TextRole.MUTED),), width)
     return [first, *more]

@@ -25,7 +25,7 @@ from hsmctl.screens.widgets.tiles import Tile
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.evidence import Ok
 from hsmctl.base.marks import Mark
-from hsmctl.base.text_format import age, counted, user_names
+from hsmctl.base.text_format import age, pluralize, user_names
 from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC
 
 _NO_DIFFERENCE = "no difference seen"
@@ -63,21 +63,25 @@ def check_verdict(check: SyncCheck) -> tuple[Mark, str, str]:
     if judgement.problems:
         more = ""
         if judgement.problems[1:]:
-            more = f" (and {counted(len(judgement.problems) - 1, 'more problem')})"
+            more = f" (and {pluralize(len(judgement.problems) - 1, 'more problem')})"
         return mark, word, judgement.problems[0].says + more
-    replicas_read = counted(len(report.readings) - len(report.unreadable), check.noun)
+    replicas_read = pluralize(len(report.readings) - len(report.unreadable), check.noun)
     if report.unread_keys:
         return mark, word, judgement.words
     if report.scope.uneven:
         return mark, word, f"The visible keys agree on {replicas_read}, but the numbers of other objects differ"
     if len(check.replicas) == 1:
-        return Mark.UNPROVEN, "not compared", f"There is only {replicas_read}, with {counted(len(report.rows), 'key')}"
+        return (
+            Mark.UNPROVEN,
+            "not compared",
+            f"There is only {replicas_read}, with {pluralize(len(report.rows), 'key')}",
+        )
     all_read = check.complete and not report.unreadable
     if all_read:
         progress = ""
     else:
         progress = f" so far, of {len(check.replicas)}"
-    return mark, word, f"No differences found in {counted(len(report.rows), 'key')} on {replicas_read}{progress}"
+    return mark, word, f"No differences found in {pluralize(len(report.rows), 'key')} on {replicas_read}{progress}"
 
 
 def check_scope(check: SyncCheck) -> str:
@@ -94,7 +98,7 @@ def check_scope(check: SyncCheck) -> str:
     else:
         hidden = 0
     if hidden > 0:
-        unseen = f" {counted(hidden, 'key')} of other users: by count only."
+        unseen = f" {pluralize(hidden, 'key')} of other users: by count only."
     elif scope.full:
         unseen = ""
     else:
@@ -128,9 +132,9 @@ def result_words(check: SyncCheck) -> str:
     wrong = check.judgement.wrong
     if wrong:
         verb = "differs" if wrong == 1 else "differ"
-        return f"{counted(wrong, 'key')} {verb}"
+        return f"{pluralize(wrong, 'key')} {verb}"
     if check.judgement.different:
-        return f"{counted(len(check.judgement.different), 'key')} changing"
+        return f"{pluralize(len(check.judgement.different), 'key')} changing"
     if report.unreadable:
         return f"{len(report.readings) - len(report.unreadable)} of {len(check.replicas)} readable"
     if not check.complete:

@@ -14,7 +14,7 @@ from typing import Any, Generic, NamedTuple, TypeVar
 from hsmctl.screens.widgets.glyph import FILLED, Span, Spans, TextRole
 from rich.cells import cell_len, set_cell_size
 
-from hsmctl.base.text_format import printable, shortened
+from hsmctl.base.text_format import printable, shorten
 
 Item = TypeVar("Item")
 
@@ -92,7 +92,7 @@ def fit_spans(spans: Spans, width: int, *, right: bool = False) -> Iterator[Span
         yield " " * spare, TextRole.PLAIN
 
 
-def apart(left: Spans, right: Spans, width: int) -> Spans:
+def align_left_and_right(left: Spans, right: Spans, width: int) -> Spans:
     """Return a line with `left` at its start and `right` at its end. `left` is cut if there is no room."""
     room = width - sum(cell_len(text) for text, _ in right)
     if right:
@@ -149,7 +149,7 @@ def _cut(spans: Spans, room: int) -> Iterator[Span]:
     for text, role in spans:
         if cell_len(text) > room:
             if re.fullmatch(_ID, text) and room > _SHORTEST_ID:
-                yield shortened(text, room + 1), role
+                yield shorten(text, room + 1), role
                 return
             beginning = _trim_partial_word(text, set_cell_size(text, room))
             yield beginning + "…" + " " * (room - cell_len(beginning)), role
@@ -181,7 +181,7 @@ class ColumnLayout(NamedTuple, Generic[Item]):
     columns: tuple[tuple[TableColumn[Item], int], ...] = ()
     gap: int = _TIGHT_GAP
 
-    def at(self, x: int) -> TableColumn[Item] | None:
+    def column_at(self, x: int) -> TableColumn[Item] | None:
         """Return the column at this position."""
         end = 1
         for column, width in self.columns:

@@ -32,7 +32,7 @@ from hsmctl.screens.widgets.field_controls import Check
 from hsmctl.screens.widgets.glyph import ROLES, Spans, TextRole, content, keycap, sign
 from hsmctl.screens.widgets.password_fields import PasswordFields
 from hsmctl.screens.widgets.theme import WINDOW_CSS
-from hsmctl.screens.widgets.window import SHORT, Frame, Window, answers
+from hsmctl.screens.widgets.window import SHORT, Frame, Window, button_row
 from textual import on
 from textual.app import ComposeResult
 from textual.binding import Binding, BindingType
@@ -45,7 +45,7 @@ from textual.widgets import Button, Collapsible, Input, Static
 from hsmctl.base.errors import HsmctlError, LoginBlocked, PinRefused, Unreachable
 from hsmctl.base.marks import Mark
 from hsmctl.base.secret import Secret
-from hsmctl.base.text_format import counted
+from hsmctl.base.text_format import pluralize
 from hsmctl.change.rules.new_settings import SAVE_SETTINGS
 from hsmctl.change.rules.plan import CONFIRMED_BY, Effect, Plan, Precondition, confirms
 from hsmctl.change.rules.plan_checks import fold_checks
@@ -55,7 +55,7 @@ if TYPE_CHECKING:
     from hsmctl.screens.widgets.base_app import BaseApp
 
     from hsmctl.app.form_fields import Field
-    from hsmctl.app.plan_secrets import Question, Refusal
+    from hsmctl.app.plan_secrets import RefusedAnswer, SecretQuestion
     from hsmctl.base.command import Command
 
 
@@ -75,7 +75,7 @@ def deleted_name(plan: Plan, done: Collection[int] = (), target: str = "") -> st
         is_new_name = plan.confirmed_by == plan.target  # a short one equals its own end
         needs_end_of_id = not is_new_name and plan.confirmed_by == plan.target[-CONFIRMED_BY:]
         return plan.target if needs_end_of_id else ""
-    names = {plan_text.lost_name(step) for step in deletions}
+    names = {plan_text.deleted_item_name(step) for step in deletions}
     if len(names) == 1:
         name = names.pop()
         if _can_be_typed(name):
@@ -101,7 +101,7 @@ Status = Callable[[int], Iterable[Spans]]
 class PlanActions:
     """The callbacks that the window runs in the background while it stays open."""
 
-    accept: Callable[[Mapping[Question, Secret]], Awaitable[Refusal | None]]
+    accept: Callable[[Mapping[SecretQuestion, Secret]], Awaitable[RefusedAnswer | None]]
     """Tests the passwords and keeps them for the operation. It returns None if all were accepted."""
     run_fix: Callable[[PlanFix, Callable[[Status], None]], Awaitable[None]]
     """Runs a fix to its end, and reports its progress."""
@@ -180,7 +180,7 @@ class ConfirmWindow(Window[Plan | None]):
         self._form_fields = fields
         self._actions = actions
         self._updates_clients = True
-        self._texts: dict[str, str] = {}
+        self._saved_inputs: dict[str, str] = {}
         """What was typed before the plan last changed, by the names of the fields."""
         self._busy = False
         self._refused_logins = 0
@@ -205,17 +205,17 @@ class ConfirmWindow(Window[Plan | None]):
         )
         self._deleted_name = deleted_name(plan, self._done, self._target)
         self._name_end = self._deleted_name[-CONFIRMED_BY:].lstrip()
-        self._asked_text = self._deleted_name
+        self._text_to_type = self._deleted_name
         """What is asked for: a short name whole. Its end is enough, too."""
         if _ID.fullmatch(self._deleted_name) or len(self._deleted_name) > _LONGEST_NAME:
-            self._asked_text = self._name_end
+            self._text_to_type = self._name_end
         self._can_apply = bool(plan.steps) and all(check.waiver for check in plan.unmet)
         waivers = (check.waiver for check in plan.unmet if self._can_apply)
         self._reasons = {name: self._field(name, "saved in the journal") for name in waivers}
         self._typed = self._field(f"confirm {self._deleted_name}")
         self._typed.id = "typed"
-        self._passwords = PasswordFields(self._offer.questions, self._texts)
-        title = capital(self._wording.named(plan.title))
+        self._passwords = PasswordFields(self._offer.questions, self._saved_inputs)
+        title = capital(self._wording.with_cluster_name(plan.title))
         frame_class = ""
         if self._deleted_name:
             self._apply = Button(_verb_of(title), "error", id="apply", compact=True)
@@ -238,13 +238,15 @@ class ConfirmWindow(Window[Plan | None]):
         self._permissions = _text_pane(self._permission_lines)
 
     def _field(self, name: str, placeholder: str = "") -> Input:
-        return Input(self._texts.get(name), placeholder=placeholder, name=name, compact=True, select_on_focus=False)
+        return Input(
+            self._saved_inputs.get(name), placeholder=placeholder, name=name, compact=True, select_on_focus=False
+        )
 
     @property
     def plan(self) -> Plan:
         """Return the plan with the reasons typed so far."""
         typed = {name: reason.value.strip() for name, reason in self._reasons.items()}
-        return self._plan.waiving({name: reason for name, reason in typed.items() if reason})
+        return self._plan.with_waivers({name: reason for name, reason in typed.items() if reason})
 
     def compose(self) -> ComposeResult:
         """Lay out the scrolling plan, and below it a fixed foot with warnings, input fields and buttons.
@@ -262,13 +264,13 @@ class ConfirmWindow(Window[Plan | None]):
             if self._plan.unmet:
                 yield VerticalGroup(*self._failed, classes="apart")
             if has_phases(plan):
-                yield from self._phases(plan)
+                yield from self._compose_phases(plan)
             else:
-                yield from self._steps(plan, summed_up=len(final_steps) > _MAX_PINNED_STEPS)
+                yield from self._compose_steps(plan, summed_up=len(final_steps) > _MAX_PINNED_STEPS)
             if self._failed and not self._plan.unmet:  # they came with their waivers
                 yield VerticalGroup(*self._failed, classes="effects")
-            yield from self._effects(plan)
-            yield VerticalGroup(*self._folds(plan), classes="folds")
+            yield from self._compose_effects(plan)
+            yield VerticalGroup(*self._compose_collapsibles(plan), classes="folds")
             with VerticalGroup(classes="foot"):
                 if has_phases(plan):
                     yield _text_pane(partial(plan_text.final_phase_lines, final_steps), "-bad")
@@ -279,9 +281,9 @@ class ConfirmWindow(Window[Plan | None]):
                     yield _text_pane(partial(plan_text.final_lines, final_steps), "-bad if-pinned")
                 yield _text_pane(partial(plan_text.cost_lines, plan), "if-long")
                 yield _text_pane(partial(plan_text.first_warning_lines, plan), "if-long")
-                yield from self._foot()
+                yield from self._compose_foot()
 
-    def _phases(self, plan: Plan) -> Iterator[Widget]:
+    def _compose_phases(self, plan: Plan) -> Iterator[Widget]:
         def lines(width: int) -> list[Spans]:
             columns = 2 if self.app.size.height < SHORT[-1][0] else 1
             return [plan_text.heading("What happens"), *plan_text.phase_lines(phases, self._done, columns, width)]
@@ -292,7 +294,7 @@ class ConfirmWindow(Window[Plan | None]):
         steps = _text_pane(partial(plan_text.step_lines, rows, plan_text.number_labels(rows), done=self._done))
         yield _collapsible("Every step", steps)
 
-    def _steps(self, plan: Plan, *, summed_up: bool) -> Iterator[Widget]:
+    def _compose_steps(self, plan: Plan, *, summed_up: bool) -> Iterator[Widget]:
         done = self._done
         rows = numbered_rows(plan)
         yield _text_pane(lambda _: [plan_text.heading("What happens")])
@@ -305,7 +307,7 @@ class ConfirmWindow(Window[Plan | None]):
             else:
                 yield _text_pane(lines)
 
-    def _effects(self, plan: Plan) -> Iterator[Widget]:
+    def _compose_effects(self, plan: Plan) -> Iterator[Widget]:
         effects = partial(plan_text.effect_lines, plan, cluster=self._offer.cluster)
         cost = partial(plan_text.cost_lines, plan)
         if any(effects(0)) or any(cost(0)) or plan.warnings:
@@ -316,7 +318,7 @@ class ConfirmWindow(Window[Plan | None]):
                 _text_pane(effects), _text_pane(cost, "if-short"), first_warning, warnings, classes="effects"
             )
 
-    def _folds(self, plan: Plan) -> Iterator[Widget]:
+    def _compose_collapsibles(self, plan: Plan) -> Iterator[Widget]:
         """Yield the collapsed sections: passed checks, partial checks, and IAM permissions with the command line."""
         checks = fold_checks(plan)
         passed = [self._wording.check(check) for check in checks.passed]
@@ -324,12 +326,12 @@ class ConfirmWindow(Window[Plan | None]):
         if passed:
             noun = "other safety check" if self._failed else "safety check"
             yield _collapsible(
-                f"✓ {counted(len(passed), noun)} passed", _text_pane(partial(plan_text.check_lines, passed))
+                f"✓ {pluralize(len(passed), noun)} passed", _text_pane(partial(plan_text.check_lines, passed))
             )
         if checks.limits:
             yield _text_pane(partial(plan_text.limit_lines, [self._wording.text(limit) for limit in checks.limits]))
         if incomplete:
-            title = f"{Mark.UNREADABLE.glyph} {counted(len(incomplete), 'check')} made only in part"
+            title = f"{Mark.UNREADABLE.glyph} {pluralize(len(incomplete), 'check')} made only in part"
             yield _collapsible(title, _text_pane(partial(plan_text.check_lines, incomplete)))
         names = []
         if plan.permissions:
@@ -352,7 +354,7 @@ class ConfirmWindow(Window[Plan | None]):
         command = self._command and f"{self._command} {shlex.join(options)}".rstrip()
         return plan_text.permission_lines(self._plan, width, command)
 
-    def _foot(self) -> ComposeResult:
+    def _compose_foot(self) -> ComposeResult:
         yield _text_pane(partial(plan_text.compared_lines, plan_text.checks_of(self._plan)))
         if self._offer.without_clients:
             yield Check(CLIENTS_BOX, self._updates_clients, id="clients", compact=True)
@@ -361,21 +363,21 @@ class ConfirmWindow(Window[Plan | None]):
             yield HorizontalGroup(Static(content([label])), reason, classes="waiver")
         cancel = Button("Cancel", id="cancel", compact=True)
         if not self._can_apply:
-            yield Static(content([self._obstacle()]))
-            yield from (self._status, answers(cancel))
+            yield Static(content([self._cannot_apply_line()]))
+            yield from (self._status, button_row(cancel))
             return
         if self._name_end:
-            words = ("Type ", TextRole.PLAIN), (self._asked_text, TextRole.WARN), (" to confirm", TextRole.PLAIN)
+            words = ("Type ", TextRole.PLAIN), (self._text_to_type, TextRole.WARN), (" to confirm", TextRole.PLAIN)
             yield HorizontalGroup(Static(content([words])), self._typed, self._verdict, id="confirmation")
         yield from self._passwords.rows()
-        yield from (self._status, answers(cancel, self._apply))
+        yield from (self._status, button_row(cancel, self._apply))
 
-    def _obstacle(self) -> Spans:
+    def _cannot_apply_line(self) -> Spans:
         """Say why the plan cannot be applied."""
         unwaivable = sum(not check.waiver for check in _failed_checks(self._plan))
         if not unwaivable:
             return sign(Mark.REPORTED), (" Nothing is left to change", TextRole.PLAIN)
-        checks = counted(unwaivable, "failed check")
+        checks = pluralize(unwaivable, "failed check")
         return sign(Mark.BAD), (f" {checks} cannot be waived: fix this first", TextRole.PLAIN)
 
     def _failed_lines(self, index: int, width: int) -> Iterator[Spans]:
@@ -384,7 +386,7 @@ class ConfirmWindow(Window[Plan | None]):
         part = self._failed[index]
         if part.fix and not check.waived:
             is_chosen = self._chosen_check is not None and self._chosen_check.fix == part.fix
-            key = self._key("f") if is_chosen else "↑↓ f"
+            key = self._shortcut_label("f") if is_chosen else "↑↓ f"
             yield ("  ", TextRole.PLAIN), *keycap(key, part.fix.title)
 
     @property
@@ -394,7 +396,7 @@ class ConfirmWindow(Window[Plan | None]):
             return self.focused
         return next((part for part in self._failed if part.fix), None)
 
-    def _key(self, letter: str) -> str:
+    def _shortcut_label(self, letter: str) -> str:
         """Return how to press a letter's shortcut: with Ctrl while an input field would take the letter as text."""
         if isinstance(self.focused, Input):
             return f"^{letter}"
@@ -402,28 +404,28 @@ class ConfirmWindow(Window[Plan | None]):
 
     def on_mount(self) -> None:
         """Put the cursor where something must be typed, if there is such a field."""
-        self._begin()
+        self._set_up_focus_and_watchers()
         self._shown_at = monotonic()
 
-    def _begin(self, focus: str = "") -> None:
+    def _set_up_focus_and_watchers(self, focus: str = "") -> None:
         """Focus the widget with the selector `focus`, or else the first required field, and watch the scrolling."""
         self._update_verdict()
         if focus:
             self.set_focus(self.query_one(focus), scroll_visible=False)
         else:
-            self.set_focus(next(iter(self._missing()), None), scroll_visible=False)
+            self.set_focus(next(iter(self._unfilled_fields()), None), scroll_visible=False)
         self.watch(self._frame, "show_vertical_scrollbar", self._fit)
         for name in ("scroll_y", "virtual_size"):
-            self.watch(self._frame, name, self._check_sight_soon, init=False)
+            self.watch(self._frame, name, self._schedule_pinning, init=False)
 
-    async def _show_anew(self, focus: str = "") -> None:
+    async def _rebuild_window(self, focus: str = "") -> None:
         """Rebuild the window for the current plan, keeping what was typed."""
-        self._texts.update({field.name: field.value for field in self.query(Input) if field.name})
+        self._saved_inputs.update({field.name: field.value for field in self.query(Input) if field.name})
         self.set_focus(None)
         self._build()
         await self.recompose()
         if self.children:  # none if the window was closed meanwhile
-            self._begin(focus)
+            self._set_up_focus_and_watchers(focus)
 
     def on_resize(self) -> None:
         """Decide again whether the plan fits into the window."""
@@ -446,7 +448,7 @@ class ConfirmWindow(Window[Plan | None]):
         """Show the keys that work where the cursor is."""
         for part in self._failed:
             part.update()
-        self._name_keys()
+        self._update_key_hints()
 
     def on_key(self, event: Key) -> None:
         """Apply the plan with ^j."""
@@ -464,10 +466,10 @@ class ConfirmWindow(Window[Plan | None]):
             self._frame.add_class("-long")
         elif self._frame.outer_size.height < self.size.height:  # it scrolled only while the size was changing
             self._frame.remove_class("-long", "-pinned")
-        self._name_keys()
-        self._check_sight_soon()
+        self._update_key_hints()
+        self._schedule_pinning()
 
-    def _check_sight_soon(self) -> None:
+    def _schedule_pinning(self) -> None:
         self.call_after_refresh(self._pin_hidden_steps)
 
     def _pin_hidden_steps(self) -> None:
@@ -481,12 +483,12 @@ class ConfirmWindow(Window[Plan | None]):
         if any(region.y < top or region.bottom > bottom for region in regions):
             frame.add_class("-pinned")
 
-    def _name_keys(self) -> None:
+    def _update_key_hints(self) -> None:
         keys = []
         if self._can_apply:
             keys.append(f"enter/^j {str(self._apply.label).lower()}")
         if self._failed and self._actions and self._actions.check_again:
-            keys.append(f"{self._key('r')} check again")
+            keys.append(f"{self._shortcut_label('r')} check again")
         if self._frame.show_vertical_scrollbar:
             keys.append("pgup pgdn scroll")
         else:
@@ -507,7 +509,7 @@ class ConfirmWindow(Window[Plan | None]):
         """Return what stands beside the field for the confirmation."""
         if self._matches:
             return sign(Mark.REPORTED), (" matches", TextRole.PLAIN)
-        if self._deleted_name == self._asked_text:
+        if self._deleted_name == self._text_to_type:
             return ()
         return ((f"the end of {self._deleted_name}", TextRole.MUTED),)
 
@@ -516,7 +518,7 @@ class ConfirmWindow(Window[Plan | None]):
         """Return whether the end of the id was typed, or more of it, or what confirms the plan on the command line."""
         return confirms(self._typed.value.strip(), self._name_end, (self._deleted_name, *self._plan.confirming_ids))
 
-    def _missing(self) -> Sequence[Input]:
+    def _unfilled_fields(self) -> Sequence[Input]:
         """Return the fields that must still be filled in."""
         if not self._can_apply:
             return ()
@@ -528,7 +530,7 @@ class ConfirmWindow(Window[Plan | None]):
     @on(Input.Submitted)
     def _submit_field(self, event: Input.Submitted) -> None:
         """Apply the plan; after a reason, first go on to what is missing."""
-        missing = self._missing()
+        missing = self._unfilled_fields()
         if missing and event.input in self._reasons.values():
             self.set_focus(missing[0], scroll_visible=False)
         else:
@@ -540,23 +542,25 @@ class ConfirmWindow(Window[Plan | None]):
         if self._busy or not self.is_active:
             return
         if not self._can_apply:
-            self._say(Mark.ATTENTION, "Not applied; esc closes the plan")
+            self._show_message(Mark.ATTENTION, "Not applied; esc closes the plan")
             return
         keys = cast("BaseApp[None]", self.app).key_queue
-        if missing := self._missing():
-            self._go_to(missing[0])
+        if missing := self._unfilled_fields():
+            self._focus_unfilled_field(missing[0])
         elif keys.pressed_at < self._shown_at + keys.reaction_seconds:
             self._shown_at = max(self._shown_at, keys.pressed_at)  # so that a key that is held down stays too early
-            self._say(Mark.ATTENTION, "Not applied: the plan had only just appeared. Read it, then press enter")
+            self._show_message(
+                Mark.ATTENTION, "Not applied: the plan had only just appeared. Read it, then press enter"
+            )
         elif question := self._passwords.mistyped:
             self._passwords.clear(question)
-            self._say(Mark.BAD, f"The two entries of the {question.prompt} differ")
+            self._show_message(Mark.BAD, f"The two entries of the {question.prompt} differ")
         elif self._actions and self._offer.questions:
-            self._work(partial(self._apply_if_accepted, self._actions, self.plan))
+            self._run_unless_busy(partial(self._apply_if_accepted, self._actions, self.plan))
         else:
             self.dismiss(self.plan)
 
-    def _go_to(self, field: Input) -> None:
+    def _focus_unfilled_field(self, field: Input) -> None:
         if field is self._typed:
             complaint = "nothing was typed"
             if self._typed.value:
@@ -566,7 +570,7 @@ class ConfirmWindow(Window[Plan | None]):
         self.set_focus(field, scroll_visible=False)
 
     async def _apply_if_accepted(self, actions: PlanActions, plan: Plan) -> None:
-        self._say(Mark.PENDING, "Checking what you typed; nothing is changed yet")
+        self._show_message(Mark.PENDING, "Checking what you typed; nothing is changed yet")
         refusal = await actions.accept(self._passwords.answers)
         if refusal is None:
             if self.is_active:
@@ -575,23 +579,23 @@ class ConfirmWindow(Window[Plan | None]):
         if not isinstance(refusal.error, Unreachable):
             self._passwords.clear(refusal.question)
         self._refused_logins += isinstance(refusal.error, PinRefused)
-        self._say(Mark.BAD, capital(self._wording.text(refusal_text(refusal, self._refused_logins))))
+        self._show_message(Mark.BAD, capital(self._wording.text(refusal_text(refusal, self._refused_logins))))
 
     def action_fix(self) -> None:
         """Run the fix of a failed check, and check the plan again."""
         check = self._chosen_check
         if self._actions and check and check.fix:
-            self._work(partial(self._fix_and_check, self._actions, check.fix))
+            self._run_unless_busy(partial(self._fix_and_check, self._actions, check.fix))
 
     def action_check_again(self) -> None:
         """Rebuild the plan, which repeats its checks."""
         if self._actions:
-            self._work(partial(self._fix_and_check, self._actions, None))
+            self._run_unless_busy(partial(self._fix_and_check, self._actions, None))
 
     def action_settings(self) -> None:
         """Ask for the settings that the plan advises, and check it again."""
         if self._actions and self._offer.settings:
-            self._work(partial(self._set_and_check, self._actions))
+            self._run_unless_busy(partial(self._set_and_check, self._actions))
 
     async def _set_and_check(self, actions: PlanActions) -> None:
         if actions.ask_settings and await actions.ask_settings(self._offer.settings):
@@ -601,29 +605,29 @@ class ConfirmWindow(Window[Plan | None]):
         if fix:
             await actions.run_fix(fix, self._show_status)
         if actions.check_again:
-            self._say(Mark.PENDING, "Checking again")
+            self._show_message(Mark.PENDING, "Checking again")
             self.post_message(PlanReplaced(await actions.check_again()))
 
     @on(PlanReplaced)
     async def _show_new_plan(self, event: PlanReplaced) -> None:
         self._offer = event.offer
-        await self._show_anew()
+        await self._rebuild_window()
         self._shown_at = monotonic()
         if self._failed:
-            self._say(Mark.ATTENTION, f"Checked again: {counted(len(self._failed), 'check')} still failed")
+            self._show_message(Mark.ATTENTION, f"Checked again: {pluralize(len(self._failed), 'check')} still failed")
         elif any(check.is_partial for check in plan_text.checks_of(self._plan)):
-            self._say(Mark.UNREADABLE, "Checked again: no check failed, but some were made only in part")
+            self._show_message(Mark.UNREADABLE, "Checked again: no check failed, but some were made only in part")
         else:
-            self._say(Mark.REPORTED, "Checked again: all checks passed")
+            self._show_message(Mark.REPORTED, "Checked again: all checks passed")
 
-    def _work(self, work: Callable[[], Awaitable[None]]) -> None:
+    def _run_unless_busy(self, work: Callable[[], Awaitable[None]]) -> None:
         """Run a task in the background and show its error. Nothing happens while another task is running."""
 
         async def run() -> None:
             try:
                 await work()
             except HsmctlError as error:
-                self._say(Mark.BAD, capital(self._wording.text(error_text(error))))
+                self._show_message(Mark.BAD, capital(self._wording.text(error_text(error))))
             finally:
                 self._busy = False
 
@@ -631,7 +635,7 @@ class ConfirmWindow(Window[Plan | None]):
             self._busy = True
             self.run_worker(run(), description="")
 
-    def _say(self, mark: Mark, text: str) -> None:
+    def _show_message(self, mark: Mark, text: str) -> None:
         self._show_status(partial(wrap_spans, (sign(mark), (f" {text}", TextRole.PLAIN))))
 
     def _show_status(self, lines: Status) -> None:
@@ -644,21 +648,21 @@ class ConfirmWindow(Window[Plan | None]):
                 event.checkbox.value = self._updates_clients
             return
         self._updates_clients = event.value
-        await self._show_anew("#clients")
+        await self._rebuild_window("#clients")
 
     @on(Button.Pressed, "#cancel")
     def _cancel_plan(self) -> None:
         self.dismiss(None)
 
 
-def refusal_text(refusal: Refusal, refused_logins: int) -> str:
+def refusal_text(refusal: RefusedAnswer, refused_logins: int) -> str:
     """Return why a password was not accepted. `refused_logins` counts the failed logins from this window."""
     prompt = refusal.question.prompt
     if isinstance(refusal.error, LoginBlocked):
         retry = "if it is right by now, :reset_login allows it"
         return f"This {prompt} was refused before, and was not sent again. Type another; {retry}."
     if isinstance(refusal.error, PinRefused):
-        tries = counted(refused_logins, "failed login")
+        tries = pluralize(refused_logins, "failed login")
         return f"The {prompt} was refused ({tries} here). CloudHSM locks a user after 5, other tokens maybe sooner."
     return error_text(refusal.error)
 

@@ -20,11 +20,11 @@ from textual.geometry import Region, Size
 from textual.strip import Strip
 from textual.widget import Widget
 
-from hsmctl.base.text_format import counted
+from hsmctl.base.text_format import pluralize
 
 _AUTO_HEIGHT_LINES = 100
 """Number of lines offered to a pane whose height follows its text."""
-_TWO_COLUMNS = 76
+_MIN_WIDTH_FOR_TWO_COLUMNS = 76
 """Width from which facts are shown in two columns."""
 
 
@@ -95,7 +95,7 @@ class Detail(Widget):
             return visible
         up_key, down_key = keys
         if lines_below := len(lines) - self.top - room:
-            counter = f"{counted(lines_below, 'more line')}: {down_key} scrolls down"
+            counter = f"{pluralize(lines_below, 'more line')}: {down_key} scrolls down"
         else:
             counter = f"{up_key} scrolls up"
         return (*visible, ((f" … {counter}", TextRole.MUTED),))
@@ -192,12 +192,12 @@ def fact_lines(pairs: Iterable[tuple[str, str]], width: int = 0) -> list[Spans]:
     margin = max((len(name) for name, _ in facts), default=0) + 2
     column_width = 0
     # A value without a name continues the line above, so the order must stay.
-    if width >= _TWO_COLUMNS and all(name for name, _ in facts):
+    if width >= _MIN_WIDTH_FOR_TWO_COLUMNS and all(name for name, _ in facts):
         column_width = width // 2
     short_facts = [(name, value) for name, value in facts if margin + len(value) + 2 <= column_width]
     rows = (len(short_facts) + 1) // 2
     lines = [
-        tuple(span for pair in short_facts[row::rows] for span in fit_spans(_fact(*pair, margin), column_width))
+        tuple(span for pair in short_facts[row::rows] for span in fit_spans(_fact_line(*pair, margin), column_width))
         for row in range(rows)
     ]
     for name, value in facts:
@@ -212,8 +212,8 @@ def _wrapped_fact(name: str, value: str, margin: int, width: int) -> Iterator[Sp
     if width:
         parts = wrap_text(value, width - margin - 2)
     for head, part in zip(chain((name,), repeat("")), parts, strict=False):
-        yield _fact(head, part, margin)
+        yield _fact_line(head, part, margin)
 
 
-def _fact(name: str, value: str, margin: int) -> Spans:
+def _fact_line(name: str, value: str, margin: int) -> Spans:
     return (f" {name.ljust(margin)}", TextRole.MUTED), (value, TextRole.PLAIN)

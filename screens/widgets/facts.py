@@ -85,7 +85,7 @@ def command_lines(commands: Iterable[str], width: int) -> list[Spans]:
     return []
 
 
-def marked(parts: Iterable[tuple[Mark, str]]) -> Spans:
+def status_line(parts: Iterable[tuple[Mark, str]]) -> Spans:
     """Return one line with several status symbols, each followed by its text."""
     return tuple(span for mark, words in parts for span in (SPACE, sign(mark), (f" {words}  ", TextRole.PLAIN)))
 

@@ -19,7 +19,7 @@ MOST_CHOICES = 7
 """The most options shown as radio buttons. A field with more is a text input with a list to pick from."""
 
 
-class Option(NamedTuple):
+class FieldChoice(NamedTuple):
     """One option of a `Choice`."""
 
     value: str
@@ -77,7 +77,7 @@ class Choice(RadioSet):
     class Chosen(Message):
         """Another choice was made."""
 
-    def __init__(self, options: Sequence[Option], value: str) -> None:
+    def __init__(self, options: Sequence[FieldChoice], value: str) -> None:
         self._buttons = [Radio() for _ in range(MOST_CHOICES + 2)]  # also "Default", and a value that was typed
         super().__init__(*self._buttons, compact=True)
         self.options = tuple(options)
@@ -86,14 +86,14 @@ class Choice(RadioSet):
         """The choice that the cursor is on, if that is not the chosen one."""
 
     @property
-    def across(self) -> bool:
+    def is_horizontal(self) -> bool:
         """Whether the choices stand side by side."""
         return self.has_class("-across")
 
     def move(self, by: int) -> bool:
         """Move the cursor in a column; returns False if it leaves the choices."""
         values = [option.value for option in self.options]
-        if self.across:
+        if self.is_horizontal:
             return False
         index = by - 1
         if self._under_cursor in values:
@@ -119,7 +119,7 @@ class Choice(RadioSet):
             self._cursor = None
             self._draw()
 
-    def offer(self, options: Sequence[Option], value: str) -> None:
+    def offer(self, options: Sequence[FieldChoice], value: str) -> None:
         """Replace the options and the selected value, without posting `Chosen`."""
         if (self.options, self.value) != (tuple(options), value):
             self.options = tuple(options)
@@ -144,11 +144,11 @@ class Choice(RadioSet):
     def action_next_button(self) -> None:
         """Take the next choice. RadioSet calls this when it is mounted, too."""
         if self.is_mounted:
-            self.choose(self._following[0].value)
+            self.choose(self._options_after_current[0].value)
 
     def action_previous_button(self) -> None:
         """Take the previous choice."""
-        self.choose(self._following[-min(2, len(self.options))].value)
+        self.choose(self._options_after_current[-min(2, len(self.options))].value)
 
     def action_toggle_button(self) -> None:
         """Take the choice that the cursor was moved to, or else the next one."""
@@ -163,7 +163,7 @@ class Choice(RadioSet):
         if not letter.isalnum():
             return
         event.stop()
-        matching = [option for option in self._following if option.name.lower().startswith(letter)]
+        matching = [option for option in self._options_after_current if option.name.lower().startswith(letter)]
         if matching:
             self.choose(matching[0].value)
         elif letter == "l":
@@ -172,7 +172,7 @@ class Choice(RadioSet):
             self.action_previous_button()
 
     @property
-    def _following(self) -> Sequence[Option]:
+    def _options_after_current(self) -> Sequence[FieldChoice]:
         """All options, rotated so that the current one comes last."""
         after = next((number for number, option in enumerate(self.options, 1) if option.value == self.value), 0)
         return *self.options[after:], *self.options[:after]

@@ -14,7 +14,7 @@ from contextlib import suppress
 from typing import ClassVar
 
 from hsmctl.screens.state.file_lookups import FILES
-from hsmctl.screens.widgets.field_controls import MOST_CHOICES, Check, Choice, Option
+from hsmctl.screens.widgets.field_controls import MOST_CHOICES, Check, Choice, FieldChoice
 from hsmctl.screens.widgets.glyph import Spans, TextRole, content, sign
 from hsmctl.screens.widgets.picker import Picker
 from textual import on
@@ -27,7 +27,7 @@ from textual.message import Message
 from textual.widgets import Collapsible, Input, Static
 
 from hsmctl.app.form_choices import choice_words
-from hsmctl.app.form_fields import Field, FieldKind, FieldValues, Layout, settled
+from hsmctl.app.form_fields import Field, FieldKind, FieldValues, Layout, prepare_initial_form
 from hsmctl.base.errors import UsageError
 from hsmctl.base.marks import Mark
 
@@ -70,7 +70,7 @@ class FieldList(VerticalGroup):
         self._arrange = layout
         self._known = known
         initial_values = {**known, **typed}
-        self.form = settled(layout, initial_values)
+        self.form = prepare_initial_form(layout, initial_values)
         fields = self.form.fields
         self.controls = {field.name: _make_control(field, initial_values.get(field.name)) for field in fields}
         self._labels = {field.name: Static(_label(field), classes="label") for field in fields}
@@ -121,7 +121,7 @@ class FieldList(VerticalGroup):
         if isinstance(control, Check):
             return "↑↓ move", "space tick"
         if isinstance(control, Choice):
-            return "↑↓ move", "←→ choose" if control.across else "space choose"
+            return "↑↓ move", "←→ choose" if control.is_horizontal else "space choose"
         if not (isinstance(control, Picker) and control.has_list):
             return ("↑↓ move",)
         if control.matches:
@@ -153,7 +153,7 @@ class FieldList(VerticalGroup):
         """Take the entry under the cursor of a list."""
         if isinstance(self.screen.focused, Picker | Choice):
             self.screen.focused.take()
-        self._follow_layout()
+        self._apply_layout()
 
     def check_action(self, action: str, _: tuple[object, ...]) -> bool:
         """Enable Escape only while the user has opened a list, and Enter only in a field.
@@ -190,7 +190,7 @@ class FieldList(VerticalGroup):
             control.take()
         elif isinstance(control, Picker) and not control.take():
             return
-        self._follow_layout()
+        self._apply_layout()
         current = self._current_field
         if current is None:
             return
@@ -221,11 +221,11 @@ class FieldList(VerticalGroup):
     @on(Check.Changed)
     def _changed(self, event: Message) -> None:
         event.stop()
-        self._follow_layout()
+        self._apply_layout()
         self._update_notes()
         self.post_message(self.Changed(edited=True))
 
-    def _follow_layout(self) -> None:
+    def _apply_layout(self) -> None:
         """Update the fields and their choices to match the current values."""
         for _ in range(_SETTLING_ROUNDS):
             old_form = self.form
@@ -356,7 +356,7 @@ def _placeholder(field: Field) -> str:
     return "optional"
 
 
-def _options(field: Field, value: str) -> list[Option]:
+def _options(field: Field, value: str) -> list[FieldChoice]:
     """Return a field's options. An invalid `value` is included, so that the command can say what is wrong."""
     choices = list(field.choices)
     if not (field.preset or field.required):
@@ -365,7 +365,7 @@ def _options(field: Field, value: str) -> list[Option]:
         choices.append(value)
     has_default = bool(field.option and field.default) and field.preset == field.default
     return [
-        Option(choice, *choice_words(field, choice), has_default and choice == field.default)
+        FieldChoice(choice, *choice_words(field, choice), has_default and choice == field.default)
         for choice in dict.fromkeys(choices)
     ]
 

@@ -21,7 +21,7 @@ from hsmctl.screens.widgets.detail import Detail
 from hsmctl.screens.widgets.field_list import Control, FieldList
 from hsmctl.screens.widgets.glyph import ROLES, Spans, TextRole, content, sign
 from hsmctl.screens.widgets.theme import COVER, WINDOW_CSS
-from hsmctl.screens.widgets.window import SHORT, Frame, Window, answers
+from hsmctl.screens.widgets.window import SHORT, Frame, Window, button_row
 from textual import on, work
 from textual.app import ComposeResult
 from textual.binding import Binding, BindingType
@@ -112,7 +112,7 @@ class FormWindow(Window[FormAnswer | Future[FormAnswer] | HsmctlError | None]):
         self._run = run
         self._context_options = begin
         self._about = tuple(about)
-        self._refused = refused
+        self._initial_error = refused
         self._allowed = allowed
         self._note = note
         self._advice = advice
@@ -120,7 +120,7 @@ class FormWindow(Window[FormAnswer | Future[FormAnswer] | HsmctlError | None]):
         """The `config set` commands of the last error that ^s can do."""
         self._pending_answer: Future[FormAnswer] | None = None
         self._warned_of_discarding = False
-        self._refused_texts: Mapping[str, str] | None = None
+        self._texts_at_error: Mapping[str, str] | None = None
         """What the fields held when the error that is shown occurred."""
         self._at_once = at_once
         self._fields = FieldList(layout or (lambda _: form), filled, typed or {})
@@ -164,7 +164,7 @@ class FormWindow(Window[FormAnswer | Future[FormAnswer] | HsmctlError | None]):
         with self._frame:
             yield Static(content([((self._fields.form.help, TextRole.PLAIN),), *self._about]), classes="about")
             yield self._fields
-            buttons = answers(Button("Cancel", id="cancel", compact=True), self._run_button)
+            buttons = button_row(Button("Cancel", id="cancel", compact=True), self._run_button)
             yield VerticalGroup(self._help, self._outcome, self._line, self._message, buttons, classes="foot")
 
     def on_mount(self) -> None:
@@ -174,8 +174,8 @@ class FormWindow(Window[FormAnswer | Future[FormAnswer] | HsmctlError | None]):
             self.set_focus(next(inputs, self._run_button))
         self._draw()
         self.watch(self.query_one(".foot"), "virtual_size", self._follow_cursor, init=False)
-        if self._refused:
-            self._show_error(self._refused)
+        if self._initial_error:
+            self._show_error(self._initial_error)
         if self._at_once:
             self.action_send()
 
@@ -240,8 +240,8 @@ class FormWindow(Window[FormAnswer | Future[FormAnswer] | HsmctlError | None]):
         if event.edited and self._warned_of_discarding:
             self._warned_of_discarding = False
             self._message.display = False
-        if self._refused_texts not in (None, self._fields.texts):
-            self._refused_texts = None
+        if self._texts_at_error not in (None, self._fields.texts):
+            self._texts_at_error = None
             self._message.display = False
         self._draw()
         self._follow_cursor()
@@ -279,10 +279,10 @@ class FormWindow(Window[FormAnswer | Future[FormAnswer] | HsmctlError | None]):
         if self._advice:
             self._advised_settings = self._advice.offered_settings((str(error), error.hint))
         self._show_message(Mark.BAD, self._wording.error_text(error))
-        self._refused_texts = self._fields.texts
+        self._texts_at_error = self._fields.texts
 
     def _show_message(self, mark: Mark, text: str) -> None:
-        self._refused_texts = None
+        self._texts_at_error = None
         self._message.display = True
         self._message.update(content([(sign(mark), (f" {text}", TextRole.PLAIN))]))
 

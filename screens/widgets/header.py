@@ -19,7 +19,7 @@ from textual.content import Content
 from textual.message import Message
 from textual.widget import Widget
 
-from hsmctl.base.text_format import shortened
+from hsmctl.base.text_format import shorten
 
 _MIN_NAME_WIDTH = 7
 """The width below which a name in the header is not shortened."""
@@ -69,7 +69,7 @@ class Header(Widget):
             name, name_role = part.spans[0]
             excess = _width((*left, *right)) + 1 - self.size.width
             if excess > 0 and part.command:
-                short_name = shortened(name, max(_MIN_NAME_WIDTH, len(name) - excess))
+                short_name = shorten(name, max(_MIN_NAME_WIDTH, len(name) - excess))
                 left[index] = part._replace(spans=((short_name, name_role), *part.spans[1:]))
         self._drawn = [*left, _gap(self.size.width - _width((*left, *right)) - 1), *right]
         return content([[span for part in self._drawn for span in part.spans]])
@@ -117,20 +117,20 @@ class KeyLine(Widget):
     def render(self) -> Content:
         """Draw the line."""
         spans: list[Span] = []
-        for key, command in self._fitting():
+        for key, command in self._visible_commands():
             spans += [(f" {key} ", TextRole.KEY), (_label(key, command), TextRole.PLAIN)]
         return content([spans])
 
     def on_click(self, event: events.Click) -> None:
         """Run the clicked command."""
         end = 0
-        for key, command in self._fitting():
+        for key, command in self._visible_commands():
             end += _command_width(key, command)
             if event.x < end:
                 self.post_message(self.Chosen(command))
                 return
 
-    def _fitting(self) -> Sequence[tuple[str, UiCommand]]:
+    def _visible_commands(self) -> Sequence[tuple[str, UiCommand]]:
         """Return the commands that fit, dropping them from the right. The last three always stay."""
         commands = list(self._commands)
         while (

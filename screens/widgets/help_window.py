@@ -72,7 +72,7 @@ class HelpWindow(ReadingWindow):
         groups += [(title, [command for command in commands if command in members]) for title, members in SECTIONS]
         rows = [(title, [self._row(command) for command in members]) for title, members in groups if members]
         keys = [binding for binding in Table.BINDINGS if isinstance(binding, Binding)]
-        rows += [("Moving", [(_keys(binding.key), "", binding.description) for binding in keys])]
+        rows += [("Moving", [(_key_names(binding.key), "", binding.description) for binding in keys])]
         rows += [("Filter", [(form, "", keeps) for form, keeps in GRAMMAR])]
         for title, members in rows:
             yield [((title, TextRole.HEADING),), *(line for member in members for line in _entry_lines(*member, width))]
@@ -90,7 +90,7 @@ class HelpWindow(ReadingWindow):
         return "  ".join(offer.keys), f"{usage} ", description
 
 
-def _keys(keys: str) -> str:
+def _key_names(keys: str) -> str:
     return keys.replace(",", "  ").replace("pageup", "pgup").replace("pagedown", "pgdn")
 
 

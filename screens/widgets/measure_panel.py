@@ -9,11 +9,11 @@ from __future__ import annotations
 from collections.abc import Sequence
 from datetime import datetime
 
-from hsmctl.screens.widgets.column import apart
+from hsmctl.screens.widgets.column import align_left_and_right
 from hsmctl.screens.widgets.detail import Detail, note_lines
 from hsmctl.screens.widgets.glyph import SPACE, Spans, TextRole, sign
 from hsmctl.screens.widgets.panel import Panel
-from hsmctl.screens.widgets.plot import is_worth_plotting, over_time
+from hsmctl.screens.widgets.plot import is_worth_plotting, values_by_column
 from textual.geometry import Size
 from textual.widgets import Sparkline
 
@@ -21,7 +21,7 @@ from hsmctl.aws.metrics import Sample
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import age, clock_time
 
-_COLUMNS = 480
+_PLOT_POINTS = 480
 """Number of values given to the plot; more than any terminal has room for."""
 
 
@@ -42,7 +42,7 @@ class MeasurePanel(Panel):
         """Whether it has neither a plot nor an error to show."""
         return self.has_class("-silent")
 
-    def show_words(self, mark: Mark, why: str) -> None:
+    def show_error(self, mark: Mark, why: str) -> None:
         """Show why there is no plot, in its place."""
         self.remove_class("-silent")
         self._plot.visible = False
@@ -61,7 +61,7 @@ class MeasurePanel(Panel):
         low = min(sample.value for sample in samples)
         high = max(sample.value for sample in samples)
         floor = max(0.0, low - (high - low) / 2)
-        bars = over_time(samples, since, until, _COLUMNS)
+        bars = values_by_column(samples, since, until, _PLOT_POINTS)
         self._plot.visible = True
         self._plot.data = [floor, *(floor if value is None else value for value in bars)]
         latest = (
@@ -69,12 +69,14 @@ class MeasurePanel(Panel):
             (f" at {clock_time(until, samples[-1].at)}{beside}", TextRole.PLAIN),
         )
         span = f"{low:,.0f} to {high:,.0f}"
-        self._head.draw(lambda room: [apart(latest, ((span, TextRole.MUTED),), room.width)])
+        self._head.draw(lambda room: [align_left_and_right(latest, ((span, TextRole.MUTED),), room.width)])
 
         def axis(room: Size) -> list[Spans]:
-            line = "".join("·" if value is None else "─" for value in over_time(samples, since, until, room.width - 1))
+            line = "".join(
+                "·" if value is None else "─" for value in values_by_column(samples, since, until, room.width - 1)
+            )
             legend = "   · no value" if "·" in line else ""
             ends = (f" {age(until, since)} ago", TextRole.MUTED), (legend, TextRole.MUTED)
-            return [(SPACE, (line, TextRole.MUTED)), apart(ends, (("now", TextRole.MUTED),), room.width)]
+            return [(SPACE, (line, TextRole.MUTED)), align_left_and_right(ends, (("now", TextRole.MUTED),), room.width)]
 
         self._axis.draw(axis)

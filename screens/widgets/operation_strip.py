@@ -12,13 +12,13 @@ from datetime import datetime, timedelta
 from hsmctl.screens.state.capitals import capital
 from hsmctl.screens.state.command_list import OPERATION
 from hsmctl.screens.state.running_change import RunningChange
-from hsmctl.screens.widgets.column import apart
+from hsmctl.screens.widgets.column import align_left_and_right
 from hsmctl.screens.widgets.detail import Detail
 from hsmctl.screens.widgets.glyph import Spans, TextRole, sign
 from hsmctl.screens.widgets.header import KeyLine
 
 from hsmctl.base.marks import Mark
-from hsmctl.base.text_format import counted, lasting, shortened
+from hsmctl.base.text_format import elapsed_text, pluralize, shorten
 
 _MOST_LINES = 2
 _MIN_STEP_WIDTH = 16
@@ -45,7 +45,7 @@ def strip_lines(runs: Sequence[RunningChange], commands: Sequence[str], now: dat
         for title in commands
     ]
     if len(lines) > _MOST_LINES:
-        others = f" {counted(len(lines) - 1, 'more operation')} running"
+        others = f" {pluralize(len(lines) - 1, 'more operation')} running"
         return [lines[0], (sign(Mark.PENDING), (others, TextRole.PLAIN))]
     return lines
 
@@ -55,20 +55,20 @@ def progress_line(run: RunningChange, now: datetime, width: int) -> Spans:
     steps = run.plan.steps
     number = max(run.number, min(run.done + 1, len(steps)))
     step = steps[number - 1]
-    spent = run.spent(number, now) or timedelta()
-    times = lasting(timedelta(seconds=int(spent.total_seconds())))
+    spent = run.time_spent(number, now) or timedelta()
+    times = elapsed_text(timedelta(seconds=int(spent.total_seconds())))
     times_role = TextRole.PLAIN
     if step.usual:
-        times += f", usually {lasting(step.usual)}"
+        times += f", usually {elapsed_text(step.usual)}"
         if spent > step.usual:
             times_role = TextRole.WARN
     count = f"  {run.position}"
     if run.approval_request:  # its progress names those who have signed
         count = "  " + run.messages[-1][1]
     room = width - len("● ") - len(count) - len(times) - 2
-    title = shortened(capital(run.title), max(_MIN_STEP_WIDTH, room))
+    title = shorten(capital(run.title), max(_MIN_STEP_WIDTH, room))
     step_text = ""
     if room - len(title) > _MIN_STEP_WIDTH and not run.approval_request:
         step_text = f": {step.says}"
     left = sign(Mark.PENDING), (f" {title}", TextRole.STRONG), (count, TextRole.PLAIN), (step_text, TextRole.MUTED)
-    return apart(left, ((times, times_role),), width)
+    return align_left_and_right(left, ((times, times_role),), width)

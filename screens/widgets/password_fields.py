@@ -13,9 +13,9 @@ from hsmctl.screens.widgets.glyph import TextRole, content
 from textual.containers import HorizontalGroup
 from textual.widgets import Input, Static
 
-from hsmctl.app.plan_secrets import Question
+from hsmctl.app.plan_secrets import SecretQuestion
 from hsmctl.base.secret import Secret
-from hsmctl.base.text_format import shortened
+from hsmctl.base.text_format import shorten
 
 _LONGEST_LABEL = 42
 
@@ -23,13 +23,13 @@ _LONGEST_LABEL = 42
 class PasswordFields:
     """One masked input for each question, and two for a new password."""
 
-    def __init__(self, questions: Sequence[Question], typed: Mapping[str, str]) -> None:
+    def __init__(self, questions: Sequence[SecretQuestion], typed: Mapping[str, str]) -> None:
         """Create the inputs. `typed` maps input names to texts that were entered before the window was rebuilt."""
-        self._fields: dict[Question, list[Input]] = {}
+        self._fields: dict[SecretQuestion, list[Input]] = {}
         for question in questions:
             prompts = {str(question.prompt): ""}
             if question.is_new:
-                prompts[str(question.prompt.repeated())] = "again"
+                prompts[str(question.prompt.for_confirmation())] = "again"
             self._fields[question] = [
                 Input(typed.get(name), placeholder=placeholder, name=name, password=True, compact=True)
                 for name, placeholder in prompts.items()
@@ -49,24 +49,24 @@ class PasswordFields:
         return [field for fields in self._fields.values() for field in fields if not field.value]
 
     @property
-    def mistyped(self) -> Question | None:
+    def mistyped(self) -> SecretQuestion | None:
         """The first question whose two entries differ."""
         differing = (question for question, fields in self._fields.items() if fields[0].value != fields[-1].value)
         return next(differing, None)
 
     @property
-    def answers(self) -> dict[Question, Secret]:
+    def answers(self) -> dict[SecretQuestion, Secret]:
         """The password that was typed for each question."""
         return {question: Secret(fields[0].value) for question, fields in self._fields.items()}
 
-    def clear(self, question: Question) -> None:
+    def clear(self, question: SecretQuestion) -> None:
         """Empty the fields of one question, and put the cursor there."""
         for field in self._fields[question]:
             field.value = ""
         self._fields[question][0].focus(scroll_visible=False)
 
 
-def _label_lines(question: Question) -> Sequence[str]:
+def _label_lines(question: SecretQuestion) -> Sequence[str]:
     if question.prompt.cluster:
         return wrap_text(capital(question.prompt), _LONGEST_LABEL)
-    return [shortened(capital(question.prompt), _LONGEST_LABEL)]
+    return [shorten(capital(question.prompt), _LONGEST_LABEL)]

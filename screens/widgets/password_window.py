@@ -76,7 +76,7 @@ class PasswordWindow(Window[Secret | None]):
         self._typed.value = ""
         instruction = ""
         if self._prompt.kind is PromptKind.NEW_PASSWORD:
-            instruction = self._missing(value)
+            instruction = self._check_new_password(value)
         if instruction:
             mark = Mark.BAD if self._first is None else Mark.REPORTED
             self._note.update(content([(sign(mark), (f" {instruction}", TextRole.PLAIN))]))
@@ -85,7 +85,7 @@ class PasswordWindow(Window[Secret | None]):
         else:
             self.dismiss(None)
 
-    def _missing(self, value: str) -> str:
+    def _check_new_password(self, value: str) -> str:
         """Handle one entry of a new password, and return what to type next; empty once both entries match.
 
         A typing error is corrected here, so that it does not abort the change.
@@ -122,7 +122,7 @@ def password_asker(app: App[Any], after_mfa_code: Callable[[], object] = lambda:
         if password is None:
             raise UsageError(prompt, "no password was entered", "try again")
         if prompt.kind is PromptKind.NEW_PASSWORD:
-            repeated[prompt.repeated()] = password
+            repeated[prompt.for_confirmation()] = password
         return password
 
     return ask

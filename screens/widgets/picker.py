@@ -75,7 +75,7 @@ class Picker(Input):
         """Whether the list is open because of a key, and not just because the value is missing."""
         self._cursor: int | None = None
         self._listed_for = value
-        self._completion = Completion(self._beginning_with)
+        self._completion = Completion(self._completions)
 
     @property
     def has_list(self) -> bool:
@@ -87,7 +87,7 @@ class Picker(Input):
         return self.field.kind is FieldKind.FILE
 
     @property
-    def _word(self) -> str:
+    def _current_word(self) -> str:
         """The part of the text that the list is about: the last of several values."""
         if self.field.several:
             return self.value.rpartition(" ")[2]
@@ -114,7 +114,7 @@ class Picker(Input):
         """Filter the list by what was typed. Where the name may be a new one, as of a file, nothing is preselected."""
         if self.value == self._listed_for or not (self.has_focus and self.has_list):
             return
-        word = self._word
+        word = self._current_word
         matches = self._matching(word)
         if [pick.value for pick in matches] == [word]:
             matches = ()
@@ -160,11 +160,11 @@ class Picker(Input):
         self.close()
         if self.field.several:
             self.suggest(f"{self.value} ")
-            self._show(self._not_taken, used=True)
+            self._show(self._remaining_picks, used=True)
         return not self.field.several
 
     @property
-    def _not_taken(self) -> Sequence[Pick]:
+    def _remaining_picks(self) -> Sequence[Pick]:
         """The suggestions that are not in the text already."""
         taken = self.value.split(" ")[:-1] if self.field.several else []
         return [pick for pick in self.field.offered if pick.value not in taken]
@@ -172,10 +172,10 @@ class Picker(Input):
     def complete(self) -> bool:
         """Take the entry that was moved to, or complete the text as a shell does; returns whether the text changed."""
         before = self.value
-        if self._cursor or (self.field.takes_new and self._word):
+        if self._cursor or (self.field.takes_new and self._current_word):
             self.take()
-        elif self._word and before != self.field.suggested:
-            completed = self._completion.next(self._word)
+        elif self._current_word and before != self.field.suggested:
+            completed = self._completion.next(self._current_word)
             if completed is None:
                 self.take()
             else:
@@ -193,7 +193,7 @@ class Picker(Input):
         """List another folder. A file that is to be written keeps its name."""
         name = ""
         if self.field.written and self.field.suggested:
-            name = self._word.rpartition("/")[2]
+            name = self._current_word.rpartition("/")[2]
         if name != self.field.suggested.rpartition("/")[2]:
             name = ""
         self._replace_word(_without_parent(folder) + name)
@@ -202,20 +202,20 @@ class Picker(Input):
     def _replace_word(self, word: str) -> None:
         if self.field.several and " " in word:
             word = shlex.quote(word)
-        self.suggest(self.value.removesuffix(self._word) + word)
+        self.suggest(self.value.removesuffix(self._current_word) + word)
 
     def _show_all(self) -> None:
         if self._takes_files:
-            folder, slash, _ = self._word.rpartition("/")
+            folder, slash, _ = self._current_word.rpartition("/")
             self._show(self._matching(folder + slash), used=True)
             return
-        if self.field.several and self._word in {pick.value for pick in self.field.offered}:
+        if self.field.several and self._current_word in {pick.value for pick in self.field.offered}:
             self.suggest(f"{self.value} ")
-        values = [pick.value for pick in self._not_taken]
+        values = [pick.value for pick in self._remaining_picks]
         cursor = 0
-        if self._word in values:
-            cursor = values.index(self._word)
-        self._show(self._not_taken, cursor, used=True)
+        if self._current_word in values:
+            cursor = values.index(self._current_word)
+        self._show(self._remaining_picks, cursor, used=True)
 
     def _show(self, matches: Sequence[Pick], cursor: int | None = None, *, used: bool = False) -> None:
         """Show these entries, or close the list if there are none. `used` says that a key press opened it."""
@@ -237,7 +237,7 @@ class Picker(Input):
         ]
         return sorted(matches, key=lambda pick: (pick.value != word, not pick.value.startswith(word)))
 
-    def _beginning_with(self, word: str) -> Sequence[str]:
+    def _completions(self, word: str) -> Sequence[str]:
         if self._takes_files:
             return paths(word)
         return [pick.value for pick in self.field.offered if pick.value.startswith(word)]

@@ -14,7 +14,7 @@ from hsmctl.screens.state.running_change import RunningChange
 from hsmctl.screens.widgets.glyph import Spans, TextRole, sign
 
 from hsmctl.base.marks import Mark
-from hsmctl.base.text_format import counted
+from hsmctl.base.text_format import pluralize
 
 
 def result_lines(run: RunningChange) -> Iterator[Spans]:
@@ -25,5 +25,5 @@ def result_lines(run: RunningChange) -> Iterator[Spans]:
         return
     yield sign(Mark.BAD), (f" {capital(error_text(run.error))}", TextRole.PLAIN)
     if run.operation_id:
-        progress = f"Stopped after {run.done} of {counted(len(run.plan.steps), 'step')}"
+        progress = f"Stopped after {run.done} of {pluralize(len(run.plan.steps), 'step')}"
         yield ((f"  {progress}; esc, then x shows them", TextRole.MUTED),)

@@ -17,14 +17,14 @@ from textwrap import wrap
 from hsmctl.screens.state.capitals import capital
 from hsmctl.screens.state.plan_wording import HSM_CHANGES, PlanWording
 from hsmctl.screens.state.step_counter import numbered_rows
-from hsmctl.screens.widgets.column import apart, wrap_spans
+from hsmctl.screens.widgets.column import align_left_and_right, wrap_spans
 from hsmctl.screens.widgets.detail import in_columns
 from hsmctl.screens.widgets.glyph import Spans, TextRole, role, sign
 
 from hsmctl.access.actions import AccessAction
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.marks import Mark
-from hsmctl.base.text_format import counted, lasting, some
+from hsmctl.base.text_format import elapsed_text, list_names, pluralize
 from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step, finality
 from hsmctl.change.rules.plan_rows import PlanRow
 from hsmctl.cluster.rules.actions import ClusterAction
@@ -77,7 +77,7 @@ def step_lines(
         text = capital(step.says)
         note = ""
         if step.usual:
-            note = f"about {lasting(step.usual)}"
+            note = f"about {elapsed_text(step.usual)}"
         if row.step_numbers[0] in done:
             note = "✓ done" if row.step_numbers[-1] in done else "requested; the wait is left"
             spans = (label, TextRole.MUTED), (text, TextRole.MUTED)
@@ -92,7 +92,7 @@ def step_lines(
             spans = (label, TextRole.HEADING), (text, TextRole.PLAIN)
         if note:
             first, *more = wrap_spans(spans, width - len(note) - 2)
-            yield apart(first, ((note, TextRole.MUTED),), width)
+            yield align_left_and_right(first, ((note, TextRole.MUTED),), width)
             yield from more
         else:
             yield from wrap_spans(spans, width)
@@ -107,12 +107,12 @@ def phase_lines(
     for title, rows in phases.items():
         name: Spans = (f"{rows[0].number:>2} ", TextRole.HEADING), (title, TextRole.PLAIN)
         usual = sum((row.step.usual for row in rows if row.step.usual), timedelta())
-        note = f"about {lasting(usual)}" if usual else ""
+        note = f"about {elapsed_text(usual)}" if usual else ""
         if all(row.step_numbers[-1] in done for row in rows):
             note = "✓ done"
         elif any(is_final(row, done) for row in rows):
             name = ((f"{rows[0].number:>2} {title} {Mark.ATTENTION.glyph}", TextRole.BAD),)
-        lines.append(apart(name, ((f"{note}  ", TextRole.MUTED),), column_width))
+        lines.append(align_left_and_right(name, ((f"{note}  ", TextRole.MUTED),), column_width))
     height = ceil(len(lines) / columns)
     return in_columns([lines[start : start + height] for start in range(0, len(lines), height)], column_width)
 
@@ -144,13 +144,13 @@ def final_lines(rows: Iterable[PlanRow], width: int) -> Iterator[Spans]:
 def final_summary_lines(steps: Sequence[Step], width: int) -> Iterable[Spans]:
     """Show steps that cannot be undone, and are too many to stay in sight, as one sentence."""
     text = f"{len(steps)} steps cannot be undone"
-    names = [name for name in dict.fromkeys(map(lost_name, steps)) if name]
+    names = [name for name in dict.fromkeys(map(deleted_item_name, steps)) if name]
     if names:
-        text += f", for {some(names)}"
+        text += f", for {list_names(names)}"
     return wrap_spans(((f"{Mark.ATTENTION.glyph} ", TextRole.BAD), (text, TextRole.BAD)), width)
 
 
-def lost_name(step: Step) -> str:
+def deleted_item_name(step: Step) -> str:
     """Return the id or name of what a step deletes; empty if it concerns the whole target."""
     match step.action:
         case ClusterAction.DELETE_HSM:
@@ -169,7 +169,7 @@ def effect_lines(plan: Plan, width: int, cluster: Cluster | None = None) -> Iter
             yield from _fact_lines(name, value, width)
     durations = [step.usual for step in plan.steps if step.usual]
     if len(durations) > 1:
-        yield from _fact_lines("Time", f"about {lasting(sum(durations, timedelta()))}", width)
+        yield from _fact_lines("Time", f"about {elapsed_text(sum(durations, timedelta()))}", width)
 
 
 def cost_lines(plan: Plan, width: int) -> Iterable[Spans]:
@@ -193,9 +193,9 @@ def first_warning_lines(plan: Plan, width: int) -> Iterator[Spans]:
     pinned = pinned_warnings(plan)
     others = len(plan.warnings) - len(pinned)
     if pinned and others:
-        pinned[0] += f" ({counted(others, 'more warning')} below the steps)"
+        pinned[0] += f" ({pluralize(others, 'more warning')} below the steps)"
     elif others:
-        pinned.append(f"{counted(others, 'warning')} below the steps")
+        pinned.append(f"{pluralize(others, 'warning')} below the steps")
     return warning_lines(pinned, width)
 
 

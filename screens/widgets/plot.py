@@ -1,7 +1,7 @@
 """Draws one-line bar charts of CloudWatch values, and gauges, with block characters.
 
-A `Sample` is a metric's value for one minute. `over_time` spreads samples over the available columns, and `bar_line`
-draws those. The results are `Spans`, tuples of (text, style role) pairs.
+A `Sample` is a metric's value for one minute. `values_by_column` spreads samples over the available columns, and
+`bar_line` draws those. The results are `Spans`, tuples of (text, style role) pairs.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ def is_worth_plotting(samples: Sequence[Sample]) -> bool:
     return len({sample.at for sample in samples}) >= _MIN_SAMPLES and len({sample.value for sample in samples}) > 1
 
 
-def over_time(samples: Sequence[Sample], since: datetime, until: datetime, width: int) -> Bars:
+def values_by_column(samples: Sequence[Sample], since: datetime, until: datetime, width: int) -> Bars:
     """Spread values of a minute each over columns. A column has its highest value, so that no peak is lost."""
     bars: list[float | None] = [None] * width
     step = (until - since) / max(1, width)

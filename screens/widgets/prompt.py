@@ -75,7 +75,7 @@ class FilterLine(Horizontal):
         self._input.value = ""
         self.screen.set_focus(self._input)
 
-    def say(self, matching: int, total: int, note: str) -> None:
+    def show_match_count(self, matching: int, total: int, note: str) -> None:
         """Show the number of matching rows, after a note about the filter."""
         count = f"{matching:,} of {total:,}"
         self._count.update(f"{note} · {count}" if note else count)
@@ -162,7 +162,7 @@ class CommandLine(Vertical):
         self._explain = explain
         self._completion = Completion(complete)
         self._history = (*history, "")
-        self._recalled = len(history)
+        self._history_index = len(history)
         self._beginning = beginning
         self._offered: Sequence[str] = ()
         self._skipped = 0
@@ -179,7 +179,7 @@ class CommandLine(Vertical):
     def on_mount(self) -> None:
         """Start with the given text."""
         name, space, _ = self._beginning.partition(" ")
-        self._offer(name + space)
+        self._show_completions(name + space)
         if space:
             self._completion.begin(name + space)
         self._set_line(self._beginning)
@@ -211,13 +211,13 @@ class CommandLine(Vertical):
 
     def action_recall(self, by: int) -> None:
         """Go through earlier lines."""
-        self._recalled = max(0, min(len(self._history) - 1, self._recalled + by))
-        self._set_line(self._history[self._recalled])
+        self._history_index = max(0, min(len(self._history) - 1, self._history_index + by))
+        self._set_line(self._history[self._history_index])
 
     def on_input_changed(self, event: Input.Changed) -> None:
         """Show the completions."""
         event.stop()
-        self._offer(event.value)
+        self._show_completions(event.value)
 
     def on_input_submitted(self, event: Input.Submitted) -> None:
         """Run the line."""
@@ -235,17 +235,17 @@ class CommandLine(Vertical):
 
     def on_mouse_scroll_down(self) -> None:
         """Show later completions."""
-        self._offer(self._input.value, self._skipped + 1)
+        self._show_completions(self._input.value, self._skipped + 1)
 
     def on_mouse_scroll_up(self) -> None:
         """Show earlier completions."""
-        self._offer(self._input.value, self._skipped - 1)
+        self._show_completions(self._input.value, self._skipped - 1)
 
     def _set_line(self, line: str) -> None:
         self._input.value = line
         self._input.cursor_position = len(line)
 
-    def _offer(self, line: str, skipped: int = 0) -> None:
+    def _show_completions(self, line: str, skipped: int = 0) -> None:
         """Show the completions of `line`, except the first `skipped`, and what the command does."""
         matches = self._completion.offer(line)
         self._skipped = max(0, min(skipped, len(matches) - 1))

@@ -15,7 +15,7 @@ from hsmctl.screens.state.shell_commands import for_shell
 from hsmctl.screens.widgets.column import wrap_spans
 from hsmctl.screens.widgets.glyph import ROLES, Spans, TextRole, content, sign
 from hsmctl.screens.widgets.theme import WINDOW_CSS
-from hsmctl.screens.widgets.window import Frame, Window, answers
+from hsmctl.screens.widgets.window import Frame, Window, button_row
 from textual import on
 from textual.app import ComposeResult
 from textual.binding import Binding, BindingType
@@ -25,7 +25,7 @@ from textual.widgets import Button, Static
 from hsmctl.base.command import Command
 from hsmctl.base.marks import Mark
 from hsmctl.base.settings import Context
-from hsmctl.base.text_format import counted
+from hsmctl.base.text_format import pluralize
 
 _COMMAND_WIDTH = 68
 
@@ -50,12 +50,12 @@ class QuitWindow(Window[bool]):
 
     def compose(self) -> ComposeResult:
         """Lay out running changes, what will happen to them, and two buttons."""
-        title = f"{counted(len(self._runs) + len(self._commands), 'change')} still running"
+        title = f"{pluralize(len(self._runs) + len(self._commands), 'change')} still running"
         stay = Button("Stay", id="cancel", compact=True)
         leave = Button("Quit", "error", id="apply", compact=True)
         with Frame(title, ("^j quit", "esc stay")):
             yield Static(content(self._lines()), markup=False)
-            yield VerticalGroup(answers(stay, leave), classes="foot")
+            yield VerticalGroup(button_row(stay, leave), classes="foot")
 
     def _lines(self) -> Iterator[Spans]:
         for run, context in self._runs:
@@ -79,9 +79,9 @@ class QuitWindow(Window[bool]):
             )
 
     @on(Button.Pressed, "#cancel")
-    def _stays(self) -> None:
+    def _stay_pressed(self) -> None:
         self.dismiss(result=False)
 
     @on(Button.Pressed, "#apply")
-    def _leaves(self) -> None:
+    def _quit_pressed(self) -> None:
         self.dismiss(result=True)

@@ -11,7 +11,7 @@ from typing import ClassVar
 
 from hsmctl.screens.widgets.glyph import ROLES, Spans, TextRole, content, sign
 from hsmctl.screens.widgets.theme import WINDOW_CSS
-from hsmctl.screens.widgets.window import Frame, Window, answers
+from hsmctl.screens.widgets.window import Frame, Window, button_row
 from textual import on
 from textual.app import ComposeResult
 from textual.binding import Binding, BindingType
@@ -47,7 +47,7 @@ class ReasonWindow(Window[str | None]):
 
     def compose(self) -> ComposeResult:
         """Lay out the effects, the input for the reason, and two buttons."""
-        buttons = answers(
+        buttons = button_row(
             Button("Cancel", id="cancel", compact=True), Button(self._verb, "primary", id="apply", compact=True)
         )
         with self._frame:

@@ -7,7 +7,7 @@ these lines. The rows come first, so that they do not move when the notes below 
 
 from __future__ import annotations
 
-from hsmctl.screens.widgets.column import apart, wrap_spans
+from hsmctl.screens.widgets.column import align_left_and_right, wrap_spans
 from hsmctl.screens.widgets.glyph import SPACE, Spans, TextRole, keycap, sign
 from hsmctl.screens.widgets.tinted import tinted
 from textual.geometry import Size
@@ -78,7 +78,7 @@ def _step_line(repair: Repair, position: int, width: int) -> Spans:
             right = RUNNING
         elif repair.due.command and repair.due.title in ("", title):
             right = ((" f ", TextRole.KEYCAP),)
-        return apart((SPACE, ("●", TextRole.HEADING), (text, TextRole.STRONG)), right, width)
+        return align_left_and_right((SPACE, ("●", TextRole.HEADING), (text, TextRole.STRONG)), right, width)
     if is_done or position < repair.current:
         return _past_step_line(text, is_done=is_done)
     return SPACE, (f"○{text}", TextRole.MUTED)

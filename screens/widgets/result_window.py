@@ -24,10 +24,10 @@ from textual.containers import HorizontalGroup, VerticalGroup
 from textual.widgets import Input, Static
 
 from hsmctl.base.errors import HsmctlError, UsageError
-from hsmctl.base.home_paths import at_home
+from hsmctl.base.home_paths import expand_home
 from hsmctl.base.marks import Mark
 from hsmctl.base.output_files import NEW_SECRET, write_output
-from hsmctl.base.text_format import counted
+from hsmctl.base.text_format import pluralize
 
 _PEM = re.compile(r"-----BEGIN [A-Z ]+-----\n.*-----END [A-Z ]+-----\n", re.DOTALL)
 _LONGEST_STEM = 40
@@ -96,7 +96,7 @@ class ResultWindow(ReadingWindow):
 
     def action_copy_text(self) -> None:
         """Copy the text."""
-        copy_text(self.app, self._text, shown_as=counted(self._text.count("\n"), "line"))
+        copy_text(self.app, self._text, shown_as=pluralize(self._text.count("\n"), "line"))
 
     def action_ask_name(self) -> None:
         """Show the input for the file name."""
@@ -154,6 +154,6 @@ def save_text(name: str, text: str) -> Path:
     """
     if not name.strip():
         raise UsageError("no file name", "the field is empty", "type a name")
-    path = at_home(name.strip()).absolute()
+    path = expand_home(name.strip()).absolute()
     write_output(path, NEW_SECRET, text.encode("utf-8", "backslashreplace"))
     return path

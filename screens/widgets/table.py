@@ -33,7 +33,7 @@ from textual.scroll_view import ScrollView
 from textual.strip import Strip
 
 if TYPE_CHECKING:
-    from hsmctl.base.row_filter import Condition, Filter
+    from hsmctl.base.row_filter import Filter, FilterTerm
 
 Item = TypeVar("Item")
 
@@ -74,7 +74,7 @@ class RowProperties(Generic[Item]):
     """Lets a filter test properties of items that are not columns, such as a key's age."""
 
     names: Collection[str]
-    matching: Callable[[Sequence[Condition], Sequence[Item]], tuple[Sequence[Item], str]]
+    matching: Callable[[Sequence[FilterTerm], Sequence[Item]], tuple[Sequence[Item], str]]
     """Returns the items that meet the conditions, and a note about items for which that is unknown."""
 
 
@@ -170,9 +170,9 @@ def sorted_by(items: Sequence[Item], columns: Sequence[TableColumn[Item]], order
 
 def filter_texts(items: Sequence[Item], columns: Sequence[TableColumn[Item]]) -> list[str]:
     """Return the text of each item that filters search."""
-    from hsmctl.base.row_filter import searchable
+    from hsmctl.base.row_filter import searchable_text
 
-    return [searchable(column.text(item) for column in columns) for item in items]
+    return [searchable_text(column.text(item) for column in columns) for item in items]
 
 
 @lru_cache(maxsize=65_536)
@@ -282,10 +282,10 @@ class TableView(ScrollView, Generic[Item]):
     def _line_at(self, y: int, scrolled: int) -> Strip:
         """Return a line; `scrolled` is the number of rows above the first visible one."""
         if y < self._head_height:
-            return self._head(y)
+            return self._heading_strip(y)
         row = y - self._head_height + scrolled
         if row < len(self._shown):
-            return self._line(row, at_cursor=row == self.cursor and not self.is_selection_gone)
+            return self._row_strip(row, at_cursor=row == self.cursor and not self.is_selection_gone)
         if not self._shown and row < len(self._empty_lines):
             return self._strip([self._empty_lines[row]])
         return self._painter.blank(self.size.width)
@@ -348,7 +348,7 @@ class TableView(ScrollView, Generic[Item]):
         """Return whether there is room for the column and it is not hidden."""
         return self.size.width >= column.from_width and column.name not in self.hidden
 
-    def _head(self, y: int) -> Strip:
+    def _heading_strip(self, y: int) -> Strip:
         strip = self._strips.get((~y, False))
         height = self._head_height
         if strip is None:
@@ -369,7 +369,7 @@ class TableView(ScrollView, Generic[Item]):
         arrow = "↓" if order.descending else "↑"
         return f"{title}{arrow}"
 
-    def _line(self, row: int, *, at_cursor: bool) -> Strip:
+    def _row_strip(self, row: int, *, at_cursor: bool) -> Strip:
         strip = self._strips.get((row, at_cursor))
         if strip is None:
             item = self._shown[row]
@@ -688,7 +688,7 @@ class Table(TableView[Item], can_focus=True):
 
     async def _sort_at(self, x: int) -> None:
         """Sort by the clicked column; a second click reverses the order, a third restores the original one."""
-        column = self._layout.at(x)
+        column = self._layout.column_at(x)
         if column is not None and column.name in self.rows.sortable:
             await self.sort(next_order(self.rows.order, column.name))
 

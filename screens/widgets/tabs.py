@@ -64,7 +64,7 @@ class ViewTabs(Widget):
         names: list[Span] = []
         drawn = 0
         bright = range(0)
-        for tab in self._placed():
+        for tab in self._position_tabs():
             names += [(" " * (tab.start - drawn), TextRole.PLAIN), *tab.label]
             drawn = tab.end
             if tab.command.name == self._tab_of(self._noun):
@@ -76,7 +76,9 @@ class ViewTabs(Widget):
 
     def on_click(self, event: Click) -> None:
         """Open the screen of the tab that is nearest to the click."""
-        clicked = min(self._placed(), key=lambda tab: max(tab.start - event.x, event.x - tab.end + 1), default=None)
+        clicked = min(
+            self._position_tabs(), key=lambda tab: max(tab.start - event.x, event.x - tab.end + 1), default=None
+        )
         if clicked and event.x < clicked.end + _MARGIN:
             self.post_message(KeyLine.Chosen(clicked.command))
 
@@ -88,7 +90,7 @@ class ViewTabs(Widget):
     def _shown(self) -> list[UiCommand]:
         return [tab for tab in self._keys if not (self._narrow and tab.name in _OVERFLOW_TABS)]
 
-    def _placed(self) -> Iterator[_PlacedTab]:
+    def _position_tabs(self) -> Iterator[_PlacedTab]:
         labels = {tab: self._label(tab) for tab in self._shown}
         widths = {tab: sum(cell_len(text) for text, _ in label) for tab, label in labels.items()}
         spare_cells = self.size.width - _MARGIN - sum(widths.values())

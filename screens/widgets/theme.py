@@ -100,7 +100,7 @@ def mixed_colours(theme: Theme, variables: Mapping[str, str]) -> dict[str, str]:
     return {name: theme.variables.get(name) or blend(*recipe) for name, recipe in _MIXED.items()}
 
 
-def checked_theme(wanted: str) -> str:
+def validate_theme(wanted: str) -> str:
     """Return the name of the theme; empty if none is wanted.
 
     Raises:

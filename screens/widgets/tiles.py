@@ -16,7 +16,7 @@ from hsmctl.screens.widgets.glyph import Span, Spans, TextRole, role, sign
 from textual.geometry import Size
 
 from hsmctl.base.marks import Mark
-from hsmctl.base.text_format import shortened
+from hsmctl.base.text_format import shorten
 
 _MIN_WIDTH_FOR_LINES = 76
 """Width from which a tile can have a line of its own."""
@@ -93,7 +93,7 @@ def _one_per_line(tiles: Sequence[Tile], width: int) -> list[Spans]:
 
 def _tile_spans(tile: Tile, width: int, note_width: int) -> Iterable[Span]:
     if width > 4:
-        name = shortened(tile.name, width)
+        name = shorten(tile.name, width)
     else:
         name = tile.name[-width:]
     name_role = TextRole.PLAIN

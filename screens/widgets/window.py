@@ -55,7 +55,7 @@ class Frame(VerticalScroll, can_focus=False, inherit_bindings=False):
         self.border_subtitle = " · ".join(keys)
 
 
-def answers(*buttons: Button) -> HorizontalGroup:
+def button_row(*buttons: Button) -> HorizontalGroup:
     """Return the row of a window's buttons."""
     return HorizontalGroup(*buttons, id="answers")
 

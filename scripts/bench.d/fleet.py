@@ -30,7 +30,7 @@ sys.path.insert(0, str(ROOT / "tests"))
 from support.initialization.certificates import root  # noqa: E402
 
 from hsmctl.lab.aws.gateway import Gateway, GatewayCredentials, serve  # noqa: E402
-from hsmctl.lab.aws.protocol import Answer, Call  # noqa: E402
+from hsmctl.lab.aws.protocol import AwsRequest, AwsResponse  # noqa: E402
 from hsmctl.lab.aws.router import Router  # noqa: E402
 from hsmctl.lab.aws.sts import Sts  # noqa: E402
 
@@ -60,9 +60,9 @@ class Cloud:
         if region in self.hung:
             threading.Event().wait()
 
-    def answer(self, call: Call) -> Answer:
+    def answer(self, call: AwsRequest) -> AwsResponse:
         found = getattr(self, call.operation)(json.loads(call.body), call.region)
-        return Answer(body=json.dumps(found).encode(), content_type="application/x-amz-json-1.1")
+        return AwsResponse(body=json.dumps(found).encode(), content_type="application/x-amz-json-1.1")
 
     def DescribeClusters(self, asked: Document, region: str) -> Document:
         ids, at = asked["Filters"].get("clusterIds") or self.ids[region], int(asked.get("NextToken", 0))

@@ -24,7 +24,7 @@ from hsmctl.lab.hsm.new_objects import new_objects
 from hsmctl.lab.hsm.softhsm import TOKEN_KEY_BYTES, make_token, module_path, token_object, write_object
 from hsmctl.token.io.agent_tokens import Token, Tokens
 from hsmctl.token.login import Login
-from hsmctl.token.rules.benchmarks import BENCHES, together
+from hsmctl.token.rules.benchmarks import BENCHES, combine_speeds
 from hsmctl.token.rules.key import KeyKind, KeySpec
 from hsmctl.token.rules.replica import Replica
 
@@ -131,7 +131,7 @@ def signing(folder: Path) -> None:
 
 
 def ours(pool: ThreadPoolExecutor, tokens: list[Token], name: str) -> float:
-    speed = together(list(pool.map(lambda ready: ready.speed.measure(BENCHES[name], SECONDS, 1), tokens)))
+    speed = combine_speeds(list(pool.map(lambda ready: ready.speed.measure(BENCHES[name], SECONDS, 1), tokens)))
     return speed.count / speed.seconds
 
 

@@ -31,7 +31,7 @@ from support.world import CLUSTER, HSMS, NOW, FakeClock, World, aes, with_client
 from hsmctl.app.root import run
 from hsmctl.base.errors import HsmctlError
 from hsmctl.cluster.io.audit_log import AwsAuditLog
-from hsmctl.cluster.rules.audit_log import missed
+from hsmctl.cluster.rules.audit_log import find_missed_changes
 from hsmctl.host.io.cli_answers import users
 from hsmctl.host.io.cli_prompt import CliDialog
 from hsmctl.state.io.journal_file import FileJournal
@@ -118,7 +118,7 @@ def audit_log(size: int) -> Work:
     def work() -> int:
         world = World()
         world.audit.logs = {hsm: log.entries(CLUSTER, hsm, NOW, NOW, most=size).entries for hsm in HSMS}
-        return len(missed(world.audit.logs)) or in_memory(world, "timeline --since 7d --timeout 1h")
+        return len(find_missed_changes(world.audit.logs)) or in_memory(world, "timeline --since 7d --timeout 1h")
 
     return work
 

@@ -26,7 +26,7 @@ MOST_PAIRS = 1654
 
 def list_keys(expected_keys: int, expected_users: int) -> None:
     connection = Connection(load(Flags()), ask=sys.exit)
-    scope = connection.use(KeyListings).list(connection.account.only(None)).scope
+    scope = connection.use(KeyListings).list(connection.account.cluster_or_only(None)).scope
     if (scope.listed_keys, len(scope.listed_by)) != (expected_keys, expected_users):
         sys.exit(f"{scope.line} {scope.failures}")
 
@@ -34,7 +34,7 @@ def list_keys(expected_keys: int, expected_users: int) -> None:
 def warm_up() -> None:
     """Make the lab's HSMs read the files that were moved."""
     connection = Connection(load(Flags()), ask=sys.exit)
-    cluster_id = connection.account.only(None).cluster_id
+    cluster_id = connection.account.cluster_or_only(None).cluster_id
     login = connection.user_login(cluster_id, USERS[0])
     with connection.console.open(cluster_id) as console, console.login(login, Role.CRYPTO_USER) as session:
         session.keys({"label": "none"})

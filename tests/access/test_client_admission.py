@@ -13,25 +13,25 @@ from hsmctl.base.errors import Conflict, Denied
 from hsmctl.base.settings.entries import ClientEntry
 from hsmctl.cluster.admission import Admissions
 from hsmctl.cluster.io.security_groups import AwsClusterGroups
-from hsmctl.cluster.rules.admission import InboundRule, Origin, rule_description
+from hsmctl.cluster.rules.admission import ClientOrigin, InboundRule, rule_description
 
 CLUSTER = replace(three_hsms(), vpc_id="vpc-1", security_group="sg-c")
-APP1 = Origin(prefix="10.0.0.1/32", interface_id="eni-1", vpc_id="vpc-1", groups=("sg-1",))
-APP2 = Origin(prefix="10.0.0.2/32", interface_id="eni-2", vpc_id="vpc-1", groups=("sg-2",))
+APP1 = ClientOrigin(prefix="10.0.0.1/32", interface_id="eni-1", vpc_id="vpc-1", groups=("sg-1",))
+APP2 = ClientOrigin(prefix="10.0.0.2/32", interface_id="eni-2", vpc_id="vpc-1", groups=("sg-2",))
 
 
 @dataclass
 class Groups:
-    hosts: dict[str, Origin | None]
+    hosts: dict[str, ClientOrigin | None]
     rules: list[InboundRule] = field(default_factory=list)
 
-    def origins(self, _: str, source: str) -> tuple[Origin, ...]:
+    def origins(self, _: str, source: str) -> tuple[ClientOrigin, ...]:
         return tuple(filter(None, [self.hosts[source]]))
 
     def interface_ids(self, _: str, group: str) -> list[str]:
         return [origin.interface_id for origin in self.hosts.values() if origin and group in origin.groups]
 
-    def inbound(self, _: object) -> list[InboundRule]:
+    def inbound_rules(self, _: object) -> list[InboundRule]:
         return self.rules
 
     def use(self, service: type):
@@ -52,13 +52,13 @@ def own(peer: str, host: str = "") -> InboundRule:
         (replace(APP1, vpc_id="vpc-2"), (), ("10.0.0.1/32",)),
         (APP1, ("10.0.0.0/24",), ()),
         (APP1, ("sg-1",), ()),
-        (Origin(prefix="10.0.0.0/24"), ("10.0.0.0/25", "::/1"), ("10.0.0.0/24",)),
+        (ClientOrigin(prefix="10.0.0.0/24"), ("10.0.0.0/25", "::/1"), ("10.0.0.0/24",)),
         (None, (), None),
     ],
 )
-def test_the_narrowest_lasting_rule(app1: Origin | None, allowed: tuple, peers: tuple | None) -> None:
+def test_the_narrowest_lasting_rule(app1: ClientOrigin | None, allowed: tuple, peers: tuple | None) -> None:
     groups = Groups({"app1": app1, "app2": APP2}, [InboundRule(peer=peer) for peer in allowed])
-    assert groups.use(Admissions).peers_of(CLUSTER, "app1") == peers
+    assert groups.use(Admissions).missing_peers(CLUSTER, "app1") == peers
 
 
 @pytest.mark.parametrize(
@@ -70,7 +70,9 @@ def test_the_narrowest_lasting_rule(app1: Origin | None, allowed: tuple, peers: 
         (APP1, APP2, [own("10.0.0.0/24"), InboundRule(peer="sg-2")]),
     ],
 )
-def test_its_own_rule_is_taken_back(app1: Origin | None, app2: Origin | None, rules: list[InboundRule]) -> None:
+def test_its_own_rule_is_taken_back(
+    app1: ClientOrigin | None, app2: ClientOrigin | None, rules: list[InboundRule]
+) -> None:
     (step,) = Groups({"app1": app1, "app2": app2}, rules).use(ClientAdmissions).plan_remove(CLUSTER, "app1").steps
     assert step.inputs["peers"] == rules[0].peer
 
@@ -81,13 +83,13 @@ def test_its_own_rule_is_taken_back(app1: Origin | None, app2: Origin | None, ru
         (APP2, InboundRule(peer="10.0.0.1/32", description="added by hsmctl users"), "hsmctl did not add the rule"),
         (APP2, own("10.0.0.0/24"), "app2 may need the rule"),
         (replace(APP2, groups=("sg-1",)), own("sg-1"), "app2 may need the rule"),
-        (Origin(prefix="10.0.0.2/32"), own("sg-1"), "app2 may need the rule"),
+        (ClientOrigin(prefix="10.0.0.2/32"), own("sg-1"), "app2 may need the rule"),
         (None, own("sg-1"), "app2 may need the rule"),
         (APP2, own("sg-c"), "it is a member"),
         (APP2, own("10.0.0.2/32"), "no rule in sg-c"),
     ],
 )
-def test_any_other_rule_stays(app2: Origin | None, rule: InboundRule, why: str) -> None:
+def test_any_other_rule_stays(app2: ClientOrigin | None, rule: InboundRule, why: str) -> None:
     groups = Groups({"app1": replace(APP1, groups=("sg-1", "sg-c")), "app2": app2}, [rule])
     with pytest.raises(Conflict, match=why):
         groups.use(ClientAdmissions).plan_remove(CLUSTER, "app1")
@@ -116,7 +118,7 @@ def groups_in_ec2(describe):
 def test_a_rule_that_exists_is_not_requested_again(protocol, missing):
     rule = {"IpProtocol": protocol, "FromPort": 2223, "ToPort": 2225, "UserIdGroupPairs": [{"GroupId": "sg-1"}]}
     groups, requested = groups_in_ec2(lambda **_: {"SecurityGroups": [{"IpPermissions": [rule]}]})
-    assert list(groups.not_admitted(CLUSTER, ["sg-1", "sg-2"])) == missing
+    assert list(groups.peers_without_rule(CLUSTER, ["sg-1", "sg-2"])) == missing
     groups.admit(CLUSTER, ["sg-1", "sg-2"])
     assert requested == missing
 

@@ -242,9 +242,9 @@ def test_a_tunnel_is_named_and_replaced_only_by_configure(address, tmp_path):
 def test_fix_writes_no_addresses_on_a_host_where_another_component_has_a_tunnel(tmp_path):
     made = world()
     made.clients.hosts.update(app1=("127.0.0.1",), app2=("10.9.9.9",))
-    tunneled = made.clients.look("app1")
-    mixed = replace(tunneled, components=(tunneled.components[0], made.clients.look("app2").components[1]))
-    made.clients.look = lambda _: mixed
+    tunneled = made.clients.inspect("app1")
+    mixed = replace(tunneled, components=(tunneled.components[0], made.clients.inspect("app2").components[1]))
+    made.clients.inspect = lambda _: mixed
     ran = hsmctl(made, "client", "fix", "app1", folder=tmp_path)
     assert "cli connects through a tunnel" in ran.err
     assert made.clients.hosts["app1"] == ("127.0.0.1",)

@@ -131,8 +131,8 @@ def test_no_hsm_is_deleted_while_a_host_cannot_be_read(fleet: Fleet) -> None:
 
 
 def test_no_hsm_is_deleted_while_a_host_cannot_be_changed(fleet: Fleet) -> None:
-    look = fleet.clients.look
-    fleet.clients.look = lambda host: replace(look(host), locked="it needs sudo" if host == "app2" else "")
+    look = fleet.clients.inspect
+    fleet.clients.inspect = lambda host: replace(look(host), locked="it needs sudo" if host == "app2" else "")
     assert not fleet.plan(*REMOVE, UPDATE)["ready"]
     assert "app2 is not updated: it needs sudo" in fleet.run("hsm", "add", UPDATE).err
     assert fleet.clients.hosts["app2"] == OLD
@@ -245,9 +245,9 @@ def test_a_host_that_is_left_behind_fails_the_update_and_blocks_no_later_change(
     if fault == "unreachable":
         fleet.clients.errors["app2"] = Unreachable("app2", "timed out")
     elif fault == "locked":
-        look = fleet.clients.look
+        look = fleet.clients.inspect
         fleet.clients.cluster_id = CLUSTER
-        fleet.clients.look = lambda host: replace(look(host), locked="it needs sudo")
+        fleet.clients.inspect = lambda host: replace(look(host), locked="it needs sudo")
     ran = fleet.run(*SAME_SIZE)
     assert ran.code == 6
     assert "no valid HSM address was found on app2" in ran.err
@@ -287,8 +287,8 @@ def test_an_updated_host_is_still_expected_when_another_cluster_gets_its_old_add
     other = replace(three_hsms(), cluster_id=OTHER, hsms=(hsm,))
     fleet.plane.held[OTHER] = other
     expected = fleet.hsmctl(lab_context(), folder=fleet.folder).use(ExpectedClients)
-    assert expected.foreign(fleet.plane.held[CLUSTER]) == {}
-    assert expected.foreign(other) == {"app1": CLUSTER, "app2": CLUSTER}
+    assert expected.hosts_of_other_clusters(fleet.plane.held[CLUSTER]) == {}
+    assert expected.hosts_of_other_clusters(other) == {"app1": CLUSTER, "app2": CLUSTER}
 
 
 @pytest.mark.parametrize("addresses", [OLD, OLD[1:]])

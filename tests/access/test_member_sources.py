@@ -58,10 +58,10 @@ def test_the_file_takes_their_ids(tmp_path, source, is_valid):
 )
 def test_client_add_chooses_one_rule_for_all_members(source, groups, peer):
     context = replace(lab_context(), clients=(ClientEntry(name="tasks", source=source),))
-    assert connected({AwsClusterGroups: groups}, context).use(Admissions).peers_of(CLUSTER, "tasks") == (peer,)
+    assert connected({AwsClusterGroups: groups}, context).use(Admissions).missing_peers(CLUSTER, "tasks") == (peer,)
 
 
 @pytest.mark.parametrize(("source", "peer"), [(GROUP, GROUP), (SUBNET, PREFIX)])
 def test_a_new_cluster_admits_the_group_or_the_prefix_of_the_subnet(source, peer):
     groups = TaskGroups("vpc-1")
-    assert groups.not_admitted(CLUSTER, groups.prefixes(source, CLUSTER.region)) == (peer,)
+    assert groups.peers_without_rule(CLUSTER, groups.prefixes(source, CLUSTER.region)) == (peer,)

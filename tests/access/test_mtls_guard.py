@@ -200,20 +200,20 @@ def backup_taken(minutes: int) -> Backup:
 def test_a_backup_trusts_only_the_ca_of_its_time(world, minutes, is_refused):
     world.move_to_new_ca(*HOSTS)
     assert world.run("mtls", "deregister", "0x01", *CONFIRM).code == ExitCode.OK
-    checks = world.service(MtlsGuard).check_restore(backup_taken(minutes), [world.clients.look("app1")])
+    checks = world.service(MtlsGuard).check_restore(backup_taken(minutes), [world.clients.inspect("app1")])
     assert any(not check.holds for check in checks) is is_refused
 
 
 def test_a_backup_from_before_a_release_still_enforces(world):
     assert world.run("mtls", "release").code == ExitCode.OK
-    assert world.service(MtlsPolicies).of_backup(backup_taken(-1)).is_enforced
+    assert world.service(MtlsPolicies).policy_of_backup(backup_taken(-1)).is_enforced
 
 
 def test_the_journal_tells_the_policy_of_a_cluster_that_is_gone(world):
     world.move_to_new_ca()
     assert world.run(*ENFORCE[:-1], *CONFIRM).code == ExitCode.OK
     del world.plane.held[CLUSTER]
-    policy = world.service(MtlsPolicies).of_backup(backup_taken(1))
+    policy = world.service(MtlsPolicies).policy_of_backup(backup_taken(1))
     assert policy.anchors == (NEW_CA.pem.strip(),)
     assert policy.is_enforced
 
@@ -221,12 +221,12 @@ def test_the_journal_tells_the_policy_of_a_cluster_that_is_gone(world):
 def test_a_certificate_is_trusted_through_the_intermediate_in_its_file():
     intermediate = OLD_CA.below("issuing", NOW)
     leaf = intermediate.below("app", NOW, ca=False).pem
-    assert not ClientCertificates().rejection(leaf + intermediate.pem, [OLD_CA.pem], NOW)
-    assert ClientCertificates().rejection(leaf, [OLD_CA.pem], NOW)
+    assert not ClientCertificates().rejection_reason(leaf + intermediate.pem, [OLD_CA.pem], NOW)
+    assert ClientCertificates().rejection_reason(leaf, [OLD_CA.pem], NOW)
 
 
 def test_an_expired_certificate_is_rejected():
-    assert "expired on" in ClientCertificates().rejection(OLD, [OLD_CA.pem], NOW + timedelta(days=100_000))
+    assert "expired on" in ClientCertificates().rejection_reason(OLD, [OLD_CA.pem], NOW + timedelta(days=100_000))
 
 
 def test_kms_is_refused_a_cluster_that_enforces_mtls(world):
@@ -262,7 +262,7 @@ def test_a_component_of_two_clusters_presents_the_certificate_of_the_one_that_is
         ConfiguredCluster(cluster_id=CLUSTER, addresses=(), client_certificate="/old.pem"),
         ConfiguredCluster(cluster_id="cluster-other", addresses=(), client_certificate="/new.pem"),
     )
-    state = world.clients.look("app1")
+    state = world.clients.inspect("app1")
     component = replace(state.components[0], configuration=ClientConfiguration(clusters=entries))
     assert certificate_paths(replace(state, components=(component,)), CLUSTER) == {"cli": "/old.pem"}
 
@@ -297,8 +297,8 @@ def test_a_backup_from_before_the_first_trust_anchor_doubts_no_host(world):
     world.cluster.anchors.clear()
     world.move_to_new_ca()
     world.forget_password()
-    state = world.clients.look("app1")
-    assert world.service(MtlsPolicies).of_backup(backup_taken(-1)).anchors == ()
+    state = world.clients.inspect("app1")
+    assert world.service(MtlsPolicies).policy_of_backup(backup_taken(-1)).anchors == ()
     assert world.service(MtlsGuard).check_restore(backup_taken(-1), [state]) == ()
     assert world.service(MtlsGuard).check_host(restored_cluster(world), state) == ()
 
@@ -306,12 +306,12 @@ def test_a_backup_from_before_the_first_trust_anchor_doubts_no_host(world):
 def test_a_cluster_from_a_backup_without_enforcement_doubts_no_host(world):
     world.cluster.enforced = "none"
     del world.clients.shown["app1"]
-    assert world.service(MtlsGuard).check_host(restored_cluster(world), world.clients.look("app1")) == ()
+    assert world.service(MtlsGuard).check_host(restored_cluster(world), world.clients.inspect("app1")) == ()
 
 
 def test_the_backup_of_a_deleted_cluster_that_the_journal_does_not_know_doubts_no_host(world):
     del world.plane.held[CLUSTER]
-    assert world.service(MtlsGuard).check_restore(backup_taken(-1), [world.clients.look("app1")]) == ()
+    assert world.service(MtlsGuard).check_restore(backup_taken(-1), [world.clients.inspect("app1")]) == ()
 
 
 def without_certificates(plan):
@@ -333,4 +333,4 @@ def test_the_journal_tells_no_policy_without_a_trust_anchor_of_this_cluster(worl
     started = next(record for record in world.journal.written if "plan" in record)
     started["plan"] = change_plan(started["plan"])
     del world.plane.held[CLUSTER]
-    assert world.service(MtlsPolicies).of_backup(backup_taken(1)) is None
+    assert world.service(MtlsPolicies).policy_of_backup(backup_taken(1)) is None

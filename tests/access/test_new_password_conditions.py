@@ -244,7 +244,7 @@ def test_a_refused_change_that_iam_allowed_no_copy_does_not_block_the_next_one(v
 
 def test_a_finished_change_leaves_no_unfinished_one(vault):
     vault.change(USER)
-    assert vault.connect().use(PasswordRotation).setting_of_pending(vault.storage(USER)) is None
+    assert vault.connect().use(PasswordRotation).find_step_that_set_pending(vault.storage(USER)) is None
 
 
 def test_an_empty_place_is_not_copied(vault, rotation):
@@ -274,4 +274,4 @@ def test_a_pending_password_that_is_in_place_too_is_no_unfinished_change(tmp_pat
     vault = Vault(tmp_path, "file")
     vault.change(USER)
     vault.storage(USER).pending().put(vault.password(USER))
-    assert vault.connect().use(PasswordRotation).setting_of_pending(vault.storage(USER)) is None
+    assert vault.connect().use(PasswordRotation).find_step_that_set_pending(vault.storage(USER)) is None

@@ -16,7 +16,7 @@ from support.state.memory_history import MemoryHistory
 from support.world import ACCOUNT, CLUSTER, HSMS, FakePlane, World, three_hsms
 
 from hsmctl.app.setup.dialog import Answers
-from hsmctl.app.setup.draft import Conversation, Draft
+from hsmctl.app.setup.draft import Draft, SetupInterview
 from hsmctl.app.setup.users import UserSetup
 from hsmctl.aws.cluster import Certificates
 from hsmctl.base.errors import ExitCode
@@ -130,7 +130,7 @@ class Account(World):
     def set_up_staging(self, *, can_ask: bool = False, is_new: bool = True, **sources: str) -> None:
         """The users' part of `config setup`, in which every question is skipped."""
         dialog = SimpleNamespace(can_ask=can_ask, ask=lambda _: "", tell=lambda *_: None)
-        conversation = Conversation(dialog, Answers(password_sources=sources, test_passwords=True))
+        conversation = SetupInterview(dialog, Answers(password_sources=sources, test_passwords=True))
         environ = {"HSMCTL_CONFIG": str(self.folder / "config.toml"), "HSMCTL_STATE_HOME": str(self.folder)}
         draft = Draft(self.hsmctl(self.context, folder=self.folder), environ)
         UserSetup(conversation, draft, self.plane.held[STAGING], is_new=is_new).run("app2")

@@ -26,12 +26,12 @@ from hsmctl.host.rules.user import Role
 from hsmctl.password.iam_statements import password_statements
 from hsmctl.password.places import PasswordPlaces
 from hsmctl.sync.rules.evidence.cluster_evidence import (
-    CoverageFinding,
     EvidenceKind,
     EvidenceLevel,
-    EvidenceSeverity,
     NextStep,
     StepAction,
+    SyncFinding,
+    SyncSeverity,
 )
 from hsmctl.sync.rules.evidence.stored_findings import from_details, to_details
 
@@ -150,7 +150,7 @@ def test_a_sink_that_holds_the_current_password_is_refused_and_a_new_one_is_set(
     any_vault.storage("pay").replace(Secret("put there by Ann"))
     any_vault.change("pay", sink)
     assert any_vault.password("pay") == Secret("put there by Ann")
-    assert not any_vault.connect().breaker.refused()
+    assert not any_vault.connect().breaker.refused_logins()
 
 
 @pytest.mark.parametrize("user", ["admin", "crypto_user"])
@@ -201,7 +201,7 @@ def test_a_lost_request_costs_one_failed_login_and_a_lost_answer_after_it_none(v
     vault.resume()
     assert vault.storage("admin").read() == vault.password("admin") != Secret(ADMIN_PASSWORD)
     assert len(vault.hsms.attempts) == 4
-    assert not vault.connect().breaker.refused()
+    assert not vault.connect().breaker.refused_logins()
 
 
 def test_a_change_that_reached_some_hsms_stays_open_and_names_the_new_password(vault: Vault) -> None:
@@ -586,7 +586,7 @@ def test_after_an_interrupted_change_the_advice_resumes_it(vault: Vault) -> None
 def test_the_advice_that_ee147d6c_stored_is_replaced() -> None:
     command = "hsmctl user change-password ann --sink ssm:/hsm/ann"
     step = NextStep(StepAction.REPAIR, "Set the configured password on every HSM", "", command)
-    finding = CoverageFinding(EvidenceKind.CONNECTION, "login", "refused", EvidenceSeverity.UNSEEN, EvidenceLevel.LOGIN)
+    finding = SyncFinding(EvidenceKind.CONNECTION, "login", "refused", SyncSeverity.UNSEEN, EvidenceLevel.LOGIN)
     fix = from_details(to_details(replace(finding, steps=(step,), listed_by="ann"))).steps[0].fix
     assert not fix.command
     assert "current password of ann" in fix.says
@@ -682,4 +682,6 @@ def test_a_change_reads_the_password_of_the_contexts_user_from_its_command(tmp_p
     vault = Vault(tmp_path, "file")
     command = Source(SourceKind.COMMAND, ("echo", LEAKED))
     vault.context = replace(vault.context, user="crypto_user", password=command, passwords={})
-    assert vault.connect().asked(Prompt(PromptKind.PASSWORD, "crypto_user"), world.CLUSTER) == Secret(LEAKED)
+    assert vault.connect().secret_for_change(Prompt(PromptKind.PASSWORD, "crypto_user"), world.CLUSTER) == Secret(
+        LEAKED
+    )

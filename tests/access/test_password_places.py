@@ -2,9 +2,9 @@
 
 import pytest
 
-from hsmctl.password.same_place import Location, is_same_place
+from hsmctl.password.same_place import SecretLocation, is_same_place
 
-HOME = Location("us-east-1", "111122223333")
+HOME = SecretLocation("us-east-1", "111122223333")
 SECRET = "secretsmanager:arn:aws:secretsmanager:us-east-1:111122223333:secret:"
 PARAMETER = "ssm:arn:aws:ssm:us-east-1:111122223333:parameter"
 

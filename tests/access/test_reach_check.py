@@ -59,7 +59,7 @@ def test_a_plan_without_the_check_is_checked_when_it_runs(world, tmp_path):
     connection = world.hsmctl(world.context, folder=tmp_path)
     plan = connection.use(Hsms).plan_remove(world.plane.held[CLUSTER], [REACHED], {})
     with pytest.raises(Conflict, match="app1 would reach no HSM"):
-        run(connection, plan.waiving({"--allow-outage": "test", "--allow-single-az": "test"}))
+        run(connection, plan.with_waivers({"--allow-outage": "test", "--allow-single-az": "test"}))
 
 
 @pytest.mark.parametrize(
@@ -79,7 +79,7 @@ def test_a_permission_that_is_lost_after_the_plan_is_named(world, tmp_path, capl
     plan = connection.use(Hsms).plan_remove(world.plane.held[CLUSTER], [BLOCKED], {})
     plan = connection.use(ReachCheck).add_reach_check(plan, {})
     world.network.read = SilentNetwork().read
-    run(connection, plan.waiving({"--allow-outage": "test", "--allow-single-az": "test"}))
+    run(connection, plan.with_waivers({"--allow-outage": "test", "--allow-single-az": "test"}))
     assert "could not check again that no client is known to need" in caplog.text
 
 
@@ -101,7 +101,7 @@ def test_a_failed_connection_test_counts_for_a_client_without_a_source(world):
     probe = PastProbe(
         client="app1", hsm_id=BLOCKED, address="10.0.3.10", at=NOW, verdict=NetVerdict.BLOCKED, answer="", why="lost"
     )
-    keep(world, probe.stored())
+    keep(world, probe.to_observation())
     assert "app1 would reach no HSM" in planned(world, line).out
 
 

@@ -7,9 +7,9 @@ from support.world_faults import healthy
 
 from hsmctl.access.recheck import Rechecks
 from hsmctl.change.rules.plan import Plan, Step
-from hsmctl.sync.rules.evidence.cluster_evidence import CoverageFinding, EvidenceKind, EvidenceLevel, EvidenceSeverity
+from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceKind, EvidenceLevel, SyncFinding, SyncSeverity
 
-MISSING = CoverageFinding(EvidenceKind.KEY, "kek", "", EvidenceSeverity.DRIFT, EvidenceLevel.LOGIN, references=("0x1",))
+MISSING = SyncFinding(EvidenceKind.KEY, "kek", "", SyncSeverity.DRIFT, EvidenceLevel.LOGIN, references=("0x1",))
 
 
 class RecordedRechecks(Rechecks):

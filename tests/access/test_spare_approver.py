@@ -28,7 +28,9 @@ class SigningClock(FakeClock):
     def sleep(self, seconds: float) -> None:
         super().sleep(seconds)
         bundle = FileBundles().read(self._path)
-        FileBundles().write(self._path, bundle.signed("admin", "admin", b"1").signed("alice", "admin", b"2"))
+        FileBundles().write(
+            self._path, bundle.with_signature("admin", "admin", b"1").with_signature("alice", "admin", b"2")
+        )
 
 
 class HardenedWorld(World):

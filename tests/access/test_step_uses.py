@@ -10,9 +10,9 @@ from support import world
 from hsmctl.access.actions import AccessAction
 from hsmctl.access.client_steps import (
     CertificatePaths,
+    certificate_steps,
     client_uses,
     install_ca_step,
-    set_certificate,
 )
 from hsmctl.app.plans import playbook_of
 from hsmctl.base.errors import Conflict, UsageError
@@ -23,18 +23,18 @@ from hsmctl.cluster.change_preconditions import admin_uses
 from hsmctl.cluster.io.ca_signing import create_ca
 from hsmctl.host.approval import AdminAccess
 from hsmctl.host.rules.client_check import ClientState
-from hsmctl.host.rules.key_place import planned_key
+from hsmctl.host.rules.key_place import normalize_key_place
 
 
 def test_an_admin_uses_keys_bundle_and_host() -> None:
     access = AdminAccess(cluster_id=world.CLUSTER, host="web", admin_key="pkcs11:token=vault;object=a", bundle="/b")
-    step = access.step(AccessAction.ENROL_MFA, "enrol", key=planned_key("anna.pem"))
+    step = access.step(AccessAction.ENROL_MFA, "enrol", key=normalize_key_place("anna.pem"))
     assert admin_uses(step, {}) == Uses(files=(f"{Path.cwd()}/anna.pem", "/b"), clients=("web",), tokens=("vault",))
 
 
 def test_a_pin_in_a_uri_does_not_reach_a_plan() -> None:
     with pytest.raises(UsageError, match="contains a PIN"):
-        planned_key("pkcs11:token=vault;object=a?pin-value=1234")
+        normalize_key_place("pkcs11:token=vault;object=a?pin-value=1234")
 
 
 @pytest.mark.parametrize("noun", ["user", "quorum", "mtls", "client", "sync"])
@@ -48,10 +48,10 @@ def test_every_step_on_a_client_host_names_it(noun: str, tmp_path: Path) -> None
 
 def test_client_certificates_have_absolute_paths() -> None:
     typed = CertificatePaths("a.crt", "/a.key")
-    (step,) = set_certificate("local", "cli", typed.on("local"))
+    (step,) = certificate_steps("local", "cli", typed.absolute_on_host("local"))
     assert [*filter(None, client_uses(step, {}).files)] == [f"{Path.cwd()}/a.crt", "/a.key"]
     with pytest.raises(UsageError, match="relative"):
-        typed.on("web")
+        typed.absolute_on_host("web")
 
 
 def test_the_ca_does_not_replace_a_key_on_the_host() -> None:

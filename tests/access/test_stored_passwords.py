@@ -29,7 +29,7 @@ from hsmctl.base.private_files import write_private
 from hsmctl.base.secret import Secret, SecretCache, Source, SourceKind, aws_source, parse_source, read_secret
 from hsmctl.base.secret_names import name_problem
 from hsmctl.base.settings import Context
-from hsmctl.base.settings.check import problems
+from hsmctl.base.settings.check import find_problems
 from hsmctl.base.settings.entries import TokenEntry
 from hsmctl.base.settings.keys import parse_key
 from hsmctl.base.settings.typed import typed_value
@@ -306,7 +306,7 @@ def test_a_refused_password_is_read_again_but_not_tried_again(tmp_path: Path) ->
     cache = SecretCache()
     tried = []
     for _ in range(4):
-        password = cache.of(Source(SourceKind.PARAMETER, ("/ann",)), "ann", lambda _: Secret(stored.pop(0)))
+        password = cache.get_or_read(Source(SourceKind.PARAMETER, ("/ann",)), "ann", lambda _: Secret(stored.pop(0)))
         try_login(tmp_path, password, tried)
     assert tried == ["old-pw", "new-pw", "new-pw"]
 
@@ -317,9 +317,9 @@ def test_a_prompt_or_a_descriptor_is_not_read_again(tmp_path: Path) -> None:
     os.close(writer)
     for source in (Source(SourceKind.PROMPT), Source(SourceKind.FD, (str(reader),))):
         cache = SecretCache()
-        password = cache.of(source, "ann", lambda _: Secret("old-pw"))
+        password = cache.get_or_read(source, "ann", lambda _: Secret("old-pw"))
         try_login(tmp_path, password, [])
-        assert cache.of(source, "ann", pytest.fail) is password
+        assert cache.get_or_read(source, "ann", pytest.fail) is password
     os.close(reader)
 
 
@@ -327,7 +327,7 @@ def test_config_check_reports_such_a_name() -> None:
     context = Context(
         name="p", password=aws_source("ssm:hsm/app"), passwords={"ann": aws_source(f"ssm:{PARAMETER_ARN}")}
     )
-    assert [problem.key for problem in problems(context)] == ["password"]
+    assert [problem.key for problem in find_problems(context)] == ["password"]
 
 
 def test_a_tokens_secret_is_compared_with_its_user_whatever_a_prompt_would_say() -> None:

@@ -3,7 +3,7 @@
 import pytest
 from botocore.exceptions import ClientError
 
-from hsmctl.aws.errors import refusal
+from hsmctl.aws.errors import convert_client_error
 from hsmctl.base.command import commands_in
 
 
@@ -20,4 +20,4 @@ from hsmctl.base.command import commands_in
 )
 def test_the_role_follows_from_the_action(action, roles):
     error = ClientError({"Error": {"Code": "AccessDenied"}, "ResponseMetadata": {}}, action)
-    assert [command.arguments[0] for command in commands_in(refusal(action, error, "").hint)] == roles
+    assert [command.arguments[0] for command in commands_in(convert_client_error(action, error, "").hint)] == roles

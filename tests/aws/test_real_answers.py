@@ -15,7 +15,7 @@ from support.command_run import hsmctl
 from support.world import NOW, REGION, World, with_clients
 from urllib3 import HTTPResponse
 
-from hsmctl.aws.errors import translated
+from hsmctl.aws.errors import aws_errors
 from hsmctl.aws.partition import partition_of
 from hsmctl.aws.session import Aws
 from hsmctl.base.errors import Conflict, Denied, Unreachable
@@ -63,7 +63,7 @@ def test_the_page_of_a_proxy_is_no_answer_and_no_refusal(service: str, operation
     client, proxy = behind_proxy(service)
     for proxy.status in (200, 403, 407, 502):
         for proxy.body in PAGES:
-            with pytest.raises(Unreachable, match="not a valid AWS response"), translated(f"{service}:Call"):
+            with pytest.raises(Unreachable, match="not a valid AWS response"), aws_errors(f"{service}:Call"):
                 getattr(client, operation)(**asked)
 
 
@@ -80,7 +80,7 @@ def test_the_page_of_a_proxy_is_no_answer_and_no_refusal(service: str, operation
     ],
 )
 def test_a_refusal_of_s3_is_no_outage(status: int, code: str, kind: type[Exception]) -> None:
-    with pytest.raises(kind), translated("s3:PutObject"):
+    with pytest.raises(kind), aws_errors("s3:PutObject"):
         raise ClientError({"Error": {"Code": code}, "ResponseMetadata": {"HTTPStatusCode": status}}, "PutObject")
 
 
@@ -114,7 +114,7 @@ def test_an_old_deletion_is_found_among_reads_and_changes_of_other_services(othe
         return {"Events": found[:50], "NextToken": str(at + 50) if found[50:] else ""}
 
     trail = AwsCloudTrail(with_clients(lambda *_: SimpleNamespace(lookup_events=lookup)))
-    found = trail.of_service(NOW - timedelta(days=7), NOW)
+    found = trail.cloudhsm_changes(NOW - timedelta(days=7), NOW)
     assert ([each.name for each in found.events], found.cut, len(requests)) == (["DeleteHsm"], False, lookups)
 
 

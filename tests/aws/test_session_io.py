@@ -19,12 +19,12 @@ from support.lab.emulated_aws import ACCOUNT, KEY_ID, REGION, SUBNET_IDS, ZONES,
 
 from hsmctl.aws.cluster import BackupState, Cluster, ClusterState, Hsm, HsmState
 from hsmctl.aws.control_plane import ControlPlane
-from hsmctl.aws.errors import CloudHsmRefusal, IamDenial, translated
+from hsmctl.aws.errors import CloudHsmRefusal, IamDenial, aws_errors
 from hsmctl.aws.session import Aws, Caller, StsIdentity
 from hsmctl.base.errors import Denied, HsmctlError, TimedOut, Unreachable, UsageError
 from hsmctl.base.secret import Secret
-from hsmctl.base.time_limit import TimeLimit, limited_by
-from hsmctl.lab.aws.protocol import Answer, AwsError, Call
+from hsmctl.base.time_limit import TimeLimit, apply_limit
+from hsmctl.lab.aws.protocol import AwsError, AwsRequest, AwsResponse
 from hsmctl.lab.aws.router import Router
 
 NOBODY = "cluster-aaaaaaaaaaa"
@@ -67,10 +67,10 @@ class Canned:
     def __init__(self, says: object) -> None:
         self._says = says
 
-    def answer(self, call: Call) -> Answer:
+    def answer(self, call: AwsRequest) -> AwsResponse:
         if isinstance(self._says, AwsError):
             raise self._says
-        return Answer(body=json.dumps(self._says).encode(), content_type="application/x-amz-json-1.1")
+        return AwsResponse(body=json.dumps(self._says).encode(), content_type="application/x-amz-json-1.1")
 
 
 class ThreeRegions(EmulatedAws):
@@ -79,10 +79,10 @@ class ThreeRegions(EmulatedAws):
     def make_router(self) -> Router:
         return Router(services={"cloudhsm": self}, gaps={("ec2", "DescribeRegions"): self.describe_regions})
 
-    def describe_regions(self, _: Call) -> Answer:
+    def describe_regions(self, _: AwsRequest) -> AwsResponse:
         names = "".join(f"<item><regionName>{name}</regionName></item>" for name in ("eu-central-1", "us-east-1", "xx"))
         body = f"<DescribeRegionsResponse><regionInfo>{names}</regionInfo></DescribeRegionsResponse>"
-        return Answer(body=body.encode(), content_type="text/xml")
+        return AwsResponse(body=body.encode(), content_type="text/xml")
 
 
 def create(plane: ControlPlane, **tags: str) -> str:
@@ -226,7 +226,7 @@ def test_a_silent_service_fails_within_the_time_limit(monkeypatch: pytest.Monkey
         url = f"http://127.0.0.1:{silent.getsockname()[1]}"
         aws = Aws(region=REGION, endpoint_url=url, access_key_id=KEY_ID, secret_access_key=Secret("x"))
         for read in (aws.plane.clusters, aws.plane.backups, aws.identity().caller):
-            with limited_by(TimeLimit(typed=1.0)), pytest.raises(Unreachable, match="timed out"):
+            with apply_limit(TimeLimit(typed=1.0)), pytest.raises(Unreachable, match="timed out"):
                 read()
     assert max(waits) <= 1.0
     assert aws.requests <= 3, "there is no time for a second try"
@@ -370,7 +370,7 @@ def test_the_region_is_found_as_by_the_aws_cli(tmp_path: Path, monkeypatch: pyte
 )
 def test_a_wrong_clock_is_no_wrong_credential(code: str, message: str) -> None:
     answer = {"Error": {"Code": code, "Message": message}, "ResponseMetadata": {"HTTPStatusCode": 400}}
-    with pytest.raises(Denied, match="the clock of this machine is wrong"), translated("cloudhsm:DescribeClusters"):
+    with pytest.raises(Denied, match="the clock of this machine is wrong"), aws_errors("cloudhsm:DescribeClusters"):
         raise ClientError(answer, "DescribeClusters")  # type: ignore[arg-type]
 
 
@@ -386,7 +386,7 @@ def test_a_wrong_clock_is_no_wrong_credential(code: str, message: str) -> None:
 def test_the_date_of_an_answer_of_ec2_tells_the_clock_from_the_credentials(code, skew, what) -> None:
     headers = {"date": formatdate(time.time() + skew, usegmt=True)}
     answer = {"Error": {"Code": code}, "ResponseMetadata": {"HTTPHeaders": headers}}
-    with pytest.raises(Denied, match=f"^{what}") as caught, translated("ec2:DescribeVpcs"):
+    with pytest.raises(Denied, match=f"^{what}") as caught, aws_errors("ec2:DescribeVpcs"):
         raise ClientError(answer, "DescribeVpcs")
     assert not isinstance(caught.value, IamDenial)
 

@@ -16,13 +16,13 @@ import pytest
 from botocore.exceptions import ClientError
 from support.aws.sign_in_stand_ins import ACCOUNT, DEVICE, PROXIED_HOST, self_signed, sign_in_server
 
-from hsmctl.aws.errors import translated
+from hsmctl.aws.errors import aws_errors
 from hsmctl.aws.mfa_codes import MFA_CODES
 from hsmctl.aws.session import Aws
 from hsmctl.base.alarm import alarm_paused
 from hsmctl.base.errors import Denied, HsmctlError, Unreachable, UsageError
 from hsmctl.base.secret import Secret
-from hsmctl.base.time_limit import TimeLimit, limited_by, seconds_left
+from hsmctl.base.time_limit import TimeLimit, apply_limit, seconds_left
 
 REGION = "eu-central-1"
 ROLE = f"role_arn = arn:aws:iam::{ACCOUNT}:role"
@@ -160,7 +160,7 @@ def test_the_time_to_type_a_code_does_not_count_for_the_time_limit(server):
             age += 120.0
         return Secret("123456")
 
-    with limited_by(TimeLimit(typed=60.0, age=lambda: age)):
+    with apply_limit(TimeLimit(typed=60.0, age=lambda: age)):
         assert connect(server, "mfa", slowly).plane.clusters() == ()
         assert seconds_left() == 60.0
 
@@ -347,6 +347,6 @@ def test_a_proxy_that_refuses_is_quoted_without_its_password(server, monkeypatch
 )
 def test_trying_again_is_advised_only_for_what_may_pass(code, status, may_pass):
     answer = {"Error": {"Code": code}, "ResponseMetadata": {"HTTPStatusCode": status}}
-    with pytest.raises(Unreachable) as raised, translated("ec2:Any"):
+    with pytest.raises(Unreachable) as raised, aws_errors("ec2:Any"):
         raise ClientError(answer, "Any")
     assert ("try again" in raised.value.hint) is may_pass

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 import pytest
 from botocore.exceptions import ClientError
 
-from hsmctl.aws.errors import translated
+from hsmctl.aws.errors import aws_errors
 from hsmctl.aws.session import TRIES, ThrottlingRetry
 from hsmctl.base.errors import Conflict, Unreachable
 
@@ -36,7 +36,7 @@ def test_a_throttled_change_is_repeated_after_longer_pauses() -> None:
 
 def test_after_the_last_try_the_error_counts_the_tries() -> None:
     service = Service(*["ThrottlingException"] * 9)
-    with pytest.raises(Unreachable, match=f"after {TRIES} tries"), translated("cloudhsm:CreateHsm"):
+    with pytest.raises(Unreachable, match=f"after {TRIES} tries"), aws_errors("cloudhsm:CreateHsm"):
         ThrottlingRetry(service, lambda _: None).create_hsm()
     assert service.calls == TRIES
 
@@ -47,6 +47,6 @@ def test_after_the_last_try_the_error_counts_the_tries() -> None:
 )
 def test_other_errors_are_not_repeated(code: str, error: type[Exception]) -> None:
     service = Service(code)
-    with pytest.raises(error), translated("cloudhsm:CreateHsm"):
+    with pytest.raises(error), aws_errors("cloudhsm:CreateHsm"):
         ThrottlingRetry(service, lambda _: None).create_hsm()
     assert service.calls == 1

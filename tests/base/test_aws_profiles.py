@@ -8,7 +8,7 @@ import pytest
 from botocore.exceptions import ConfigParseError
 from botocore.session import Session
 
-from hsmctl.aws.errors import translated
+from hsmctl.aws.errors import aws_errors
 from hsmctl.base.aws_profiles import aws_profiles
 from hsmctl.base.errors import UsageError
 
@@ -56,7 +56,7 @@ def test_a_file_that_the_sdk_cannot_read_is_refused_in_the_same_words(
     (tmp_path / "config").write_bytes(data)
     with pytest.raises(UsageError, match=why) as ours:
         aws_profiles(environ(tmp_path))
-    with pytest.raises(UsageError) as theirs, translated("list clusters"):
+    with pytest.raises(UsageError) as theirs, aws_errors("list clusters"):
         session.get_scoped_config()
     assert isinstance(theirs.value.__cause__, ConfigParseError)
     assert (str(ours.value), ours.value.hint) == (str(theirs.value), theirs.value.hint)

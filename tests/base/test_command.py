@@ -55,7 +55,7 @@ def test_a_sentence_keeps_its_commands_and_they_keep_their_first_context_and_own
 def test_text_that_looks_like_a_command_is_none():
     assert in_context("hsmctl status", PROD) == "hsmctl status"
     assert commands_in("hsmctl status") == []
-    assert Fix.of_hint("hsmctl status") == Fix(says="hsmctl status")
+    assert Fix.from_hint("hsmctl status") == Fix(says="hsmctl status")
     assert not NO_FIX
 
 

@@ -11,10 +11,10 @@ from hsmctl.base.conveniences import ORDINARY
 from hsmctl.base.errors import UsageError
 from hsmctl.base.loopback import check_endpoint
 from hsmctl.base.own_files import own_file
-from hsmctl.base.polling import until
+from hsmctl.base.polling import poll_until
 from hsmctl.base.secret import Secret
 from hsmctl.base.settings import Context, ContextKind, Flags
-from hsmctl.base.settings.check import problems
+from hsmctl.base.settings.check import find_problems
 from hsmctl.base.settings.loader import load
 
 LOCAL = "http://127.0.0.1:1"
@@ -25,7 +25,7 @@ REMOTE = "https://cloudhsm.invalid"
 def test_an_endpoint_that_fits_is_accepted(emulator: bool, endpoint: str) -> None:
     context = Context(name="prod", emulator=emulator, endpoint_url=endpoint)
     check_endpoint(context)
-    assert not list(problems(context, {}))
+    assert not list(find_problems(context, {}))
 
 
 @pytest.mark.parametrize(("emulator", "endpoint"), [(True, REMOTE), (False, LOCAL)])
@@ -33,7 +33,7 @@ def test_an_endpoint_that_does_not_fit_is_refused(emulator: bool, endpoint: str)
     context = Context(name="prod", emulator=emulator, endpoint_url=endpoint)
     with pytest.raises(UsageError, match="localhost"):
         check_endpoint(context)
-    assert [problem.key for problem in problems(context, {})] == ["endpoint_url"]
+    assert [problem.key for problem in find_problems(context, {})] == ["endpoint_url"]
 
 
 def test_without_any_endpoint_no_client_for_aws_is_made(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -63,7 +63,7 @@ def test_the_labs_own_context_must_open_closed_groups() -> None:
 
 def test_polling_starts_fast_and_slows_down_to_its_interval() -> None:
     clock = FakeClock()
-    waiting = until(clock.monotonic, lambda now: now > 600, str, clock=clock, every=15, limit=timedelta(hours=1))
+    waiting = poll_until(clock.monotonic, lambda now: now > 600, str, clock=clock, every=15, limit=timedelta(hours=1))
     looks = [float(moment) for moment in waiting]
     assert looks[1] < 0.5
     assert looks[-1] - looks[-2] == pytest.approx(15)

@@ -10,7 +10,7 @@ import pytest
 from hsmctl.base.clock import SystemClock
 from hsmctl.base.errors import Denied, Unreachable
 from hsmctl.base.evidence import Failed, Ok
-from hsmctl.base.fanout import each
+from hsmctl.base.fanout import fan_out
 
 CLOCK = SystemClock()
 
@@ -21,7 +21,7 @@ def test_every_target_has_one_outcome() -> None:
             raise Denied("seven", "no")
         return target * 2
 
-    outcomes = dict(each(range(100), work, clock=CLOCK, deadline=CLOCK.monotonic() + 10))
+    outcomes = dict(fan_out(range(100), work, clock=CLOCK, deadline=CLOCK.monotonic() + 10))
 
     assert len(outcomes) == 100
     assert outcomes[3] == Ok(6)
@@ -39,7 +39,7 @@ def test_a_hanging_target_fails_at_the_deadline_after_the_others_finished() -> N
         return target
 
     began = time.monotonic()
-    outcomes = dict(each(["hangs", "a", "b"], work, clock=CLOCK, deadline=began + 0.2))
+    outcomes = dict(fan_out(["hangs", "a", "b"], work, clock=CLOCK, deadline=began + 0.2))
     release.set()  # only now, so the outcomes cannot have waited for it
 
     assert outcomes["a"] == Ok("a")
@@ -52,8 +52,8 @@ def test_an_unexpected_error_is_raised() -> None:
         raise ZeroDivisionError
 
     with pytest.raises(ZeroDivisionError):
-        list(each([1], work, clock=CLOCK, deadline=CLOCK.monotonic() + 10))
+        list(fan_out([1], work, clock=CLOCK, deadline=CLOCK.monotonic() + 10))
 
 
 def test_no_targets_have_no_outcomes() -> None:
-    assert list(each([], str, clock=CLOCK, deadline=0)) == []
+    assert list(fan_out([], str, clock=CLOCK, deadline=0)) == []

@@ -10,7 +10,7 @@ import pytest
 from support.full_disk import full_disk
 from support.world import CLUSTER, NOW, FakeClock
 
-from hsmctl.base.errors import Denied, HsmctlError, Unreachable, explained
+from hsmctl.base.errors import Denied, HsmctlError, Unreachable, file_errors
 from hsmctl.base.secret import Secret
 from hsmctl.change.storage import Hold
 from hsmctl.password.io.storage import PasswordFile
@@ -42,9 +42,9 @@ def test_a_file_in_the_place_of_a_folder_is_explained(use: Callable[[Path], obje
 
 
 def test_missing_permission_is_denied_and_a_full_disk_is_not() -> None:
-    with pytest.raises(Denied, match="cannot be read: Permission denied"), explained(Path("/x"), "read"):
+    with pytest.raises(Denied, match="cannot be read: Permission denied"), file_errors(Path("/x"), "read"):
         raise PermissionError(13, os.strerror(13))
-    with pytest.raises(Unreachable, match="cannot be written: No space left"), explained(Path("/x"), "written"):
+    with pytest.raises(Unreachable, match="cannot be written: No space left"), file_errors(Path("/x"), "written"):
         raise OSError(28, os.strerror(28))
 
 

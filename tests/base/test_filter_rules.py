@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from hsmctl.base.row_filter import Filter, searchable
+from hsmctl.base.row_filter import Filter, searchable_text
 
 COLUMNS = ("KEY", "TYPE")
 
@@ -47,4 +47,4 @@ COLUMNS = ("KEY", "TYPE")
     ],
 )
 def test_a_filter_keeps_matching_rows(query: str, row: tuple[str, ...], *, kept: bool) -> None:
-    assert Filter.parse(query, COLUMNS).keeps(searchable(row)) is kept
+    assert Filter.parse(query, COLUMNS).keeps(searchable_text(row)) is kept

@@ -23,7 +23,7 @@ from hsmctl.base.output_files import (
     FileKind,
     check_outputs,
     output_stream,
-    protecting,
+    protect_inputs,
     write_output,
 )
 
@@ -80,7 +80,7 @@ def test_an_input_is_found_under_any_name(tmp_path: Path) -> None:
     file.write_text("report")
     (tmp_path / "soft").symlink_to(file)
     os.link(file, tmp_path / "hard")
-    with protecting([file], os.environ):
+    with protect_inputs([file], os.environ):
         for name in ("in", "soft", "hard", f"../{tmp_path.name}/in"):
             with pytest.raises(Conflict, match="an input"):
                 check_outputs((tmp_path / name, REPORT))
@@ -100,7 +100,7 @@ def test_the_files_beside_an_output_are_checked_before_it_is_written(tmp_path: P
 def test_configuration_and_state_are_not_replaced(tmp_path: Path) -> None:
     (tmp_path / "c.toml").write_text('[context.other]\npassword = { file = "pin" }\n')
     (tmp_path / "pin").write_text("report")
-    with protecting([], {"HSMCTL_CONFIG": str(tmp_path / "c.toml"), "HSMCTL_STATE_HOME": str(tmp_path)}):
+    with protect_inputs([], {"HSMCTL_CONFIG": str(tmp_path / "c.toml"), "HSMCTL_STATE_HOME": str(tmp_path)}):
         for name, why in {"c.toml": "configuration", "pin": "names this file", "journal.jsonl": "state"}.items():
             with pytest.raises(Conflict, match=why):
                 check_outputs((tmp_path / name, ANYTHING))

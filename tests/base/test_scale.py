@@ -5,13 +5,13 @@ import pytest
 from hsmctl.aws.cluster import BackupState, ClusterState, HsmState
 from hsmctl.base.errors import ExitCode
 from hsmctl.base.marks import Mark
-from hsmctl.base.scale import Level
+from hsmctl.base.scale import NagiosState
 
 
 def test_a_member_is_its_word():
     assert HsmState("degraded") is HsmState.DEGRADED
     assert (HsmState.DEGRADED.value, f"{HsmState.DEGRADED}") == ("degraded", "degraded")
-    assert (HsmState.DEGRADED.mark, HsmState.DEGRADED.level) == (Mark.BAD, Level.CRITICAL)
+    assert (HsmState.DEGRADED.mark, HsmState.DEGRADED.level) == (Mark.BAD, NagiosState.CRITICAL)
 
 
 @pytest.mark.parametrize("scale", [ClusterState, HsmState, BackupState])
@@ -20,7 +20,7 @@ def test_a_state_of_a_newer_service_is_kept_and_unknown(scale):
     assert (state, state.mark, state.level, state.exit_code) == (
         "resting",
         Mark.UNREADABLE,
-        Level.UNKNOWN,
+        NagiosState.UNKNOWN,
         ExitCode.PARTIAL,
     )
 

@@ -17,7 +17,7 @@ from keyring.backend import KeyringBackend
 from hsmctl.base.errors import Denied, HsmctlError, Unreachable, UsageError
 from hsmctl.base.private_files import write_private
 from hsmctl.base.secret import Secret, SecretCache, Source, SourceKind, parse_source, read_secret, redact
-from hsmctl.initialization.io.ca_choice import passphrases
+from hsmctl.initialization.io.ca_choice import make_passphrase_reader
 
 VALUE = "correct horse"
 
@@ -263,17 +263,17 @@ def test_an_entered_secret_is_kept_until_it_is_forgotten() -> None:
         asked.append(what)
         return Secret(f"answer {len(asked)}")
 
-    first = answers.of(prompt, "password of ann", ask)
-    assert answers.of(prompt, "password of ann", ask) == first
-    assert answers.of(prompt, "password of bob", ask) != first
+    first = answers.get_or_read(prompt, "password of ann", ask)
+    assert answers.get_or_read(prompt, "password of ann", ask) == first
+    assert answers.get_or_read(prompt, "password of bob", ask) != first
     answers.forget()
-    assert answers.of(prompt, "password of ann", ask) == Secret("answer 3")
+    assert answers.get_or_read(prompt, "password of ann", ask) == Secret("answer 3")
     assert "answer" not in repr(answers)
 
 
 def test_the_passphrase_of_a_new_key_is_typed_twice(tmp_path: Path) -> None:
     typed = ["right", "rigth", "right", "right", "right"]
-    read = passphrases(lambda _: Secret(typed.pop(0)))
+    read = make_passphrase_reader(lambda _: Secret(typed.pop(0)))
     new = {"ca": "new", "key": str(tmp_path / "ca.key")}
     with pytest.raises(UsageError, match="the two entries do not match"):
         read(new)

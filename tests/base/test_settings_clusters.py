@@ -11,7 +11,7 @@ from support import world
 from hsmctl.aws.iam_policy import PolicyRole, PolicyScope
 from hsmctl.base.errors import Conflict, Denied, UsageError
 from hsmctl.base.secret import Prompt, PromptKind, Secret
-from hsmctl.base.settings.check import problems
+from hsmctl.base.settings.check import find_problems
 from hsmctl.base.settings.clusters import for_cluster
 from hsmctl.base.settings.loader import folders, read
 from hsmctl.password.iam_statements import password_statements
@@ -148,7 +148,7 @@ def test_a_typed_password_is_asked_for_once_for_each_cluster():
     for cluster_id in (ORDERS, STAGING, ORDERS, STAGING):
         connection.checking_login(cluster_id)
         connection.login(Replica(name="hsm-1", cluster_id=cluster_id))
-        connection.asked(Prompt(PromptKind.PASSWORD, "admin"), cluster_id)
+        connection.secret_for_change(Prompt(PromptKind.PASSWORD, "admin"), cluster_id)
     assert prompts == [
         "password of crypto_user",
         "password of admin",
@@ -184,7 +184,7 @@ def test_the_policy_covers_the_passwords_of_every_cluster(tmp_path):
 
 
 def test_config_check_looks_at_the_tables_but_not_for_files_of_unknown_clusters(tmp_path):
-    assert [problem.key for problem in problems(context_from(tmp_path), {})] == [
+    assert [problem.key for problem in find_problems(context_from(tmp_path), {})] == [
         "cluster.cluster-pinned22222.customer_ca"
     ]
     text = """[context.prod]
@@ -192,7 +192,7 @@ def test_config_check_looks_at_the_tables_but_not_for_files_of_unknown_clusters(
         cluster = { cluster-other = {}, cluster-X = {} }
         clients = [{ name = "a", host = "{cluster}.internal" }]
         tokens = [{ name = "t", host = "a", module = "/m.so", password = { file = "{cluster}" } }]"""
-    keys = [problem.key for problem in problems(context_from(tmp_path, text), {})]
+    keys = [problem.key for problem in find_problems(context_from(tmp_path, text), {})]
     assert keys == ["cluster.cluster-other", "cluster.cluster-X", "tokens[0].password", "clients[0].host"]
 
 
@@ -206,7 +206,7 @@ def test_the_home_of_an_unknown_user_is_a_missing_file(tmp_path):
         hardware_roots = ["{home}/root"]
         tokens = [{{ name = "t", module = "{home}/m.so" }}]"""
     environ = {"AWS_CONFIG_FILE": f"{home}/config", "AWS_SHARED_CREDENTIALS_FILE": f"{home}/credentials"}
-    keys = {problem.key for problem in problems(context_from(tmp_path, text), environ)}
+    keys = {problem.key for problem in find_problems(context_from(tmp_path, text), environ)}
     assert keys == {"profile", "password", "customer_ca", "ssh_config", "hardware_roots[0]", "tokens[0].module"}
     assert folders({"HSMCTL_STATE_HOME": f"{home}/state"}).state_folder.parent.name == home
 
@@ -215,10 +215,10 @@ def test_a_password_typed_before_a_cluster_existed_is_used_for_that_cluster_alon
     typed = iter(("for orders", "for staging"))
     connection = connection_with_two_clusters(world.lab_context(), lambda _: Secret(next(typed)))
     prompt = Prompt(PromptKind.NEW_PASSWORD, "app")
-    connection.asked(prompt, "orders")
+    connection.secret_for_change(prompt, "orders")
     connection.carry_answers("orders", ORDERS)
-    assert connection.asked(prompt, STAGING) == Secret("for staging")
-    assert connection.asked(prompt, ORDERS) == Secret("for orders")
+    assert connection.secret_for_change(prompt, STAGING) == Secret("for staging")
+    assert connection.secret_for_change(prompt, ORDERS) == Secret("for orders")
 
 
 def test_no_password_is_saved_under_a_name_with_the_placeholder(tmp_path):
@@ -238,10 +238,10 @@ def test_a_cluster_gets_its_folder_only_inside_one_that_exists(tmp_path):
     passwords = connection_with_two_clusters(context).use(Passwords)
     place = passwords.place("admin", "", "orders")
     with pytest.raises(Denied, match="folder does not exist"):
-        list(passwords.provided(place, "admin", "orders"))
+        list(passwords.obtain_password(place, "admin", "orders"))
     (tmp_path / "vault").mkdir()
     with pytest.raises(Denied, match="folder does not exist"):
-        list(passwords.provided(f"file:{tmp_path}/media/admin", "admin", "orders"))
-    list(passwords.provided(place, "admin", "orders"))
+        list(passwords.obtain_password(f"file:{tmp_path}/media/admin", "admin", "orders"))
+    list(passwords.obtain_password(place, "admin", "orders"))
     assert (tmp_path / "vault/orders/admin").read_text()
     assert (tmp_path / "vault/orders").stat().st_mode & 0o777 == 0o700

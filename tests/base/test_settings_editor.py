@@ -11,7 +11,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from hsmctl.base.errors import Conflict, Denied, UsageError
-from hsmctl.base.settings.editor import ConfigFile, editing
+from hsmctl.base.settings.editor import ConfigFile, edit_config
 from hsmctl.base.settings.loader import read
 
 SECTIONS = """\
@@ -135,7 +135,7 @@ def test_any_sequence_of_changes_keeps_the_comments_and_loads_as_expected(tmp_pa
 def changed(tmp_path, text, settings, **options):
     path = tmp_path / "config.toml"
     path.write_text(text)
-    with editing(path) as file:
+    with edit_config(path) as file:
         file.set("a", settings, **options)
     return path.read_text()
 
@@ -158,7 +158,7 @@ def test_encoding_line_ends_mode_and_link_stay(tmp_path, mark, encoding, line_en
     real.write_bytes(mark + f"[context.a] # é{line_end}".encode(encoding))
     real.chmod(0o640)
     link.symlink_to(real)
-    with editing(link) as file:
+    with edit_config(link) as file:
         file.set("a", {"user": "app"})
     assert real.read_bytes() == mark + f'[context.a] # é{line_end}user = "app"{line_end}'.encode(encoding)
     assert real.stat().st_mode & 0o777 == 0o640
@@ -171,7 +171,7 @@ def test_writers_at_once_lose_nothing(tmp_path):
     users = [f"user{number}" for number in range(12)]
 
     def add(user):
-        with editing(path) as file:
+        with edit_config(path) as file:
             file.set("a", {"crypto_users": user}, add=True)
 
     with ThreadPoolExecutor(6) as pool:
@@ -184,7 +184,7 @@ def test_what_an_editor_has_just_saved_is_not_overwritten(tmp_path):
     path.write_text("[context.a]\n")
 
     def change():
-        with editing(path) as file:
+        with edit_config(path) as file:
             file.set("a", {"user": "app"})
             path.write_text("[context.b]\n")
 
@@ -195,12 +195,12 @@ def test_what_an_editor_has_just_saved_is_not_overwritten(tmp_path):
 
 def test_a_pipe_and_a_read_only_file_are_refused(tmp_path):
     os.mkfifo(tmp_path / "pipe")
-    with pytest.raises(Conflict), editing(tmp_path / "pipe"):
+    with pytest.raises(Conflict), edit_config(tmp_path / "pipe"):
         pass
     path = tmp_path / "config.toml"
     path.write_text("[context.a]\n")
     path.chmod(0o400)
-    with pytest.raises(Denied), editing(path) as file:
+    with pytest.raises(Denied), edit_config(path) as file:
         file.set("a", {"user": "app"})
 
 
@@ -225,6 +225,6 @@ def test_a_value_in_the_place_of_a_table_is_not_replaced(tmp_path):
 
 @pytest.mark.parametrize("name", ["", "lab", "a.b", 'a"]'])
 def test_a_name_that_no_context_can_have_writes_nothing(tmp_path, name):
-    with pytest.raises(UsageError), editing(tmp_path / "config.toml") as file:
+    with pytest.raises(UsageError), edit_config(tmp_path / "config.toml") as file:
         file.add_context(name)
     assert not list(tmp_path.iterdir())

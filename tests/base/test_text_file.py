@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 
 from hsmctl.base.documents import json_document, toml_document
 from hsmctl.base.errors import UsageError
-from hsmctl.base.text_file import decoded, lookalike, read_text
+from hsmctl.base.text_file import decode_text, lookalike, read_text
 
 TEXT = "name = 'Müller'\nlast\n"
 
@@ -32,19 +32,19 @@ TEXT = "name = 'Müller'\nlast\n"
     ],
 )
 def test_common_encodings_and_line_ends_are_read(data: bytes) -> None:
-    assert decoded(data, "file") == TEXT
+    assert decode_text(data, "file") == TEXT
 
 
 @pytest.mark.parametrize("encoding", ["cp1252", "cp850", "mac-roman"])
 def test_a_code_page_is_refused_with_the_line(encoding: str) -> None:
     with pytest.raises(UsageError, match="file: line 2 is not UTF-8: byte 0x"):
-        decoded(b"first\n" + TEXT.encode(encoding), "file")
+        decode_text(b"first\n" + TEXT.encode(encoding), "file")
 
 
 @given(st.binary(max_size=40))
 def test_any_bytes_are_text_or_a_usage_error(data: bytes) -> None:
     with suppress(UsageError):
-        assert "\r" not in decoded(data, "file")
+        assert "\r" not in decode_text(data, "file")
 
 
 @pytest.mark.parametrize(

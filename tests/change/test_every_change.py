@@ -17,7 +17,7 @@ import pytest
 from cli.test_read_only import CHANGES, command_lines
 from hsmctl.screens.state.cluster_progress import read_progress
 from hsmctl.screens.state.events import read_events
-from hsmctl.screens.views.log import _records as log_records
+from hsmctl.screens.views.log import _link_records as log_records
 from support.changes.failing_reads import Failure
 from support.changes.full_journal import ROOT, FullJournal, closed, interrupted, reading_lines
 from support.changes.judge import Trials
@@ -52,14 +52,14 @@ NOT_NEEDED = {
 """The reads that a change may go on without, as patterns of the scene and the judge's complaint, and why."""
 TOLERATED = {
     Failure.LASTING: r"^hsm add: unhealthy .*HsmUnhealthy",
-    Failure.REFUSED: r"^hsm add --update-clients \| clients.look.*run afterwards: hsmctl client configure",
+    Failure.REFUSED: r"^hsm add --update-clients \| clients.inspect.*run afterwards: hsmctl client configure",
 }
 """An HSM can be added while CloudWatch stays down, or a host denies the login; the plan says what is left out."""
 OPENING_READS = (
     "aws.identity.caller",
     "aws.plane.clusters",
-    "AwsCloudTrail.of_service",
-    "AwsCloudTrail.of_operation",
+    "AwsCloudTrail.cloudhsm_changes",
+    "AwsCloudTrail.operation_events",
     "consoles.open",
     "consoles.open.configuration",
     "consoles.open.trusted_ca",
@@ -166,10 +166,10 @@ def test_each_function_that_reads_fails_once(all_trials):
     [
         (f"hsm remove {HSMS[0]} [networked]", "console_chooser.open"),
         ("cluster scale --to 0 --allow-outage parking", "safety_checks._key_counts"),
-        ("key share data --with ann", "share._run"),
+        ("key share data --with ann", "share._change_sharing"),
         ("key rotate data --rename-old old", "cluster_attributes.set"),
         ("mtls enforce --allow-sources test", "mtls.act"),
-        ("recovery clean [restoring]", "drill_removal._checked"),
+        ("recovery clean [restoring]", "drill_removal._find_deletable_cluster"),
         ("user unlock ann: old password", "password_change.add_stored_password_check"),
     ],
 )

@@ -105,9 +105,9 @@ def test_only_a_typed_secret_that_was_refused_is_asked_for_again() -> None:
     cache = SecretCache()
     typed = Source(SourceKind.PROMPT, (CLUSTER,))
     ann, bob = (Prompt(PromptKind.PASSWORD, name) for name in ("ann", "bob"))
-    kept = cache.of(typed, ann, lambda _: Secret("same"))
-    cache.of(typed, bob, lambda _: Secret("same")).was_refused = True
+    kept = cache.get_or_read(typed, ann, lambda _: Secret("same"))
+    cache.get_or_read(typed, bob, lambda _: Secret("same")).was_refused = True
     assert cache.forget_refused()
-    assert cache.of(typed, ann, _no_prompt) is kept
-    assert cache.of(typed, bob, lambda _: Secret("other")) == Secret("other")
+    assert cache.get_or_read(typed, ann, _no_prompt) is kept
+    assert cache.get_or_read(typed, bob, lambda _: Secret("other")) == Secret("other")
     assert not cache.forget_refused()

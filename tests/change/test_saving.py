@@ -133,7 +133,7 @@ def test_a_file_that_is_lost_meanwhile_leaves_no_operation_open(region: EmptyReg
 
 def inherited(folder: Path, text: str) -> dict[str, str]:
     (folder / "config.toml").write_text(f'[context.prod]\nuser = "app"\n{text}')
-    new = world.hsmctl(context=saved(folder)).use(NewClusterSettings).inherited(RESTORED, ORIGINAL)
+    new = world.hsmctl(context=saved(folder)).use(NewClusterSettings).inherited_settings(RESTORED, ORIGINAL)
     return dict(new.values) if new else {}
 
 

@@ -14,7 +14,7 @@ from hsmctl.base.settings.entries import ClientEntry, TokenEntry
 from hsmctl.change.rules.operation import Operation, new_operation
 from hsmctl.change.rules.plan import Plan
 from hsmctl.change.rules.uses import Uses, absolute
-from hsmctl.change.surroundings import Surroundings
+from hsmctl.change.surroundings import NameMeanings
 from hsmctl.host.io.context_meanings import ContextMeanings
 
 WEB = ClientEntry(name="web", host="one.invalid")
@@ -24,9 +24,9 @@ CONTEXT = Context(
 )
 
 
-def around(context: Context = CONTEXT, machine: str = "a/1") -> Surroundings:
+def around(context: Context = CONTEXT, machine: str = "a/1") -> NameMeanings:
     names = ContextMeanings(context)
-    return Surroundings(machine=lambda: machine, client=names.client, token=names.token, setting=names.setting)
+    return NameMeanings(machine=lambda: machine, client=names.client, token=names.token, setting=names.setting)
 
 
 def started(uses: Uses, context: Context = CONTEXT) -> Operation:

@@ -12,12 +12,13 @@ from support.net.connectivity import snapshot_file
 from support.world import HSMS, World
 
 from hsmctl.base.errors import ExitCode, Unreachable
+from hsmctl.base.scale import NagiosState
 from hsmctl.cli.junit_xml import junit_xml
 from hsmctl.cli.prometheus_text import exposition
-from hsmctl.cli.view import Case, Check, Level, Origin
+from hsmctl.cli.view import AnswerOrigin, Case, MonitoringResult
 
 NOW = datetime(2026, 11, 23, 2, 10, tzinfo=UTC)
-ORIGIN = Origin(environment="aws", account="111122223333", region=None)
+ORIGIN = AnswerOrigin(environment="aws", account="111122223333", region=None)
 ODD = 'a "quoted" \\ back\nslash \x1b[2J <&> é \ud800'
 
 Samples = dict[tuple[str, frozenset[tuple[str, str]]], float]
@@ -55,12 +56,12 @@ def test_net_explain_writes_a_series_for_each_pair() -> None:
     )
     found = samples(ran.out)
     assert ran.code == ExitCode.NO
-    assert value(found, "hsmctl_net_explain_level") == Level.CRITICAL
+    assert value(found, "hsmctl_net_explain_level") == NagiosState.CRITICAL
     assert (value(found, "hsmctl_net_explain_pairs"), value(found, "hsmctl_net_explain_blocked")) == (3, 1)
     levels = [value(found, "hsmctl_net_explain_case_level", hsm=f"hsm-{number}") for number in (1, 2, 3)]
-    assert levels == [Level.OK, Level.OK, Level.CRITICAL]
+    assert levels == [NagiosState.OK, NagiosState.OK, NagiosState.CRITICAL]
     labels = {"client": "eni-c", "hsm": "hsm-3", "port": "2223", "family": "ipv4", "environment": "aws"}
-    assert value(found, "hsmctl_net_explain_case_level", **labels) == Level.CRITICAL
+    assert value(found, "hsmctl_net_explain_case_level", **labels) == NagiosState.CRITICAL
     assert value(found, "hsmctl_net_explain_time_seconds") == pytest.approx(NOW.timestamp(), abs=86400)
 
 
@@ -90,11 +91,11 @@ def test_sync_check_in_both_formats(capsys: pytest.CaptureFixture[str]) -> None:
     world.tokens.errors[HSMS[2]] = Unreachable(HSMS[2], "no answer")
     ran = hsmctl(world, "sync", "check", "-o", "prometheus")
     found = samples(ran.out)
-    assert (ran.code, value(found, "hsmctl_sync_check_level", environment="lab")) == (ExitCode.NO, Level.CRITICAL)
+    assert (ran.code, value(found, "hsmctl_sync_check_level", environment="lab")) == (ExitCode.NO, NagiosState.CRITICAL)
     assert value(found, "hsmctl_sync_check_replicas") == 3
-    assert value(found, "hsmctl_sync_check_case_level", replica=HSMS[2]) == Level.UNKNOWN
-    assert value(found, "hsmctl_sync_check_case_level", replica=HSMS[0]) == Level.OK
-    assert value(found, "hsmctl_sync_check_case_level", key="db-kek-003") == Level.CRITICAL
+    assert value(found, "hsmctl_sync_check_case_level", replica=HSMS[2]) == NagiosState.UNKNOWN
+    assert value(found, "hsmctl_sync_check_case_level", replica=HSMS[0]) == NagiosState.OK
+    assert value(found, "hsmctl_sync_check_case_level", key="db-kek-003") == NagiosState.CRITICAL
     [suite] = ElementTree.fromstring(hsmctl(world, "sync", "check", "-o", "junit").out)
     assert (suite.get("failures"), suite.get("errors")) == ("2", "1")
     healthy = ElementTree.fromstring(hsmctl(World(), "sync", "check", "-o", "junit").out)
@@ -102,8 +103,8 @@ def test_sync_check_in_both_formats(capsys: pytest.CaptureFixture[str]) -> None:
 
 
 def test_special_characters_are_kept_or_escaped() -> None:
-    cases = [Case(labels={"key": ODD}, level=Level.WARNING, says=ODD, seconds={"open_p50": 0.25})]
-    check = Check(level=Level.WARNING, says=ODD, figures={"keys": 1}, cases=cases)
+    cases = [Case(labels={"key": ODD}, level=NagiosState.WARNING, says=ODD, seconds={"open_p50": 0.25})]
+    check = MonitoringResult(level=NagiosState.WARNING, says=ODD, figures={"keys": 1}, cases=cases)
     text = "\n".join(exposition("a.b", check, ORIGIN, NOW)) + "\n"
     label = 'a "quoted" \\ back\nslash \\x1b[2J <&> é \\ud800'
     assert value(samples(text), "hsmctl_a_b_open_p50_seconds", key=label, account="111122223333") == 0.25
@@ -115,10 +116,12 @@ def test_special_characters_are_kept_or_escaped() -> None:
 
 def test_cases_with_the_same_labels_count_as_the_worse_one() -> None:
     same = {"hsm": "hsm-1"}
-    levels = (Level.UNKNOWN, Level.CRITICAL, Level.OK)
-    check = Check(level=Level.CRITICAL, says="", figures={}, cases=[Case(labels=same, level=level) for level in levels])
+    levels = (NagiosState.UNKNOWN, NagiosState.CRITICAL, NagiosState.OK)
+    check = MonitoringResult(
+        level=NagiosState.CRITICAL, says="", figures={}, cases=[Case(labels=same, level=level) for level in levels]
+    )
     text = "\n".join(exposition("a.b", check, ORIGIN, NOW)) + "\n"
-    assert value(samples(text), "hsmctl_a_b_case_level", hsm="hsm-1") == Level.CRITICAL
+    assert value(samples(text), "hsmctl_a_b_case_level", hsm="hsm-1") == NagiosState.CRITICAL
 
 
 @pytest.mark.parametrize("form", ["nagios", "prometheus", "junit"])

@@ -38,7 +38,7 @@ def offered(world: World, line: str, folder: Path, context: Context | None = Non
         playbook=playbook_of,
         with_warnings=with_warnings,
         with_guards=with_guards,
-        complete=completion_names.offered,
+        complete=completion_names.complete_names,
         out=out,
         environ=environ,
         connect=lambda *_: world.hsmctl(context, folder=folder),

@@ -13,7 +13,7 @@ from hsmctl.app.commands import config
 from hsmctl.base.errors import Denied, ExitCode
 from hsmctl.base.private_files import write_private
 from hsmctl.base.secret import Source, SourceKind
-from hsmctl.base.settings.check import problems
+from hsmctl.base.settings.check import find_problems
 from hsmctl.base.settings.loader import read
 
 
@@ -215,7 +215,7 @@ def test_files_that_cluster_up_writes_are_notes_only_before_a_cluster_is_created
     creating = replace(context, subnets={"eu-central-1a": "subnet-0a"})
 
     def errors(context) -> list[str]:
-        return [problem.key for problem in problems(context, {}) if not problem.is_note]
+        return [problem.key for problem in find_problems(context, {}) if not problem.is_note]
 
     assert errors(creating) == []
     assert errors(context) == ["customer_ca", "password"]

@@ -16,7 +16,7 @@ from hsmctl.base.errors import Denied, ExitCode, Unreachable
 from hsmctl.base.manual_pages import MANUAL
 from hsmctl.base.secret import Source, SourceKind
 from hsmctl.base.settings.entries import TokenEntry
-from hsmctl.cluster.rules.audit_log import entry
+from hsmctl.cluster.rules.audit_log import parse_audit_entry
 from hsmctl.host.io.cli_answers import UnknownFormat
 
 
@@ -62,7 +62,7 @@ def test_the_stream_of_certificates_is_expected(world: World, tmp_path: Path, st
 def log_entry(world, opcode, fields):
     usecs = int(world.clock.now().timestamp()) * 1_000_000
     head = f"Time: x, usecs:{usecs}\nSequence No : 0x1\nOpcode : {opcode} (0x1)\nResponse : 0:HSM Return: SUCCESS"
-    world.audit.logs[HSMS[0]] = [entry(f"{head}\n{fields}")]
+    world.audit.logs[HSMS[0]] = [parse_audit_entry(f"{head}\n{fields}")]
 
 
 def test_the_report_names_an_audit_field_that_came_in_place_of_a_known_one(world: World, tmp_path: Path) -> None:

@@ -11,12 +11,12 @@ from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption,
 from support.command_run import hsmctl
 from support.world import ACCOUNT, CLUSTER, REGION, FakePlane, World, aws_context
 
-from hsmctl.aws.errors import translated
+from hsmctl.aws.errors import aws_errors
 from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.base.settings.entries import ClusterEntry
 from hsmctl.base.settings.loader import read
 from hsmctl.cluster.rules.client_ownership import Ownership
-from hsmctl.initialization.io.ca_choice import NamedAuthorities, passphrases
+from hsmctl.initialization.io.ca_choice import NamedAuthorities, make_passphrase_reader
 
 
 @pytest.mark.parametrize(
@@ -51,7 +51,7 @@ def test_a_table_of_no_cluster_is_mentioned(line):
 
 
 def test_a_profile_of_aws_login_gets_the_command_for_this_installation():
-    with pytest.raises(UsageError) as caught, translated("AWS sign-in"):
+    with pytest.raises(UsageError) as caught, aws_errors("AWS sign-in"):
         raise MissingDependencyException(msg="awscrt")
     assert "-m pip install 'botocore[crt]==" in caught.value.hint
 
@@ -60,7 +60,7 @@ def test_a_ca_key_without_a_passphrase_is_not_asked_for_one(tmp_path):
     key = ec.generate_private_key(ec.SECP256R1())
     (tmp_path / "ca.key").write_bytes(key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption()))
     with pytest.raises(Conflict, match="not encrypted"):
-        passphrases(lambda _: pytest.fail("asked"))({"ca": "file", "key": str(tmp_path / "ca.key")})
+        make_passphrase_reader(lambda _: pytest.fail("asked"))({"ca": "file", "key": str(tmp_path / "ca.key")})
     with pytest.raises(Conflict, match="not encrypted"):  # as the plan of cluster up does
         World().hsmctl(folder=tmp_path).use(NamedAuthorities).open({"ca": "file", "key": str(tmp_path / "ca.key")})
 
@@ -70,8 +70,8 @@ def test_updates_of_addresses_leave_out_a_tunnel():
     clients.cluster_id = CLUSTER
     clients.hosts["app1"] = ("127.0.0.1",)
     owners = Ownership(current={}, former={})
-    assert owners.entries(clients.look("app2"), CLUSTER)
-    assert not owners.entries(clients.look("app1"), CLUSTER)
+    assert owners.entries(clients.inspect("app2"), CLUSTER)
+    assert not owners.entries(clients.inspect("app1"), CLUSTER)
 
 
 def test_init_writes_nothing_for_an_invalid_region(tmp_path):

@@ -14,12 +14,13 @@ from support.world import NOW, World
 
 from hsmctl.aws.cluster import ClusterState
 from hsmctl.base.errors import ExitCode
-from hsmctl.base.json_encoding import encoded, indented
-from hsmctl.base.text_format import age, counted, instant, shortened
+from hsmctl.base.json_encoding import json_text, json_value
+from hsmctl.base.scale import NagiosState
+from hsmctl.base.text_format import age, instant, pluralize, shorten
 from hsmctl.cli.output import Format
 from hsmctl.cli.table import Column, details, display_width, table
 from hsmctl.cli.time_options import TimeOption
-from hsmctl.cli.view import Case, Check, Level
+from hsmctl.cli.view import Case, MonitoringResult
 
 
 @dataclass(frozen=True)
@@ -78,8 +79,8 @@ def test_times_counts_and_names() -> None:
     assert [age(NOW, NOW - each) for each in ages] == ["12 s", "5 min", "4 h", "3 d"]
     assert age(NOW, None) == instant(None) == "–"
     assert age(NOW, NOW + timedelta(hours=1)) == "0 s"
-    assert (counted(1, "key"), counted(1204, "key")) == ("1 key", "1,204 keys")
-    assert (shortened("abcdefgh", 5), shortened("abc", 5)) == ("ab…gh", "abc")
+    assert (pluralize(1, "key"), pluralize(1204, "key")) == ("1 key", "1,204 keys")
+    assert (shorten("abcdefgh", 5), shorten("abc", 5)) == ("ab…gh", "abc")
 
 
 def test_the_offset_of_a_time_counts() -> None:
@@ -116,14 +117,14 @@ def test_the_locale_never_changes_json() -> None:
 
 def test_values_are_encoded_as_documented() -> None:
     local = datetime(2026, 11, 23, 4, 0, tzinfo=UTC).astimezone()
-    assert encoded({"at": local, "id": b"\x0a\xff", "state": ClusterState("TELEPORTING"), "exit": ExitCode.NO}) == {
+    assert json_value({"at": local, "id": b"\x0a\xff", "state": ClusterState("TELEPORTING"), "exit": ExitCode.NO}) == {
         "at": "2026-11-23T04:00:00Z",
         "id": "0aff",
         "state": "teleporting",
         "exit": 1,
     }
     with pytest.raises(TypeError):
-        encoded(object())
+        json_value(object())
 
 
 PLAIN = st.none() | st.booleans() | st.integers() | st.floats() | st.text()
@@ -133,11 +134,11 @@ PLAIN = st.none() | st.booleans() | st.integers() | st.floats() | st.text()
 @settings(deadline=None, suppress_health_check=[HealthCheck.too_slow])
 @given(st.recursive(PLAIN, lambda inner: st.lists(inner) | st.dictionaries(st.text(), inner), max_leaves=20))
 def test_indented_json_equals_that_of_the_standard_library(value: object) -> None:
-    assert indented(value) == json.dumps(value, indent=2)
+    assert json_text(value) == json.dumps(value, indent=2)
 
 
 def test_a_document_is_written_as_it_is_encoded_also_where_its_parts_repeat() -> None:
-    part = Case(labels={"hsm": "é"}, level=Level.CRITICAL, seconds={"open": 0.5})
-    other = Check(level=Level.OK, says="", figures={}, cases=(part, replace(part, says="x"), part))
+    part = Case(labels={"hsm": "é"}, level=NagiosState.CRITICAL, seconds={"open": 0.5})
+    other = MonitoringResult(level=NagiosState.OK, says="", figures={}, cases=(part, replace(part, says="x"), part))
     document = {"first": part, 2: [other, (), b"\x00\xff", Format.JSON, datetime(2026, 1, 2, tzinfo=UTC)]}
-    assert indented(document) == json.dumps(encoded(document), indent=2)
+    assert json_text(document) == json.dumps(json_value(document), indent=2)

@@ -4,7 +4,7 @@ import pytest
 from support.command_run import hsmctl
 from support.world import FakePlane, World, three_hsms
 
-from hsmctl.app.setup.dialog import Question
+from hsmctl.app.setup.dialog import SetupQuestion
 from hsmctl.app.setup.regions import search_regions
 from hsmctl.aws.errors import UNKNOWN_CREDENTIALS, IamDenial
 from hsmctl.base.errors import Denied, ExitCode, Unreachable
@@ -19,13 +19,14 @@ from hsmctl.net.io.aws_network import InstanceDetails
 )
 def test_choices_are_answered_by_number_or_name(typed, answer):
     assert (
-        Question(text="Which?", choices={"app1": "", "app2": ""}, default="app1", several=True).answer(typed) == answer
+        SetupQuestion(text="Which?", choices={"app1": "", "app2": ""}, default="app1", several=True).answer(typed)
+        == answer
     )
 
 
 @pytest.mark.parametrize(("typed", "agrees"), [("", True), ("Y", True), ("no", False), ("skip", False), ("ja", False)])
 def test_only_yes_is_consent(typed, agrees):
-    assert bool(Question(text="Test?", default="yes", is_yes_or_no=True).answer(typed)) is agrees
+    assert bool(SetupQuestion(text="Test?", default="yes", is_yes_or_no=True).answer(typed)) is agrees
 
 
 @pytest.mark.parametrize(

@@ -10,7 +10,7 @@ from support.host.memory_clients import MemoryConsoles
 from support.world import CLUSTER
 
 from hsmctl.app.setup.dialog import Answers
-from hsmctl.app.setup.draft import Conversation, Draft
+from hsmctl.app.setup.draft import Draft, SetupInterview
 from hsmctl.app.setup.hosts import HostSetup
 from hsmctl.host.rules.client_check import CLI, CLI_FOLDER, ClientConfiguration, ConfiguredCluster
 from hsmctl.net.admitted_hosts import AdmittedHost, AdmittedHosts
@@ -52,7 +52,7 @@ def world(tmp_path, hints):
     connection.use_settings = use_settings_in_world
     dialog = SimpleNamespace(can_ask=False, ask=lambda _: "", tell=lambda _mark, _says, hint="": hints.append(hint))
     draft = Draft(connection, {"HSMCTL_CONFIG": str(world.config), "HSMCTL_STATE_HOME": str(tmp_path)})
-    HostSetup(Conversation(dialog, Answers(hosts=("app2",))), draft, list(world.plane.held.values())).run()
+    HostSetup(SetupInterview(dialog, Answers(hosts=("app2",))), draft, list(world.plane.held.values())).run()
     return world
 
 

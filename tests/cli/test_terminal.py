@@ -15,7 +15,7 @@ from support.command_run import hsmctl
 from support.world import World
 
 from hsmctl.base.manual_pages import MANUAL
-from hsmctl.cli.markdown_text import rendered
+from hsmctl.cli.markdown_text import render_markdown
 
 PAGE = """\
 # Title
@@ -44,7 +44,7 @@ with out.progress("key list"):
 
 
 def test_markdown_is_laid_out_between_words_and_commands_stay_whole() -> None:
-    assert click.unstyle(rendered(PAGE, 40)).splitlines() == [
+    assert click.unstyle(render_markdown(PAGE, 40)).splitlines() == [
         *("Title", ""),
         *("Some bold words and a command in a page", "(hsmctl help sync).", ""),
         "Option     Meaning",
@@ -57,14 +57,14 @@ def test_markdown_is_laid_out_between_words_and_commands_stay_whole() -> None:
 
 
 def test_a_url_stays_on_one_line() -> None:
-    shown = rendered("See [the guide](https://docs.aws.amazon.com/cloudhsm/latest/userguide/).", 40)
+    shown = render_markdown("See [the guide](https://docs.aws.amazon.com/cloudhsm/latest/userguide/).", 40)
     assert shown.splitlines() == ["See the guide", "(https://docs.aws.amazon.com/cloudhsm/latest/userguide/)."]
 
 
 @pytest.mark.parametrize("columns", [24, 79])
 def test_no_word_of_a_page_is_cut_or_lost(columns: int) -> None:
     source = (MANUAL / "limits.md").read_text()
-    shown = click.unstyle(rendered(source, columns))
+    shown = click.unstyle(render_markdown(source, columns))
     assert set(re.findall(r"[A-Za-z]+", re.sub(r"```\w+|\]\(.*?\)", "", source))) <= {
         *re.findall(r"[A-Za-z]+", shown),
         *(word for head in re.findall(r"^\|(.*?)\|.*\n\|-", source, re.M) for word in head.split()),
@@ -72,7 +72,7 @@ def test_no_word_of_a_page_is_cut_or_lost(columns: int) -> None:
 
 
 def test_a_link_to_a_named_section_is_shown_as_the_command_for_that_section() -> None:
-    shown = rendered("[Teams](changes.md#teams), [journal](changes.md#the-journal)", 100)
+    shown = render_markdown("[Teams](changes.md#teams), [journal](changes.md#the-journal)", 100)
     assert shown == "Teams (hsmctl help team), journal (hsmctl help changes)\n"
 
 

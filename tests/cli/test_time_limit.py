@@ -14,9 +14,9 @@ from support.world import HSMS, World
 
 from hsmctl.app.root import root
 from hsmctl.base import time_limit
-from hsmctl.base.alarm import alarm, alarm_paused, stopped_after, time_limit_error
+from hsmctl.base.alarm import alarm, alarm_paused, stop_after, time_limit_error
 from hsmctl.base.errors import ExitCode, Unreachable
-from hsmctl.cli.time_limit import ended_after
+from hsmctl.cli.time_limit import interrupt_after
 
 
 @pytest.mark.parametrize("words", [("user", "list"), ("quorum", "status"), ("quorum", "token"), ("mtls", "status")])
@@ -52,8 +52,8 @@ def test_an_end_that_is_ignored_comes_again_and_none_comes_later() -> None:
 
 
 def test_an_outer_limit_outlasts_an_inner_one_and_a_prompt() -> None:
-    with stopped_after(1000):
-        with ended_after(100), alarm_paused():
+    with stop_after(1000):
+        with interrupt_after(100), alarm_paused():
             assert signal.getitimer(signal.ITIMER_REAL)[0] == 0
         assert signal.getitimer(signal.ITIMER_REAL)[0] > 100
 

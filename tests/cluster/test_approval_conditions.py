@@ -11,7 +11,14 @@ import pytest
 from support import world
 
 from hsmctl.base.errors import Conflict, Denied, Unreachable
-from hsmctl.cluster.approvals import MAX_TOKENS, ApprovalRequest, Approvals, fingerprint, registered_keys, registration
+from hsmctl.cluster.approvals import (
+    MAX_TOKENS,
+    ApprovalRequest,
+    Approvals,
+    fingerprint,
+    registered_keys,
+    registration_results,
+)
 from hsmctl.cluster.io.approval_bundle import FileBundles
 from hsmctl.host.rules.quorum import TOKEN_LIFE, QuorumToken
 
@@ -57,7 +64,7 @@ def collecting(session: TokenSession, change: ApprovalRequest, needed: int = 2):
 
 def sign(change: ApprovalRequest, user: str) -> None:
     bundles = FileBundles()
-    bundles.write(change.path, bundles.read(change.path).signed(user, "admin", b"signature"))
+    bundles.write(change.path, bundles.read(change.path).with_signature(user, "admin", b"signature"))
 
 
 def test_no_token_is_created_without_a_need_or_without_a_bundle(change: ApprovalRequest) -> None:
@@ -145,10 +152,10 @@ def test_too_few_signatures_approve_nothing_and_the_waiting_ends(change: Approva
 def test_an_approvers_key_is_the_last_that_was_registered_on_this_cluster() -> None:
     journal = world.MemoryJournal()
     for kind, results in (
-        ("step-done", registration(world.CLUSTER, "ann", "AAAA")),
-        ("step-done", registration(world.CLUSTER, "ann", "BBBB")),
-        ("step-done", registration("cluster-other", "ann", "CCCC")),
-        ("step-started", registration(world.CLUSTER, "ann", "DDDD")),
+        ("step-done", registration_results(world.CLUSTER, "ann", "AAAA")),
+        ("step-done", registration_results(world.CLUSTER, "ann", "BBBB")),
+        ("step-done", registration_results("cluster-other", "ann", "CCCC")),
+        ("step-started", registration_results(world.CLUSTER, "ann", "DDDD")),
         ("step-done", {"cluster_id": world.CLUSTER}),
         ("step-done", None),
     ):

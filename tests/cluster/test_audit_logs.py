@@ -10,8 +10,8 @@ from support.world import CLUSTER, HSMS, NOW, World
 
 from hsmctl.base.errors import Unreachable
 from hsmctl.cluster.audit_logs import MEDIUM_LOG, AuditLogs, LogRequest
-from hsmctl.cluster.rules.audit_log import LOGIN, TOMBSTONE, gaps
-from hsmctl.cluster.rules.log_search import FAILURES, searches_for
+from hsmctl.cluster.rules.audit_log import LOGIN, TOMBSTONE, find_missing_entries
+from hsmctl.cluster.rules.log_search import FAILURES, key_and_user_searches
 from hsmctl.lab.aws.log_patterns import parse_pattern
 from hsmctl.lab.aws.protocol import AwsError
 
@@ -53,7 +53,7 @@ def test_a_large_log_keeps_its_rare_entries_behind_empty_pages(world):
     log = read(world)
     assert entries_of(log, TOMBSTONE)
     assert entries_of(log, "CN_UNKNOWN_TO_HSMCTL")
-    assert not any(gaps(log.entries))
+    assert not any(find_missing_entries(log.entries))
     assert not log.doubt
     assert logs.fetched_bytes < 300_000
 
@@ -62,7 +62,7 @@ def test_a_large_log_keeps_its_rare_entries_behind_empty_pages(world):
 def test_a_frequent_opcode_is_found_by_its_key(world, handle):
     SearchedLogs(world, busy_hours=0.2).write("CN_UNWRAP_KEY", 10, handle=handle)
     assert not any(handle in entry.handles for entry in read(world).entries)
-    assert any(handle in entry.handles for entry in read(world, searches=searches_for([handle])).entries)
+    assert any(handle in entry.handles for entry in read(world, searches=key_and_user_searches([handle])).entries)
 
 
 def test_a_flood_of_failures_hides_no_deletion(world):
@@ -97,7 +97,7 @@ def test_a_period_may_begin_before_aws_can_return_the_newest_first(world):
 
 
 def test_every_search_fits_into_a_pattern():
-    searches = searches_for(range(2**60, 2**60 + 100), (f"{number:031}" for number in range(100)))
+    searches = key_and_user_searches(range(2**60, 2**60 + 100), (f"{number:031}" for number in range(100)))
     assert sum(len(parse_pattern(search.pattern).alternatives) for search in searches) == 200
 
 

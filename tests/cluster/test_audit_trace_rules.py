@@ -6,7 +6,7 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 
-from hsmctl.cluster.rules.audit_log import AuditEntry, missed
+from hsmctl.cluster.rules.audit_log import AuditEntry, find_missed_changes
 
 NOW = datetime(2026, 11, 23, 2, 10, tzinfo=UTC)
 
@@ -21,7 +21,7 @@ BEGUN = [entry(0, 0)]
 
 
 def test_the_hsm_that_did_not_log_a_change_is_named() -> None:
-    (found,) = missed({"hsm-a": [*BEGUN, MADE], "hsm-b": [*BEGUN, MADE], "hsm-c": [*BEGUN, entry(9, 1)]})
+    (found,) = find_missed_changes({"hsm-a": [*BEGUN, MADE], "hsm-b": [*BEGUN, MADE], "hsm-c": [*BEGUN, entry(9, 1)]})
     assert (found.hsm_id, found.at, found.others) == ("hsm-c", MADE.at, 2)
     assert (found.what, found.user) == ("crypto user created", "alice")
 
@@ -36,9 +36,14 @@ def test_the_hsm_that_did_not_log_a_change_is_named() -> None:
     ],
 )
 def test_an_hsm_is_not_named_without_proof(other: list[AuditEntry]) -> None:
-    assert missed({"hsm-a": [*BEGUN, MADE], "hsm-b": other}) == ()
+    assert find_missed_changes({"hsm-a": [*BEGUN, MADE], "hsm-b": other}) == ()
 
 
 def test_refused_commands_and_other_entries_are_not_missed_changes() -> None:
     refused = entry(5, 1, "CN_CREATE_USER", "alice", code=163)
-    assert missed({"hsm-a": [*BEGUN, refused, entry(6, 2, "CN_LOGIN", "bob")], "hsm-b": [*BEGUN, entry(9, 1)]}) == ()
+    assert (
+        find_missed_changes(
+            {"hsm-a": [*BEGUN, refused, entry(6, 2, "CN_LOGIN", "bob")], "hsm-b": [*BEGUN, entry(9, 1)]}
+        )
+        == ()
+    )

@@ -22,7 +22,7 @@ from hsmctl.cli.change_view import plan_document, plan_lines
 from hsmctl.cluster.backups import Backups
 from hsmctl.cluster.io.backups import AwsBackups
 from hsmctl.cluster.rules.backup import BackupAction, Freshness, shared_with
-from hsmctl.cluster.rules.past_drills import RECORD
+from hsmctl.cluster.rules.past_drills import DRILL_RECORD_KIND
 from hsmctl.connection import Connection
 from hsmctl.status.status import StatusChecks, StatusOptions
 
@@ -186,7 +186,7 @@ def test_the_accounts_of_any_valid_policy_are_read(policy: str | None, accounts:
 
 def drilled(connection: Connection, backup: Backup, verdict: str) -> None:
     result = {"cluster_id": CLUSTER, "backup_id": backup.backup_id, "backup_at": backup.created, "at": NOW}
-    connection.journal.append(RECORD, {"result": {**result, "verdict": verdict, "says": "as it is"}})
+    connection.journal.append(DRILL_RECORD_KIND, {"result": {**result, "verdict": verdict, "says": "as it is"}})
 
 
 def test_a_failed_drill_counts_until_that_backup_or_a_newer_one_passes(tmp_path: Path) -> None:
@@ -196,12 +196,12 @@ def test_a_failed_drill_counts_until_that_backup_or_a_newer_one_passes(tmp_path:
     for backup, verdict in ((newest, "failed"), (newest, "unknown"), (older, "passed")):
         drilled(connection, backup, verdict)
         assert service.check(clusters, timedelta(hours=26))[0].freshness is Freshness.DRILL_FAILED
-    (status,) = connection.use(StatusChecks).look(StatusOptions())
+    (status,) = connection.use(StatusChecks).read_statuses(StatusOptions())
     assert [each.brief for each in status.problems if each.severity == "critical"] == ["restore test failed"]
     assert status.facts.last_drill.backup_id == OLDER
-    assert service.usable() == (older,)
+    assert service.usable_backups() == (older,)
     assert "failed" in service.plan_copy(newest, "eu-west-1").warnings[0]
-    assert service.failures(replace(older, backup_id="backup-copy", source_backup=NEWEST))
+    assert service.failed_drill_warnings(replace(older, backup_id="backup-copy", source_backup=NEWEST))
     assert not service.inspect(OLDER).deletable.holds
     drilled(connection, newest, "passed")
     assert service.check(clusters, timedelta(hours=26))[0].freshness is Freshness.FRESH

@@ -99,7 +99,7 @@ def test_a_cluster_is_created_with_all_options_and_modified(emulated: EmulatedAw
     edits = AwsClusterEdits(connected(aws=aws))
     edits.tag(cluster_id, {"owner": "ops", "env": "test"})
     edits.untag(cluster_id, ["env"])
-    edits.keep_backups(cluster_id, 120)
+    edits.set_backup_retention(cluster_id, 120)
     (cluster,) = aws.plane.clusters([cluster_id])
     assert (cluster.tags, cluster.backup_retention_days) == ({"owner": "ops"}, 120)
     with pytest.raises(Conflict, match="ModifyCluster refused"):
@@ -176,8 +176,8 @@ def test_a_customer_ca_that_did_not_issue_the_clusters_certificate_is_refused(
     path.write_text(claim(emulated, hsms, cluster_id))
     (cluster,) = aws.plane.clusters([cluster_id])
     with pytest.raises(Conflict, match="did not issue"):
-        customer_ca(path).located(cluster)
+        customer_ca(path).verify_and_describe(cluster)
     with pytest.raises(Conflict, match="customer_ca is not set"):
-        customer_ca(None).located(cluster)
+        customer_ca(None).verify_and_describe(cluster)
     with pytest.raises(Conflict):
-        customer_ca(tmp_path / "none").located(cluster)
+        customer_ca(tmp_path / "none").verify_and_describe(cluster)

@@ -63,7 +63,7 @@ class Region:
         return self.connection.use(Clusters).plan_create_unchecked(wanted)
 
     def plan_add(self, number: int) -> Plan:
-        return self.connection.use(Hsms).plan_add(self.account.only(None), world.ZONES[:number], {})
+        return self.connection.use(Hsms).plan_add(self.account.cluster_or_only(None), world.ZONES[:number], {})
 
     def apply(self, plan: Plan) -> Iterator[Event]:
         return self.connection.operations.apply(plan, self.connection.use(ClusterSteps).playbook())
@@ -96,12 +96,12 @@ def test_a_cluster_is_created_and_waited_for() -> None:
 
 def test_hsms_are_created_one_after_the_other(tmp_path: Path) -> None:
     connection = world.World().hsmctl(folder=tmp_path)
-    cluster, hsms = connection.account.only(None), connection.use(Hsms)
+    cluster, hsms = connection.account.cluster_or_only(None), connection.use(Hsms)
     one_by_one = hsms.plan_add(cluster, world.ZONES[:2], {})
 
     assert [step.action for step in one_by_one.steps] == [ClusterAction.CREATE_HSM, ClusterAction.WAIT_HSM] * 2
     done(connection.operations.apply(one_by_one, connection.use(ClusterSteps).playbook()))
-    assert len(connection.account.only(None).active_hsms) == 5
+    assert len(connection.account.cluster_or_only(None).active_hsms) == 5
 
 
 def test_before_activation_only_one_hsm_can_be_added() -> None:
@@ -194,9 +194,9 @@ def test_waiting_stops_if_the_cluster_failed(state: ClusterState) -> None:
 
 def test_the_cluster_can_be_left_out_only_if_there_is_one() -> None:
     other = replace(world.three_hsms(), cluster_id="cluster-zzzzzzzzzzz")
-    assert Region(world.three_hsms()).account.only(None).cluster_id == world.CLUSTER
+    assert Region(world.three_hsms()).account.cluster_or_only(None).cluster_id == world.CLUSTER
     with pytest.raises(Conflict, match="2 clusters in"):
-        Region(world.three_hsms(), other).account.only(None)
+        Region(world.three_hsms(), other).account.cluster_or_only(None)
     with pytest.raises(Conflict, match="not found"):
         Region().account.cluster("cluster-zzzzzzzzzzz")
 
@@ -206,7 +206,7 @@ def test_a_context_with_clusters_lists_only_those() -> None:
     outside = world.World(plane=world.FakePlane(world.three_hsms(), other))
     account = outside.hsmctl(replace(world.lab_context(), clusters=(other.cluster_id,))).account
     assert [cluster.cluster_id for cluster in account.clusters()] == [other.cluster_id]
-    assert account.only(None).cluster_id == other.cluster_id
+    assert account.cluster_or_only(None).cluster_id == other.cluster_id
 
 
 def test_deleted_clusters_are_not_listed() -> None:

@@ -18,7 +18,7 @@ from hsmctl.status.rules.timeline import CloudTrailEvent
 
 def warnings(world: World, managed_by: str = "") -> str:
     connection = world.hsmctl(replace(lab_context(), managed_by=managed_by))
-    plan = connection.use(Hsms).plan_replace(connection.account.only(None), HSMS[0], {}, keep_ip=False)
+    plan = connection.use(Hsms).plan_replace(connection.account.cluster_or_only(None), HSMS[0], {}, keep_ip=False)
     return "\n".join(connection.use(Drift).add_drift_warnings(plan).warnings)
 
 
@@ -74,5 +74,5 @@ def test_what_terraform_ignores_is_no_drift(command, tool, warns) -> None:
 
 def test_changes_of_tags_warn_too() -> None:
     connection = tagged(ManagedBy="terraform").hsmctl()
-    plan = connection.use(Clusters).plan_tag(connection.account.only(None), {"a": "b"})
+    plan = connection.use(Clusters).plan_tag(connection.account.cluster_or_only(None), {"a": "b"})
     assert "terraform plan" in connection.use(Drift).add_drift_warnings(plan).warnings[-1]

@@ -39,7 +39,7 @@ def four() -> Cluster:
 
 
 def removal(connection: Connection, *names: str, waivers: Mapping[SafetyCheck, str] | None = None) -> Plan:
-    return connection.use(Hsms).plan_remove(connection.account.only(None), names, waivers or {})
+    return connection.use(Hsms).plan_remove(connection.account.cluster_or_only(None), names, waivers or {})
 
 
 def test_an_hsm_is_removed_if_all_checks_pass(tmp_path: Path) -> None:
@@ -299,7 +299,7 @@ def test_an_unhealthy_hsm_is_replaced_after_the_new_one_is_active(tmp_path: Path
     outside, connection = opened(replace(cluster, hsms=(sick, *cluster.hsms[1:])), tmp_path)
     outside.estate.keys[HSMS[0]] = ()
     told = {SafetyCheck.COUNTS: "it is dead", SafetyCheck.MOST_KEYS: "it is dead"}
-    plan = connection.use(Hsms).plan_replace(connection.account.only(None), HSMS[0], told, keep_ip=False)
+    plan = connection.use(Hsms).plan_replace(connection.account.cluster_or_only(None), HSMS[0], told, keep_ip=False)
     assert plan.unmet == ()
     assert run(connection, plan) == [
         ClusterAction.CREATE_HSM,
@@ -316,7 +316,7 @@ def test_an_hsm_that_aws_cannot_create_ends_the_operation_at_once_and_can_be_rem
     outside.plane.full_zones = {ZONES[0]}
     began = outside.clock.monotonic()
     with pytest.raises(Conflict, match="HSM creation failed") as failed:
-        run(connection, connection.use(Hsms).plan_add(connection.account.only(None), ZONES[:1], {}))
+        run(connection, connection.use(Hsms).plan_add(connection.account.cluster_or_only(None), ZONES[:1], {}))
     assert outside.clock.monotonic() - began < 60
     broken = outside.plane.held[CLUSTER].hsms[-1].hsm_id
     assert failed.value.hint == (
@@ -325,11 +325,11 @@ def test_an_hsm_that_aws_cannot_create_ends_the_operation_at_once_and_can_be_rem
     with pytest.raises(Conflict, match="HSM creation failed"):
         list(connection.use(Clusters).wait(CLUSTER, lambda _: False, 3600))
     outside.estate.keys[broken] = ()
-    assert run(connection, connection.use(Hsms).plan_add(connection.account.only(None), ZONES[1:2], {})) == [
+    assert run(connection, connection.use(Hsms).plan_add(connection.account.cluster_or_only(None), ZONES[1:2], {})) == [
         ClusterAction.CREATE_HSM,
         ClusterAction.WAIT_HSM,
     ]
-    plan = connection.use(Hsms).plan_remove(connection.account.only(None), [broken], {})
+    plan = connection.use(Hsms).plan_remove(connection.account.cluster_or_only(None), [broken], {})
     assert plan.unmet == ()
     run(connection, plan)
     assert broken not in {hsm.hsm_id for hsm in outside.plane.held[CLUSTER].hsms}
@@ -357,7 +357,7 @@ def test_a_create_hsm_without_an_answer_is_repeated_only_when_it_cannot_arrive_a
 
     outside.plane.create_hsm, outside.clock.sleep = lost, slept
     with pytest.raises(Unreachable):
-        run(connection, connection.use(Hsms).plan_add(connection.account.only(None), ZONES[:1], {}))
+        run(connection, connection.use(Hsms).plan_add(connection.account.cluster_or_only(None), ZONES[:1], {}))
     (operation,) = connection.operations.all()
     list(connection.operations.resume(operation.operation_id, playbook_of(connection, "cluster"), confirmed=True))
     assert len(outside.plane.held[CLUSTER].hsms) == 4
@@ -385,7 +385,7 @@ def test_scaling_replaces_an_hsm_that_aws_could_not_create(tmp_path: Path) -> No
     failed = replace(cluster.hsms[2], state=HsmState.DEGRADED, message=CREATION_FAILED)
     outside, connection = opened(replace(cluster, hsms=(*cluster.hsms[:2], failed)), tmp_path)
     outside.estate.keys[failed.hsm_id] = ()
-    cluster = connection.account.only(None)
+    cluster = connection.account.cluster_or_only(None)
     plan = connection.use(Hsms).plan_scale(cluster, wanted_counts(cluster, 3, None), {})
     assert plan.unmet == ()
     run(connection, plan)
@@ -396,7 +396,7 @@ def test_removing_the_only_hsm_needs_and_awaits_no_backup_if_aws_could_not_creat
     cluster = world.three_hsms()
     failed = replace(cluster.hsms[0], state=HsmState.DEGRADED, message=CREATION_FAILED)
     _, connection = opened(replace(cluster, hsms=(failed,)), tmp_path)
-    plan = connection.use(Hsms).plan_remove(connection.account.only(None), [failed.hsm_id], {})
+    plan = connection.use(Hsms).plan_remove(connection.account.cluster_or_only(None), [failed.hsm_id], {})
     assert SafetyCheck.BACKUP not in {check.key for step in plan.steps for check in step.preconditions}
     assert (plan.unmet, plan.warnings) == ((), ())
     assert run(connection, plan) == [ClusterAction.DELETE_HSM, ClusterAction.WAIT_GONE]
@@ -510,7 +510,7 @@ def replacing_one_that_lacks_a_key(folder: Path):
     connection = outside.hsmctl(world.aws_context(), folder=folder)
     outside.estate.keys[HSMS[1]] = [4.0] * 30
     waivers = {SafetyCheck.COUNTS: "it lacks a key"}
-    plan = connection.use(Hsms).plan_replace(connection.account.only(None), HSMS[1], waivers, keep_ip=False)
+    plan = connection.use(Hsms).plan_replace(connection.account.cluster_or_only(None), HSMS[1], waivers, keep_ip=False)
     return outside, connection, plan
 
 

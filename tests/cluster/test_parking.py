@@ -50,7 +50,7 @@ def parking_backup(cluster, operations, backups):
 
 
 def scale(connection: Connection, total: int) -> dict[str, str]:
-    cluster = connection.account.only(None)
+    cluster = connection.account.cluster_or_only(None)
     hsms = connection.use(Hsms)
     run(connection, hsms.plan_scale(cluster, balanced_counts(cluster, total, hsms.old_addresses(cluster)), NIGHT))
     return connection.operations.all()[-1].found
@@ -104,10 +104,10 @@ def test_a_cluster_is_parked_only_on_purpose_and_with_its_backup(tmp_path: Path)
 
 def test_status_calls_it_parked_unless_the_journal_does_not_know(tmp_path: Path) -> None:
     world, connection = parked(tmp_path)
-    (status,) = connection.use(StatusChecks).look(StatusOptions())
+    (status,) = connection.use(StatusChecks).read_statuses(StatusOptions())
     assert "parked" in [finding.cause for finding in status.findings]
     assert status.problems == ()
     world.journal.written.clear()
-    (status,) = connection.use(StatusChecks).look(StatusOptions())
+    (status,) = connection.use(StatusChecks).read_statuses(StatusOptions())
     assert "parked" not in [finding.cause for finding in status.findings]
     assert status.severity == "critical"

@@ -14,7 +14,7 @@ from hsmctl.aws.cluster import Backup, BackupState, ClusterState, HsmState
 from hsmctl.aws.metrics import Sample
 from hsmctl.base.errors import Unreachable
 from hsmctl.base.evidence import Failed, Ok
-from hsmctl.cluster.rules.backup import Freshness, can_be_deleted, checked, copy_can_be_deleted, is_ready
+from hsmctl.cluster.rules.backup import Freshness, can_be_deleted, check_backup_age, copy_can_be_deleted, is_ready
 from hsmctl.cluster.rules.creation_checks import ClusterSubnet, Quota, quota_check, subnet_checks
 from hsmctl.cluster.rules.safety_checks import (
     Removal,
@@ -89,11 +89,11 @@ def test_a_copied_backup_can_be_deleted_only_beside_another_of_its_cluster():
 
 @pytest.mark.parametrize(("created", "freshness"), [(NOW - SPAN, Freshness.FRESH), (None, Freshness.NONE)])
 def test_a_backup_is_fresh_up_to_the_maximum_age(created, freshness):
-    assert checked(three_hsms(), [replace(BACKUP, created=created)], NOW, SPAN).freshness is freshness
+    assert check_backup_age(three_hsms(), [replace(BACKUP, created=created)], NOW, SPAN).freshness is freshness
 
 
 def test_a_backup_has_no_negative_age_if_our_clock_is_behind():
-    assert checked(three_hsms(), [replace(BACKUP, created=NOW + SPAN)], NOW, SPAN).age == timedelta()
+    assert check_backup_age(three_hsms(), [replace(BACKUP, created=NOW + SPAN)], NOW, SPAN).age == timedelta()
 
 
 @pytest.mark.parametrize(

@@ -9,7 +9,7 @@ from support.command_run import hsmctl
 from support.initialization.empty_region import UP, EmptyRegion
 from support.world import CLUSTER, ZONES, FakePlane, World, three_hsms
 
-from hsmctl.aws.errors import CloudHsmRefusal, translated
+from hsmctl.aws.errors import CloudHsmRefusal, aws_errors
 from hsmctl.base.errors import ExitCode
 from hsmctl.cluster.io.subnets import AwsClusterPlacement
 
@@ -22,7 +22,7 @@ class RefusingPlane(FakePlane):
 
     def create_hsm(self, cluster_id, zone, address=None):
         if zone in self.refused_zones:
-            with translated("cloudhsm:CreateHsm"):
+            with aws_errors("cloudhsm:CreateHsm"):
                 raise ClientError({"Error": {"Code": self.code}, "ResponseMetadata": {"HTTPStatusCode": 400}}, "")
         return super().create_hsm(cluster_id, zone, address)
 

@@ -17,13 +17,13 @@ from hsmctl.host.io.cli_answers import (
     KeyPages,
     anchors,
     answer,
-    cleaned,
     enforcement,
     envelopes,
     hsms,
     quorum_tokens,
     quorum_values,
     reported_key,
+    strip_terminal_codes,
     token_path,
     users,
 )
@@ -242,4 +242,4 @@ def test_a_torn_answer_is_never_a_shorter_list(draw: st.DataObject) -> None:
 @given(st.text(alphabet='aEnter password:\r\n\x1b[0m>{}"', max_size=40), st.sampled_from([USERS, HSM_INFO, KEYS]))
 def test_noise_before_the_answer_changes_nothing(noise: str, text: str) -> None:
     if "error_code" not in noise:
-        assert list(envelopes(f"{noise}\n{text}"))[-1:] == [json.loads(text)] or '"' in cleaned(noise)
+        assert list(envelopes(f"{noise}\n{text}"))[-1:] == [json.loads(text)] or '"' in strip_terminal_codes(noise)

@@ -235,7 +235,7 @@ def test_a_host_without_the_client_or_the_cluster_says_so(host: Host) -> None:
     connection = World(plane=FakePlane(other)).hsmctl()
     connection.consoles = host.consoles()
     with pytest.raises(Conflict, match=f"is configured for {CLUSTER}"):
-        connection.console.speaker(other.cluster_id)
+        connection.console.chosen_host(other.cluster_id)
     (host.folder / "cloudhsm-cli").chmod(0o600)
     with host.consoles().open(host.name, CLUSTER) as console, pytest.raises(Conflict, match="cannot be run"):
         console.users()

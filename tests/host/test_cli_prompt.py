@@ -52,7 +52,7 @@ def test_the_time_for_an_answer_grows_with_its_length() -> None:
 
 
 def test_output_without_an_end_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(cli_prompt, "_MOST_BYTES", 10_000)
+    monkeypatch.setattr(cli_prompt, "_MAX_OUTPUT_BYTES", 10_000)
     with pytest.raises(Unreachable, match="without a result"):
         CliDialog(ScriptedTerminal(["x" * 20_000], 1000), SystemClock(), 5).ask("user list")
 

@@ -54,12 +54,12 @@ def clients(folder: Path, *, sudo: bool = False) -> HostClients:
 def test_changes_go_through_sudo_and_reading_does_not(folder: Path) -> None:
     program(folder / "sudo", f'echo "sudo $*" >> {folder}/asked; {ALLOWS}')
     host = clients(folder, sudo=True)
-    assert host.look("local").locked == ""
+    assert host.inspect("local").locked == ""
     assert (folder / "asked").read_text() == "sudo -n true\n"
     host.configure("local", "cli", ["-a", "10.0.0.9"])
     assert (folder / "configured").read_text() == "-a 10.0.0.9\n"
     host.install_ca("local", str(folder / "ca"), "PEM")
-    host.close_file("local", str(folder / "ca"))
+    host.restrict_write_access("local", str(folder / "ca"))
     assert (folder / "ca").read_text() == "PEM"
     asked = (folder / "asked").read_text()
     assert asked.count("-n -- sh -c") == 3
@@ -69,7 +69,7 @@ def test_changes_go_through_sudo_and_reading_does_not(folder: Path) -> None:
 def test_a_sudo_that_wants_a_password_is_known_before_anything_is_changed(folder: Path) -> None:
     program(folder / "sudo", REFUSES)
     host = clients(folder, sudo=True)
-    assert host.look("local").locked == "sudo: a password is required"
+    assert host.inspect("local").locked == "sudo: a password is required"
     with pytest.raises(Denied, match="a password is required"):
         host.configure("local", "cli", ["-a", "10.0.0.9"])
     assert not (folder / "configured").exists()
@@ -86,7 +86,7 @@ def test_the_file_that_a_variable_names_is_checked_too(folder: Path, monkeypatch
     other = folder / "elsewhere.cfg"
     other.write_text(configuration("10.0.0.1"))
     monkeypatch.setenv("CLOUDHSM_CONFIG_FILENAME", str(other))
-    state = clients(folder).look("local")
+    state = clients(folder).inspect("local")
     assert [(each.name, each.version, each.own_tool) for each in state.components] == [
         ("cli", "5.8.0", True),
         ("elsewhere", "", False),
@@ -129,7 +129,9 @@ DUAL = [
 
 def findings(folder: Path) -> dict[str, str]:
     expected = ExpectedClient(cluster_id=CLUSTER, hsm_type="hsm2m.medium", hsms=DUAL, trusted={})
-    return {each.what: each.says for each in check_client(clients(folder).look("local"), expected, datetime.now(UTC))}
+    return {
+        each.what: each.says for each in check_client(clients(folder).inspect("local"), expected, datetime.now(UTC))
+    }
 
 
 @pytest.mark.parametrize(
@@ -182,7 +184,7 @@ def test_a_key_in_a_folder_that_the_login_cannot_enter_is_named(folder: Path) ->
 )
 def test_the_fix_for_sudo_is_not_what_is_set(folder: Path, message: str, fix: str) -> None:
     program(folder / "sudo", f'echo "sudo: unable to resolve host" >&2; echo "{message}" >&2; exit 1')
-    assert fix in clients(folder, sudo=True).look("local").unlock
+    assert fix in clients(folder, sudo=True).inspect("local").unlock
 
 
 def test_two_files_with_one_name_are_two_components(folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -191,7 +193,7 @@ def test_two_files_with_one_name_are_two_components(folder: Path, monkeypatch: p
     other.write_text(configuration("10.0.0.1"))
     for file, expected in ((other, [("cli", True), (str(other), False)]), (folder / other.name, [("cli", True)])):
         monkeypatch.setenv("CLOUDHSM_CONFIG_FILENAME", str(file))
-        components = clients(folder).look("local").components
+        components = clients(folder).inspect("local").components
         assert [(component.name, component.own_tool) for component in components] == expected
 
 
@@ -208,14 +210,14 @@ def test_the_provider_that_breaks_workers_is_named(version, is_faulty):
 def test_sdk_3_is_named(folder):
     (folder / "cloudhsm-cli.cfg").rename(folder / "cloudhsm_client.cfg")
     with pytest.raises(Conflict, match="it has Client SDK 3"):
-        clients(folder).look("local")
+        clients(folder).inspect("local")
 
 
 def test_windows_behind_exec_is_named(folder):
     program(folder / "cmd", "echo \"'sh' is not recognized as an internal or external command,\" >&2")
     entry = ClientEntry(name="win", exec=(str(folder / "cmd"),))
     with pytest.raises(Unreachable, match="win is a Windows host"):
-        HostClients(HostConnections({}, commands={"win": entry.exec}), [entry], SystemClock()).look("win")
+        HostClients(HostConnections({}, commands={"win": entry.exec}), [entry], SystemClock()).inspect("win")
 
 
 @pytest.mark.parametrize("verb", ["check", "fix", "configure"])

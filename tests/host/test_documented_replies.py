@@ -39,13 +39,13 @@ class Files:
     def __init__(self) -> None:
         self.texts: dict[str, str] = {}
 
-    def fresh(self) -> str:
+    def new_temporary_path(self) -> str:
         path = f"/tmp/{len(self.texts)}"
         self.texts[path] = json.dumps({"version": "2.0", "tokens": [{"unsigned": DIGEST}], "token": DIGEST})
         return path
 
     def put(self, text: str) -> str:
-        path = self.fresh()
+        path = self.new_temporary_path()
         self.texts[path] = text
         return path
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from hsmctl.host.rules.cli_messages import CATALOGUE, as_error, known
+from hsmctl.host.rules.cli_messages import CATALOGUE, as_error, find_known_messages
 from hsmctl.host.rules.error_explanation import explain
 from hsmctl.token.rules.return_values import NAMES, meaning
 
@@ -60,7 +60,7 @@ def test_a_log_line_with_two_things_in_it() -> None:
 @pytest.mark.parametrize("entry", CATALOGUE, ids=lambda entry: entry.text[:20])
 def test_every_message_is_found_whatever_its_case_and_makes_an_error(entry: object) -> None:
     text = f"x {getattr(entry, 'text', '').upper()} y"
-    assert entry in known(text)
+    assert entry in find_known_messages(text)
     error = as_error("what", text)
     assert error.what == "what"
     assert error.hint

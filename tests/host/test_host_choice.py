@@ -165,8 +165,8 @@ def test_a_refusal_is_the_error_if_no_other_host_answers(world):
 def test_a_refused_ssh_login_is_not_repeated_for_each_session(world):
     world.consoles.cluster.down["app1"] = Denied("app1", "login refused")
     console = world.hsmctl().console
-    console.speaker(CLUSTER)
-    console.speaker(CLUSTER)
+    console.chosen_host(CLUSTER)
+    console.chosen_host(CLUSTER)
     assert world.consoles.opened.count("app1") == 1
 
 
@@ -189,11 +189,11 @@ def test_a_refused_password_goes_to_no_other_host(world):
 
 def test_a_costly_host_is_tried_again_only_after_a_while(world):
     console = world.hsmctl().console
-    console.speaker(CLUSTER)
+    console.chosen_host(CLUSTER)
     world.consoles.blocked.clear()
-    assert console.speaker(CLUSTER) == "app2"
+    assert console.chosen_host(CLUSTER) == "app2"
     world.clock.sleep(31)
-    assert console.speaker(CLUSTER) == "app1"
+    assert console.chosen_host(CLUSTER) == "app1"
 
 
 def choose(prepare, remember=lambda *_: None):

@@ -15,12 +15,12 @@ from hsmctl.host.rules.probe import (
     ProbePair,
     ProbeResult,
     ProbeTarget,
-    closed,
+    failure_from_message,
     percentile,
     probe_targets,
 )
 from hsmctl.net.rules.finding import NetVerdict
-from hsmctl.net.rules.probe_verdict import Agreement, combine
+from hsmctl.net.rules.probe_verdict import Agreement, combine_verdicts
 
 TARGET = ProbeTarget("hsm-aaaaaaaaaaa", "10.0.1.5", 2223)
 
@@ -51,7 +51,7 @@ def test_a_host_name_cannot_be_a_target(address: str) -> None:
     ],
 )
 def test_error_texts_of_the_system_are_understood(sentence: str, answer: ProbeAnswer) -> None:
-    assert closed(sentence) == ConnectionFailure(answer, sentence.strip())
+    assert failure_from_message(sentence) == ConnectionFailure(answer, sentence.strip())
 
 
 def test_percentiles_are_measured_values() -> None:
@@ -123,30 +123,30 @@ def result(answer: ProbeAnswer, opens: int = 0, losses: int = 0) -> ProbeResult:
     ],
 )
 def test_static_verdict_and_probe_are_combined(static: str, answer: ProbeAnswer, verdict: str, agreement: str) -> None:
-    combined = combine(static, result(answer, opens=3 if answer.is_open else 0))
+    combined = combine_verdicts(static, result(answer, opens=3 if answer.is_open else 0))
     assert (combined.verdict, combined.agreement) == (verdict, agreement)
 
 
 def test_some_failed_attempts_mean_degraded() -> None:
     mixed = result(ProbeAnswer.OPEN_TLS_SERVER, opens=2, losses=1)
     assert mixed.intermittent
-    assert combine("reachable", mixed).verdict is NetVerdict.DEGRADED
-    assert combine("reachable", mixed).agreement is Agreement.CONTRADICTS
-    assert combine("degraded", mixed).agreement is Agreement.AGREES
-    assert combine("unknown", mixed).verdict is NetVerdict.DEGRADED
+    assert combine_verdicts("reachable", mixed).verdict is NetVerdict.DEGRADED
+    assert combine_verdicts("reachable", mixed).agreement is Agreement.CONTRADICTS
+    assert combine_verdicts("degraded", mixed).agreement is Agreement.AGREES
+    assert combine_verdicts("unknown", mixed).verdict is NetVerdict.DEGRADED
 
 
 def test_without_a_probe_the_static_verdict_counts() -> None:
-    assert combine("reachable", None).agreement is Agreement.STATIC_DECIDES
-    assert combine("reachable", None).sentence == "not probed"
+    assert combine_verdicts("reachable", None).agreement is Agreement.STATIC_DECIDES
+    assert combine_verdicts("reachable", None).sentence == "not probed"
 
 
 def test_missing_and_incomplete_static_analysis_are_distinguished() -> None:
     refused = result(ProbeAnswer.REFUSED, opens=0)
-    assert combine(None, refused).verdict is combine("unknown", refused).verdict is NetVerdict.BLOCKED
-    assert combine(None, refused).sentence == "connection refused; the AWS configuration was not checked"
+    assert combine_verdicts(None, refused).verdict is combine_verdicts("unknown", refused).verdict is NetVerdict.BLOCKED
+    assert combine_verdicts(None, refused).sentence == "connection refused; the AWS configuration was not checked"
     assert (
-        combine("unknown", refused).sentence
+        combine_verdicts("unknown", refused).sentence
         == "connection refused; the AWS configuration could only be checked in part"
     )
 
@@ -157,7 +157,7 @@ def test_missing_and_incomplete_static_analysis_are_distinguished() -> None:
 def test_every_combination_has_a_verdict_and_reachable_needs_evidence(
     static: NetVerdict, answer: ProbeAnswer, losses: int
 ) -> None:
-    combined = combine(static, result(answer, opens=int(answer.is_open), losses=losses))
+    combined = combine_verdicts(static, result(answer, opens=int(answer.is_open), losses=losses))
     assert combined.sentence
     if combined.verdict is NetVerdict.REACHABLE:
         seen = answer in (ProbeAnswer.OPEN_TLS_SERVER, ProbeAnswer.OPEN)
@@ -167,4 +167,4 @@ def test_every_combination_has_a_verdict_and_reachable_needs_evidence(
 
 def test_an_unknown_verdict_word_is_an_error() -> None:
     with pytest.raises(ValueError, match="perhaps"):
-        combine("perhaps", None)
+        combine_verdicts("perhaps", None)

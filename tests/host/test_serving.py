@@ -21,7 +21,7 @@ from hsmctl.base.settings.entries import ClientEntry, ClusterEntry, TokenEntry
 from hsmctl.host.io.client_hosts import HostConnections
 from hsmctl.host.library_check import LibraryCheck
 from hsmctl.host.rules.client_check import UNCONFIGURED, ClientConfiguration, ConfiguredCluster
-from hsmctl.host.rules.serving import NotServed, serving
+from hsmctl.host.rules.serving import NotServed, judge_serving
 from hsmctl.token.replicas import NoLibrary, cluster_tokens
 from hsmctl.token.rules.library_setup import LibrarySetup
 from hsmctl.token.rules.replica import Replica
@@ -63,21 +63,21 @@ def entry(*addresses: str, cluster_id: str = "") -> ConfiguredCluster:
     ],
 )
 def test_only_addresses_prove_it(entries: list[ConfiguredCluster], why: str) -> None:
-    judged = serving(ClientConfiguration(clusters=tuple(entries)), three_hsms(), [three_hsms(), copy()])
+    judged = judge_serving(ClientConfiguration(clusters=tuple(entries)), three_hsms(), [three_hsms(), copy()])
     assert (judged.serves, judged.why) == (not why, why)
 
 
 def test_an_ipv6_address_counts_and_that_of_a_deleted_hsm_does_not() -> None:
     dual = replace(three_hsms(), hsms=(replace(three_hsms().hsms[0], address6="2001:DB8:0::1"),))
     former = replace(copy(), hsms=(hsm("hsm-ddddddddddd", ZONES[0], OF_COPY, HsmState.DELETED),))
-    assert serving(ClientConfiguration(clusters=(entry("2001:db8::1", OF_COPY),)), dual, [former]).serves
+    assert judge_serving(ClientConfiguration(clusters=(entry("2001:db8::1", OF_COPY),)), dual, [former]).serves
 
 
 def test_another_cluster_counts_although_the_context_does_not_list_it() -> None:
     world = two_clusters()
     world.consoles = PointedConsoles(world.consoles.cluster, app1=(OWN, OF_COPY), app2=(OWN,))
     console = world.hsmctl(replace(aws_context(), clusters=(CLUSTER,))).console
-    assert console.speaker(CLUSTER) == "app2"
+    assert console.chosen_host(CLUSTER) == "app2"
     with pytest.raises(NotServed, match=f"app1 also has addresses of {COPY}"), console.open(CLUSTER, "app1"):
         pytest.fail("the named host was used")
 
@@ -87,11 +87,11 @@ def test_a_host_that_did_not_answer_is_named_beside_one_that_serves_another_clus
     world.consoles = PointedConsoles(world.consoles.cluster, app1=(OWN,), app2=(OF_COPY,))
     world.consoles.cluster.down["app1"] = Unreachable("app1", "no answer")
     with pytest.raises(Unreachable, match=f"app2 serves {COPY}; app1 could not be asked"):
-        world.hsmctl().console.speaker(CLUSTER)
+        world.hsmctl().console.chosen_host(CLUSTER)
 
 
 def test_a_token_without_a_cluster_means_the_only_cluster() -> None:
-    assert World().hsmctl().console.speaker("") == "app1"
+    assert World().hsmctl().console.chosen_host("") == "app1"
 
 
 @pytest.mark.parametrize("via", ["control", "host", "login"])
@@ -148,7 +148,7 @@ def test_another_ca_disproves_an_address(trusted: list[str], speaker: str) -> No
     world.plane.held[CLUSTER] = replace(three_hsms(), certificates=Certificates(cluster=customer_ca()))
     world.consoles = PointedConsoles(world.consoles.cluster, app1=(OWN,), app2=(OWN,))
     world.consoles.cluster.trusted_cas["app1"] = "".join(pems[name] for name in trusted)
-    assert world.hsmctl().console.speaker(CLUSTER) == speaker
+    assert world.hsmctl().console.chosen_host(CLUSTER) == speaker
 
 
 class SkippingClock(FakeClock):

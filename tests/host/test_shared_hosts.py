@@ -73,7 +73,7 @@ def test_a_connection_that_has_stopped_answering_is_replaced(relay, tmp_path):
 
 def test_a_host_that_dies_is_noticed_while_its_program_may_still_be_silent(relay, tmp_path, monkeypatch):
     monkeypatch.setattr(ssh_transport, "_KEEPALIVE_SECONDS", 0.05)
-    monkeypatch.setattr(ssh_transport, "patience", lambda: silence)
+    monkeypatch.setattr(ssh_transport, "answer_timeout", lambda: silence)
     silence = ENDLESS
     with closing(hosts_of(tmp_path).remote("app1", soon())) as host:
         program = host.open_process(["cat"], soon())

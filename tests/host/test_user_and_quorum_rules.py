@@ -145,7 +145,11 @@ def test_a_quorum_can_be_lowered_or_switched_off_when_approvers_are_short():
 
 
 def test_two_signatures_of_one_approver_count_once():
-    bundle = BUNDLE.signed("ann", "admin", b"1").signed("bob", "admin", b"2").signed("ann", "admin", b"3")
+    bundle = (
+        BUNDLE.with_signature("ann", "admin", b"1")
+        .with_signature("bob", "admin", b"2")
+        .with_signature("ann", "admin", b"3")
+    )
     assert bundle.signers == ("bob", "ann")
 
 

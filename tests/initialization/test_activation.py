@@ -51,7 +51,7 @@ class FakeActivation:
     def obstacles(self, cluster: Cluster, admin: str, second_admin: str) -> tuple[()]:
         return ()
 
-    def activated(self, cluster: Cluster) -> bool:
+    def is_activated(self, cluster: Cluster) -> bool:
         return bool(self.passwords)
 
     def login(self, cluster: Cluster, admin: str, password: Secret) -> None:
@@ -65,7 +65,7 @@ class FakeActivation:
             raise Conflict("it exists")
         self.passwords[name] = new.reveal()
 
-    def admins(self, cluster: Cluster) -> tuple[str, ...]:
+    def list_admins(self, cluster: Cluster) -> tuple[str, ...]:
         return tuple(self.passwords)
 
 
@@ -102,11 +102,11 @@ def run(connection: Connection, folder: Path) -> None:
     playbook = playbook_of(connection, "cluster")
     if open_ones:
         list(connection.operations.resume(open_ones[0].operation_id, playbook, confirmed=True))
-    elif connection.account.only(None).state is ClusterState.INITIALIZED:
+    elif connection.account.cluster_or_only(None).state is ClusterState.INITIALIZED:
         words = (f"file:{folder / 'admin'}", f"file:{folder / 'anna'}")
         list(
             connection.operations.apply(
-                connection.use(Activations).plan(connection.account.only(None), *words, "anna"), playbook
+                connection.use(Activations).plan(connection.account.cluster_or_only(None), *words, "anna"), playbook
             )
         )
 
@@ -175,14 +175,14 @@ def test_two_places_and_a_valid_second_name_are_needed(
 ) -> None:
     _, connection, hsm = prepared(tmp_path)
     with pytest.raises(UsageError, match=says):
-        connection.use(Activations).plan(connection.account.only(None), first, second, name)
+        connection.use(Activations).plan(connection.account.cluster_or_only(None), first, second, name)
     assert hsm.activations == 0
 
 
 def test_the_second_admin_is_planned_with_the_name_that_cloudhsm_stores(tmp_path: Path) -> None:
     _, connection, _ = prepared(tmp_path)
     places = (f"file:{tmp_path / 'admin'}", f"file:{tmp_path / 'anna'}")
-    plan = connection.use(Activations).plan(connection.account.only(None), *places, "Anna")
+    plan = connection.use(Activations).plan(connection.account.cluster_or_only(None), *places, "Anna")
     assert "create a second admin, anna" in [step.says for step in plan.steps]
 
 
@@ -204,7 +204,7 @@ def test_a_missing_folder_is_refused(tmp_path: Path) -> None:
 def test_only_an_initialized_cluster_can_be_activated(tmp_path: Path) -> None:
     _, connection = opened(world.three_hsms(), tmp_path)
     with pytest.raises(Conflict, match="only INITIALIZED"):
-        connection.use(Activations).plan(connection.account.only(None), "file:/x", "file:/y", "anna")
+        connection.use(Activations).plan(connection.account.cluster_or_only(None), "file:/x", "file:/y", "anna")
 
 
 def test_a_new_password_is_long_random_and_valid_for_pkcs11() -> None:
@@ -219,7 +219,7 @@ def test_no_password_is_made_if_the_client_host_cannot_reach_the_hsm(tmp_path: P
     def lost(cluster: Cluster) -> bool:
         raise Unreachable("cloudhsm-cli", "it was never given an address", "hsmctl client configure HOST")
 
-    hsm.activated = lost  # type: ignore[method-assign]
+    hsm.is_activated = lost  # type: ignore[method-assign]
     with pytest.raises(Conflict, match="reaches the HSM"):
         run(connection, tmp_path)
     assert not (tmp_path / "admin").exists()
@@ -238,7 +238,7 @@ def test_a_resume_in_another_folder_uses_the_planned_files(
 ) -> None:
     outside, connection, hsm = prepared(tmp_path)
     monkeypatch.chdir(tmp_path)
-    plan = connection.use(Activations).plan(connection.account.only(None), "file:admin", "file:anna", "anna")
+    plan = connection.use(Activations).plan(connection.account.cluster_or_only(None), "file:admin", "file:anna", "anna")
     if stored_with:  # earlier versions stored the paths as typed, and had this word in their texts
         steps = (
             replace(
@@ -261,7 +261,12 @@ def test_a_resume_in_another_folder_uses_the_planned_files(
 def test_a_password_file_that_appears_meanwhile_is_neither_used_nor_replaced(tmp_path: Path) -> None:
     outside, connection, hsm = prepared(tmp_path)
     words = (f"file:{tmp_path / 'admin'}", f"file:{tmp_path / 'anna'}")
-    interrupted(outside, connection, connection.use(Activations).plan(connection.account.only(None), *words, "anna"), 2)
+    interrupted(
+        outside,
+        connection,
+        connection.use(Activations).plan(connection.account.cluster_or_only(None), *words, "anna"),
+        2,
+    )
     password_storage(words[0]).put(Secret("of another cluster"))
     with pytest.raises(Conflict, match="the file exists"):
         run(connection, tmp_path)
@@ -271,7 +276,9 @@ def test_a_password_file_that_appears_meanwhile_is_neither_used_nor_replaced(tmp
 def test_an_empty_file_stays_until_the_password_is_saved(tmp_path: Path) -> None:
     _, connection, hsm = prepared(tmp_path)
     (tmp_path / "admin").touch()
-    connection.use(Activations).plan(connection.account.only(None), f"file:{tmp_path / 'admin'}", "file:/y", "anna")
+    connection.use(Activations).plan(
+        connection.account.cluster_or_only(None), f"file:{tmp_path / 'admin'}", "file:/y", "anna"
+    )
     assert (tmp_path / "admin").exists()
     run(connection, tmp_path)
     assert (tmp_path / "admin").read_text().strip() == hsm.passwords["admin"]

@@ -18,9 +18,9 @@ from hsmctl.base.secret import Secret, Source, SourceKind
 from hsmctl.base.settings import Context, ContextKind
 from hsmctl.change.rules.operation import StepState
 from hsmctl.cluster.io.certificate_rules import in_issuing_order
-from hsmctl.cluster.rules.offline_ca import continuation
+from hsmctl.cluster.rules.offline_ca import continuation_command
 from hsmctl.initialization.cluster_up import ClusterUp
-from hsmctl.initialization.rules.up_steps import stages
+from hsmctl.initialization.rules.up_steps import group_steps_by_stage
 from hsmctl.initialization.up_resumption import UpResumption, may_be_replaced
 from hsmctl.token.login import Login
 from hsmctl.token.rules.replica import Replica
@@ -60,12 +60,12 @@ def test_a_login_refused_before_the_user_existed_does_not_block_it(region: Empty
         with pytest.raises(PinRefused), breaker.gate(replica, Login(user=user, password=Secret("early")), 1e12):
             raise PinRefused("login", "refused")
     assert again.run(*UP).code == 0
-    assert [each.user for each in breaker.refused()] == ["somebody"]
+    assert [each.user for each in breaker.refused_logins()] == ["somebody"]
 
 
 def test_passwords_are_saved_before_buying_and_the_client_is_ready_before_initializing(region: EmptyRegion) -> None:
     region.run(*UP)
-    assert list(stages(region.hsmctl().operations.all()[0].plan.steps)) == [
+    assert list(group_steps_by_stage(region.hsmctl().operations.all()[0].plan.steps)) == [
         *("Passwords", "Cluster", "First HSM", "Verify hardware", "Sign certificate", "Client host", "Initialize"),
         *("Activate", "Users", "More HSMs", "Sync check"),
     ]
@@ -194,10 +194,10 @@ def test_only_an_open_operation_of_the_same_name_is_continued(region: EmptyRegio
     region.journal.left = 4
     with pytest.raises(Killed):
         region.run(*UP)
-    assert region.hsmctl().use(UpResumption).interrupted("orders") is not None
-    assert region.hsmctl().use(UpResumption).interrupted("staging") is None
+    assert region.hsmctl().use(UpResumption).find_interrupted("orders") is not None
+    assert region.hsmctl().use(UpResumption).find_interrupted("staging") is None
     assert region.run(*UP).code == 0
-    assert region.hsmctl().use(UpResumption).interrupted("orders") is None
+    assert region.hsmctl().use(UpResumption).find_interrupted("orders") is None
 
 
 @pytest.mark.parametrize(
@@ -261,7 +261,7 @@ def test_status_goes_on_after_the_pause_as_it_began(region: EmptyRegion, tmp_pat
     assert "a second plan buys 2 more HSMs" in paused.err
     (cluster,) = region.plane.held.values()
     (pause,) = region.hsmctl().operations.all()
-    command = continuation(cluster, [pause])
+    command = continuation_command(cluster, [pause])
     assert command in region.run("status").out
     assert command.options["--skip-identity"] == "untrusted"
     continued = region.run(*command.words[:-1], f"{tmp_path}/ca.pem", "--confirm", "orders")
@@ -270,6 +270,6 @@ def test_status_goes_on_after_the_pause_as_it_began(region: EmptyRegion, tmp_pat
 
     earlier_steps = tuple(replace(step, inputs={}) for step in pause.plan.steps)
     of_earlier_release = replace(pause, plan=replace(pause.plan, steps=earlier_steps))
-    assert continuation(cluster, [of_earlier_release]).endswith(
+    assert continuation_command(cluster, [of_earlier_release]).endswith(
         "orders --hsms 3 --trust-anchor FILE --signed-cert FILE"
     )

@@ -136,7 +136,7 @@ def test_a_csr_that_changed_after_signing_is_refused(tmp_path: Path) -> None:
         list(estate.operations(journal).apply(plan, estate.playbook(journal)))
     with pytest.raises(Conflict, match="has changed since it was signed"):
         service.fetch(estate.cluster())
-    where = service.standing(estate.cluster())
+    where = service.get_status(estate.cluster())
     assert (where.stage, bool(where.critical)) == (InitializationStep.CHANGED, True)
     assert estate.plane.claims == []
     # After a restart the wrong CSR is refused too: its key is not the HSM's.
@@ -158,19 +158,19 @@ def test_a_csr_that_changed_before_signing_is_refused(tmp_path: Path) -> None:
 def test_each_step_names_the_next_command(tmp_path: Path) -> None:
     estate = Estate(tmp_path)
     service = estate.service()
-    stages = [service.standing(estate.cluster()).stage]
+    stages = [service.get_status(estate.cluster()).stage]
     estate.plane.create_hsm(CLUSTER, world.ZONES[0])
     estate.cluster()
-    stages.append(service.standing(estate.cluster()).stage)
+    stages.append(service.get_status(estate.cluster()).stage)
     service.fetch(estate.cluster())
-    stages.append(service.standing(estate.cluster()).stage)
+    stages.append(service.get_status(estate.cluster()).stage)
     service.verify(estate.cluster(), {})
-    stages.append(service.standing(estate.cluster()).stage)
+    stages.append(service.get_status(estate.cluster()).stage)
     service.sign(estate.cluster(), OURS)
-    stages.append(service.standing(estate.cluster()).stage)
+    stages.append(service.get_status(estate.cluster()).stage)
     journal = estate.journal()
     list(estate.operations(journal).apply(service.plan_submit(estate.cluster()), estate.playbook(journal)))
-    where = service.standing(estate.cluster())
+    where = service.get_status(estate.cluster())
     assert stages == [
         InitializationStep.NO_HSM,
         InitializationStep.CSR,

@@ -25,7 +25,7 @@ from hsmctl.cluster.io.cluster_ca import CustomerCas
 from hsmctl.cluster.rules.hsm_steps import HsmDeletion
 from hsmctl.host.rules.client_check import UNCONFIGURED, ClientConfiguration, Component, ConfiguredCluster
 from hsmctl.initialization.leftovers import GroupLeftovers
-from hsmctl.initialization.rules.host_use import OtherUse, is_only_one_it_can_mean, sign_of_use
+from hsmctl.initialization.rules.host_use import OtherUse, addresses_must_be_of_cluster, sign_of_use
 
 BACKUP = "backup-q2w3e4r5t6y"
 RESTORE = ("cluster", "up", "copy", "--from-backup", BACKUP)
@@ -42,14 +42,14 @@ class Region(EmptyRegion):
         self.outside = {}
         self.consoles = MemoryConsoles(self.plane.hsms, "app1", "app2", "app3")
         self.clients.hosts = dict.fromkeys(self.consoles.names(), FREE)
-        look = self.clients.look
+        look = self.clients.inspect
 
         def look_at_own_files(host: str):
             state = look(host)
             components = tuple(replace(component, path=f"/{host}{component.path}") for component in state.components)
             return replace(state, components=components)
 
-        self.clients.look = look_at_own_files
+        self.clients.inspect = look_at_own_files
 
     def stand_in(self, connection) -> None:
         super().stand_in(connection)
@@ -66,7 +66,7 @@ class Region(EmptyRegion):
 
     def add_file(self, host: str, configuration: ClientConfiguration | None, *, own_tool: bool = False) -> None:
         """Give a host one more configuration file."""
-        look = self.clients.look
+        look = self.clients.inspect
         added = Component(name="pkcs11", path="/etc/second.cfg", configuration=configuration, own_tool=own_tool)
 
         def look_with_file(name: str):
@@ -75,7 +75,7 @@ class Region(EmptyRegion):
                 return state
             return replace(state, components=(*state.components, added))
 
-        self.clients.look = look_with_file
+        self.clients.inspect = look_with_file
 
     def park(self) -> str:
         """Delete all HSMs as somebody else would, so that the journal knows nothing of it."""
@@ -128,10 +128,10 @@ def test_a_host_that_the_context_gives_to_another_cluster_is_left_alone(region: 
 
 def test_the_same_address_with_another_ca_may_be_another_cluster(region: Region) -> None:
     cluster = world.three_hsms()
-    assert sign_of_use(region.clients.look("app2"), cluster, has_other_ca=True) == ""
+    assert sign_of_use(region.clients.inspect("app2"), cluster, has_other_ca=True) == ""
     region.clients.hosts["app2"] = (cluster.hsms[0].address,)
-    assert sign_of_use(region.clients.look("app2"), cluster, has_other_ca=False) == ""
-    assert "another CA" in sign_of_use(region.clients.look("app2"), cluster, has_other_ca=True)
+    assert sign_of_use(region.clients.inspect("app2"), cluster, has_other_ca=False) == ""
+    assert "another CA" in sign_of_use(region.clients.inspect("app2"), cluster, has_other_ca=True)
 
 
 def test_the_ca_file_of_a_second_configuration_is_not_replaced_unasked(region: Region) -> None:
@@ -190,16 +190,16 @@ def test_outdated_addresses_are_a_clusters_own_only_if_no_other_can_be_meant() -
     running = replace(world.three_hsms(), cluster_id="cluster-other")
     parked = replace(world.three_hsms(), hsms=())
     use = OtherUse(addresses=OTHER)
-    assert is_only_one_it_can_mean(use, parked, [running])
-    assert not is_only_one_it_can_mean(use, parked, [replace(running, hsms=())])
-    assert not is_only_one_it_can_mean(OtherUse(addresses=(running.hsms[0].address,)), parked, [running])
-    assert not is_only_one_it_can_mean(OtherUse(("cluster-other",), OTHER), parked, [])
+    assert addresses_must_be_of_cluster(use, parked, [running])
+    assert not addresses_must_be_of_cluster(use, parked, [replace(running, hsms=())])
+    assert not addresses_must_be_of_cluster(OtherUse(addresses=(running.hsms[0].address,)), parked, [running])
+    assert not addresses_must_be_of_cluster(OtherUse(("cluster-other",), OTHER), parked, [])
     for cluster in (
         running,
         replace(parked, source_backup_id=BACKUP),
         replace(parked, state=ClusterState.UNINITIALIZED),
     ):
-        assert not is_only_one_it_can_mean(use, cluster, [])
+        assert not addresses_must_be_of_cluster(use, cluster, [])
 
 
 def test_a_restore_takes_only_free_hosts_unless_it_is_asked(original: Region) -> None:
@@ -219,7 +219,9 @@ def test_a_host_is_switched_also_for_a_reason_that_is_given_with_the_confirmatio
     region.stand_in(connection)
     form = forms.form(("cluster", "up"))
     plan = forms.fill(connection, form, typed_values(form, shlex.join(UP[2:-2]))).plan
-    list(connection.operations.apply(plan.waiving({"--switch-client": "gone"}), playbook_of(connection, plan.noun)))
+    list(
+        connection.operations.apply(plan.with_waivers({"--switch-client": "gone"}), playbook_of(connection, plan.noun))
+    )
     assert region.clients.hosts["app1"] == region.addresses()
 
 
@@ -373,7 +375,7 @@ def test_advice_in_plans_and_results_names_the_chosen_context(original: Region) 
 
 
 def test_a_host_with_several_clusters_is_never_switched(region: Region) -> None:
-    look = region.clients.look
+    look = region.clients.inspect
     several = ClientConfiguration(
         clusters=tuple(ConfiguredCluster(cluster_id=name) for name in ("cluster-a", "cluster-b"))
     )
@@ -382,7 +384,7 @@ def test_a_host_with_several_clusters_is_never_switched(region: Region) -> None:
         state = look(host)
         return replace(state, components=tuple(replace(part, configuration=several) for part in state.components))
 
-    region.clients.look = with_two_clusters
+    region.clients.inspect = with_two_clusters
     assert "app1 is configured for another cluster" in region.run(*UP, "--switch-client", "a test").err
     assert not region.plane.held
 

@@ -227,7 +227,7 @@ def test_a_blocked_path_is_waived_also_by_a_reason_that_is_given_with_the_confir
     region.stand_in(connection)
     form = forms.form(("cluster", "up"))
     plan = forms.fill(connection, form, typed_values(form, shlex.join(UP[2:-2]))).plan
-    list(connection.operations.apply(plan.waiving(dict([WAIVED])), playbook_of(connection, plan.noun)))
+    list(connection.operations.apply(plan.with_waivers(dict([WAIVED])), playbook_of(connection, plan.noun)))
     assert region.states() == [ClusterState.ACTIVE]
 
 

@@ -10,7 +10,7 @@ from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from cryptography.hazmat.primitives.serialization import Encoding
 
 from hsmctl.base.errors import Conflict
-from hsmctl.integration.io.certificates import chain_finding, with_chain
+from hsmctl.integration.io.certificates import attach_chain, chain_finding
 from hsmctl.integration.rules.integration import Integration, Product, ServiceKey
 
 NOW = datetime(2026, 1, 1, tzinfo=UTC)
@@ -35,7 +35,7 @@ SITE = Holder("site", ISSUING, ca=False)
 
 
 def given(*issuers):
-    return with_chain(KEY, SITE.pem, "".join(each.pem for each in issuers), NOW)
+    return attach_chain(KEY, SITE.pem, "".join(each.pem for each in issuers), NOW)
 
 
 @pytest.mark.parametrize("step", [1, -1])

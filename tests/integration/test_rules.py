@@ -12,10 +12,10 @@ from support.world import NOW
 
 from hsmctl.aws.cluster import Backup, BackupState
 from hsmctl.base.errors import Conflict
-from hsmctl.integration.rules.file_parts import END, TOP, MarkedBlock, with_block, without_block
+from hsmctl.integration.rules.file_parts import END, TOP, MarkedBlock, insert_block, remove_block
 from hsmctl.integration.rules.host import ServiceState
 from hsmctl.integration.rules.host_checks import limit_findings
-from hsmctl.integration.rules.integration import Integration, Product, parse_record, record_of
+from hsmctl.integration.rules.integration import Integration, Product, format_record, parse_record
 from hsmctl.integration.rules.libraries import choose_library
 from hsmctl.integration.rules.oracle import backup_finding
 
@@ -27,14 +27,14 @@ BLOCK = MarkedBlock(path="a.conf", topic="configuration", content="ours\n", disa
 @pytest.mark.parametrize("text", ["", "a\n", "chroot /x\r\n\r\n\udcfc\r\n"])
 def test_a_block_is_written_once_and_leaves_the_changes_of_others(text, place) -> None:
     block = replace(BLOCK, before=place)
-    edited = f"first\n{with_block('web', block, text)}last\n"
-    assert with_block("web", block, edited) == edited
-    assert without_block("web", block.path, edited) == f"first\n{text}last\n"
+    edited = f"first\n{insert_block('web', block, text)}last\n"
+    assert insert_block("web", block, edited) == edited
+    assert remove_block("web", block.path, edited) == f"first\n{text}last\n"
 
 
 def test_a_block_without_its_end_is_not_guessed() -> None:
     with pytest.raises(Conflict, match="an hsmctl marker line is missing"):
-        without_block("web", "a.conf", with_block("web", BLOCK, "").replace(": end", ""))
+        remove_block("web", "a.conf", insert_block("web", BLOCK, "").replace(": end", ""))
 
 
 @pytest.mark.parametrize("compiler", ["", "10.0.2"])
@@ -79,7 +79,7 @@ def test_only_a_later_backup_counts_for_a_master_key(state, hours, level) -> Non
     "change", [{"format": 2}, {"name": "../x"}, {"listen": 443}, {"keys": [{}]}, {"product": "iis"}]
 )
 def test_a_damaged_or_newer_record_is_refused_and_a_new_member_is_not(change) -> None:
-    record = json.loads(record_of(WEB))
+    record = json.loads(format_record(WEB))
     assert parse_record(json.dumps(record | {"later": 1})) == WEB
     with pytest.raises(Conflict, match="cannot read"):
         parse_record(json.dumps(record | change))

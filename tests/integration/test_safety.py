@@ -10,7 +10,7 @@ import pytest
 from support.integration.service_world import BARE
 
 from hsmctl.integration.rules.host import HostFile
-from hsmctl.integration.rules.plain_text import assigned, assignment, openssl_value
+from hsmctl.integration.rules.plain_text import format_assignment, openssl_value, parse_assignments
 
 WEB = "/etc/hsmctl/integrations/web"
 RECORD = f"{WEB}/integration.json"
@@ -129,7 +129,7 @@ def test_the_values_of_a_token_are_only_in_private_files(world, product) -> None
     assert {file.mode for file in world.host.files.values() if "marker" in file.content} == {0o400}
     with_token(world, environment={})
     world.do("integration apply web")
-    assert assigned(world.host.files[f"{WEB}/environment"].content)["VENDOR"] == ODD
+    assert parse_assignments(world.host.files[f"{WEB}/environment"].content)["VENDOR"] == ODD
 
 
 def test_a_value_that_a_failing_program_writes_is_hidden(world) -> None:
@@ -167,7 +167,7 @@ def test_what_cannot_stay_text_is_refused(world, product, values) -> None:
 
 
 def test_the_shell_and_openssl_read_values_as_they_are_meant(tmp_path) -> None:
-    script = f'{assignment("A", ODD)}; printf %s "$A"'
+    script = f'{format_assignment("A", ODD)}; printf %s "$A"'
     assert subprocess.run(["sh", "-c", script], capture_output=True, text=True, check=True).stdout == ODD
     path = "/a b/$HOME/#\"c'`d\\n "
     (tmp_path / "a.cnf").write_text(f"asn1 = UTF8:{openssl_value(path)}\n")

@@ -13,7 +13,7 @@ from support.world import World
 from hsmctl.base.errors import ExitCode
 from hsmctl.base.settings import Context
 from hsmctl.base.settings.entries import TokenEntry
-from hsmctl.token.rules.benchmarks import percentile, together
+from hsmctl.token.rules.benchmarks import combine_speeds, percentile
 from hsmctl.token.rules.mechanism import Speed
 
 HSM = Context(name="onprem", tokens=(TokenEntry(name="vault", module="/opt/hsm.so"),))
@@ -52,7 +52,7 @@ def test_a_read_only_context_refuses_benchmarks() -> None:
 def test_rates_use_the_total_duration() -> None:
     early = Speed(count=10, began=1.0, seconds=2.0, latencies=(1.0, 3.0))
     late = Speed(count=20, began=2.0, seconds=2.0, latencies=(2.0,))
-    both = together([early, late])
+    both = combine_speeds([early, late])
     assert (both.count, both.began, both.seconds, both.latencies) == (30, 1.0, 3.0, (1.0, 2.0, 3.0))
     assert [percentile((1, 2, 3, 4), share) for share in (0.01, 0.5, 0.75, 0.99, 1.0)] == [1, 2, 3, 4, 4]
 

@@ -16,8 +16,8 @@ from hsmctl.key.change import ChangeScope, KeyChange
 from hsmctl.key.rules.key_age import KeyOrigin
 from hsmctl.key.rules.kms_keys import check_no_backing_key
 from hsmctl.key.rules.restorable import backup_warnings
-from hsmctl.state.rules.observation import Finding, Observation, Scope, SeenKey, Subject, Topic, keys_of
-from hsmctl.state.rules.open_problems import unclosed
+from hsmctl.state.rules.observation import Observation, Scope, SeenKey, StoredFinding, Subject, Topic, keys_of
+from hsmctl.state.rules.open_problems import unclosed_problems
 from hsmctl.token.replicas import lab_replicas
 from hsmctl.token.rules.key import Identity, Key, KeyKind, KeySpec, ObjectClass
 from hsmctl.token.rules.replica import Replica
@@ -42,7 +42,7 @@ class KeyWorld(World):
         super().__init__(keys=keys)
         self.consoles.cluster.keys = (DATA_REPORT,)
         self.connection = self.hsmctl(replace(lab_context(), tokens=(ALPHA,)), folder=folder)
-        replicas = lab_replicas(self.connection.account.only(None))
+        replicas = lab_replicas(self.connection.account.cluster_or_only(None))
         self.scope = ChangeScope(replicas=replicas, cluster_id=CLUSTER, account=ACCOUNT, region=REGION)
         if not is_cluster:
             self.scope = replace(self.scope, replicas=(Replica(name="alpha"),), cluster_id=None)
@@ -60,7 +60,7 @@ class KeyWorld(World):
 
 def missing(label, object_class):
     key = SeenKey(label=label, object_class=object_class)
-    return Finding(subject=keys_of("crypto_user"), problem_id=object_class, says="", key=key, is_partial=True)
+    return StoredFinding(subject=keys_of("crypto_user"), problem_id=object_class, says="", key=key, is_partial=True)
 
 
 def test_a_certificate_may_get_a_label_that_cloudhsm_cli_cannot_take(tmp_path):
@@ -144,10 +144,10 @@ def test_a_certificate_that_is_deleted_with_its_key_is_not_said_to_stay(tmp_path
 
 def test_a_deletion_explains_only_the_problem_of_its_own_key(tmp_path):
     world = KeyWorld(tmp_path, DATA)
-    missing_user = Finding(subject=Subject(Topic.USERS), problem_id="user", says="", name="data")
+    missing_user = StoredFinding(subject=Subject(Topic.USERS), problem_id="user", says="", name="data")
     world.remember(missing_user, missing("data", "private-key"), missing("data", "secret-key"))
     run(world.connection, world.plan_delete(DATA))
-    problems = unclosed(world.history.memory(CLUSTER).observations)
+    problems = unclosed_problems(world.history.memory(CLUSTER).observations)
     assert [problem.finding.problem_id for problem in problems if problem.deleted_in] == ["secret-key"]
 
 

@@ -32,6 +32,6 @@ def test_a_record_without_a_token_applies_to_every_token() -> None:
 
 def test_a_token_is_identified_by_cluster_serial_or_name() -> None:
     alone, member = Replica(name="vault"), Replica(name="hsm-a", cluster_id="cluster-a")
-    assert alone.lasting("dead01") == "dead01"
-    assert alone.lasting("0000000000000000") == "vault"
-    assert member.lasting("dead01") == "cluster-a"
+    assert alone.permanent_id("dead01") == "dead01"
+    assert alone.permanent_id("0000000000000000") == "vault"
+    assert member.permanent_id("dead01") == "cluster-a"

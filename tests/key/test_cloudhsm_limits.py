@@ -12,7 +12,7 @@ from hsmctl.base.errors import ExitCode
 from hsmctl.base.settings import Context
 from hsmctl.base.settings.entries import TokenEntry
 from hsmctl.key.rules.copy_rules import check_cloudhsm_takes, copy_template
-from hsmctl.token.rules.cloudhsm import CloudHsm, is_cloudhsm
+from hsmctl.token.rules.cloudhsm import CloudHsmToken, is_cloudhsm
 from hsmctl.token.rules.key import Identity, Key, KeyKind, KeySpec, ObjectClass
 from hsmctl.token.rules.replica import Replica
 
@@ -52,7 +52,10 @@ def test_attributes_are_not_changed_through_the_library(line):
 
 
 def test_the_library_decides_if_the_mode_is_not_known():
-    assert CloudHsm(LIBRARY).generating(KeySpec(kind=KeyKind.ED25519, size="Ed25519", label=b"k", key_id=b"")) is None
+    assert (
+        CloudHsmToken(LIBRARY).generate_limit(KeySpec(kind=KeyKind.ED25519, size="Ed25519", label=b"k", key_id=b""))
+        is None
+    )
 
 
 def test_a_token_that_stands_in_for_a_cluster_has_none_of_the_limits():
@@ -70,14 +73,14 @@ def test_a_token_that_stands_in_for_a_cluster_has_none_of_the_limits():
     ],
 )
 def test_a_copy_that_cloudhsm_cannot_hold_is_refused_in_the_plan(key, why):
-    (refused,) = check_cloudhsm_takes([key], CloudHsm(LIBRARY))
+    (refused,) = check_cloudhsm_takes([key], CloudHsmToken(LIBRARY))
     assert (refused.holds, why in refused.why, [*check_cloudhsm_takes([key], None)]) == (False, True, [])
 
 
 def test_a_copy_loses_the_uses_that_its_type_cannot_have():
     key = replace(EC, attributes=frozenset({"sign", "decrypt"}))
     template = copy_template(key, to_cloudhsm=True)
-    assert (template["sign"], template["decrypt"], [*check_cloudhsm_takes([key], CloudHsm(LIBRARY))]) == (
+    assert (template["sign"], template["decrypt"], [*check_cloudhsm_takes([key], CloudHsmToken(LIBRARY))]) == (
         True,
         False,
         [],

@@ -129,7 +129,7 @@ def test_a_key_that_can_unwrap_is_deleted_only_if_another_one_remains(tmp_path, 
 def test_a_hold_that_is_set_after_the_plan_stops_the_deletion(tmp_path):
     world = World()
     connection = world.hsmctl(folder=tmp_path)
-    replicas = lab_replicas(connection.account.only(None))
+    replicas = lab_replicas(connection.account.cluster_or_only(None))
     scope = ChangeScope(replicas=replicas, cluster_id=CLUSTER, account=ACCOUNT, region=REGION)
     plan = connection.use(KeyChange).plan_delete(scope, lambda keys: keys[:1], waiver_reason="a test", seconds=5)
     assert plan.unmet == ()

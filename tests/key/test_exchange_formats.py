@@ -16,7 +16,7 @@ from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 from support.key.key_token import tool, working_in
 
 from hsmctl.base.errors import ExitCode
-from hsmctl.key.io.jwk import described_jwk
+from hsmctl.key.io.jwk import jwk_with_metadata
 
 SECRET = bytes(range(1, 33))
 NEW_EC = "-newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes"
@@ -145,7 +145,7 @@ def test_the_kid_is_the_thumbprint_of_rfc_8037():
     public = Ed25519PublicKey.from_public_bytes(
         base64.urlsafe_b64decode("11qYAYKxCrfVS_7TyWQHOg7hcvPapiMlrwIaaPcHURo=")
     )
-    jwk = described_jwk(public, "", signs=True)
+    jwk = jwk_with_metadata(public, "", signs=True)
     assert (jwk["kid"], jwk["alg"], jwk["use"]) == ("kPrK_qmxVWaYVA9wwBF6Iuo3vVzz7TxHCTwXBygrS4k", "EdDSA", "sig")
 
 

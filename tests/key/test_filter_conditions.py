@@ -10,7 +10,7 @@ from support.command_run import hsmctl
 from support.world import NOW, World, aes
 
 from hsmctl.base.errors import ExitCode, Unreachable
-from hsmctl.base.row_filter import Condition
+from hsmctl.base.row_filter import FilterTerm
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.key.rules.key_age import KeyOrigin, ages_of
 from hsmctl.key.rules.key_conditions import KeyAge, KeyFacts, parse_condition
@@ -125,7 +125,7 @@ def test_cloudhsm_cli_is_asked_only_for_owners_and_its_failure_is_no_empty_list(
 )
 def test_a_minimum_age_decides_only_what_it_proves(value, days, exact, holds):
     facts = KeyFacts([aes("key")], age=KeyAge(timedelta(days=days), exact))
-    assert parse_condition(Condition("age", value, wanted=True)).holds(facts) is holds
+    assert parse_condition(FilterTerm("age", value, wanted=True)).holds(facts) is holds
 
 
 def test_keys_with_one_name_have_no_age():
@@ -139,7 +139,7 @@ def test_keys_with_one_name_have_no_age():
 def test_a_public_key_is_not_selected_by_an_attribute_of_private_keys(wanted):
     key = aes("key")
     public = replace(key, identity=key.identity._replace(object_class=ObjectClass.PUBLIC))
-    assert parse_condition(Condition("sign", "false", wanted)).holds(KeyFacts([public])) is False
+    assert parse_condition(FilterTerm("sign", "false", wanted)).holds(KeyFacts([public])) is False
 
 
 def test_a_plan_for_500_keys_is_a_summary_and_json_and_wide_have_every_key():

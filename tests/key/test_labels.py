@@ -22,7 +22,7 @@ from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.key.change import ChangeScope, KeyChange
 from hsmctl.key.key_problems import KeyProblems
 from hsmctl.key.rotation import KeyRotation
-from hsmctl.key.rules.labels import labels_of_uneven_keys
+from hsmctl.key.rules.labels import missing_key_label_conflicts
 from hsmctl.state.remember import remember_deletion, store
 from hsmctl.state.rules.observation import Observation, Scope, Sighting, keys_of
 from hsmctl.token.rules.key import Identity, ObjectClass
@@ -61,7 +61,7 @@ class Cluster(World):
 
     def kept(self, object_class=ObjectClass.SECRET, restored=()):
         return bool(
-            self.hsmctl().use(KeyProblems).kept_labels(CLUSTER, [Identity(object_class, b"", b"gone")], restored)
+            self.hsmctl().use(KeyProblems).label_conflicts(CLUSTER, [Identity(object_class, b"", b"gone")], restored)
         )
 
 
@@ -306,7 +306,9 @@ def test_a_half_that_is_still_being_copied_leaves_its_label_to_its_other_half(ke
     private = ReportedKey(
         reference="0x1", label="web", object_class="private-key", coverage="inconsistent", attributes={"id": "0x01"}
     )
-    assert len(labels_of_uneven_keys(CLUSTER, [Identity(ObjectClass.PUBLIC, key_id, b"web")], [private])) == failures
+    assert (
+        len(missing_key_label_conflicts(CLUSTER, [Identity(ObjectClass.PUBLIC, key_id, b"web")], [private])) == failures
+    )
 
 
 @pytest.mark.parametrize("options", ["-o wide", "--sharing", "--all-users", "--filter shared:false"])

@@ -10,7 +10,7 @@ from support.world import NOW
 
 from hsmctl.base.command import commands_in
 from hsmctl.base.errors import UsageError
-from hsmctl.base.findings import Severity
+from hsmctl.base.findings import RuleSeverity
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.key.rules.key_age import KeyOrigin, check_origins, journal_origins, parse_periods
 from hsmctl.key.rules.lint import KeyRecords, LintOptions, LintResult, judge
@@ -104,7 +104,7 @@ def test_allowed_labels_and_selected_rules_are_respected() -> None:
 
 def test_findings_are_sorted_by_severity_with_reason_and_fix() -> None:
     found = lint((replace(AES, identity=AES.identity._replace(label=b"")), replace(GOOD, bits=1024)))
-    assert [finding.rule.severity for finding in found] == [Severity.HIGH, Severity.LOW]
+    assert [finding.rule.severity for finding in found] == [RuleSeverity.HIGH, RuleSeverity.LOW]
     assert all(rule.fix and rule.basis and rule.says and rule.why for rule in RULES.values())
     assert found[1].fix == "hsmctl key rename 'pkcs11:id=%02;object=;type=secret-key' NEW"
 

@@ -195,8 +195,8 @@ def test_a_resumed_change_stays_on_the_named_host(tmp_path: Path) -> None:
 def test_the_terminal_ui_uses_the_named_host_for_that_change_alone(tmp_path: Path) -> None:
     world, context, operation = interrupted_on_app2(tmp_path)
     connection = world.hsmctl(context, folder=tmp_path)
-    connection.console.speaker(CLUSTER)  # the screens have used a host before
-    playbook = PlanSecrets(connection, connection.operations.open_one(operation)).playbook
+    connection.console.chosen_host(CLUSTER)  # the screens have used a host before
+    playbook = PlanSecrets(connection, connection.operations.find_open(operation)).playbook
     with pytest.raises(HsmctlError, match="app2: no answer"):
         list(connection.operations.resume(operation, playbook, confirmed=True))
-    assert connection.console.speaker(CLUSTER) == "app1"
+    assert connection.console.chosen_host(CLUSTER) == "app1"

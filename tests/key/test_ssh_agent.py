@@ -241,7 +241,7 @@ def test_the_numbers_of_an_ecdsa_signature_are_as_short_as_possible_and_positive
 
 
 def test_a_clients_text_cannot_control_the_terminal():
-    assert "\x1b" not in SignRequest(b"", b"SSHSIG" + with_length(b"\x1b[2J"), 0).subject()
+    assert "\x1b" not in SignRequest(b"", b"SSHSIG" + with_length(b"\x1b[2J"), 0).describe_data()
 
 
 def test_a_sign_request_that_is_cut_anywhere_is_malformed():

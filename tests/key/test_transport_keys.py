@@ -13,7 +13,7 @@ from support.world import MemoryJournal, aes, connected
 
 from hsmctl.base.errors import Conflict
 from hsmctl.base.secret import Secret
-from hsmctl.key.transport_keys import TransportKeys, by_token_name, parse_wrapped_file, wrapped_file
+from hsmctl.key.transport_keys import TransportKeys, mechanism_for_token, parse_wrapped_file, wrapped_file
 from hsmctl.token.io.agent_tokens import Token
 from hsmctl.token.login import Login
 from hsmctl.token.rules.key import Key
@@ -47,12 +47,12 @@ STANDARD = facts(("AES_GCM", "encrypt wrap"), ("AES_KEY_WRAP", "wrap"))
     ],
 )
 def test_wrapping_uses_the_tokens_mechanism_name(token: TokenFacts, asked: str, called: str) -> None:
-    assert by_token_name(token, Mechanism(name=asked)).name == called
+    assert mechanism_for_token(token, Mechanism(name=asked)).name == called
 
 
 def test_gcm_wrapping_is_refused_if_the_token_only_encrypts() -> None:
     with pytest.raises(Conflict, match="AES-GCM"):
-        by_token_name(facts(("AES_GCM", "encrypt decrypt")), Mechanism(name="AES_GCM"))
+        mechanism_for_token(facts(("AES_GCM", "encrypt decrypt")), Mechanism(name="AES_GCM"))
 
 
 def test_the_gcm_iv_comes_first_in_a_wrapped_key() -> None:
@@ -85,7 +85,7 @@ def command(journal: MemoryJournal, locks: Path, user: str = "app") -> Transport
 
 def left_on(vault: Vault, transport: TransportKeys, replica: Replica = ALPHA) -> None:
     """Stop a run between creating and deleting a transport key."""
-    with transport.reserved() as name:
+    with transport.reserve_name() as name:
         transport.begin(replica, vault.token, name)
         vault.create({"class": 4, "key_type": 0x1F, "label": name.label, "id": name.key_id})
 

@@ -11,7 +11,7 @@ from hsmctl.base.errors import Conflict
 from hsmctl.base.evidence import Ok
 from hsmctl.key.rules.change_steps import key_inputs
 from hsmctl.key.rules.kms_keys import IMPORT_RECORD, check_no_backing_key, import_warnings
-from hsmctl.kms.rules.usage import LastUse, unused
+from hsmctl.kms.rules.usage import LastUse, check_not_recently_used
 
 ARN = "arn:aws:kms:eu-central-1:111122223333:key/1"
 
@@ -34,7 +34,9 @@ def ago(days):
 )
 def test_a_key_is_unused_only_if_kms_recorded_no_use_for_30_days(used, recorded, created, holds, unknown):
     key = SimpleNamespace(name="invoices", created=ago(created))
-    check = unused(key, Ok(LastUse(at=ago(used), operation="Encrypt", recorded_since=ago(recorded))), NOW)
+    check = check_not_recently_used(
+        key, Ok(LastUse(at=ago(used), operation="Encrypt", recorded_since=ago(recorded))), NOW
+    )
     assert (check.holds, check.unknown) == (holds, unknown)
 
 

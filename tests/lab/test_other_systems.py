@@ -41,7 +41,7 @@ def test_the_lab_of_root_writes_no_bytecode_that_others_cannot_read(tmp_path):
 
 
 def test_a_later_process_with_the_id_of_a_folders_owner_is_not_ended(tmp_path, monkeypatch):
-    monkeypatch.setattr(folder_owner, "_PATIENCE_SECONDS", 0)
+    monkeypatch.setattr(folder_owner, "_EXIT_WAIT_SECONDS", 0)
     lock = tmp_path / "lock"
     with subprocess.Popen(["cat"], stdin=subprocess.PIPE) as bystander, lock.open("w") as held:
         lock.write_text(f"{bystander.pid} 1")

@@ -7,7 +7,7 @@ import boto3
 import pytest
 from support.forked_runs import data, hsmctl, own_lab
 
-from hsmctl.cluster.rules.audit_log import entry, gaps
+from hsmctl.cluster.rules.audit_log import find_missing_entries, parse_audit_entry
 
 
 @pytest.fixture(scope="module")
@@ -20,7 +20,7 @@ def audit_logs(cluster):
     events = boto3.client("logs").filter_log_events(logGroupName=f"/aws/cloudhsm/{cluster}")["events"]
     streams = {}
     for event in events:
-        streams.setdefault(event["logStreamName"], []).append(entry(event["message"]))
+        streams.setdefault(event["logStreamName"], []).append(parse_audit_entry(event["message"]))
     return streams
 
 
@@ -49,8 +49,8 @@ def test_seed_keys_are_a_day_old_and_leave_no_gap_in_the_log(cluster):
     assert seeded.opcode == "CN_GENERATE_KEY"
     assert round((an_hour_ago - seeded.at) / timedelta(hours=1)) == 23
     for entries in streams:
-        assert not list(gaps(entries))
-        assert not list(gaps([logged for logged in entries if logged is not seeded]))
+        assert not list(find_missing_entries(entries))
+        assert not list(find_missing_entries([logged for logged in entries if logged is not seeded]))
 
 
 @pytest.mark.usefixtures("cluster")

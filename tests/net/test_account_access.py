@@ -19,7 +19,7 @@ from hsmctl.base.command import commands_in
 from hsmctl.base.errors import Denied, UsageError
 from hsmctl.base.secret import Source, SourceKind
 from hsmctl.base.settings import Context
-from hsmctl.base.settings.check import problems
+from hsmctl.base.settings.check import find_problems
 from hsmctl.base.settings.editor import ConfigFile
 from hsmctl.base.settings.entries import AccountEntry
 from hsmctl.base.settings.hints import access_hint
@@ -74,7 +74,7 @@ def test_a_wrong_entry_is_refused(line, why, tmp_path):
 def test_config_check_finds_a_missing_profile(tmp_path):
     context = Context(accounts={OTHER: AccountEntry(profile="nobody")})
     environ = {"AWS_CONFIG_FILE": str(tmp_path / "none"), "AWS_SHARED_CREDENTIALS_FILE": str(tmp_path / "none")}
-    assert [problem.key for problem in problems(context, environ)] == [f"accounts.{OTHER}.profile"]
+    assert [problem.key for problem in find_problems(context, environ)] == [f"accounts.{OTHER}.profile"]
 
 
 def test_the_role_only_reads_the_network_and_viewers_may_assume_it(tmp_path):

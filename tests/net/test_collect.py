@@ -13,7 +13,7 @@ from support.net.connectivity import NAMES, Document, codes, scenario
 from support.net.network_world import REGION, SnapshotNetwork, cluster_of, collected, collector
 
 from hsmctl.base.errors import Conflict, UsageError
-from hsmctl.base.time_limit import TimeLimit, limited_by
+from hsmctl.base.time_limit import TimeLimit, apply_limit
 from hsmctl.net.answers import ask_ahead
 from hsmctl.net.collect import Collection
 from hsmctl.net.endpoints import Endpoints
@@ -135,7 +135,7 @@ def test_a_time_out_is_missing_data_but_not_denied() -> None:
     document = scenario("same-vpc")
     ends = Endpoints(cluster=cluster_of(document), clients=load(document).clients)
     service = collector(Hanging(document["snapshot"]))
-    with limited_by(TimeLimit(typed=1.7)):
+    with apply_limit(TimeLimit(typed=1.7)):
         found = service.collect(ends)
     release.set()
     assert [(hole.kind, hole.denied) for hole in found.holes] == [(NetworkKind.NETWORK_ACLS, False)]

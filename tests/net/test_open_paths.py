@@ -8,10 +8,10 @@ from hypothesis import strategies as st
 from support.net.connectivity import NAMES, large_network, row, scenario
 
 from hsmctl.net.explain import explain, load
-from hsmctl.net.rules.explain import Question
+from hsmctl.net.rules.explain import PathQuery
 from hsmctl.net.rules.explain import explain as explain_alone
 from hsmctl.net.rules.finding import NetVerdict
-from hsmctl.net.rules.runnable_fixes import with_runnable_fixes
+from hsmctl.net.rules.runnable_fixes import make_fixes_runnable
 
 
 def same_as_alone(document):
@@ -24,10 +24,10 @@ def same_as_alone(document):
         for hsm in inquiry.hsms
         for family in client.families or (client.family,)
         for pair in explain_alone(
-            inquiry.snapshot, client, Question(hsm=hsm, ports=inquiry.ports, family=family, **cluster)
+            inquiry.snapshot, client, PathQuery(hsm=hsm, ports=inquiry.ports, family=family, **cluster)
         )
     )
-    assert pairs == with_runnable_fixes(inquiry.snapshot, alone, inquiry.region)
+    assert pairs == make_fixes_runnable(inquiry.snapshot, alone, inquiry.region)
     return pairs
 
 

@@ -15,7 +15,7 @@ from hsmctl.aws.session import Caller
 from hsmctl.base.errors import Conflict
 from hsmctl.posture.io.iam import AwsAccountAccess
 from hsmctl.posture.io.records import AwsAccountRecords
-from hsmctl.posture.rules.event_pattern import matched_by_filter, matched_by_rule
+from hsmctl.posture.rules.event_pattern import deletions_matched_by_filter, deletions_matched_by_rule
 from hsmctl.posture.rules.iam_access import Access, access
 
 TRUST = json.dumps({"Version": "2012-10-17", "Statement": []})
@@ -153,5 +153,5 @@ def test_an_event_rule_reaches_somebody_once_its_topic_has_a_subscriber(aws):
     ],
 )
 def test_patterns_match_the_deletions_of_cloudhsm_alone(pattern, matched):
-    match = matched_by_filter if isinstance(pattern, str) else matched_by_rule
+    match = deletions_matched_by_filter if isinstance(pattern, str) else deletions_matched_by_rule
     assert len(match(pattern, "111122223333", REGION)) == matched

@@ -6,7 +6,7 @@ import pytest
 from support.world import connected
 
 from hsmctl.base.errors import Denied
-from hsmctl.posture.io.batches import in_batches
+from hsmctl.posture.io.batches import read_in_batches
 
 
 def test_ten_objects_take_two_answers_in_turn() -> None:
@@ -16,7 +16,7 @@ def test_ten_objects_take_two_answers_in_turn() -> None:
         together.wait(10)
         return -number
 
-    assert in_batches(connected({}), range(10), read) == [-number for number in range(10)]
+    assert read_in_batches(connected({}), range(10), read) == [-number for number in range(10)]
 
 
 def test_after_an_error_no_further_batch_is_sent() -> None:
@@ -28,5 +28,5 @@ def test_after_an_error_no_further_batch_is_sent() -> None:
             raise Denied("logs:FilterLogEvents denied")
 
     with pytest.raises(Denied):
-        in_batches(connected({}), range(10), read)
+        read_in_batches(connected({}), range(10), read)
     assert sorted(asked) == [0, 1, 2, 3, 4]

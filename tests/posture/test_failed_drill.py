@@ -11,7 +11,7 @@ import pytest
 from support.command_run import hsmctl
 from support.world import CLUSTER, NOW, REGION, World
 
-from hsmctl.cluster.rules.past_drills import RECORD
+from hsmctl.cluster.rules.past_drills import DRILL_RECORD_KIND
 from hsmctl.status.rules.problem import StatusSeverity
 
 OLDER, OTHER_REGION = "backup-aaaaaaaaaaa", "eu-west-1"
@@ -33,7 +33,7 @@ def world() -> World:
 def fail_drill(world: World) -> None:
     newest = world.plane.backup_list[0]
     result = {"cluster_id": CLUSTER, "backup_id": newest.backup_id, "backup_at": newest.created, "at": NOW}
-    world.journal.append(RECORD, {"result": {**result, "verdict": "failed", "says": "1 key is missing"}})
+    world.journal.append(DRILL_RECORD_KIND, {"result": {**result, "verdict": "failed", "says": "1 key is missing"}})
 
 
 def observed(world: World, rule: str):

@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from hsmctl.posture.rules.iam_access import Access, access
-from hsmctl.posture.rules.iam_conditions import met
-from hsmctl.posture.rules.identity import Condition, Principal, statements_of
+from hsmctl.posture.rules.iam_conditions import is_condition_met
+from hsmctl.posture.rules.identity import IamCondition, Principal, statements_of
 
 REQUEST = {"name": "Ann", "number": "10", "ip": "203.0.113.7", "time": "2026-01-01T00:00:00Z", "lacking": None}
 
@@ -41,7 +41,7 @@ REQUEST = {"name": "Ann", "number": "10", "ip": "203.0.113.7", "time": "2026-01-
     ],
 )
 def test_a_condition_is_met_not_met_or_unknown(operator, key, values, found) -> None:
-    assert met(Condition(operator, key, tuple(values.split())), REQUEST, wanted=True) is found
+    assert is_condition_met(IamCondition(operator, key, tuple(values.split())), REQUEST, wanted=True) is found
 
 
 @pytest.mark.parametrize(

@@ -18,8 +18,8 @@ from hsmctl.aws.iam_policy import PolicyRole
 from hsmctl.base.evidence import Ok
 from hsmctl.posture.io.iam import AwsAccountAccess
 from hsmctl.posture.rules.facts import AccountFacts
-from hsmctl.posture.rules.iam_conditions import met
-from hsmctl.posture.rules.identity import Condition, statements_of
+from hsmctl.posture.rules.iam_conditions import is_condition_met
+from hsmctl.posture.rules.identity import IamCondition, statements_of
 from hsmctl.posture.rules.judge import judge_account
 
 OWN, OTHER = "111122223333", "444455556666"
@@ -292,8 +292,8 @@ def test_who_is_not_stopped_is_named(name) -> None:
     ],
 )
 def test_arns_are_compared_part_by_part(operator, pattern, matches) -> None:
-    condition = Condition(operator, "aws:PrincipalArn", (pattern,))
-    assert met(condition, {"aws:principalarn": f"{IAM}user/ann"}, wanted=True) is matches
+    condition = IamCondition(operator, "aws:PrincipalArn", (pattern,))
+    assert is_condition_met(condition, {"aws:principalarn": f"{IAM}user/ann"}, wanted=True) is matches
 
 
 @pytest.mark.parametrize("name", UNCLEAR)
@@ -357,4 +357,6 @@ def test_a_machine_keeps_its_rights_in_its_own_network(request_keys, allowed, tm
     own = statements_of({"Statement": printed("scaler --from vpc-0a1b2c3d --from 203.0.113.0/24", tmp_path)})
     keys = {"aws:sourceip": None, "aws:sourcevpc": None, "aws:viaawsservice": "false", **request_keys}
     (denial,) = (each for each in own if not each.allows)
-    assert {met(each, keys, wanted=True) for each in denial.conditions} == ({True, False} if allowed else {True})
+    assert {is_condition_met(each, keys, wanted=True) for each in denial.conditions} == (
+        {True, False} if allowed else {True}
+    )

@@ -9,7 +9,7 @@ from botocore.exceptions import ClientError
 from support.sample_cluster import NOW
 from support.world import REGION, World, three_hsms, with_clients
 
-from hsmctl.aws.errors import translated
+from hsmctl.aws.errors import aws_errors
 from hsmctl.base.evidence import Ok
 from hsmctl.posture.io.records import AwsAccountRecords
 from hsmctl.posture.posture import PostureChecks
@@ -46,7 +46,7 @@ def test_only_a_service_control_policy_excuses_a_region(code, cause, outcome) ->
     """IAM user guide, troubleshoot access denied error messages."""
 
     def backups():
-        with translated("cloudhsm:DescribeBackups"):
+        with aws_errors("cloudhsm:DescribeBackups"):
             refusing(code, f"{REFUSED}cloudhsm:DescribeBackups {cause}", 400)()
 
     world = World()

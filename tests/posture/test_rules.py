@@ -14,7 +14,7 @@ from support.world import ACCOUNT, CLUSTER, HSMS, NOW, REGION, seed_keys, three_
 from hsmctl.aws.cluster import Backup, BackupState, Certificates, ClusterState
 from hsmctl.base.errors import Conflict, Denied, OtherCa
 from hsmctl.base.evidence import Failed, Ok
-from hsmctl.base.findings import FindingLevel, Severity
+from hsmctl.base.findings import FindingLevel, RuleSeverity
 from hsmctl.base.waiver import Waiver
 from hsmctl.cluster.rules.audit_log import AuditEntry
 from hsmctl.cluster.rules.hsm_log import HsmLog
@@ -42,7 +42,7 @@ from hsmctl.posture.rules.judge import EVERY_RULE, PostureResult, declared_rules
 from hsmctl.posture.rules.observation import PostureOutcome
 from hsmctl.posture.rules.records import AuditLogGroup, EventWatch, Recipient, TrailBucket
 from hsmctl.posture.rules.snapshot import snapshot_of
-from hsmctl.posture.rules.snapshot_change import differences, not_compared
+from hsmctl.posture.rules.snapshot_change import describe_unread, differences
 from hsmctl.status.rules.problem import Problem, StatusSeverity, StatusTopic
 from hsmctl.status.rules.status import ClusterStatus
 from hsmctl.sync.rules.evidence.cluster_evidence import ClusterEvidence, EvidenceLevel
@@ -529,12 +529,12 @@ def test_a_waiver_counts_until_its_date_and_for_what_it_names(about: str, days: 
 
 
 def test_a_certificate_that_expires_soon_is_less_severe_than_an_expired_one() -> None:
-    def severity(of: StatusSeverity) -> Severity:
+    def severity(of: StatusSeverity) -> RuleSeverity:
         each = Problem(topic=StatusTopic.CERTIFICATE, severity=of, brief="x", says="x")
         return results({"status": status(each)})["CR-01"].severity
 
-    assert severity(StatusSeverity.CRITICAL) is Severity.HIGH
-    assert severity(StatusSeverity.WARNING) is Severity.MEDIUM
+    assert severity(StatusSeverity.CRITICAL) is RuleSeverity.HIGH
+    assert severity(StatusSeverity.WARNING) is RuleSeverity.MEDIUM
 
 
 def test_a_deleted_copy_is_no_copy():
@@ -554,7 +554,7 @@ def test_users_behind_a_silent_client_host_have_not_been_removed():
         snapshot_of(ACCOUNT_WELL, [each]) for each in (CLUSTER_WELL, replace(CLUSTER_WELL, policies=Ok(silent)))
     )
     assert differences(old, new) == ()
-    assert f"user of {CLUSTER}: app1 is down" in not_compared(old, new)
+    assert f"user of {CLUSTER}: app1 is down" in describe_unread(old, new)
 
 
 @pytest.mark.parametrize(("name", "outcome"), [("dave", PostureOutcome.WAIVED), ("orders", PostureOutcome.BROKEN)])

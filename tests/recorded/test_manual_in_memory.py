@@ -33,7 +33,7 @@ from support.state.team_world import TeamWorld
 from support.status.searched_logs import SearchedLogs
 from support.world import CLUSTER, HSMS, World, aes
 
-from hsmctl.aws.errors import translated
+from hsmctl.aws.errors import aws_errors
 from hsmctl.base.errors import Unreachable
 from hsmctl.cluster.rules.audit_log import LOGIN, TOMBSTONE
 from hsmctl.host.rules.reported import ReportedKey
@@ -172,7 +172,7 @@ def test_add_an_hsm_after_an_az_has_refused(reader):
 
     def refuse_third_zone(cluster_id, zone, address=None):
         if zone == "eu-central-1c":
-            with translated("cloudhsm:CreateHsm"):
+            with aws_errors("cloudhsm:CreateHsm"):
                 raise refusal("CloudHsmInvalidRequestException")
         return create_hsm(cluster_id, zone, address)
 

@@ -28,7 +28,7 @@ from support.world import World
 from hsmctl.integration.io.shell_host import ServiceHosts
 from hsmctl.state.io.history_file import SqliteHistory
 from hsmctl.state.recall import recall
-from hsmctl.state.rules.open_problems import unclosed
+from hsmctl.state.rules.open_problems import unclosed_problems
 from hsmctl.sync.rules.evidence.stored_findings import from_details, to_details
 
 MEMBER = f"HSMCTL_STATE_HOME=member HSMCTL_SHARED_STATE={lab_bucket.URL} "
@@ -138,7 +138,7 @@ def test_known_problems_are_read_whole_and_a_check_clears_them(stored: Player) -
     history = SqliteHistory(stored.folder / "problems" / "history.sqlite")
 
     def open_findings():
-        problems = unclosed(recall(history, cluster, datetime.now(UTC)).observations)
+        problems = unclosed_problems(recall(history, cluster, datetime.now(UTC)).observations)
         return [problem.finding for problem in problems if problem.finding.subject != ("check", "control")]
 
     problems = open_findings()

@@ -13,8 +13,8 @@ from support.world import CLUSTER, HSMS, NOW, World, lab_context, with_clients
 from hsmctl.base.errors import Denied
 from hsmctl.base.secret import Source, SourceKind
 from hsmctl.cluster.io.metrics import AwsMetrics
-from hsmctl.recovery.rules.capacity import LimitUse, measured
-from hsmctl.state.rules.observation import KeyCount, Observation, Scope, keys_of
+from hsmctl.recovery.rules.capacity import LimitUse, add_measurement
+from hsmctl.state.rules.observation import ListedKeyCount, Observation, Scope, keys_of
 from hsmctl.state.rules.past_check import PastCheck
 from hsmctl.status.rules.asymmetric_keys import count_asymmetric
 
@@ -36,7 +36,7 @@ def limits(world, **more):
     ],
 )
 def test_the_forecast_follows_steady_growth_and_no_spike(values, level, forecast):
-    use = measured(LimitUse(name="keys", limit=1_000), values[-1], dict(enumerate(values)))
+    use = add_measurement(LimitUse(name="keys", limit=1_000), values[-1], dict(enumerate(values)))
     assert (use.level, use.forecast) == (level, forecast)
 
 
@@ -89,7 +89,7 @@ def test_months_of_a_metric_are_asked_for_by_the_day():
 
 def listing(total, asymmetric, *users, at=NOW):
     scope = Scope(subjects=frozenset(map(keys_of, users)))
-    return Observation(at=at, scope=scope, key_count=KeyCount(total, asymmetric))
+    return Observation(at=at, scope=scope, key_count=ListedKeyCount(total, asymmetric))
 
 
 def large_world():

@@ -11,7 +11,7 @@ from hsmctl.aws.key_store import KeyStore
 from hsmctl.base.errors import Denied, Unreachable
 from hsmctl.base.evidence import Ok
 from hsmctl.base.settings import ContextKind
-from hsmctl.recovery.rules.client_loss import ClientFacts, ClientPlace, client_after
+from hsmctl.recovery.rules.client_loss import ClientFacts, ClientPlace, judge_client
 
 
 def levels(world, topic, *words):
@@ -101,5 +101,5 @@ def test_an_unhealthy_hsm_does_not_count_for_clients_and_key_stores():
     ],
 )
 def test_the_zone_and_the_paths_of_a_client_count(place, level):
-    cluster, client = three_hsms(), ClientFacts("app1", Ok(World().clients.look("app1")), Ok(place))
-    assert [each.level for each in client_after(client, cluster, ZONES[0], cluster.hsms[1:])] == [level]
+    cluster, client = three_hsms(), ClientFacts("app1", Ok(World().clients.inspect("app1")), Ok(place))
+    assert [each.level for each in judge_client(client, cluster, ZONES[0], cluster.hsms[1:])] == [level]

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 from hsmctl.screens.state.mark_rank import rank
-from hsmctl.screens.state.short_names import listed, state_word, zone_names
+from hsmctl.screens.state.short_names import join_first_names, state_word, zone_names
 from hsmctl.screens.widgets.glyph import AsciiFilter, role
 from hsmctl.screens.widgets.theme import default_theme
 from rich.cells import cell_len
@@ -63,7 +63,7 @@ async def test_resizing_while_things_are_found_out_breaks_nothing() -> None:
 
 
 def test_names_in_little_room() -> None:
-    assert listed(["a", "b", "c"], 2) == "a, b and 1 more"
+    assert join_first_names(["a", "b", "c"], 2) == "a, b and 1 more"
     assert state_word("create_in_progress") == "CREATE…"
     assert zone_names(["eu-central-1a", "eu-central-1b"]) == {"eu-central-1a": "a", "eu-central-1b": "b"}
     assert zone_names(["", "dc"]) == {"": "–", "dc": "dc"}

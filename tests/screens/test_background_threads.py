@@ -14,7 +14,7 @@ import pytest
 from hsmctl.screens.state.background_threads import THREADS, call, stream, wait_for
 
 from hsmctl.base.errors import Conflict, Unreachable
-from hsmctl.base.time_limit import TimeLimit, limited_by
+from hsmctl.base.time_limit import TimeLimit, apply_limit
 
 
 async def test_a_value_and_an_error_come_back() -> None:
@@ -25,7 +25,7 @@ async def test_a_value_and_an_error_come_back() -> None:
 
 async def test_an_answer_that_does_not_come_is_given_up() -> None:
     hang = Event()
-    with limited_by(TimeLimit(overall=0.02)), pytest.raises(Unreachable, match="no answer"):
+    with apply_limit(TimeLimit(overall=0.02)), pytest.raises(Unreachable, match="no answer"):
         await call(lambda: hang.wait(10))
     hang.set()
 
@@ -87,11 +87,11 @@ async def test_a_stream_nobody_listens_to_ends_after_its_item() -> None:
 def test_a_call_that_hangs_does_not_keep_the_process() -> None:
     program = """
 import asyncio, threading
-from hsmctl.base.time_limit import TimeLimit, limited_by
+from hsmctl.base.time_limit import TimeLimit, apply_limit
 from hsmctl.screens.state.background_threads import call
 async def main():
     try:
-        with limited_by(TimeLimit(overall=0.05)):
+        with apply_limit(TimeLimit(overall=0.05)):
             await call(lambda: threading.Event().wait(60))
     except Exception as error:
         print(error)

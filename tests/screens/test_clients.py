@@ -8,7 +8,7 @@ from threading import Event
 from hsmctl.screens.state.client_rows import (
     ClientRow,
     clients_verdict,
-    given_clusters,
+    clusters_assigned_to,
     path_problems,
     read_host,
     read_probes,
@@ -46,7 +46,7 @@ def with_restored_copy() -> World:
 
 def row_of(world: World, entry: ClientEntry, context=CONTEXT) -> ClientRow:
     connection = world.hsmctl(context).for_one_reading()
-    given = given_clusters(connection, connection.account.clusters(), entry.name)
+    given = clusters_assigned_to(connection, connection.account.clusters(), entry.name)
     return ClientRow(entry, given, Ok(read_host(connection, entry.name)))
 
 
@@ -116,7 +116,7 @@ def test_a_failed_test_counts_until_its_hsm_is_gone() -> None:
         why="",
     )
     gone = replace(blocked, address="127.16.9.9")
-    keep(world, blocked.stored(), gone.stored())
+    keep(world, blocked.to_observation(), gone.to_observation())
     probes = read_probes(world.hsmctl(CONTEXT), [three_hsms()])[CLUSTER]
     row = row_of(world, APP1)._replace(probes=probes)
     assert probes == [blocked]
@@ -138,10 +138,10 @@ def test_a_blocked_path_shows_in_the_row_of_a_client_that_cannot_be_checked() ->
 async def test_a_slow_host_delays_only_its_own_row_and_then_says_why_it_is_unknown() -> None:
     world = World()
     answered = Event()
-    look = world.clients.look
+    look = world.clients.inspect
     async with opened(world, CONTEXT, (120, 40)) as stage:
         world.clients.errors["app2"] = DOWN
-        world.clients.look = lambda host: (host == "app1" or answered.wait(30), look(host))[1]
+        world.clients.inspect = lambda host: (host == "app1" or answered.wait(30), look(host))[1]
         await stage.pilot.press("at")
         await stage.sees_line("app1", "passed and connected", "✓ 3/3")
         await stage.sees_line("app2", "checking", "no result")

@@ -90,7 +90,7 @@ async def test_what_cannot_be_undone_takes_the_reason_and_the_end_of_the_id(tmp_
         await stage.sees("Waived: because")
         await stage.pilot.press("enter")
         await stage.pilot.pause()
-    assert answers == [plan.waiving({"--allow-degraded": "because"})]
+    assert answers == [plan.with_waivers({"--allow-degraded": "because"})]
     assert [answer.unmet for answer in answers if answer] == [()]
 
 

@@ -282,7 +282,7 @@ async def _run(stage: Stage, noun: str, name: str, argument: str, seen: Seen) ->
     else:
         screen = await _arrive(stage, noun)
     command = next(each for each in screen.commands if each.name == name)
-    assert command.runs(screen), name
+    assert command.can_run_on(screen), name
     await screen.perform(command, argument)
     await stage.until(lambda: seen in stage.text if isinstance(seen, str) else seen(stage), f"{noun} {name}: {seen}")
 

@@ -13,7 +13,7 @@ from support.world import World
 
 from hsmctl.app.plans import playbook_of, with_guards, with_warnings
 from hsmctl.aws.errors import IamDenial
-from hsmctl.base.aws_profiles import described_profiles
+from hsmctl.base.aws_profiles import describe_profiles
 from hsmctl.base.settings import Flags
 from hsmctl.base.settings.loader import load
 from hsmctl.cli.output import Output
@@ -83,7 +83,7 @@ async def test_a_file_that_appears_meanwhile_stays_and_escape_goes_on_without_sa
 
 
 def test_a_profile_that_may_prompt_is_known_also_by_its_source(tmp_path: Path) -> None:
-    found = [(each.name, each.sign_in, each.prompts) for each in described_profiles(_environ(tmp_path))]
+    found = [(each.name, each.sign_in, each.prompts) for each in describe_profiles(_environ(tmp_path))]
     assert found == [
         ("default", "access key", True),
         ("prod [eu]", "SSO, 111122223333", False),

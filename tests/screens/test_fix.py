@@ -10,7 +10,7 @@ from support.suggested_commands import parsed
 from support.world import CLUSTER, HSMS
 
 from hsmctl.app import forms
-from hsmctl.base.command import joined
+from hsmctl.base.command import join_text
 from hsmctl.base.fix import Fix
 
 FORMS = {
@@ -58,7 +58,7 @@ async def test_every_fix_is_understood() -> None:
         await stage.press("enter")
         screen = stage.app.current_screen
         for text in (*FORMS, *OWN):
-            fix = fix_action(Fix.of_hint(joined(" or ", map(parsed, text.split(" or hsmctl ")))))
+            fix = fix_action(Fix.from_hint(join_text(" or ", map(parsed, text.split(" or hsmctl ")))))
             assert fix
             command, arguments = read_line(fix.line, screen.commands, screen)
             assert command, text

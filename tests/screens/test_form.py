@@ -18,7 +18,7 @@ from textual.events import Key
 from textual.widgets import Input
 
 from hsmctl.app import forms
-from hsmctl.app.form_fields import Field, FieldKind, Form, FormAnswer, command_line, words
+from hsmctl.app.form_fields import Field, FieldKind, Form, FormAnswer, command_arguments, command_line
 from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.base.secret import Prompt, PromptKind, Secret
 
@@ -40,10 +40,10 @@ def test_there_is_no_form_of_what_is_no_command() -> None:
 def test_values_are_never_taken_for_options() -> None:
     key, label = _field("key", required=True), _field("label", option="--label")
     form = Form(path=("key", "rename"), help="", fields=(key, label), changes=True, plans=True)
-    assert words(form, {"key": ["--all"], "label": ["-x"]}) == ("--label=-x", "--", "--all")
+    assert command_arguments(form, {"key": ["--all"], "label": ["-x"]}) == ("--label=-x", "--", "--all")
     assert command_line(form, {}, ("--lab",)) == "hsmctl --lab key rename KEY"
     with pytest.raises(UsageError, match="required"):
-        words(form, {"label": ["x"]})
+        command_arguments(form, {"label": ["x"]})
 
 
 async def test_the_button_says_what_the_form_does(tmp_path: Path) -> None:
@@ -66,7 +66,7 @@ def test_what_was_typed_for_a_command_that_refuses_is_asked_again() -> None:
 
     connection.ask = ask
     for _ in range(2):
-        connection.asked(Prompt(PromptKind.PASSPHRASE, "ca.key"), None)
+        connection.secret_for_change(Prompt(PromptKind.PASSPHRASE, "ca.key"), None)
         with pytest.raises(UsageError):
             forms.fill(connection, forms.form(("cluster", "init", "sign")), {"ca_key": ["a"], "ca_key_out": ["b"]})
     assert asked == ["passphrase of ca.key"] * 2

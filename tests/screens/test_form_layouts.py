@@ -11,20 +11,20 @@ from pathlib import Path
 
 import pytest
 from hsmctl.screens.forms.dependent_fields import ALTERNATIVES, NEEDS
-from hsmctl.screens.forms.job import Situation
+from hsmctl.screens.forms.job import FormSituation
 from hsmctl.screens.forms.picks import subnet_pick
 from hsmctl.screens.forms.registry import layout_for
 from support.world import CLUSTER, ZONES, World, lab_context, three_hsms
 
 from hsmctl.app import forms
-from hsmctl.app.form_fields import FieldKind, FieldValues, Form, command_line, settled
+from hsmctl.app.form_fields import FieldKind, FieldValues, Form, command_line, prepare_initial_form
 from hsmctl.app.root import MODULES
 from hsmctl.aws.cluster import Backup, BackupState, ClusterState
 from hsmctl.base.errors import UsageError
 from hsmctl.base.settings import Context, ContextKind
 from hsmctl.base.settings.entries import ClientEntry, ClusterEntry
 from hsmctl.cli.verb import Noun, Verb
-from hsmctl.cluster.io.subnets import _subnet
+from hsmctl.cluster.io.subnets import _parse_subnet
 from hsmctl.host.rules.user import HsmUser
 
 ORDINARY = replace(lab_context(), kind=ContextKind.AWS, name="prod", subnets={"eu-central-1a": "subnet-a"})
@@ -32,20 +32,20 @@ READY = Backup(backup_id="backup-ready", state=BackupState.READY, cluster_id=CLU
 DELETED = Backup(backup_id="backup-deleted", state=BackupState.PENDING_DELETION, cluster_id=CLUSTER)
 
 
-def _situation(command: str, context: Context | None = None, **facts: object) -> Situation:
+def _situation(command: str, context: Context | None = None, **facts: object) -> FormSituation:
     world = World()
     world.plane.backups = lambda *_: (READY, DELETED)
     cluster = replace(three_hsms(), hsms=three_hsms().hsms[:2], tags={"Name": "orders"})
     form = forms.form(command.split())
     filled = {"cluster": (CLUSTER,)} if form.field("cluster") else {}
     known = {"cluster": cluster, "clusters": (cluster,), "filled": filled, **facts}
-    return Situation(form=form, connection=world.hsmctl(context), **known)
+    return FormSituation(form=form, connection=world.hsmctl(context), **known)
 
 
-def _filled_in(situation: Situation, **typed: str) -> tuple[Form, str]:
+def _filled_in(situation: FormSituation, **typed: str) -> tuple[Form, str]:
     """The form after typing, and its command line."""
     given: FieldValues = {**situation.filled, **situation.typed, **{name: (text,) for name, text in typed.items()}}
-    form = settled(layout_for(situation), given)
+    form = prepare_initial_form(layout_for(situation), given)
     values = {**{field.name: (field.preset,) for field in form.shown}, **given}
     form.check(values)
     return form, command_line(situation.form, form.arguments(values)).removeprefix("hsmctl ")
@@ -103,8 +103,8 @@ def test_a_new_cluster_says_where_its_password_goes_and_costs_no_further_hsms() 
 def test_subnets_are_offered_with_their_name_and_cidr() -> None:
     row = {"SubnetId": "subnet-a", "VpcId": "vpc-a", "AvailabilityZone": "eu-central-1a", "CidrBlock": "10.0.1.0/24"}
     named = {**row, "Tags": [{"Key": "Name", "Value": "hsm-a"}]}
-    assert subnet_pick(_subnet(named)).meaning == "eu-central-1a · hsm-a · 10.0.1.0/24 · vpc-a"
-    assert subnet_pick(_subnet(row)).meaning == "eu-central-1a · 10.0.1.0/24 · vpc-a"
+    assert subnet_pick(_parse_subnet(named)).meaning == "eu-central-1a · hsm-a · 10.0.1.0/24 · vpc-a"
+    assert subnet_pick(_parse_subnet(row)).meaning == "eu-central-1a · 10.0.1.0/24 · vpc-a"
 
 
 def test_a_new_cluster_passes_on_only_the_fields_of_the_chosen_ca() -> None:

@@ -18,13 +18,13 @@ from textual.events import Paste
 from hsmctl.app import forms
 from hsmctl.base.errors import Unreachable
 from hsmctl.base.marks import Mark
-from hsmctl.base.progress import tallied
+from hsmctl.base.progress import track_listing
 from hsmctl.base.secret import Source, SourceKind
 from hsmctl.base.settings import Context
 from hsmctl.base.settings.entries import TokenEntry
 from hsmctl.base.time_limit import timed_out
 from hsmctl.host.rules.reported import ReportedKey
-from hsmctl.sync.rules.evidence.cluster_evidence import ClusterEvidence, KeyAge
+from hsmctl.sync.rules.evidence.cluster_evidence import ClusterEvidence, KeyPast
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
 from hsmctl.sync.rules.key_listing import ClusterKeyListing
 from hsmctl.sync.rules.verdict import SyncVerdict
@@ -67,7 +67,7 @@ def list_in_two_pages(world: World, second_page: Callable[[], object]) -> None:
             inventory = super().inventory()
             if not skip_unreadable:  # else it is the sync check's listing
                 clock = FakeClock()
-                with tallied("object", clock) as tally:
+                with track_listing("object", clock) as tally:
                     clock.sleep(40)
                     tally.add(inventory.keys[:2], 5)
                     second_page()
@@ -242,7 +242,7 @@ def test_only_a_key_that_is_known_to_be_overdue_has_failed(coverage, listed_befo
         reference="0x1", label="kek", object_class="secret-key", coverage=coverage, attributes={"id": b"kek".hex()}
     )
     keys = () if listed_before == "no key" else (reported,)
-    ages = {"0x1": KeyAge(made_at=NOW)} if listed_before == "a new key" else {}
+    ages = {"0x1": KeyPast(made_at=NOW)} if listed_before == "a new key" else {}
     evidence = ClusterEvidence(cluster_id=CLUSTER, active=tuple(HSMS), at=NOW, connected=3, keys=keys, ages=ages)
     report = CoverageReport(evidence=evidence, findings=(), verdict=SyncVerdict.UNKNOWN, scope="", full_scope=False)
     check = SyncCheck(coverage=report, at=NOW) if listed_before else SyncCheck()

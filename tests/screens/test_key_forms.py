@@ -7,10 +7,10 @@ from dataclasses import replace
 import pytest
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.serialization import BestAvailableEncryption, pkcs12
-from hsmctl.screens.forms.job import Situation
+from hsmctl.screens.forms.job import FormSituation
 from hsmctl.screens.forms.registry import layout_for
 from hsmctl.screens.state.key_actions import why_unfit_for
-from hsmctl.screens.state.key_rows import NOT_COMPARED, KeyRow
+from hsmctl.screens.state.key_rows import NOT_COMPARED, KeyGroupRow
 from hsmctl.screens.state.window_wording import WindowWording
 from hsmctl.screens.widgets.plan_text import check_lines
 from support.command_run import hsmctl
@@ -19,7 +19,7 @@ from support.world import HSMS, World, aes, aws_context, three_hsms
 
 from hsmctl.app import forms
 from hsmctl.app.form_choices import choice_words
-from hsmctl.app.form_fields import command_line, settled
+from hsmctl.app.form_fields import command_line, prepare_initial_form
 from hsmctl.base.errors import UsageError
 from hsmctl.base.marks import Mark
 from hsmctl.base.secret import Source, SourceKind
@@ -52,15 +52,15 @@ def _filled_in(
     **entered,
 ):
     key = Key(identity=Identity(object_class, b"1", b"web-09"), key_type=key_type, curve=curve)
-    rows = [KeyRow(KeyGroup(key, public), Mark.REPORTED, "", NOT_COMPARED, (), (None,))]
+    rows = [KeyGroupRow(KeyGroup(key, public), Mark.REPORTED, "", NOT_COMPARED, (), (None,))]
     command = forms.form(["key", verb])
     filled = {name: ("web-09",) for name in ("key", "keys") if command.field(name)}
     connection = World().hsmctl()
-    situation = Situation(
+    situation = FormSituation(
         form=command, connection=connection, cluster=cluster, filled=filled, selected=rows, rows=[*rows, *others]
     )
     given = {**filled, **{name: (text,) for name, text in entered.items()}}
-    form = settled(layout_for(situation), given)
+    form = prepare_initial_form(layout_for(situation), given)
     values = {**{field.name: (field.preset,) for field in form.shown}, **given}
     form.check(values)
     return form, command_line(command, form.arguments(values)).removeprefix(f"hsmctl key {verb} ")
@@ -90,8 +90,8 @@ def test_generate_offers_the_types_that_the_token_lists(monkeypatch, mechanisms,
     world.tokens.held["dev"] = []
     token = TokenEntry(name="dev", module="/p")
     connection = world.hsmctl(Context(name="soft", tokens=(token,), user="u", password=Source(SourceKind.PROMPT)))
-    situation = Situation(form=forms.form(["key", "generate"]), connection=connection, filled={"replica": ("dev",)})
-    assert set(settled(layout_for(situation), {})["kind"].choices) == kinds
+    situation = FormSituation(form=forms.form(["key", "generate"]), connection=connection, filled={"replica": ("dev",)})
+    assert set(prepare_initial_form(layout_for(situation), {})["kind"].choices) == kinds
 
 
 def test_a_change_gets_the_uris_of_its_keys_and_shows_their_labels():
@@ -99,14 +99,14 @@ def test_a_change_gets_the_uris_of_its_keys_and_shows_their_labels():
         key, *halves = (
             Key(identity=Identity(kind, key_id, label), key_type="EC") for kind in (ObjectClass.PRIVATE, *public)
         )
-        return KeyRow(KeyGroup(key, tuple(halves)), Mark.REPORTED, "", NOT_COMPARED, (), (None,))
+        return KeyGroupRow(KeyGroup(key, tuple(halves)), Mark.REPORTED, "", NOT_COMPARED, (), (None,))
 
     rows = [row(b"1", b"tls", ObjectClass.PUBLIC), row(b"2", b"twin"), row(b"3", b"twin")]
     uris = [uri_of(half.identity) for chosen in rows[:2] for half in chosen.halves]
     command = forms.form(["key", "delete"])
     filled = {"keys": uris}
-    situation = Situation(form=command, connection=World().hsmctl(), filled=filled, selected=rows[:2], rows=rows)
-    form = settled(layout_for(situation), filled)
+    situation = FormSituation(form=command, connection=World().hsmctl(), filled=filled, selected=rows[:2], rows=rows)
+    form = prepare_initial_form(layout_for(situation), filled)
     assert form.shown_as == {"keys": ["tls", "pkcs11:object=tls;type=public", uris[2]]}
     assert list(form.arguments(filled)["keys"]) == uris
 
@@ -179,7 +179,7 @@ def test_only_a_key_whose_uses_are_all_reported_off_is_called_disabled(object_cl
         attributes=frozenset(public_uses),
         unknown=frozenset({"sign", "derive", "encrypt", "wrap"}),
     )
-    assert KeyRow(KeyGroup(key, (public,)), Mark.REPORTED, "", NOT_COMPARED, (), (None, None)).usage == usage
+    assert KeyGroupRow(KeyGroup(key, (public,)), Mark.REPORTED, "", NOT_COMPARED, (), (None, None)).usage == usage
 
 
 def test_delete_counts_what_goes():
@@ -208,7 +208,7 @@ def test_export_names_the_file_after_the_key_and_the_format():
 
 def _secret_row(label, attributes):
     key = replace(aes(label), attributes=frozenset(attributes.split()))
-    return KeyRow(KeyGroup(key), Mark.REPORTED, "", NOT_COMPARED, (), (None,))
+    return KeyGroupRow(KeyGroup(key), Mark.REPORTED, "", NOT_COMPARED, (), (None,))
 
 
 def test_sign_suggests_the_hash_of_the_curve():
@@ -288,7 +288,7 @@ def test_actions_fit_a_secret_key(attributes, fitting):
 )
 def test_a_message_names_the_field_in_the_place_of_an_option_or_a_setting(command, hint, shown):
     connection = World().hsmctl(replace(aws_context(), subnets=("subnet-1",)))
-    form = settled(layout_for(Situation(form=forms.form(command.split()), connection=connection)), {})
+    form = prepare_initial_form(layout_for(FormSituation(form=forms.form(command.split()), connection=connection)), {})
     assert WindowWording(fields=form.fields).error_text(UsageError("refused", "", hint)) == f"refused · {shown}"
 
 

@@ -82,7 +82,7 @@ async def trigger_check(stage, key):
     if key:
         await stage.press(key)
     else:
-        stage.app.refresh_unasked()
+        stage.app.refresh_automatically()
     await stage.settle()
 
 
@@ -208,7 +208,7 @@ async def test_metrics_are_read_less_often_without_the_focus(tmp_path):
         await stage.settle()
         world.estate.sick.add(SICK)
         world.clock.sleep(4 * AWS_EVERY)
-        stage.app.refresh_unasked()
+        stage.app.refresh_automatically()
         await stage.settle()
         assert f"✓ {SICK}" in stage.text, stage.text
         stage.app.post_message(AppFocus())
@@ -302,7 +302,7 @@ async def test_when_a_check_is_repeated_unasked(obstacle):
         await session.check_everything(cluster)
     session.has_focus = obstacle != "no focus"
     world.clock.sleep(60 if obstacle == "too soon" else 4 * AWS_EVERY)
-    assert session.due_unasked(None) == ([] if obstacle else [cluster])
+    assert session.clusters_due_for_full_check(None) == ([] if obstacle else [cluster])
 
 
 TYPED = Source(SourceKind.PROMPT)
@@ -324,7 +324,7 @@ NEEDS_A_KEY = {
 async def test_these_settings_allow_no_first_check_without_a_key(settings, tmp_path):
     world = world_with_key()
     session = await read_session(world, replace(ordinary(world, tmp_path), **settings))
-    assert session.due_unasked(session.fleet.cluster(CLUSTER)) == []
+    assert session.clusters_due_for_full_check(session.fleet.cluster(CLUSTER)) == []
 
 
 async def test_only_the_shown_cluster_gets_a_first_check_and_a_refused_password_is_tried_once(tmp_path):
@@ -332,11 +332,11 @@ async def test_only_the_shown_cluster_gets_a_first_check_and_a_refused_password_
     FAULTS["user-password"](world)
     session = await read_session(world, ordinary(world, tmp_path))
     cluster = session.fleet.cluster(CLUSTER)
-    assert session.due_unasked(None) == []
-    assert session.due_unasked(cluster) == [cluster]
+    assert session.clusters_due_for_full_check(None) == []
+    assert session.clusters_due_for_full_check(cluster) == [cluster]
     await session.check_everything(cluster)
     world.clock.sleep(3600)
-    assert session.due_unasked(cluster) == []
+    assert session.clusters_due_for_full_check(cluster) == []
     assert world.consoles.cluster.attempts == [USER]
 
 
@@ -346,7 +346,7 @@ async def test_a_first_check_is_not_begun_twice_or_during_a_change(tmp_path):
     cluster = session.fleet.cluster(CLUSTER)
     new_cluster = RunningChange(plan=session.connection.plan("cluster up", "", None, ()), began=world.clock.now())
     session.fleet = session.fleet._replace(runs=(new_cluster,))
-    assert session.due_unasked(cluster) == []
+    assert session.clusters_due_for_full_check(cluster) == []
     session.fleet = session.fleet._replace(runs=())
     await session.check_everything(cluster)
-    assert session.due_unasked(cluster) == []
+    assert session.clusters_due_for_full_check(cluster) == []

@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 from hsmctl.screens.frame.registry import commands_by_screen
 from hsmctl.screens.state.command import Offer, UiCommand
-from hsmctl.screens.state.menu_search import begins_an_entry, matching
+from hsmctl.screens.state.menu_search import begins_an_entry, matching_offers
 from support.screens.stage import opened
 from support.world import CLUSTER, World
 
@@ -33,7 +33,7 @@ OFFERS = (
     ],
 )
 def test_the_entry_of_a_key_comes_first_and_then_the_best_name_that_can_run(typed, names):
-    assert [offer.command.name for offer in matching(OFFERS, typed)] == names
+    assert [offer.command.name for offer in matching_offers(OFFERS, typed)] == names
 
 
 def test_only_a_small_letter_that_begins_a_name_is_no_shortcut():

@@ -14,7 +14,7 @@ from hsmctl.screens.state.command_list import ADD
 from hsmctl.screens.state.problem_screens import screen_of
 from hsmctl.screens.widgets.detail import fact_lines
 from hsmctl.screens.widgets.password_window import password_asker
-from hsmctl.screens.widgets.plot import bar_line, over_time
+from hsmctl.screens.widgets.plot import bar_line, values_by_column
 from support.screens.stage import NEVER, opened, staged
 from support.status.timeline_world import logged
 from support.world import CLUSTER, HSMS, NOW, World, aes
@@ -106,7 +106,7 @@ async def test_a_slip_in_a_new_password_is_corrected_in_its_window():
     async with opened() as stage:
         ask = password_asker(stage.app)
         connection = SimpleNamespace(asked=lambda prompt, _: ask(prompt))
-        answer = start(lambda: Passwords.typed(SimpleNamespace(connection=connection), "bob", None))
+        answer = start(lambda: Passwords.prompt_for_new(SimpleNamespace(connection=connection), "bob", None))
         await stage.sees("New password of bob")
         burst(stage, "abc\r")
         await stage.sees("8 to 32")
@@ -133,7 +133,7 @@ def test_other_arguments_are_refused_and_not_ignored(text):
 
 def test_a_plot_keeps_peaks_and_shows_no_missing_value_as_zero():
     samples = [Sample(NOW + timedelta(minutes=minute), value) for minute, value in ((0, 9), (1, 2), (5, 0))]
-    line = bar_line(over_time(samples, NOW, NOW + timedelta(minutes=6), 3))
+    line = bar_line(values_by_column(samples, NOW, NOW + timedelta(minutes=6), 3))
     assert "".join(text for text, _ in line) == "█·▁"
 
 

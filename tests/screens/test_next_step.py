@@ -65,7 +65,7 @@ async def test_a_change_asks_for_approval_and_mfa_and_shows_who_has_signed(tmp_p
 
     def sign_as(name):
         path = str(tmp_path / "user-create-1.json")
-        FileBundles().write(path, FileBundles().read(path).signed(name, "admin", b"1"))
+        FileBundles().write(path, FileBundles().read(path).with_signature(name, "admin", b"1"))
         world.clock.turns.release()
 
     async with staged(world.hsmctl(world.context, folder=tmp_path), start_on="overview", every=NEVER) as stage:

@@ -67,7 +67,7 @@ async def test_what_was_typed_for_one_change_is_not_used_for_the_next(tmp_path: 
     async with staged(connection) as stage:
         await _armed_at_cluster(stage)
         for hsms in (4, 5):
-            connection.asked(Prompt(PromptKind.NEW_PASSWORD, "ann"), None)
+            connection.secret_for_change(Prompt(PromptKind.NEW_PASSWORD, "ann"), None)
             await stage.enter("add")
             await stage.sees("What happens")
             await stage.press("right", "enter")
@@ -91,7 +91,7 @@ async def test_cancel_and_escape_change_nothing(tmp_path: Path) -> None:
 
 async def test_what_goes_on_again_begins_where_it_stood(tmp_path: Path) -> None:
     connection = World().hsmctl(folder=tmp_path)
-    plan = connection.use(Hsms).plan_add(connection.account.only(None), ["eu-central-1a"], {})
+    plan = connection.use(Hsms).plan_add(connection.account.cluster_or_only(None), ["eu-central-1a"], {})
     events = connection.operations.apply(plan, playbook_of(connection, "cluster"))
     next(each for each in events if isinstance(each, StepDone))
     events.close()  # type: ignore[attr-defined]
@@ -148,8 +148,8 @@ async def test_keys_pressed_while_a_plan_is_made_reach_its_window(tmp_path: Path
     world, go = World(), Event()
     async with staged(world.hsmctl(folder=tmp_path), (100, 34)) as stage:
         await _armed_at_cluster(stage)
-        read = world.trail.of_service
-        world.trail.of_service = lambda *args: (go.wait(10), read(*args))[1]  # type: ignore[method-assign]
+        read = world.trail.cloudhsm_changes
+        world.trail.cloudhsm_changes = lambda *args: (go.wait(10), read(*args))[1]  # type: ignore[method-assign]
         await stage.enter("remove")
         await stage.sees("Checking what the change needs")
         await stage.pilot.press(*HSMS[0][-6:], "enter")
@@ -275,4 +275,4 @@ def test_the_current_step_shows_its_time_against_the_usual_one() -> None:
 def test_the_time_of_a_step_runs_while_its_safety_checks_wait() -> None:
     began = World().clock.now()
     run = with_event(RunningChange(plan=_plan(), began=began, number=1), StepDone(1, {}), began)
-    assert run.spent(2, began + timedelta(minutes=2)) == timedelta(minutes=2)
+    assert run.time_spent(2, began + timedelta(minutes=2)) == timedelta(minutes=2)

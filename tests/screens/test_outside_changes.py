@@ -16,6 +16,6 @@ async def test_a_failed_probe_of_a_shell_is_shown_at_the_next_refresh():
     )
     async with opened(world) as stage:
         await stage.sees("no problems")
-        keep(world, probe.stored())
+        keep(world, probe.to_observation())
         stage.app.look()
         await stage.sees("connection test from app1")

@@ -15,7 +15,7 @@ async def test_picking_with_the_keyboard(tmp_path: Path) -> None:
     (tmp_path / "certs" / "ca.pem").touch()
     fields = (
         Field(name="host", label="Host", required=True, picks=(Pick("app1"), Pick("db1", meaning="10.0.0.7"))),
-        Field(name="role", label="Role").choosing((Pick("a", meaning="first"), Pick("b", meaning="second"))),
+        Field(name="role", label="Role").as_choice((Pick("a", meaning="first"), Pick("b", meaning="second"))),
         Field(name="file", label="File", kind=FieldKind.FILE),
         Field(name="out", label="Out", kind=FieldKind.FILE, written=True, suggested=f"{tmp_path}/new.csr"),
         Field(name="subnets", label="Subnets", several=True, picks=(Pick("a"), Pick("b"), Pick("c"))),

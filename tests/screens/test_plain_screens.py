@@ -5,13 +5,13 @@ from dataclasses import replace
 from threading import Event
 from types import SimpleNamespace
 
-from hsmctl.screens.forms.job import Situation
+from hsmctl.screens.forms.job import FormSituation
 from hsmctl.screens.forms.picks import with_picks
 from hsmctl.screens.frame.problem_panel import whole_clauses
 from hsmctl.screens.frame.registry import commands_by_screen
-from hsmctl.screens.state.action_groups import OF_THE_ROW
+from hsmctl.screens.state.action_groups import ROW_COMMANDS_BY_SCREEN
 from hsmctl.screens.state.command import ArgumentKind
-from hsmctl.screens.state.running_change import of_journal
+from hsmctl.screens.state.running_change import change_from_journal
 from support.screens.operation_world import with_operation
 from support.screens.stage import NEVER, PATIENCE, opened, staged
 from support.world import CLUSTER, HSMS, NOW, ZONES, World, aws_context, three_hsms
@@ -45,11 +45,11 @@ async def test_actions_begin_with_what_fits_the_selection():
 
 def test_the_commands_of_rows_exist():
     declared = {(screen, command.name) for screen, command in commands_by_screen()}
-    assert {(screen, name) for screen, names in OF_THE_ROW.items() for name in names.split()} <= declared
+    assert {(screen, name) for screen, names in ROW_COMMANDS_BY_SCREEN.items() for name in names.split()} <= declared
 
 
 def test_a_picker_of_hsms_shows_their_zones():
-    situation = Situation(
+    situation = FormSituation(
         form=forms.form(("hsm", "replace")),
         connection=World().hsmctl(),
         clusters=[three_hsms()],
@@ -68,7 +68,7 @@ async def test_an_operation_that_was_resumed_is_no_longer_called_interrupted(tmp
     async with staged(connection) as stage:
         await stage.sees("interrupted")
         session = stage.app.session
-        run = replace(of_journal(connection.operations.current()[0], NOW), step_began=NOW)
+        run = replace(change_from_journal(connection.operations.current()[0], NOW), step_began=NOW)
         session._set_fleet(session.fleet._replace(runs=(run,)))
         await stage.misses("interrupted")
 
@@ -114,6 +114,6 @@ async def test_an_operation_that_another_process_resumes_is_not_called_interrupt
     async with staged(connection, (120, 40), every=NEVER) as stage:
         await stage.sees("interrupted")
         locks.holder = lambda _: os.getpid() + 1
-        stage.app.refresh_unasked()
+        stage.app.refresh_automatically()
         await stage.misses("interrupted")
         await assert_running_in_every_view(stage)

@@ -15,7 +15,7 @@ from support.screens.stage import opened, staged
 from support.world import ACCOUNT, CLUSTER, HSMS, NOW, REGION, World
 from textual.widgets import Input
 
-from hsmctl.app.plan_secrets import Question, Refusal
+from hsmctl.app.plan_secrets import RefusedAnswer, SecretQuestion
 from hsmctl.base.errors import PinRefused
 from hsmctl.base.secret import Prompt, PromptKind, Secret
 from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step
@@ -24,8 +24,8 @@ from hsmctl.sync.holds import ClusterHolds
 
 CREATE = Step(action=ClusterAction.CREATE_HSM, says="create an HSM")
 WAIT = Step(action=ClusterAction.WAIT_HSM, says="wait", effect=Effect.WAIT)
-ADMIN = Question(prompt=Prompt(PromptKind.PASSWORD, "admin"))
-NEW = Question(prompt=Prompt(PromptKind.NEW_PASSWORD, "bob"), is_new=True)
+ADMIN = SecretQuestion(prompt=Prompt(PromptKind.PASSWORD, "admin"))
+NEW = SecretQuestion(prompt=Prompt(PromptKind.NEW_PASSWORD, "bob"), is_new=True)
 
 
 def _delete(hsm: str) -> Step:
@@ -80,7 +80,7 @@ async def test_the_box_and_a_wrong_password_cost_nothing_else_that_was_typed() -
     async def accept(answers):
         tried.append(answers)
         if answers[ADMIN] != Secret("right"):
-            return Refusal(question=ADMIN, error=PinRefused("admin", "wrong"))
+            return RefusedAnswer(question=ADMIN, error=PinRefused("admin", "wrong"))
         return None
 
     window = ConfirmWindow(
@@ -104,7 +104,7 @@ async def test_the_box_and_a_wrong_password_cost_nothing_else_that_was_typed() -
         await stage.pilot.press("enter")
         await stage.until(lambda: results, "the answer")
     assert len(tried) == 2
-    assert results == [without_clients.waiving({"--allow-degraded": "why"})]
+    assert results == [without_clients.with_waivers({"--allow-degraded": "why"})]
 
 
 async def test_the_fix_of_a_failed_check_has_its_own_plan_and_leads_back(tmp_path: Path) -> None:

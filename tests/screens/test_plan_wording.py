@@ -31,9 +31,9 @@ WORDING = PlanWording(CLUSTER, "orders")
     ],
 )
 def test_a_cluster_has_its_name_except_in_commands_and_paths(text, shown):
-    assert WORDING.named(text.replace("ID", CLUSTER)) == shown.replace("ID", CLUSTER)
+    assert WORDING.with_cluster_name(text.replace("ID", CLUSTER)) == shown.replace("ID", CLUSTER)
     check = Command("sync check", cluster=CLUSTER)
-    assert WORDING.named(f"hold {CLUSTER}, then run: " + check) == f"hold orders, then run: {check}"
+    assert WORDING.with_cluster_name(f"hold {CLUSTER}, then run: " + check) == f"hold orders, then run: {check}"
 
 
 @pytest.mark.parametrize(

@@ -24,7 +24,7 @@ from hsmctl.status.rules.own_check import with_cluster
 from hsmctl.status.rules.problem import StatusSeverity
 from hsmctl.status.rules.status import cluster_status
 from hsmctl.status.status import StatusChecks, StatusOptions
-from hsmctl.sync.check_sources import plain_levels
+from hsmctl.sync.check_sources import default_levels
 from hsmctl.sync.checks import SyncChecks
 
 APP1 = ClientEntry(name="app1", host="app1.internal")
@@ -71,7 +71,7 @@ async def test_a_client_whose_test_failed_at_an_unhealthy_hsm_has_no_tick():
     probe = PastProbe(
         client="app1", hsm_id=hsm.hsm_id, address=hsm.address, at=NOW, verdict=NetVerdict.BLOCKED, answer="", why="lost"
     )
-    store(world.history, cluster.cluster_id, [probe.stored()])
+    store(world.history, cluster.cluster_id, [probe.to_observation()])
     async with staged(connection, SIZE, every=NEVER) as stage:
         await stage.press("v")
         await stage.sees("unhealthy", "× Network")
@@ -129,7 +129,7 @@ async def test_a_check_that_passes_elsewhere_while_the_ui_is_open_counts():
         await stage.press("v")
         await stage.sees("NOT CHECKED")
         world.clock.sleep(1)
-        world.hsmctl(PROD).use(SyncChecks).check_cluster(three_hsms(), plain_levels(PROD), None, None)
+        world.hsmctl(PROD).use(SyncChecks).check_cluster(three_hsms(), default_levels(PROD), None, None)
         stage.app.look()
         await stage.sees("✓ HEALTHY", "✓ Key sync", "? hosts not checked")
         await stage.press("s")
@@ -141,7 +141,7 @@ async def test_a_check_that_passes_elsewhere_while_the_ui_is_open_counts():
 def test_facts_from_before_a_replacement_make_no_problem_of_either_hsm():
     world = World()
     world.estate.keys = {HSMS[0]: [5.0] * 20, HSMS[1]: [5.0] * 20, HSMS[2]: [4.0] * 20}
-    (status,) = world.hsmctl(PROD).use(StatusChecks).look(StatusOptions())
+    (status,) = world.hsmctl(PROD).use(StatusChecks).read_statuses(StatusOptions())
     assert status.severity is StatusSeverity.CRITICAL
     *others, faulty = status.cluster.hsms
     replaced = replace(status.cluster, hsms=(*others, replace(faulty, hsm_id="hsm-new00000001")))

@@ -7,11 +7,11 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
-from hsmctl.screens.frame.custom_keys import checked_keys
+from hsmctl.screens.frame.custom_keys import validate_keys
 from hsmctl.screens.frame.session_app import AWS_EVERY, LAB_EVERY
 from hsmctl.screens.state.preferences import SLOWEST, Preferences, PreferencesFile
 from hsmctl.screens.widgets.prompt import CommandLine
-from hsmctl.screens.widgets.theme import checked_theme as checked_theme
+from hsmctl.screens.widgets.theme import validate_theme as checked_theme
 from support.screens.contexts import configured
 from support.screens.stage import Stage, opened, staged
 from support.world import World, three_hsms
@@ -132,19 +132,19 @@ async def test_keys_of_the_operator_replace_ours_and_the_line_of_keys_says_so() 
 
 def test_a_key_for_no_command_and_a_theme_there_is_not_are_refused() -> None:
     with pytest.raises(UsageError, match="unknown command"):
-        checked_keys({"refesh": "f5"})
+        validate_keys({"refesh": "f5"})
     with pytest.raises(UsageError, match="S S !! is not a key"):
-        checked_keys({"sync": "S S !!"})
+        validate_keys({"sync": "S S !!"})
     with pytest.raises(UsageError, match="empty text is not a key"):
-        checked_keys({"quit": ""})
+        validate_keys({"quit": ""})
     with pytest.raises(UsageError, match="cannot have a key"):
-        checked_keys({"rename": "ctrl+g"})
+        validate_keys({"rename": "ctrl+g"})
     with pytest.raises(UsageError, match="theme mauve: it does not exist"):
         checked_theme("mauve")
 
 
 async def test_a_screen_has_keys_of_the_operator_for_its_own_commands_too() -> None:
-    keys = checked_keys({"mark": "M,f9"})
+    keys = validate_keys({"mark": "M,f9"})
     async with staged(World().hsmctl(), keymap=keys) as stage:
         await stage.press("K")
         await stage.press("M")

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 import pytest
-from hsmctl.screens.state.context_completion import completed, is_incomplete
+from hsmctl.screens.state.context_completion import complete_context, is_incomplete
 from hsmctl.screens.state.hints import error_text
 from hsmctl.screens.widgets.allow_window import AllowWindow
 from hsmctl.screens.widgets.password_window import password_asker
@@ -84,7 +84,7 @@ async def test_new_cluster_completes_a_copy_of_a_read_only_context_and_goes_on(t
 def test_what_is_saved_is_what_is_used_and_the_rest_of_the_file_stays(tmp_path, read_only):
     rest = f'read_only = {read_only}\r\nprotect = true\r\n[context.prod.subnets]\r\n{REGION}a = "subnet-0a1b2c3d"\r\n'
     path = saved(tmp_path, f"[context.prod] # mine\r\n{rest}")
-    context = completed(read(path)["prod"], TYPED, path)
+    context = complete_context(read(path)["prod"], TYPED, path)
     assert read(path)[context.name] == context
     assert (is_incomplete(context), context.protect, context.clients[0].user) == (False, True, "ec2-user")
     old_lines = rest.splitlines(keepends=True)
@@ -95,9 +95,9 @@ def test_what_is_saved_is_what_is_used_and_the_rest_of_the_file_stays(tmp_path, 
 
 def test_without_a_file_one_is_made_only_if_that_is_wanted(tmp_path):
     path = tmp_path / "new/config.toml"
-    context = completed(Context(profile="p", region=REGION), {**TYPED, "save": ("only until I quit",)}, path)
+    context = complete_context(Context(profile="p", region=REGION), {**TYPED, "save": ("only until I quit",)}, path)
     assert not path.exists()
-    assert completed(Context(profile="p", region=REGION), TYPED, path) == context == read(path)["prod-admin"]
+    assert complete_context(Context(profile="p", region=REGION), TYPED, path) == context == read(path)["prod-admin"]
     assert is_incomplete(replace(context, clients=()))
     assert is_incomplete(replace(context, password=None))
 
@@ -110,7 +110,7 @@ def test_a_wrong_value_saves_nothing(tmp_path, field, value):
     text = "[context.prod]\nread_only = true\n"
     path = saved(tmp_path, text)
     with pytest.raises(UsageError) as raised:
-        completed(read(path)["prod"], {**TYPED, field: (value,)}, path)
+        complete_context(read(path)["prod"], {**TYPED, field: (value,)}, path)
     assert "Hunter" not in str(raised.value)
     assert path.read_text() == text
 
@@ -121,7 +121,7 @@ def test_a_screen_advises_no_option_that_it_lacks():
 
 def test_a_context_on_one_line_is_completed(tmp_path):
     path = saved(tmp_path, f'context = {{ prod = {{ region = "{REGION}" }} }}\n')
-    context = completed(read(path)["prod"], TYPED, path)
+    context = complete_context(read(path)["prod"], TYPED, path)
     assert read(path)["prod"] == context
 
 
@@ -130,7 +130,7 @@ def test_a_read_only_context_that_lacks_nothing_else_is_copied(tmp_path):
     path = saved(tmp_path, f"[context.prod]\nread_only = true\n{settings}")
     context = read(path)["prod"]
     assert is_incomplete(context)
-    completed(context, TYPED, path)
+    complete_context(context, TYPED, path)
     assert read(path)["prod-admin"] == replace(context, name="prod-admin", read_only=False)
 
 

@@ -11,12 +11,12 @@ from hsmctl.screens.state.signs import NO_FINDING, everything, hsm_subject, key_
 from hsmctl.base.marks import Mark, Tone
 from hsmctl.status.rules.problem import Problem, Remedy, StatusSeverity, StatusTopic
 from hsmctl.sync.rules.evidence.cluster_evidence import (
-    CoverageFinding,
     EvidenceKind,
     EvidenceLevel,
-    EvidenceSeverity,
     NextStep,
     StepAction,
+    SyncFinding,
+    SyncSeverity,
 )
 from hsmctl.sync.rules.repair_list import Repair
 
@@ -125,8 +125,8 @@ def test_the_faulty_hsm_stays_marked_when_only_its_repair_names_it():
 
 
 def test_a_key_does_not_get_the_sign_of_its_namesake():
-    severity = EvidenceSeverity.DRIFT
-    finding = CoverageFinding(EvidenceKind.KEY, "kek", "", severity, EvidenceLevel.LOGIN, references=("0x1",))
+    severity = SyncSeverity.DRIFT
+    finding = SyncFinding(EvidenceKind.KEY, "kek", "", severity, EvidenceLevel.LOGIN, references=("0x1",))
     known = KnownProblems([problem(StatusSeverity.CRITICAL, about="kek", sync_finding=finding)])
     assert sign_of(key_subject("kek", ["0x1"]), known) is Mark.BAD
     assert sign_of(key_subject("kek", ["0x2"]), known) is NO_FINDING

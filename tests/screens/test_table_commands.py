@@ -7,7 +7,7 @@ import json
 from pathlib import Path
 
 import pytest
-from hsmctl.screens.frame.export import ending, file_name, formatted
+from hsmctl.screens.frame.export import file_name, format_of_path, format_records
 from hsmctl.screens.widgets.column import TableColumn
 from hsmctl.screens.widgets.table import SortOrder, natural_key, sorted_by
 from support.screens.stage import Stage, opened, staged
@@ -117,12 +117,12 @@ async def test_saving_without_a_name_offers_some() -> None:
 
 @pytest.mark.parametrize(("name", "form"), [("a.csv", "csv"), ("a.b.JSON", "json"), ("x/y.svg", "svg")])
 def test_the_name_says_the_format(name: str, form: str) -> None:
-    assert ending(Path(name)) == form
+    assert format_of_path(Path(name)) == form
 
 
 def test_a_name_without_a_format_is_refused() -> None:
     with pytest.raises(UsageError):
-        ending(Path("fleet"))
+        format_of_path(Path("fleet"))
 
 
 def test_names_of_files_hold_nothing_odd() -> None:
@@ -138,7 +138,7 @@ def test_numbers_sort_as_numbers_and_an_unknown_column_sorts_nothing() -> None:
 
 
 def test_records_with_other_columns_are_one_table() -> None:
-    assert formatted("csv", [{"a": "1"}, {"a": "2", "b": "x"}]) == "a,b\n1,\n2,x\n"
+    assert format_records("csv", [{"a": "1"}, {"a": "2", "b": "x"}]) == "a,b\n1,\n2,x\n"
 
 
 def _labels(stage: Stage) -> list[str]:

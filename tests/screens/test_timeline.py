@@ -18,8 +18,8 @@ from textual.geometry import Size
 from hsmctl.base.errors import Unreachable, UsageError
 from hsmctl.base.marks import Mark
 from hsmctl.change.rules.operation import OperationState, new_operation
-from hsmctl.status.rules.event_actions import actions
-from hsmctl.status.rules.timeline import EventSource, Importance, of_stream, of_trail
+from hsmctl.status.rules.event_actions import join_into_actions
+from hsmctl.status.rules.timeline import EventSource, Importance, audit_log_events, convert_trail_event
 
 
 def _world() -> World:
@@ -140,8 +140,10 @@ def test_events_are_told_in_words_and_a_failure_never_as_done() -> None:
         logged(3, "CN_CHANGE_PSWD", user="ops"),
         logged(4, "CN_DELETE_USER", user="ops", code=1),
     ]
-    refused = of_trail(replace(event("DeleteHsm", CLUSTER), error="AccessDenied"), CLUSTER, EventSource.CLOUDTRAIL)
-    assert [event_title(each) for each in (*of_stream(HSMS[0], entries, NOW), refused)] == [
+    refused = convert_trail_event(
+        replace(event("DeleteHsm", CLUSTER), error="AccessDenied"), CLUSTER, EventSource.CLOUDTRAIL
+    )
+    assert [event_title(each) for each in (*audit_log_events(HSMS[0], entries, NOW), refused)] == [
         "Login failed",
         "Key 0x1c generated",
         "Password of ops changed",
@@ -167,23 +169,25 @@ def test_what_cloudhsm_does_for_a_new_hsm_is_part_of_one_event_unless_it_failed(
 
 
 def test_a_network_interface_that_a_person_created_is_an_event_of_its_own() -> None:
-    added = of_trail(event("CreateHsm", CLUSTER, HSMS[1]), CLUSTER, EventSource.CLOUDTRAIL)
+    added = convert_trail_event(event("CreateHsm", CLUSTER, HSMS[1]), CLUSTER, EventSource.CLOUDTRAIL)
     by_hand = event("CreateNetworkInterface", "eni-1")
     for call, count in ((by_hand, 2), (replace(by_hand, invoked_by="cloudhsm.amazonaws.com"), 1)):
-        assert len(actions([added, of_trail(call, CLUSTER, EventSource.NETWORK)], (), NOW)) == count
+        assert (
+            len(join_into_actions([added, convert_trail_event(call, CLUSTER, EventSource.NETWORK)], (), NOW)) == count
+        )
 
 
 def test_an_operation_takes_in_only_the_calls_of_its_own_caller() -> None:
     plan = World().hsmctl().plan("cluster", "delete an HSM", three_hsms(), ())
     operation = replace(new_operation("op-1", plan), state=OperationState.FINISHED, caller="arn:aws:iam::1:user/ops")
-    call = of_trail(event("DeleteHsm", CLUSTER, HSMS[1]), CLUSTER, EventSource.CLOUDTRAIL)
+    call = convert_trail_event(event("DeleteHsm", CLUSTER, HSMS[1]), CLUSTER, EventSource.CLOUDTRAIL)
     record = replace(call, source=EventSource.JOURNAL, reference="op-1", weight=Importance.CHANGE)
     own_call = replace(call, who=operation.caller)
     later_call = replace(own_call, at=call.at + timedelta(minutes=1))
-    joined = actions([record, own_call, call, later_call], [operation], NOW)
+    joined = join_into_actions([record, own_call, call, later_call], [operation], NOW)
     assert [event_title(each) for each in joined] == ["HSM deleted", "Delete an HSM (finished)", "HSM deleted"]
     assert (joined[1].weight, joined[1].parts) == (Importance.CHANGE, (record, own_call))
-    (unfinished,) = actions([record, own_call], [replace(operation, state=OperationState.OPEN)], NOW)
+    (unfinished,) = join_into_actions([record, own_call], [replace(operation, state=OperationState.OPEN)], NOW)
     assert event_mark(unfinished) is Mark.ATTENTION
 
 
@@ -202,7 +206,7 @@ def test_short_lived_keys_and_a_single_failed_login_are_no_alarms() -> None:
         entry(6, "CN_LOGIN", user="bob"),
         entry(7, "CN_LOGIN", user="bob"),
     ]
-    events = actions(list(of_stream(HSMS[0], entries, NOW)), (), NOW)
+    events = join_into_actions(list(audit_log_events(HSMS[0], entries, NOW)), (), NOW)
     assert [event.subject or event.who for event in events if event_mark(event)] == ["0x3", "bob", "bob"]
 
 

@@ -7,7 +7,7 @@ from dataclasses import replace
 from decimal import Decimal
 
 import pytest
-from hsmctl.screens.forms.job import Situation
+from hsmctl.screens.forms.job import FormSituation
 from hsmctl.screens.forms.registry import layout_for
 from hsmctl.screens.frame.command_form import typed_values
 from hsmctl.screens.frame.registry import commands_by_screen
@@ -21,7 +21,7 @@ from support.screens.stage import opened
 from support.world import CLUSTER, World, aws_context
 
 from hsmctl.app import forms
-from hsmctl.app.form_fields import FormAnswer, settled
+from hsmctl.app.form_fields import FormAnswer, prepare_initial_form
 from hsmctl.app.plans import with_warnings
 from hsmctl.base.command import Blank, Command
 from hsmctl.base.errors import Conflict, HsmctlError
@@ -46,7 +46,7 @@ def test_the_help_of_every_form_names_fields():
     connection = World().hsmctl(replace(aws_context(), subnets=("subnet-1",)))
     lines = []
     for path in FORM_PATHS:
-        form = settled(layout_for(Situation(form=forms.form(path), connection=connection)), {})
+        form = prepare_initial_form(layout_for(FormSituation(form=forms.form(path), connection=connection)), {})
         texts = [form.help, form.note, *(f"{field.label}: {field.help} {field.usual}" for field in form.fields)]
         lines += [f"{' '.join(path)}: {text}" for text in texts]
     assert lines_with_shell_words(lines) == []

@@ -20,9 +20,9 @@ from hsmctl.host.rules.serving import NotServed
 from hsmctl.state.recall import recall
 from hsmctl.state.remember import remember, store
 from hsmctl.state.rules.certificates import has_certificates
-from hsmctl.state.rules.check_file import packed
+from hsmctl.state.rules.check_file import compress_lines
 from hsmctl.state.rules.memory_file import memory_key, pack_memory, unpack_memory
-from hsmctl.state.rules.observation import Finding, Memory, Method, Observation, Scope, SeenKey, Sighting, keys_of
+from hsmctl.state.rules.observation import Memory, Method, Observation, Scope, SeenKey, Sighting, StoredFinding, keys_of
 from hsmctl.state.rules.open_problems import compact, open_problems
 from hsmctl.state.rules.past_check import PastCheck
 from hsmctl.status.periodic_sync import PeriodicSyncChecks
@@ -329,7 +329,7 @@ def test_repeated_checks_do_not_add_up_and_a_newer_format_is_refused(office):
     assert [has_certificates(observation) for observation in memory.observations] == [True, False]
     assert unpack_memory(pack_memory(memory)) == memory
     with pytest.raises(Conflict, match="format"):
-        unpack_memory(packed([b'{"format": 2}']))
+        unpack_memory(compress_lines([b'{"format": 2}']))
 
 
 @st.composite
@@ -337,7 +337,7 @@ def looks(draw):
     subjects = st.sampled_from([keys_of("ann"), keys_of("bob")])
     problem_ids = st.sampled_from("ab")
     finding = st.builds(
-        Finding,
+        StoredFinding,
         subject=subjects,
         problem_id=problem_ids,
         says=st.just(""),

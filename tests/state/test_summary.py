@@ -17,7 +17,7 @@ from hsmctl.change.rules.operation import OperationState, operations
 from hsmctl.change.rules.plan import Plan, Step
 from hsmctl.change.rules.summary import summarize
 from hsmctl.cluster.rules.past_drills import past_drills
-from hsmctl.state.io.journal_file import FileJournal, plain
+from hsmctl.state.io.journal_file import FileJournal, to_json_value
 from hsmctl.state.rules.chain import Chain, SharedEntry, digest, entry_key
 from hsmctl.state.rules.summary_file import pack_summary, unpack_summary
 from hsmctl.state.shared_summary import SUMMARY_KEY
@@ -30,7 +30,7 @@ def change(name, action="tag", *, ending="operation-finished", noun="cluster", a
     step = Step(action=action, says=action, inputs=inputs)
     plan = Plan(title=name, region="", account="", made_at=at, cluster_id=CLUSTER, steps=(step,), noun=noun)
     records = [
-        {"kind": "operation-started", "plan": plain(plan)},
+        {"kind": "operation-started", "plan": to_json_value(plan)},
         {"kind": "step-done", "number": 1, "found": dict(found)},
     ]
     if ending:
@@ -86,7 +86,7 @@ def test_an_address_outlives_its_operation():
 
 def test_restore_tests_read_the_same_in_the_summary():
     result = {"cluster_id": CLUSTER, "backup_id": "b", "backup_at": NOW, "at": NOW, "verdict": "failed", "says": "no"}
-    records = [plain({"kind": "backup-drill", "at": NOW, "result": {**result, "notes": []}}), *routine(20)]
+    records = [to_json_value({"kind": "backup-drill", "at": NOW, "result": {**result, "notes": []}}), *routine(20)]
     (drill,) = past_drills(records)
     assert past_drills(summarize(records).records) == (drill,)
 

@@ -18,7 +18,7 @@ from hsmctl.base.evidence import Failed, Ok
 from hsmctl.base.settings.entries import ClusterEntry
 from hsmctl.host.rules.client_check import ClientConfiguration, ConfiguredCluster
 from hsmctl.host.rules.probe import LOCAL, ProbeAnswer, ProbePair, ProbeResult, ProbeTarget
-from hsmctl.host.rules.serving import serving
+from hsmctl.host.rules.serving import judge_serving
 from hsmctl.net.rules.finding import Direction, FindingCode, make_finding
 from hsmctl.net.rules.past_probe import probes_to_store
 from hsmctl.status.rules.client_findings import has_reached_all
@@ -259,8 +259,8 @@ def test_a_check_names_the_host_that_it_skipped():
 def test_a_host_that_may_belong_to_a_cluster_without_hsms_is_not_stranded_in_this_one():
     configuration = ClientConfiguration(clusters=(ConfiguredCluster(addresses=("10.9.9.9",)),))
     parked = replace(three_hsms(), cluster_id="cluster-parked23456", hsms=())
-    assert serving(configuration, three_hsms(), []).is_stranded
-    assert not serving(configuration, three_hsms(), [parked]).is_stranded
+    assert judge_serving(configuration, three_hsms(), []).is_stranded
+    assert not judge_serving(configuration, three_hsms(), [parked]).is_stranded
 
 
 def test_the_advice_for_one_outdated_host_repairs_those_that_nobody_has_read():

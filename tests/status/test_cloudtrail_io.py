@@ -13,10 +13,10 @@ from support.world import with_clients
 
 from hsmctl.base.errors import Conflict
 from hsmctl.cluster.io.audit_log import AwsAuditLog
-from hsmctl.cluster.rules.audit_log import entry
+from hsmctl.cluster.rules.audit_log import parse_audit_entry
 from hsmctl.lab.hsm_processes import HsmPlace
 from hsmctl.status.io.cloudtrail import AwsCloudTrail
-from hsmctl.status.rules.timeline import of_stream
+from hsmctl.status.rules.timeline import audit_log_events
 
 HOUR = timedelta(hours=1)
 
@@ -33,23 +33,25 @@ def test_events_have_caller_operation_resources_and_error(aws: EmulatedAws) -> N
     hsm = add_hsm(hsms, cluster_id, ZONES[1])
     refusal(hsms, "delete_cluster", ClusterId=ANYBODY)
     trail, now = AwsCloudTrail(with_clients(lambda *_: aws.client("cloudtrail"))), aws.now.moment
-    recorded = trail.of_service(now - HOUR, now + HOUR)
+    recorded = trail.cloudhsm_changes(now - HOUR, now + HOUR)
     assert not recorded.cut
     refused = next(each for each in recorded.events if each.name == "DeleteCluster")
     assert refused.error.startswith("CloudHsmResourceNotFoundException: ")
     made = next(each for each in recorded.events if each.name == "CreateHsm")
     assert {cluster_id, hsm["HsmId"], hsm["EniId"]} <= made.mentions
     assert (made.who, made.service, made.read_only) == ("arn:aws:iam::123456789012:user/lab", "cloudhsm", False)
-    (interface,) = (each for each in trail.of_resource(hsm["EniId"], now - HOUR, now).events if each.service == "ec2")
+    (interface,) = (
+        each for each in trail.resource_events(hsm["EniId"], now - HOUR, now).events if each.service == "ec2"
+    )
     assert (interface.name, interface.invoked_by) == ("CreateNetworkInterface", "cloudhsm.amazonaws.com")
-    assert trail.of_service(now + HOUR, now + 2 * HOUR).events == []
+    assert trail.cloudhsm_changes(now + HOUR, now + 2 * HOUR).events == []
 
 
 def test_more_pages_than_the_limit_are_reported(aws: EmulatedAws) -> None:
     for _ in range(60):
         refusal(aws.client(), "delete_cluster", ClusterId=ANYBODY)
     now = aws.now.moment
-    recorded = AwsCloudTrail(with_clients(lambda *_: aws.client("cloudtrail")), pages=1).of_service(
+    recorded = AwsCloudTrail(with_clients(lambda *_: aws.client("cloudtrail")), pages=1).cloudhsm_changes(
         now - HOUR, now + HOUR
     )
     assert (recorded.cut, sum(each.name == "DeleteCluster" for each in recorded.events)) == (True, 50)
@@ -57,8 +59,8 @@ def test_more_pages_than_the_limit_are_reported(aws: EmulatedAws) -> None:
 
 def test_audit_logs_are_read_per_stream_and_a_missing_log_group_is_an_error(aws: EmulatedAws) -> None:
     place = HsmPlace(hsm_id="hsm-aaaaaaaaaaa", cluster_id="cluster-logged0000", zone=ZONES[0], address="127.16.1.9")
-    aws.audit.initialized(place)
-    aws.audit.activated(place, ("ops",))
+    aws.audit.log_initialization(place)
+    aws.audit.log_activation(place, ("ops",))
     log, now = AwsAuditLog(with_clients(lambda *_: aws.client("logs"))), aws.now.moment
     assert log.streams("cluster-logged0000", now - HOUR) == ("hsm-aaaaaaaaaaa",)
     logged = log.entries("cluster-logged0000", "hsm-aaaaaaaaaaa", now - HOUR, now + HOUR)
@@ -78,7 +80,9 @@ def test_an_event_of_the_service_has_no_caller() -> None:
         "CloudTrailEvent": json.dumps({**record, "serviceEventDetails": {"backupId": "backup-q2w3e4r5t6y"}}),
     }
     client = SimpleNamespace(lookup_events=lambda **_: {"Events": [raw]})
-    (event,) = AwsCloudTrail(with_clients(lambda *_: client)).of_service(raw["EventTime"], raw["EventTime"]).events
+    (event,) = (
+        AwsCloudTrail(with_clients(lambda *_: client)).cloudhsm_changes(raw["EventTime"], raw["EventTime"]).events
+    )
     assert (event.by_service, event.who) == (True, "cloudhsm.amazonaws.com")
     assert event.mentions == {"backup-q2w3e4r5t6y"}
 
@@ -98,7 +102,7 @@ def test_certificates_have_a_stream_of_their_own_and_an_import_is_no_export(aws:
     def events(stream):
         logged = log.entries(cluster_id, stream, now - HOUR, now + HOUR)
         assert logged.unreadable == 0
-        return list(of_stream(stream, logged.entries, now))
+        return list(audit_log_events(stream, logged.entries, now))
 
     assert [(event.says, event.failed, event.is_about_key) for event in events(cluster_id)] == [
         ("certificate created (handle 7)", "", False),
@@ -112,4 +116,4 @@ def test_certificates_have_a_stream_of_their_own_and_an_import_is_no_export(aws:
 @pytest.mark.parametrize("text", ["{", "{}", '{"op_code": "CreateObject", "response": "OK", "timestamp": 1e99}'])
 def test_other_json_is_no_entry(text: str) -> None:
     with pytest.raises(ValueError, match="no audit log entry"):
-        entry(text)
+        parse_audit_entry(text)

@@ -18,36 +18,36 @@ from hsmctl.state.rules.observation import Method, Scope
 from hsmctl.status.rules.drill_leftovers import own_backups
 from hsmctl.status.rules.facts import CertificateExpiry, Comparison, Facts
 from hsmctl.status.rules.own_check import with_check
-from hsmctl.status.rules.problem import Cause, Problem, StatusSeverity, StatusTopic, ranked
+from hsmctl.status.rules.problem import Cause, Problem, StatusSeverity, StatusTopic, rank_problems
 from hsmctl.status.rules.status import cluster_status, exit_code
-from hsmctl.status.rules.unfinished import beside, of_remains, of_unread_work, once_each
+from hsmctl.status.rules.unfinished import leftover_work, take_unreported, unread_work, work_beside_clusters
 from hsmctl.sync.rules.evidence.cluster_evidence import (
     KEY_METRIC,
     USER_METRIC,
     ClusterEvidence,
-    CoverageFinding,
     EvidenceKind,
     EvidenceLevel,
-    EvidenceSeverity,
+    SyncFinding,
+    SyncSeverity,
 )
 from hsmctl.sync.rules.evidence.cluster_verdict import judge
 
 SECOND = timedelta(seconds=1)
 FAILED = verdict_only("not in sync", "differs")
-KEY = CoverageFinding(
+KEY = SyncFinding(
     EvidenceKind.KEY,
     "db-kek",
     "is missing",
-    EvidenceSeverity.DRIFT,
+    SyncSeverity.DRIFT,
     EvidenceLevel.LOGIN,
     cause="missing",
     references=("0x1",),
 )
-USER = CoverageFinding(
+USER = SyncFinding(
     EvidenceKind.USER,
     "bob",
     "is locked and missing",
-    EvidenceSeverity.DRIFT,
+    SyncSeverity.DRIFT,
     EvidenceLevel.HOST,
     troubles=("locked", "missing on some HSM"),
 )
@@ -75,10 +75,10 @@ def subjects(*known, **more):
 
 def test_identity_does_not_depend_on_words_and_the_worse_of_two_is_kept():
     milder = replace(LACKS, severity=StatusSeverity.WARNING, says="other words")
-    assert ranked([milder, LACKS]) == (LACKS,)
+    assert rank_problems([milder, LACKS]) == (LACKS,)
     others = [{"cluster": three_hsms()}, {"location": "eu"}, {"topic": StatusTopic.USERS}, {"cause": Cause.DIFFERS}]
     others += [{"about": "kek"}, {"discriminator": 1}]
-    assert len(ranked([LACKS, *(replace(LACKS, **other) for other in others)])) == 7
+    assert len(rank_problems([LACKS, *(replace(LACKS, **other) for other in others)])) == 7
 
 
 @pytest.mark.parametrize(("state", "severity"), [("pending_rollback", "pending"), ("resting", "unknown")])
@@ -222,9 +222,7 @@ def test_a_failed_check_counts_unless_its_own_problems_were_stored():
 
 
 def test_a_gap_is_listed_unless_its_cause_is():
-    sick = found(
-        CoverageFinding(EvidenceKind.HSM, HSMS[0], "x", EvidenceSeverity.UNSEEN, EvidenceLevel.CONTROL), "check"
-    )
+    sick = found(SyncFinding(EvidenceKind.HSM, HSMS[0], "x", SyncSeverity.UNSEEN, EvidenceLevel.CONTROL), "check")
     for value, listed in ((1, [HSMS[0]]), (0, ["sync check"])):
         health = Ok({name: [Sample(NOW, value if name == HSMS[0] else 0)] for name in HSMS})
         assert subjects(sick, unhealthy=health) == listed
@@ -276,8 +274,8 @@ def test_an_own_check_brings_newer_counts_and_all_that_was_not_recorded():
 
 
 def test_unfinished_work_counts_for_the_exit_code_unless_nothing_was_read():
-    left = of_remains("cluster-t", "d", None, None).problem
-    unread = of_unread_work("operations", Denied("x")).problem
+    left = leftover_work("cluster-t", "d", None, None).problem
+    unread = unread_work("operations", Denied("x")).problem
     assert [exit_code([], [], [each]) for each in (left, unread)] == [ExitCode.NO, ExitCode.PARTIAL]
     assert exit_code([], [Unreachable("x")], [left]) is ExitCode.UNKNOWN
 
@@ -297,13 +295,13 @@ def test_unfinished_work_counts_for_the_exit_code_unless_nothing_was_read():
 def test_only_an_old_cluster_of_an_unknown_drill_is_left_behind(change, own, count):
     temporary = replace(three_hsms(), tags={DRILL_TAG: "d"}, source_backup_id="b", created=NOW - timedelta(hours=4))
     status = cluster_status(facts(cluster=replace(temporary, **change)))
-    assert len(list(beside([status], [of_remains("cluster-t", own, None, None)]))) == 1 + count
+    assert len(list(work_beside_clusters([status], [leftover_work("cluster-t", own, None, None)]))) == 1 + count
 
 
 def test_work_is_listed_once_but_each_region_says_what_it_could_not_read():
-    work = [of_remains("cluster-t", "d", None, None), of_unread_work("operations", Denied("x"))]
+    work = [leftover_work("cluster-t", "d", None, None), unread_work("operations", Denied("x"))]
     seen = set()
-    assert [len(once_each(work, seen)) for _ in range(2)] == [2, 1]
+    assert [len(take_unreported(work, seen)) for _ in range(2)] == [2, 1]
 
 
 def test_a_backup_of_a_drill_remains_until_it_is_known_to_be_deleted():

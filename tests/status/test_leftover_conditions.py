@@ -10,10 +10,10 @@ from hsmctl.base.evidence import Ok
 from hsmctl.change.rules.operation import Operation, OperationState, StepRecord, StepState
 from hsmctl.change.rules.plan import Plan, Step
 from hsmctl.cluster.rules.actions import ClusterAction
-from hsmctl.status.rules.drill_leftovers import NOUN, TAG, TEMPORARY, leftovers
+from hsmctl.status.rules.drill_leftovers import NOUN, TAG, TEMPORARY, find_leftovers
 from hsmctl.status.rules.facts import Facts
 from hsmctl.status.rules.status import cluster_status
-from hsmctl.status.rules.unfinished import beside, named_by, of_interrupted, of_remains
+from hsmctl.status.rules.unfinished import interrupted_work, leftover_work, reported_operation_ids, work_beside_clusters
 
 TAGGED = replace(three_hsms(), tags={TAG: "d1"}, source_backup_id="backup-source")
 DELETED = replace(TAGGED, state=ClusterState.DELETED)
@@ -39,7 +39,7 @@ def drill(action=ClusterAction.DELETE_CLUSTER, step_state=StepState.DONE, noun=N
     ],
 )
 def test_a_tagged_restored_cluster_is_left_while_it_or_a_backup_of_it_exists(cluster, backups, count):
-    assert len(leftovers([cluster], backups, [])) == count
+    assert len(find_leftovers([cluster], backups, [])) == count
 
 
 @pytest.mark.parametrize(
@@ -47,7 +47,7 @@ def test_a_tagged_restored_cluster_is_left_while_it_or_a_backup_of_it_exists(clu
     [({}, 1), ({"noun": "cluster"}, 0), ({"action": "wait"}, 0), ({"step_state": StepState.FAILED}, 0)],
 )
 def test_backups_of_a_vanished_cluster_are_left_only_if_a_drill_deleted_it(change, count):
-    assert len(leftovers([], [BACKUP], [drill(**change)])) == count
+    assert len(find_leftovers([], [BACKUP], [drill(**change)])) == count
 
 
 @pytest.mark.parametrize(
@@ -55,7 +55,7 @@ def test_backups_of_a_vanished_cluster_are_left_only_if_a_drill_deleted_it(chang
     [([], ""), ([drill()], "hsmctl operation resume op1"), ([drill(state=OperationState.ABANDONED)], "")],
 )
 def test_only_an_open_drill_can_be_resumed(operations, command):
-    (leftover,) = leftovers([TAGGED], [], operations)
+    (leftover,) = find_leftovers([TAGGED], [], operations)
     assert leftover.resume == command
 
 
@@ -63,16 +63,16 @@ def test_only_an_open_drill_can_be_resumed(operations, command):
     ("cluster", "words"), [(DELETED, "left backups"), (TAGGED, "left 3 HSMs"), (replace(TAGGED, hsms=()), "left its")]
 )
 def test_remains_are_named_by_what_is_left(cluster, words):
-    assert words in of_remains(CLUSTER, "d1", cluster, NOW).problem.says
+    assert words in leftover_work(CLUSTER, "d1", cluster, NOW).problem.says
 
 
 def test_work_that_a_cluster_names_is_not_listed_beside_it():
     one_hsm = replace(three_hsms(), hsms=three_hsms().hsms[:1])
     status = cluster_status(Facts(cluster=one_hsm, at=NOW, open_operations=Ok(["op1"])))
-    assert named_by([status]) == {"op1"}
-    assert list(beside([status], [of_interrupted(drill())])) == []
+    assert reported_operation_ids([status]) == {"op1"}
+    assert list(work_beside_clusters([status], [interrupted_work(drill())])) == []
 
 
 def test_a_temporary_cluster_has_no_age_without_the_time_of_its_facts():
     status = replace(cluster_status(Facts(cluster=TAGGED, at=NOW)), facts=None)
-    assert list(beside([status], [])) == []
+    assert list(work_beside_clusters([status], [])) == []

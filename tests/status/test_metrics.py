@@ -17,7 +17,7 @@ from support.world import CLUSTER, NOW, FakeClock, three_hsms
 from hsmctl.aws.cluster import Backup, BackupState
 from hsmctl.base.errors import Conflict, Denied, Unreachable, UsageError
 from hsmctl.base.evidence import Failed, Ok
-from hsmctl.status.io.prometheus import serving, write_file
+from hsmctl.status.io.prometheus import serve_in_background, write_file
 from hsmctl.status.metrics import MetricsCollector
 from hsmctl.status.rules.facts import Facts
 from hsmctl.status.rules.metrics import MetricFamily, MetricsCollection, RegionMetrics, families
@@ -81,7 +81,7 @@ def test_a_scrape_is_answered_while_aws_is_slow(tmp_path: Path) -> None:
         return (stood(),)
 
     exporter = MetricsCollector(clock=clock, regions=(RegionReader("", "eu", look),), environment="aws", seconds=3_600)
-    with serving("127.0.0.1", 0, exporter.families) as address:
+    with serve_in_background("127.0.0.1", 0, exporter.families) as address:
         assert "hsmctl_place_read" not in scraped(address)
         exporter.collect()
         collector = threading.Thread(target=exporter.collect)
@@ -133,7 +133,7 @@ def test_an_unusable_file_or_address_is_refused(tmp_path: Path) -> None:
         write_file(tmp_path / "missing" / "hsmctl.prom", ())
     with socket.create_server(("127.0.0.1", 0)) as taken:
         port = taken.getsockname()[1]
-        with pytest.raises(Conflict), serving("127.0.0.1", port, lambda: ()):
+        with pytest.raises(Conflict), serve_in_background("127.0.0.1", port, lambda: ()):
             pass
 
 

@@ -34,7 +34,7 @@ def test_idle_clients_are_limited_in_number_and_time(capfd: pytest.CaptureFixtur
         assert idle[-1].recv(1) == b"", "one too many is closed at once"
         assert all(client.recv(1) == b"" for client in idle), "the others are closed at their time limit"
         server.seconds = 30
-        until(lambda: not server._began)  # a connection counts until its thread has seen the end
+        until(lambda: not server._start_times)  # a connection counts until its thread has seen the end
         assert fetched(server) == b"series 1\n"
     assert capfd.readouterr().err == ""
 

@@ -8,9 +8,9 @@ from support.command_run import hsmctl
 from support.sync.readings import key
 from support.world import CLUSTER, HSMS, NOW, World
 
-from hsmctl.state.rules.past_check import Cell, PastCheck, PastProblem, PastReplica
+from hsmctl.state.rules.past_check import Cell, PastCheck, PastDifference, PastReplica
 
-NEW_KEY = PastProblem(identity=key().identity, replica=HSMS[1], cell=Cell.HEALING)
+NEW_KEY = PastDifference(identity=key().identity, replica=HSMS[1], cell=Cell.HEALING)
 REPLICAS = tuple(PastReplica(name=name, keys=5, wrong=0) for name in HSMS)
 CHECK = PastCheck(
     at=NOW, scope=CLUSTER, verdict="incomplete", says="", exit=6, keys=5, replicas=REPLICAS, troubles=(NEW_KEY,)

@@ -13,7 +13,7 @@ from support.world import CLUSTER, FakeClock, FakePlane, World, three_hsms
 from hsmctl.base.errors import Denied
 from hsmctl.cluster.io.metrics import AwsMetrics
 from hsmctl.status.batch_reader import SLOW_SECONDS, BatchReader
-from hsmctl.status.io.prometheus import serving
+from hsmctl.status.io.prometheus import serve_in_background
 from hsmctl.status.probes import Probes
 from hsmctl.status.region_collector import FORGET_SECONDS, Pacing, RegionCollector, RequestQuota
 from hsmctl.status.rules.targets import region_targets
@@ -47,8 +47,10 @@ def deny(ids=()):
 def test_a_batch_has_the_findings_of_status_for_fewer_requests():
     world = World(plane=FakePlane(three_hsms(), replace(three_hsms(), cluster_id=OTHER)))
     connection, metrics, backups = world.hsmctl(), [], []
-    connection.use(StatusChecks).look(StatusOptions())  # the fake's CSR changes after its first answer
-    expected = {each.cluster.cluster_id: each.findings for each in connection.use(StatusChecks).look(StatusOptions())}
+    connection.use(StatusChecks).read_statuses(StatusOptions())  # the fake's CSR changes after its first answer
+    expected = {
+        each.cluster.cluster_id: each.findings for each in connection.use(StatusChecks).read_statuses(StatusOptions())
+    }
     source = connection.outside[AwsMetrics]
     source.samples_across = recorded(metrics, source.samples_across)
     world.plane.backups = recorded(backups, world.plane.backups)
@@ -94,7 +96,7 @@ def test_probes_are_answered_from_memory_until_a_reading_fails_or_nobody_asks():
 
 
 def test_the_pages_over_http():
-    with probes(east=World()) as served, serving("127.0.0.1", 0, served.families, served) as at:
+    with probes(east=World()) as served, serve_in_background("127.0.0.1", 0, served.families, served) as at:
 
         def page(path):
             with urlopen(f"http://{at[0]}:{at[1]}{path}", timeout=LONG) as answer:

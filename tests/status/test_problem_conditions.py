@@ -24,31 +24,31 @@ from hsmctl.net.rules.finding import NetVerdict
 from hsmctl.net.rules.past_probe import PastProbe
 from hsmctl.state.rules.past_check import Cell
 from hsmctl.status.rules.alerts import FINDING_ALERTS, rules_file
-from hsmctl.status.rules.client_findings import has_reached_all, of_probes, of_reach
-from hsmctl.status.rules.cluster_findings import of_hsms, of_state
+from hsmctl.status.rules.client_findings import has_reached_all, judge_probes, judge_reach
+from hsmctl.status.rules.cluster_findings import judge_hsms, judge_state
 from hsmctl.status.rules.comparison_problems import comparison_problems
-from hsmctl.status.rules.fact_findings import of_health, of_key_stores
+from hsmctl.status.rules.fact_findings import judge_health, judge_key_stores
 from hsmctl.status.rules.facts import ClientReach, Comparison, Facts
 from hsmctl.status.rules.hsm_usage import key_usage, session_peaks
 from hsmctl.status.rules.metrics import (
     MetricFamily,
     MetricsCollection,
     RegionMetrics,
-    apart_from,
+    add_file_label,
     families,
     finding_families,
 )
 from hsmctl.status.rules.problem import Cause, Measurement, PathFault, Problem, Remedy, StatusSeverity, StatusTopic
-from hsmctl.status.rules.region_problems import of_unread_region
+from hsmctl.status.rules.region_problems import unread_region_problem
 from hsmctl.status.rules.status import ClusterStatus, cluster_status
-from hsmctl.status.rules.sync_findings import of_coverage, of_last_check, of_open_problems
+from hsmctl.status.rules.sync_findings import judge_coverage, judge_last_check, judge_open_problems
 from hsmctl.sync.rules.evidence.cluster_evidence import (
     KEY_METRIC,
     ClusterEvidence,
-    CoverageFinding,
     EvidenceKind,
     EvidenceLevel,
-    EvidenceSeverity,
+    SyncFinding,
+    SyncSeverity,
 )
 from hsmctl.sync.rules.evidence.cluster_verdict import judge
 from hsmctl.sync.rules.replicas.comparison import compare
@@ -58,8 +58,8 @@ FACTS = Facts(cluster=three_hsms(), at=NOW)
 NO_HSMS = replace(three_hsms(), hsms=())
 ERROR = Unreachable("AWS", "no answer")
 PROBLEM = Problem(topic=StatusTopic.KEYS, severity=StatusSeverity.CRITICAL, brief="", says="")
-KEY = CoverageFinding(EvidenceKind.KEY, "kek", "", EvidenceSeverity.DRIFT, EvidenceLevel.LOGIN, cause="missing")
-CONNECTION = replace(KEY, kind=EvidenceKind.CONNECTION, severity=EvidenceSeverity.UNSEEN)
+KEY = SyncFinding(EvidenceKind.KEY, "kek", "", SyncSeverity.DRIFT, EvidenceLevel.LOGIN, cause="missing")
+CONNECTION = replace(KEY, kind=EvidenceKind.CONNECTION, severity=SyncSeverity.UNSEEN)
 
 
 def evidence(*key_counts, **more):
@@ -69,7 +69,7 @@ def evidence(*key_counts, **more):
 
 def problems_of(finding, stored=(), **more):
     report = replace(judge(evidence(5, 5, 4, **more)), findings=(finding,))
-    return list(of_coverage(FACTS, stored, report))
+    return list(judge_coverage(FACTS, stored, report))
 
 
 @pytest.mark.parametrize(
@@ -83,21 +83,21 @@ def problems_of(finding, stored=(), **more):
     ],
 )
 def test_each_state_of_a_cluster_has_its_next_step(state, cause, next_step):
-    finding = of_state(replace(three_hsms(), state=ClusterState(state)))
+    finding = judge_state(replace(three_hsms(), state=ClusterState(state)))
     assert finding.cause == cause
     assert next_step in str(finding.next_step)
 
 
 def test_hsms_are_counted_and_an_unknown_state_is_not_waited_for():
-    assert [finding.brief for finding in of_hsms(three_hsms(), IntendedSize())] == ["active"]
-    assert [finding.severity for finding in of_hsms(NO_HSMS, IntendedSize())] == ["critical"]
+    assert [finding.brief for finding in judge_hsms(three_hsms(), IntendedSize())] == ["active"]
+    assert [finding.severity for finding in judge_hsms(NO_HSMS, IntendedSize())] == ["critical"]
     resting = replace(three_hsms().hsms[0], state=HsmState("resting"))
-    problem, *_ = of_hsms(replace(three_hsms(), hsms=(resting,)), IntendedSize())
+    problem, *_ = judge_hsms(replace(three_hsms(), hsms=(resting,)), IntendedSize())
     assert "does not know the state" in problem.remedy.suggestion.says
 
 
 def test_no_hsm_and_no_value_are_neither_healthy_nor_unhealthy():
-    assert list(of_health(NO_HSMS, {})) == []
+    assert list(judge_health(NO_HSMS, {})) == []
     assert not replace(FACTS, unhealthy=Ok({})).is_unhealthy(HSMS[0])
     assert ClusterStatus(cluster=NO_HSMS, findings=()).severity is StatusSeverity.UNKNOWN
 
@@ -105,7 +105,7 @@ def test_no_hsm_and_no_value_are_neither_healthy_nor_unhealthy():
 def test_only_a_failed_key_store_is_repaired():
     store = KeyStore(store_id="cks-1", name="main", cluster_id=CLUSTER, state="connected")
     stores = [store, replace(store, state="failed", error="NEW_ERROR"), replace(store, state="resting")]
-    connected, failed, resting = of_key_stores(three_hsms(), stores)
+    connected, failed, resting = judge_key_stores(three_hsms(), stores)
     assert connected.cause is Cause.NONE
     assert (failed.says, str(failed.remedy.fix)) == (
         "key store main is failed, NEW_ERROR",
@@ -115,7 +115,7 @@ def test_only_a_failed_key_store_is_repaired():
 
 
 def test_a_blocked_path_names_its_hsm_without_blaming_it():
-    (problem,) = of_reach(CLUSTER, ClientReach(verdicts={"app1": "blocked"}, hsms=3, blocked={"app1": HSMS[:1]}))
+    (problem,) = judge_reach(CLUSTER, ClientReach(verdicts={"app1": "blocked"}, hsms=3, blocked={"app1": HSMS[:1]}))
     assert problem.says.startswith(f"app1 cannot reach {HSMS[0]}")
     assert (problem.path.cut_off_hsms, problem.hsms) == (HSMS[:1], ())
 
@@ -132,7 +132,7 @@ def test_a_good_probe_is_no_problem_and_no_probe_reaches_nothing():
         answer=answer,
         why="",
     )
-    assert list(of_probes(replace(FACTS, memory=memory_of(probe.stored())))) == []
+    assert list(judge_probes(replace(FACTS, memory=memory_of(probe.to_observation())))) == []
     assert not has_reached_all(replace(FACTS, cluster=NO_HSMS), "app1")
 
 
@@ -163,17 +163,17 @@ def test_a_known_missing_key_explains_a_count_but_no_other_key():
 
 
 def test_a_gap_that_only_shares_its_name_with_a_client_stays_a_problem():
-    gap = replace(KEY, name="app1", severity=EvidenceSeverity.UNSEEN)
+    gap = replace(KEY, name="app1", severity=SyncSeverity.UNSEEN)
     facts = replace(FACTS, memory=memory_of(found(gap, "check")))
-    (problem,) = of_last_check(facts, {"app1"})
+    (problem,) = judge_last_check(facts, {"app1"})
     assert problem.severity is StatusSeverity.UNKNOWN
 
 
 def test_a_stored_sentence_keeps_its_identity_when_another_subject_gets_a_problem():
     stored = [said("client", "app1", "no CA"), said("client", "app2", "no CA")]
-    (alone,) = of_open_problems(replace(FACTS, memory=memory_of(stored[0])))
+    (alone,) = judge_open_problems(replace(FACTS, memory=memory_of(stored[0])))
     assert alone.identity in [
-        problem.identity for problem in of_open_problems(replace(FACTS, memory=memory_of(*stored)))
+        problem.identity for problem in judge_open_problems(replace(FACTS, memory=memory_of(*stored)))
     ]
 
 
@@ -197,7 +197,7 @@ def test_words_and_signs_at_their_edges():
     assert duration(timedelta(hours=47)) == "47 h"
     assert duration(timedelta(hours=48)) == "2 d"
     assert StatusSeverity.OK.graded_mark(None) is Mark.REPORTED
-    assert of_unread_region(ERROR, "prod/eu").says == "could not be read: AWS: no answer"
+    assert unread_region_problem(ERROR, "prod/eu").says == "could not be read: AWS: no answer"
     assert replace(PROBLEM, remedy=Remedy(fix=Fix(says="fix"), suggestion=Fix(says="buy"))).next_step.says == "buy"
 
 
@@ -257,7 +257,7 @@ def test_a_finding_has_only_the_series_and_labels_of_its_topic():
 
 def test_a_region_is_shared_with_a_file_that_has_its_own_label():
     metric = MetricFamily("hsmctl_place_read", "", (({"region": "eu"}, 1),))
-    (labelled,) = apart_from([metric], "a.prom", [{"region": "eu", "file": "b.prom"}])
+    (labelled,) = add_file_label([metric], "a.prom", [{"region": "eu", "file": "b.prom"}])
     assert labelled.samples == (({"region": "eu", "file": "a.prom"}, 1),)
 
 

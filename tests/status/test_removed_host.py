@@ -31,6 +31,6 @@ def test_the_failed_probe_of_a_removed_host_is_not_for_scripts_to_dismiss():
     probe = PastProbe(
         client="app1", hsm_id=hsm.hsm_id, address=hsm.address, at=NOW, verdict=NetVerdict.BLOCKED, answer="", why=""
     )
-    (problem,) = cluster_status(Facts(cluster=three_hsms(), at=NOW, memory=memory_of(probe.stored()))).problems
+    (problem,) = cluster_status(Facts(cluster=three_hsms(), at=NOW, memory=memory_of(probe.to_observation()))).problems
     assert "sync dismiss app1" in problem.remedy.suggestion.command
     assert not problem.remedy.fix

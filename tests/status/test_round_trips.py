@@ -39,7 +39,7 @@ class TwoRounds(World):
         self.first.of(identity, "caller")
         self.first.of(self.plane, "clusters")
         self.second.of(self.plane, "backups")
-        self.second.of(self.trail, "of_service", "of_resource")
+        self.second.of(self.trail, "cloudhsm_changes", "resource_events")
         self.second.of(self.audit, "streams", "entries")
 
     def stand_in(self, connection):

@@ -195,25 +195,25 @@ def test_key_stores_have_the_state_that_kms_reports(state: str, severity: str) -
         KeyStore(store_id="cks-1", name="orders", cluster_id=CLUSTER, state=state),
         KeyStore(store_id="cks-2", name="other", cluster_id="cluster-other", state="failed"),
     )
-    found = judged(replace(WELL, stores=Ok(stores))).on(StatusTopic.KMS)
+    found = judged(replace(WELL, stores=Ok(stores))).worst_finding(StatusTopic.KMS)
     assert found is not None
     assert (found.severity, found.about) == (severity, "orders")
-    alone = judged(replace(WELL, cluster=ALONE, stores=Ok(stores))).on(StatusTopic.KMS)
+    alone = judged(replace(WELL, cluster=ALONE, stores=Ok(stores))).worst_finding(StatusTopic.KMS)
     assert alone is not None
     assert alone.severity is StatusSeverity.CRITICAL
 
 
 def test_hsm1_is_out_of_support_and_a_migration_has_a_deadline() -> None:
     before = datetime(2026, 3, 1, tzinfo=UTC)
-    young = judged(Facts(cluster=OLD, at=before)).on(StatusTopic.TYPE)
+    young = judged(Facts(cluster=OLD, at=before)).worst_finding(StatusTopic.TYPE)
     assert young is not None
     assert (young.severity, young.says) == (StatusSeverity.WARNING, "hsm1.medium is supported until 2026-03-31")
-    ended = judged(Facts(cluster=OLD, at=NOW)).on(StatusTopic.TYPE)
+    ended = judged(Facts(cluster=OLD, at=NOW)).worst_finding(StatusTopic.TYPE)
     assert ended is not None
     assert ended.severity is StatusSeverity.CRITICAL
-    moving = judged(Facts(cluster=replace(three_hsms(), rollback_until=NOW + timedelta(hours=5)), at=NOW)).on(
-        StatusTopic.TYPE
-    )
+    moving = judged(
+        Facts(cluster=replace(three_hsms(), rollback_until=NOW + timedelta(hours=5)), at=NOW)
+    ).worst_finding(StatusTopic.TYPE)
     assert moving is not None
     assert moving.brief == "migrating, 5 h left"
 

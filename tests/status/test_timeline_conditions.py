@@ -8,15 +8,15 @@ from support.status.timeline_world import ALICE, WHEN, event, logged
 from support.world import CLUSTER, HSMS
 
 from hsmctl.change.rules.plan import Effect, Plan, Step
-from hsmctl.status.rules.event_groups import folded, where
+from hsmctl.status.rules.event_groups import group_repeated_events, resource_text
 from hsmctl.status.rules.timeline import (
     EventSource,
+    audit_log_events,
+    build_timeline,
     changes_by_others,
-    is_about,
-    of_journal,
-    of_stream,
-    of_trail,
-    timeline,
+    convert_trail_event,
+    is_about_cluster,
+    journal_events,
 )
 
 OTHER = "cluster-other00000"
@@ -24,12 +24,12 @@ MINUTE = timedelta(minutes=1)
 
 
 def entry(opcode="CN_LOGIN", hsm=HSMS[0], handles=(), **more):
-    (converted,) = of_stream(hsm, [replace(logged(0, opcode, **more), handles=handles)], WHEN)
+    (converted,) = audit_log_events(hsm, [replace(logged(0, opcode, **more), handles=handles)], WHEN)
     return converted
 
 
 def listed(*events):
-    return timeline(CLUSTER, WHEN, WHEN + MINUTE, events, ()).happenings
+    return build_timeline(CLUSTER, WHEN, WHEN + MINUTE, events, ()).happenings
 
 
 def record(kind, **more):
@@ -55,13 +55,13 @@ def test_entries_are_joined_only_if_another_hsm_logs_soon(hsm, seconds, count):
 
 def test_an_event_is_about_the_resources_of_its_source_or_else_the_cluster():
     call = event("CreateHsm", CLUSTER, "hsm-1", "eni-1")
-    assert of_trail(call, CLUSTER, EventSource.CLOUDTRAIL).on == ("hsm-1",)
-    assert of_trail(call, CLUSTER, EventSource.NETWORK).on == ("eni-1",)
-    assert of_trail(event("TagResource"), CLUSTER, EventSource.CLOUDTRAIL).on == (CLUSTER,)
+    assert convert_trail_event(call, CLUSTER, EventSource.CLOUDTRAIL).on == ("hsm-1",)
+    assert convert_trail_event(call, CLUSTER, EventSource.NETWORK).on == ("eni-1",)
+    assert convert_trail_event(event("TagResource"), CLUSTER, EventSource.CLOUDTRAIL).on == (CLUSTER,)
 
 
 def test_a_refused_call_is_an_alarm_and_a_calling_service_is_named():
-    refused = of_trail(event("CreateHsm", error="Denied", invoked_by="kms"), CLUSTER, EventSource.CLOUDTRAIL)
+    refused = convert_trail_event(event("CreateHsm", error="Denied", invoked_by="kms"), CLUSTER, EventSource.CLOUDTRAIL)
     assert (refused.weight, refused.says) == ("alarm", "cloudhsm:CreateHsm, called by kms")
 
 
@@ -81,7 +81,7 @@ def test_reads_service_events_and_other_clusters_are_no_changes_by_others():
     ],
 )
 def test_only_a_service_event_about_a_backup_without_owner_may_be_of_any_cluster(mentions, by_service, about):
-    assert is_about(event("DeleteBackup", *mentions, by_service=by_service), CLUSTER, []) is about
+    assert is_about_cluster(event("DeleteBackup", *mentions, by_service=by_service), CLUSTER, []) is about
 
 
 def test_an_entry_names_its_user_once_and_its_keys():
@@ -92,18 +92,18 @@ def test_an_entry_names_its_user_once_and_its_keys():
 
 
 def test_one_missing_entry_is_singular():
-    *_, gap = of_stream(HSMS[0], [logged(0, "CN_LOGIN"), logged(2, "CN_LOGIN", seconds=1)], WHEN)
+    *_, gap = audit_log_events(HSMS[0], [logged(0, "CN_LOGIN"), logged(2, "CN_LOGIN", seconds=1)], WHEN)
     assert gap.says.startswith("1 entry is missing")
 
 
 def test_operations_on_other_clusters_are_left_out():
-    assert list(of_journal([started(OTHER)], CLUSTER)) == []
+    assert list(journal_events([started(OTHER)], CLUSTER)) == []
 
 
 def test_a_wait_is_listed_only_if_it_fails():
     done = record("step-done", operation="op1", number=2)
     failed = record("step-failed", operation="op1", number=2, error="timed out")
-    start, failure = of_journal([started(), done, failed], CLUSTER)
+    start, failure = journal_events([started(), done, failed], CLUSTER)
     assert (start.weight, start.failed) == ("change", "")
     assert (failure.says, failure.weight, failure.failed) == ("failed: wait", "alarm", "timed out")
     assert (failure.who, failure.reference) == (ALICE, "op1")
@@ -118,23 +118,23 @@ def test_a_wait_is_listed_only_if_it_fails():
     ],
 )
 def test_a_record_says_only_what_it_holds(fields, expected):
-    (listed_event,) = of_journal([record("noted", cluster=CLUSTER, **fields)], CLUSTER)
+    (listed_event,) = journal_events([record("noted", cluster=CLUSTER, **fields)], CLUSTER)
     assert (listed_event.says, listed_event.who, listed_event.address) == expected
     assert listed_event.reference == ""
 
 
 def test_only_entries_of_audit_logs_are_folded():
-    call = of_trail(event("CreateHsm"), CLUSTER, EventSource.CLOUDTRAIL)
-    assert [len(group.members) for group in folded([entry(), entry(), call, call])] == [2, 1, 1]
+    call = convert_trail_event(event("CreateHsm"), CLUSTER, EventSource.CLOUDTRAIL)
+    assert [len(group.members) for group in group_repeated_events([entry(), entry(), call, call])] == [2, 1, 1]
 
 
 @pytest.mark.parametrize(
     ("names", "shown"), [(["hsm-1", "hsm-2"], "2 HSMs"), (["backup-1", "hsm-1"], "hsm-1"), (["backup-1"], "backup-1")]
 )
 def test_hsms_are_named_before_other_resources(names, shown):
-    assert where(names) == shown
+    assert resource_text(names) == shown
 
 
 def test_entries_of_different_users_are_not_folded():
-    groups = folded([entry(user="app"), entry(user="billing"), entry(user="app")])
+    groups = group_repeated_events([entry(user="app"), entry(user="billing"), entry(user="app")])
     assert [(group.first.who, len(group.members)) for group in groups] == [("app", 2), ("billing", 1)]

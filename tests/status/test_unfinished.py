@@ -93,12 +93,12 @@ def test_metrics_have_it_once_with_its_command(make, tmp_path):
 
 def test_probes_leave_out_only_what_a_cluster_shows():
     world = started(with_operation(World(), CLUSTER), "other")
-    assert [each.problem.about for each in world.hsmctl().use(UnfinishedWorkFinder).beside_probes(60)] == ["other"]
+    assert [each.problem.about for each in world.hsmctl().use(UnfinishedWorkFinder).read_unprobed(60)] == ["other"]
 
 
 def test_an_exporter_for_probes_serves_it_among_its_own_metrics():
     connection = started(World()).hsmctl()
-    region = RegionReader("", REGION, tuple, lambda: connection.use(UnfinishedWorkFinder).beside_probes(60))
+    region = RegionReader("", REGION, tuple, lambda: connection.use(UnfinishedWorkFinder).read_unprobed(60))
     exporter = MetricsCollector(clock=connection.clock, regions=(region,), environment="aws", seconds=60)
     exporter.collect()
     assert [each.name for each in exporter.unfinished_families()] == ["hsmctl_finding_level", "hsmctl_unfinished_work"]

@@ -14,7 +14,7 @@ from hsmctl.base.errors import ExitCode
 from hsmctl.cluster.rules.audit_log import LOGIN, TOMBSTONE
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.status.timeline import Timelines
-from hsmctl.sync.key_labels import KeyLabels
+from hsmctl.sync.key_labels import KeyLabelCache
 from hsmctl.sync.rules.key_labels import ListedLabel, label_at, with_listing
 from hsmctl.sync.rules.key_listing import ClusterKeyListing
 
@@ -89,8 +89,8 @@ def test_the_label_outlasts_the_next_listing(tmp_path):
     world = World()
     SearchedLogs(world).write(TOMBSTONE, 0, handle=7)
     connection = world.hsmctl(folder=tmp_path)
-    connection.use(KeyLabels).remember(CLUSTER, LISTED)
-    connection.use(KeyLabels).remember(CLUSTER, ClusterKeyListing().with_keys("ann", []))
+    connection.use(KeyLabelCache).remember(CLUSTER, LISTED)
+    connection.use(KeyLabelCache).remember(CLUSTER, ClusterKeyListing().with_keys("ann", []))
     (deletion,) = connection.use(Timelines).collect(CLUSTER, NOW - HOUR, NOW, 60).happenings
     assert deletion.says == "token key deleted: db-kek (key 0x7)"
     assert deletion.title == "key db-kek deleted"
@@ -100,7 +100,7 @@ def test_the_label_outlasts_the_next_listing(tmp_path):
 def test_a_damaged_file_has_no_labels(tmp_path, content):
     (tmp_path / "key-labels").mkdir()
     (tmp_path / "key-labels" / f"{CLUSTER}.json").write_text(content)
-    assert World().hsmctl(folder=tmp_path).use(KeyLabels).recall(CLUSTER) == []
+    assert World().hsmctl(folder=tmp_path).use(KeyLabelCache).recall(CLUSTER) == []
 
 
 @pytest.mark.parametrize(

@@ -46,7 +46,7 @@ _AWKWARD = (
 _VALUE = re.compile(rb'"[^"]*"|\[[^\[\]]*\]|\{[^{}]*\}|[\w.+/~-]+')
 _SECRET = Secret("correct horse")
 _HOST = ssh_config.SshAddress(host="app1")
-_SETTINGS = ssh_config._settings(_HOST, ssh_config._parse_options(SSH_OPTIONS), None)
+_SETTINGS = ssh_config._build_settings(_HOST, ssh_config._parse_options(SSH_OPTIONS), None)
 _ANSWERS = ("hsms", "users", "anchors", "enforcement", "quorum_tokens", "quorum_values", "token_path")
 
 
@@ -94,8 +94,8 @@ def _audit_log(data: bytes) -> None:
     entries = []
     for text in data.decode(errors="replace").split("\n\n"):
         with suppress(ValueError):
-            entries.append(audit_log.entry(text))
-    for gap in audit_log.gaps(entries):
+            entries.append(audit_log.parse_audit_entry(text))
+    for gap in audit_log.find_missing_entries(entries):
         assert not any(gap.first <= entry.sequence <= gap.last for entry in entries)
 
 
@@ -111,16 +111,16 @@ def _frame(data: bytes) -> None:
 
 def _ssh_answer(data: bytes) -> None:
     text = data.decode(errors="replace")
-    _result(ssh_config._settings, _HOST, ssh_config._parse_options(data.decode(errors="surrogateescape")), None)
+    _result(ssh_config._build_settings, _HOST, ssh_config._parse_options(data.decode(errors="surrogateescape")), None)
     _result(parse_configuration, "a file", text)
-    list(known_hosts._matching(_SETTINGS, text, None))
+    list(known_hosts._matching_lines(_SETTINGS, text, None))
     lines = [line.split(" ", 3) for line in text.splitlines()]
     _result(list, client_setup._components(lines, "/opt/cloudhsm/etc"))
     _result(client_setup._host_time, lines)
     ssh_certificate.plain_key(data)
-    if certificate := ssh_certificate.parsed(data):
+    if certificate := ssh_certificate.parse_certificate(data):
         ssh_certificate.authority(certificate)
-        ssh_certificate.expired(certificate)
+        ssh_certificate.validity_problem(certificate)
         assert ssh_certificate.host_problem(certificate, data, "another host")
 
 
@@ -140,7 +140,7 @@ def _der(data: bytes) -> None:
     formats = KeyFormats()
     for kind in ("auto", "aes"):
         _result(formats.parse, data, kind, lambda: _SECRET)
-    _result(formats.peer, data)
+    _result(formats.parse_peer, data)
     SignatureVerifier().certify(data)
     if raw := _result(formats.raw_signature, data):
         assert formats.der_signature(raw) == data
@@ -162,7 +162,7 @@ def _journal(data: bytes) -> None:
 def _bundle(data: bytes) -> None:
     if bundle := _result(parse_bundle, data.decode(errors="replace")):
         assert bundle_text(parse_bundle(bundle_text(bundle))) == bundle_text(bundle)
-        bundle.merged(bundle)
+        bundle.with_signatures_from(bundle)
 
 
 PARSERS: Mapping[str, Callable[[bytes], None]] = {

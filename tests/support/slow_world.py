@@ -19,8 +19,8 @@ from support.token.memory_tokens import FakeToken
 from support.world import CLUSTER, HSMS, NOW, seed_keys, three_hsms
 
 from hsmctl.base import fanout
-from hsmctl.base.progress import tallied
-from hsmctl.base.time_limit import LONG_SILENCE_SECONDS, SILENCE_SECONDS, patience, timed_out
+from hsmctl.base.progress import track_listing
+from hsmctl.base.time_limit import LONG_SILENCE_SECONDS, SILENCE_SECONDS, answer_timeout, timed_out
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.lab import slow_profile
 
@@ -47,7 +47,7 @@ class ThreadClock:
     def govern_fan_outs(self, monkeypatch):
         """Let a fan-out see only the outcomes that are there by its deadline on this clock."""
         ended_at = {}
-        run_work = fanout._outcome
+        run_work = fanout._capture_outcome
         real_outcomes = fanout.FanOut.outcomes
 
         def timed_outcome(work, target):
@@ -65,7 +65,9 @@ class ThreadClock:
                     return
                 yield place, outcome
 
-        monkeypatch.setattr(fanout, "_outcome", lambda work, target: copy_context().run(timed_outcome, work, target))
+        monkeypatch.setattr(
+            fanout, "_capture_outcome", lambda work, target: copy_context().run(timed_outcome, work, target)
+        )
         monkeypatch.setattr(fanout.FanOut, "outcomes", outcomes)
 
 
@@ -168,13 +170,13 @@ class SlowWorld(ScheduledWorld):
 
     def wait(self, seconds, silence=SILENCE_SECONDS):
         """Take the time of one answer, which hsmctl awaits for so long a silence."""
-        allowed = patience(silence)
+        allowed = answer_timeout(silence)
         self.clock.sleep(min(allowed, seconds * self.factor))
         if seconds * self.factor > allowed:
             raise timed_out("no answer", silence=silence)
 
     def list_in_pages(self, items, noun, page_size, seconds_of):
-        with tallied(noun, self.clock) as tally:
+        with track_listing(noun, self.clock) as tally:
             for number, start in enumerate(range(0, len(items), page_size)):
                 page = items[start : start + page_size]
                 is_silent = number == self.pages_until_silence

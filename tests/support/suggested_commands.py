@@ -147,7 +147,7 @@ def parsed(line):
     """The command for a line without `hsmctl`; the word REASON is a blank."""
     line = parse_words(shlex.split(line))
     command = line.verb.as_typed(line.context, line.words)
-    return command.changed(
+    return command.with_changes(
         options={name: Blank("REASON") for name, value in command.options.items() if value == ("REASON",)}
     )
 

@@ -44,7 +44,7 @@ from support.token.memory_tokens import FakeToken, FakeTokens
 from hsmctl.aws.cluster import Certificates
 from hsmctl.base.secret import Secret, Source, SourceKind
 from hsmctl.base.settings import Context, ContextKind, Settings
-from hsmctl.change.rules.summary import Summary, summarize
+from hsmctl.change.rules.summary import JournalSummary, summarize
 from hsmctl.cluster.io.audit_log import AwsAuditLog
 from hsmctl.cluster.io.backups import AwsBackups
 from hsmctl.cluster.io.certificate_rules import CertificateChecker
@@ -71,8 +71,8 @@ from hsmctl.posture.io.records import AwsAccountRecords
 from hsmctl.posture.io.vpc_settings import AwsVpcSettings
 from hsmctl.recovery.io.account import AwsRecoveryAccount
 from hsmctl.recovery.io.drill_hosts import HostDrillFiles
-from hsmctl.state.io.journal_file import plain
-from hsmctl.state.rules.initialization import Statement
+from hsmctl.state.io.journal_file import to_json_value
+from hsmctl.state.rules.initialization import HardwareStatement
 from hsmctl.status.io.cloudtrail import AwsCloudTrail
 from hsmctl.token.rules.key import (
     Key,
@@ -141,12 +141,12 @@ class MemoryJournal:
     def damaged(self) -> tuple[int, ...]:
         return ()
 
-    def summary(self) -> Summary:
+    def summary(self) -> JournalSummary:
         return summarize(self.records())
 
     def records(self, since=None) -> Iterator[Mapping[str, object]]:
         """The records as JSON values with a time, as if they had been read from a file."""
-        return iter([{"at": NOW.isoformat(), **plain(record)} for record in self.written])
+        return iter([{"at": NOW.isoformat(), **to_json_value(record)} for record in self.written])
 
 
 class SilentNetwork:
@@ -189,8 +189,8 @@ class FakeHardware:
     def check_roots(self) -> None:
         pass
 
-    def verify(self, certificates: Certificates) -> tuple[Statement, ...]:
-        return (Statement("the AWS chain verifies"), Statement("the manufacturer chain verifies"))
+    def verify(self, certificates: Certificates) -> tuple[HardwareStatement, ...]:
+        return (HardwareStatement("the AWS chain verifies"), HardwareStatement("the manufacturer chain verifies"))
 
 
 _KMS_WITHOUT_KEYS = SimpleNamespace(

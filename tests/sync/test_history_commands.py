@@ -66,7 +66,7 @@ def test_a_history_that_cannot_be_written_changes_no_verdict() -> None:
 def report(world: World, grace: timedelta) -> Report:
     connection = world.hsmctl()
     connection.use(ReplicaChecks).grace = grace
-    target = KnownTarget(connection, connection.account.only(None))
+    target = KnownTarget(connection, connection.account.cluster_or_only(None))
     return connection.use(SyncChecks).check(target, SyncRequest(via="lab-node")).report
 
 

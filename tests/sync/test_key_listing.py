@@ -11,7 +11,7 @@ from support.world import CLUSTER, HSMS, World
 from hsmctl.base.errors import Interrupted, Unreachable
 from hsmctl.base.secret import Secret
 from hsmctl.sync.key_listing import KeyListings
-from hsmctl.sync.rules.key_count import KeyCount
+from hsmctl.sync.rules.key_count import HighestKeyCount
 from hsmctl.sync.rules.key_listing import ClusterKeyListing
 from hsmctl.sync.rules.key_scope import KeyScope, UnlistedReason, UnlistedUser
 
@@ -111,7 +111,7 @@ def listed_until_deadline(world, context, hangs):
     threads = set(threading.enumerate())
     with connection.console.open(CLUSTER) as console:
         logins = listings.logins(CLUSTER, console.users())
-        listing = listings.through(console, logins, deadline=0.5, after_listing=hang)
+        listing = listings.list_on_console(console, logins, deadline=0.5, after_listing=hang)
         released.set()
         for thread in set(threading.enumerate()) - threads:
             thread.join(20)
@@ -150,7 +150,7 @@ def test_without_counts_the_other_users_are_named(world, tmp_path):
 
 
 def test_a_listing_that_lacks_announced_keys_is_incomplete_whatever_the_count():
-    scope = replace(ClusterKeyListing().with_keys("billing", KEYS[1:3], missed_keys=1), count=KeyCount(2)).scope
+    scope = replace(ClusterKeyListing().with_keys("billing", KEYS[1:3], missed_keys=1), count=HighestKeyCount(2)).scope
     assert not scope.complete
     assert scope.failures == ("billing: only 2 of 3 keys were listed",)
 
@@ -162,6 +162,6 @@ def test_the_owner_completes_a_public_key_that_another_user_listed_without_owner
 
 def test_a_sentence_names_only_some_of_many_users():
     others = [UnlistedUser(user=f"app{number}", reason=UnlistedReason.NO_PASSWORD, why="") for number in range(9)]
-    assert KeyScope.of(380, ["ops"], others, 412).others("compared by count") == (
+    assert KeyScope.of(380, ["ops"], others, 412).uncovered_sentence("compared by count") == (
         "The 32 others, certificates or keys of app0, app1, app2, app3 or 5 more users, were compared by count."
     )

@@ -8,19 +8,19 @@ from support.sample_cluster import CLUSTER, HSMS, NOW, three_hsms
 
 from hsmctl.cluster.rules.lasting_gaps import GapTrend
 from hsmctl.host.rules.reported import ReportedKey
-from hsmctl.host.rules.user import HsmUser, Trouble
-from hsmctl.state.rules.observation import Finding, Observation, Scope, SeenKey, Subject, Topic, keys_of
+from hsmctl.host.rules.user import HsmUser, UserDefect
+from hsmctl.state.rules.observation import Observation, Scope, SeenKey, StoredFinding, Subject, Topic, keys_of
 from hsmctl.state.rules.open_problems import OpenProblem
 from hsmctl.sync.rules.evidence.cluster_evidence import (
     KEY_METRIC,
     LASTING_GAP,
     USER_METRIC,
     ClusterEvidence,
-    CoverageFinding,
     EvidenceKind,
     EvidenceLevel,
-    EvidenceSeverity,
-    KeyAge,
+    KeyPast,
+    SyncFinding,
+    SyncSeverity,
 )
 from hsmctl.sync.rules.evidence.cluster_verdict import judge
 from hsmctl.sync.rules.evidence.key_location import HALF_DELETED, MISSING
@@ -53,7 +53,7 @@ WHOLE_CLUSTER = ClusterEvidence(
 )
 ONE_HSM_DOWN = replace(WHOLE_CLUSTER, connected=2)
 USERS = Subject(Topic.USERS)
-MISSING_KEY = Finding(
+MISSING_KEY = StoredFinding(
     subject=keys_of("ann"),
     problem_id="kek",
     says="kek is missing",
@@ -62,7 +62,7 @@ MISSING_KEY = Finding(
     is_partial=True,
 )
 NEW_KEY = replace(MISSING_KEY, cause="being copied", is_new=True)
-MISSING_USER = Finding(subject=USERS, problem_id="bob", says="bob is missing", name="bob", is_partial=True)
+MISSING_USER = StoredFinding(subject=USERS, problem_id="bob", says="bob is missing", name="bob", is_partial=True)
 OBSERVATION = Observation(at=NOW, scope=Scope(hsms=HSMS))
 
 
@@ -75,7 +75,7 @@ def is_uneven(finding, evidence=WHOLE_CLUSTER, **changes):
 
 
 def test_a_user_whose_role_differs_can_be_lost():
-    assert is_uneven(replace(MISSING_USER, is_partial=False, cause=Trouble.ROLE))
+    assert is_uneven(replace(MISSING_USER, is_partial=False, cause=UserDefect.ROLE))
 
 
 def test_a_user_that_is_only_locked_cannot_be_lost():
@@ -144,8 +144,8 @@ def test_only_a_new_key_that_the_answering_hsms_have_dropped_is_out_of_reach(fin
 
 
 def count_gap(metric, *hsm_ids):
-    return CoverageFinding(
-        EvidenceKind.COUNT, metric, "", EvidenceSeverity.DRIFT, EvidenceLevel.CONTROL, cause=LASTING_GAP, hsms=hsm_ids
+    return SyncFinding(
+        EvidenceKind.COUNT, metric, "", SyncSeverity.DRIFT, EvidenceLevel.CONTROL, cause=LASTING_GAP, hsms=hsm_ids
     )
 
 
@@ -206,22 +206,22 @@ def test_a_user_whose_state_is_not_reported_hides_no_keys():
 
 
 def test_a_reported_key_that_turns_out_to_be_young_was_seen_all_the_same():
-    age = KeyAge(made_at=NOW - timedelta(minutes=1), was_reported=True)
+    age = KeyPast(made_at=NOW - timedelta(minutes=1), was_reported=True)
     report = judge(replace(WHOLE_CLUSTER, keys=(replace(KEK, coverage="inconsistent"),), ages={"0x1": age}))
-    assert report.findings[0].severity is EvidenceSeverity.UNSEEN
+    assert report.findings[0].severity is SyncSeverity.UNSEEN
     assert why_incomplete(report) == ""
 
 
 @pytest.mark.parametrize(
     ("finding", "age", "smallest_gap", "pauses"),
     [
-        pytest.param(NEW_KEY, KeyAge(made_at=NOW), 1, PAUSES, id="new"),
-        pytest.param(NEW_KEY, KeyAge(made_at=NOW), 9, BUSY_PAUSES, id="new on a busy cluster"),
-        pytest.param(MISSING_KEY, KeyAge(), 9, PAUSES, id="of unknown age on a busy cluster"),
-        pytest.param(MISSING_KEY, KeyAge(made_at=NOW - timedelta(days=1)), 1, 0, id="old"),
-        pytest.param(MISSING_KEY, KeyAge(was_everywhere=True), 1, 0, id="once on every HSM"),
-        pytest.param(replace(MISSING_KEY, cause=HALF_DELETED), KeyAge(), 1, 0, id="half deleted"),
-        pytest.param(MISSING_USER, KeyAge(), 1, 0, id="a user"),
+        pytest.param(NEW_KEY, KeyPast(made_at=NOW), 1, PAUSES, id="new"),
+        pytest.param(NEW_KEY, KeyPast(made_at=NOW), 9, BUSY_PAUSES, id="new on a busy cluster"),
+        pytest.param(MISSING_KEY, KeyPast(), 9, PAUSES, id="of unknown age on a busy cluster"),
+        pytest.param(MISSING_KEY, KeyPast(made_at=NOW - timedelta(days=1)), 1, 0, id="old"),
+        pytest.param(MISSING_KEY, KeyPast(was_everywhere=True), 1, 0, id="once on every HSM"),
+        pytest.param(replace(MISSING_KEY, cause=HALF_DELETED), KeyPast(), 1, 0, id="half deleted"),
+        pytest.param(MISSING_USER, KeyPast(), 1, 0, id="a user"),
     ],
 )
 def test_only_a_key_that_aws_may_still_be_copying_is_awaited(finding, age, smallest_gap, pauses):

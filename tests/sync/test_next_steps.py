@@ -13,22 +13,22 @@ from hsmctl.base.evidence import Ok
 from hsmctl.base.settings.hints import config_set
 from hsmctl.change.storage import Hold
 from hsmctl.host.rules.reported import ReportedKey
-from hsmctl.state.rules.observation import KeyCount, Method, Observation, Scope, Sighting, keys_of
+from hsmctl.state.rules.observation import ListedKeyCount, Method, Observation, Scope, Sighting, keys_of
 from hsmctl.state.rules.open_problems import open_problems
-from hsmctl.status.rules.causes import during_repairs
+from hsmctl.status.rules.causes import adjust_for_repairs
 from hsmctl.status.rules.facts import ClientReach, Facts
 from hsmctl.status.rules.status import cluster_status
 from hsmctl.sync.rules.evidence.cluster_evidence import (
     KEY_METRIC,
     LASTING_GAP,
-    CoverageFinding,
     EvidenceKind,
     EvidenceLevel,
-    EvidenceSeverity,
+    SyncFinding,
+    SyncSeverity,
 )
 from hsmctl.sync.rules.evidence.key_findings import NO_SUSPECT
 from hsmctl.sync.rules.next_steps import failed_hsm_steps, with_next_steps
-from hsmctl.sync.rules.problem_findings import current_finding, with_earlier_looks
+from hsmctl.sync.rules.problem_findings import current_finding, merge_with_earlier_checks
 from hsmctl.sync.rules.situation import READING_FAILED, EarlierActions, Purchase, Situation
 from hsmctl.sync.rules.unlisted_owners import UNLISTED_OWNERS
 
@@ -42,18 +42,18 @@ BOUGHT = Purchase(
 HOLD = Hold(cluster_id=CLUSTER, reason="a key", set_at=NOW - 50 * MINUTE, set_by="ops")
 UNREADABLE = Observation(at=NOW, position=NOW, scope=Scope(), details={READING_FAILED: "no python3"})
 CHECKED = Observation(
-    at=NOW, scope=Scope(hsms=(GOOD.hsm_id, NEW.hsm_id)), verdict="no difference seen", key_count=KeyCount(1, 0)
+    at=NOW, scope=Scope(hsms=(GOOD.hsm_id, NEW.hsm_id)), verdict="no difference seen", key_count=ListedKeyCount(1, 0)
 )
 STORE_PASSWORD = config_set({"passwords.bob": "secretsmanager:bob"})
 LISTED = ReportedKey(reference="0x1", label="kek", coverage="inconsistent", owners={"crypto_user": "full"})
 
 
 def missing(lacking=(FAULTY,), holders=(GOOD,), minutes=60, name="kek", *, read=False):
-    finding = CoverageFinding(
+    finding = SyncFinding(
         EvidenceKind.KEY,
         name,
         "is missing",
-        EvidenceSeverity.DRIFT,
+        SyncSeverity.DRIFT,
         EvidenceLevel.LOGIN,
         cause="missing",
         references=(name,),
@@ -161,7 +161,7 @@ def test_the_faulty_hsm_stays_found_while_the_counts_cannot_name_it():
     cluster = replace(three_hsms(), hsms=(GOOD, FAULTY, NEW))
     (problem,) = open_problems([missing()], cluster, NOW)
     unnamed = replace(current_finding(problem, cluster), hsms=(), holders=())
-    (continued,) = with_earlier_looks([unnamed], [problem], cluster, NOW)
+    (continued,) = merge_with_earlier_checks([unnamed], [problem], cluster, NOW)
     assert rows(found(continued), hsms=cluster.hsms) == "✓✓✓✓●---"
 
 
@@ -174,12 +174,12 @@ def test_the_sentence_keeps_the_suspect_unless_it_is_gone_or_has_the_key(hsms, h
     (problem,) = open_problems([missing()], cluster, NOW)
     unnamed = replace(
         current_finding(problem, cluster),
-        severity=EvidenceSeverity.DRIFT,
+        severity=SyncSeverity.DRIFT,
         headline=NO_SUSPECT,
         hsms=(),
         holders=holders,
     )
-    (continued,) = with_earlier_looks([unnamed], [problem], cluster, NOW)
+    (continued,) = merge_with_earlier_checks([unnamed], [problem], cluster, NOW)
     assert (FAULTY.hsm_id in continued.sentence) is is_named
 
 
@@ -197,10 +197,10 @@ def test_a_hold_from_before_the_alarm_is_a_problem_of_its_own():
 def test_the_last_check_of_a_repair_is_in_progress_for_those_who_watch_it():
     problems = judged(missing(holders=(GOOD, NEW), read=True), hsms=(GOOD, NEW), hold=None)
     assert [problem.severity for problem in problems] == ["unknown"]
-    (watched,) = during_repairs(problems, NOW, is_checking=True)
+    (watched,) = adjust_for_repairs(problems, NOW, is_checking=True)
     assert watched.severity == "pending"
     assert watched.remedy.repair.is_running
-    assert during_repairs(problems, NOW + timedelta(days=2)) == problems
+    assert adjust_for_repairs(problems, NOW + timedelta(days=2)) == problems
 
 
 def test_the_repair_of_a_failed_hsm_is_one_problem_with_the_same_rows_to_the_end():
@@ -217,7 +217,7 @@ def test_a_path_to_the_hsm_that_is_being_deleted_is_no_second_problem(cut_off, c
     reach = ClientReach(verdicts={"app1": "blocked"}, hsms=3, blocked={"app1": [hsm.hsm_id for hsm in cut_off]})
     leaving = replace(FAILED, state=HsmState.DELETE_IN_PROGRESS)
     problems = judged(CHECKED, hsms=(GOOD, leaving, NEW), hold=None, bought=(BOUGHT,), reach=Ok(reach))
-    assert [problem.follows_from for problem in during_repairs(problems, NOW)].count(None) == count
+    assert [problem.follows_from for problem in adjust_for_repairs(problems, NOW)].count(None) == count
 
 
 @pytest.mark.parametrize(
@@ -277,11 +277,11 @@ def test_a_reading_that_contradicted_the_report_is_not_repeated():
 
 @pytest.mark.parametrize(("minutes", "verbs"), [(0.5, {"sync check"}), (15, {"sync evidence", "hsm add"})])
 def test_a_gap_in_the_counts_leads_to_a_new_hsm_only_after_a_check_15_minutes_later(minutes, verbs):
-    gap = CoverageFinding(
+    gap = SyncFinding(
         EvidenceKind.COUNT,
         KEY_METRIC,
         "1 key behind",
-        EvidenceSeverity.DRIFT,
+        SyncSeverity.DRIFT,
         EvidenceLevel.CONTROL,
         cause=LASTING_GAP,
         hsms=(FAULTY.hsm_id,),

@@ -14,12 +14,12 @@ from hsmctl.base.errors import Denied, PinRefused
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import HsmUser
 from hsmctl.state.rules.observation import Memory, Observation, Scope, Topic
-from hsmctl.state.rules.open_problems import unclosed
+from hsmctl.state.rules.open_problems import unclosed_problems
 from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC, Clue, ClusterEvidence, EvidenceLevel
 from hsmctl.sync.rules.evidence.cluster_verdict import judge
-from hsmctl.sync.rules.evidence.key_ages import listed_at, listing_details
+from hsmctl.sync.rules.evidence.key_ages import earlier_listing_times, listing_details
 from hsmctl.sync.rules.evidence.observed import as_sync_check, observe_report, subjects_seen
-from hsmctl.sync.rules.problem_findings import with_earlier_looks
+from hsmctl.sync.rules.problem_findings import merge_with_earlier_checks
 
 MINUTE = timedelta(minutes=1)
 USER = HsmUser(name="ops", role="crypto-user", locked="false", coverage="full")
@@ -49,7 +49,7 @@ def observed(evidence):
 
 
 def continued(findings, *looks):
-    return with_earlier_looks(findings, unclosed(looks), three_hsms(), NOW)[0]
+    return merge_with_earlier_checks(findings, unclosed_problems(looks), three_hsms(), NOW)[0]
 
 
 def listed(evidence, at):
@@ -138,16 +138,16 @@ def test_only_a_user_who_was_merely_listed_again_keeps_the_hsm_of_an_earlier_che
 )
 def test_an_earlier_listing_counts_only_for_the_same_keys_hsms_and_users(changes):
     memory = listed(MISSING_KEY, NOW)
-    assert listed_at(MISSING_KEY, memory) == (NOW,)
-    assert listed_at(MISSING_KEY, listed(HEALTHY, NOW)) == ()
-    assert listed_at(replace(MISSING_KEY, **changes), memory) == ()
+    assert earlier_listing_times(MISSING_KEY, memory) == (NOW,)
+    assert earlier_listing_times(MISSING_KEY, listed(HEALTHY, NOW)) == ()
+    assert earlier_listing_times(replace(MISSING_KEY, **changes), memory) == ()
 
 
 def test_frequent_checks_keep_one_listing_for_every_five_minutes_of_an_hour():
     evidence = MISSING_KEY
     for minutes in range(71):
         memory = listed(evidence, NOW + minutes * MINUTE)
-        evidence = replace(evidence, listed_at=listed_at(evidence, memory))
+        evidence = replace(evidence, listed_at=earlier_listing_times(evidence, memory))
     assert evidence.listed_at == tuple(NOW + minutes * MINUTE for minutes in range(10, 71, 5))
 
 

@@ -24,9 +24,9 @@ from hsmctl.change.rules.interlock import SafetyCheck
 from hsmctl.cluster.hsms import Hsms
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import HsmUser
-from hsmctl.state.rules.observation import Finding, Observation, Scope, keys_of
+from hsmctl.state.rules.observation import Observation, Scope, StoredFinding, keys_of
 from hsmctl.state.rules.open_problems import OpenProblem
-from hsmctl.state.rules.past_check import Cell, PastCheck, PastProblem, PastReplica
+from hsmctl.state.rules.past_check import Cell, PastCheck, PastDifference, PastReplica
 from hsmctl.sync.rules.evidence.cluster_evidence import ClusterEvidence
 from hsmctl.sync.rules.last_copy import is_at_risk, user_remains
 from hsmctl.token.rules.key import Identity, ObjectClass
@@ -71,7 +71,7 @@ def planned(world, context, line):
 
 
 def removal(connection, waivers=None):
-    plan = connection.use(Hsms).plan_remove(connection.account.only(None), [SICK], waivers or {})
+    plan = connection.use(Hsms).plan_remove(connection.account.cluster_or_only(None), [SICK], waivers or {})
     return with_guards(connection, plan, waivers or {})
 
 
@@ -158,7 +158,7 @@ def test_the_check_of_a_colleague_counts(world, lacking, code):
         exit=1,
         keys=1,
         replicas=tuple(PastReplica(name=name, keys=0, wrong=lacking.count(name)) for name in HSMS if lacking),
-        troubles=tuple(PastProblem(identity=key, replica=name, cell=Cell.MISSING) for name in lacking),
+        troubles=tuple(PastDifference(identity=key, replica=name, cell=Cell.MISSING) for name in lacking),
     )
     world.history.record(check, frozenset())
     assert planned(world, world.context, f"hsm remove {SICK}").code == code
@@ -189,13 +189,13 @@ def test_a_waiver_covers_only_the_keys_that_the_plan_named(world, stored, tmp_pa
 def test_the_reason_typed_in_the_confirm_window_lets_the_deletion_run(world, stored, tmp_path):
     connection = world.hsmctl(stored, folder=tmp_path)
     list_keys(world, "test key")
-    run(connection, removal(connection).waiving({"--allow-last-copy": "test"}))
+    run(connection, removal(connection).with_waivers({"--allow-last-copy": "test"}))
     assert SICK not in [hsm.hsm_id for hsm in world.plane.held[CLUSTER].active_hsms]
 
 
 def test_an_operation_of_an_earlier_version_is_checked_when_it_is_resumed(world, stored, tmp_path):
     connection = world.hsmctl(stored, folder=tmp_path)
-    plan = connection.use(Hsms).plan_remove(connection.account.only(None), [SICK], {})
+    plan = connection.use(Hsms).plan_remove(connection.account.cluster_or_only(None), [SICK], {})
     operation_id = "01OLD"
     world.journal.append("operation-started", {"operation": operation_id, "caller": "", "plan": plan})
     list_keys(world, "sole", "lacking")
@@ -207,7 +207,7 @@ def test_a_plan_without_the_check_is_checked_when_it_runs(world, stored, tmp_pat
     connection = world.hsmctl(stored, folder=tmp_path)
     list_keys(world, "sole", "lacking")
     with pytest.raises(Conflict, match="last copy"):
-        run(connection, connection.use(Hsms).plan_remove(connection.account.only(None), [SICK], {}))
+        run(connection, connection.use(Hsms).plan_remove(connection.account.cluster_or_only(None), [SICK], {}))
 
 
 def test_the_keys_of_a_degraded_hsm_that_the_host_does_not_reach_are_unknown(world, stored):
@@ -292,7 +292,9 @@ EVIDENCE = ClusterEvidence(cluster_id=CLUSTER, active=HSMS, hsms=three_hsms().hs
 
 
 def missing(hsms=(), holders=(), **changes):
-    finding = Finding(subject=keys_of(USER), problem_id="kek", says="", is_partial=True, hsms=hsms, holders=holders)
+    finding = StoredFinding(
+        subject=keys_of(USER), problem_id="kek", says="", is_partial=True, hsms=hsms, holders=holders
+    )
     return replace(finding, **changes)
 
 
@@ -571,7 +573,7 @@ def test_a_replacement_that_needs_the_waiver_does_not_wait_for_the_old_hsm(world
 def test_a_reason_typed_into_the_plan_reaches_the_checks_before_the_deletion(world, stored, tmp_path) -> None:
     world.estate.keys[SICK] = ()
     connection = world.hsmctl(stored, folder=tmp_path)
-    typed = removal(connection).waiving({"--allow-unequal": "test"})
+    typed = removal(connection).with_waivers({"--allow-unequal": "test"})
     given = removal(connection, {SafetyCheck.COUNTS: "test"})
     [typed_inputs, given_inputs] = (
         [check.inputs for step in plan.steps for check in step.preconditions] for plan in (typed, given)

@@ -3,7 +3,7 @@
 from support.world import World
 
 from hsmctl.host.rules.reported import ReportedKey
-from hsmctl.sync.second_listing import listed_again
+from hsmctl.sync.second_listing import refresh_differing_keys
 
 MISSING = ReportedKey(reference="0x01", label="on one HSM", coverage="inconsistent")
 DELETED = ReportedKey(reference="0x02", label="being deleted", coverage="inconsistent")
@@ -19,4 +19,4 @@ class SessionWithBlindFilter:
 
 
 def test_a_key_that_the_filter_does_not_find_is_not_taken_for_deleted():
-    assert listed_again(SessionWithBlindFilter(), (MISSING, DELETED), 2, World().hsmctl()) == ([MISSING], 1)
+    assert refresh_differing_keys(SessionWithBlindFilter(), (MISSING, DELETED), 2, World().hsmctl()) == ([MISSING], 1)

@@ -21,7 +21,7 @@ from support.world import CLUSTER, HSMS, NOW
 
 from hsmctl.base.errors import ExitCode
 from hsmctl.host.rules.reported import ReportedKey
-from hsmctl.state.rules.observation import Finding, KeyCount, Method, Observation, Scope, SeenKey, keys_of
+from hsmctl.state.rules.observation import ListedKeyCount, Method, Observation, Scope, SeenKey, StoredFinding, keys_of
 from hsmctl.state.rules.open_problems import OpenProblem
 from hsmctl.sync.rules.evidence.cluster_evidence import ClusterEvidence
 from hsmctl.sync.rules.evidence.cluster_verdict import judge
@@ -100,7 +100,7 @@ def test_no_password_is_offered_for_the_user_of_kms(tmp_path):
     assert "may hold the last copy of a key of kmsuser" in out
 
 
-MISSING = Finding(
+MISSING = StoredFinding(
     subject=keys_of("ann"), problem_id="kek", says="", key=SeenKey(label="kek"), is_partial=True, hsms=(A,)
 )
 LOOK = Observation(at=NOW, scope=Scope(hsms=(A, B)))
@@ -123,7 +123,7 @@ def test_which_hsms_have_missed_a_key(finding, reading, hsm_ids):
     assert hsms_that_missed_keys([problem]) == hsm_ids
 
 
-CHECK = replace(LOOK, verdict="not in sync", key_count=KeyCount(1, 0), details={UNLISTED_OWNERS: ["bob"]})
+CHECK = replace(LOOK, verdict="not in sync", key_count=ListedKeyCount(1, 0), details={UNLISTED_OWNERS: ["bob"]})
 WHOLE_CHECK = replace(CHECK, details={})
 READING = replace(WHOLE_CHECK, scope=Scope(method=Method.READING))
 

@@ -17,7 +17,7 @@ from hsmctl.base.settings.entries import TokenEntry
 from hsmctl.host.rules.user import Role
 from hsmctl.integration.service_keys import find_replicas
 from hsmctl.state.recall import recall
-from hsmctl.state.rules.open_problems import unclosed
+from hsmctl.state.rules.open_problems import unclosed_problems
 from hsmctl.token.rules.replica import Replica
 
 CLONE = "cluster-b2b3c4d5e6f"
@@ -281,7 +281,7 @@ def test_no_baseline_is_saved_without_the_keys_of_a_refused_user(world):
     world.tokens.refused.add((CLUSTER, "payments"))
     assert world.run(f"sync check --save-baseline {world.folder}/keys.json", world.context("payments")).code == 3
     assert not (world.folder / "keys.json").exists()
-    assert unclosed(recall(world.history, CLUSTER, NOW).observations) == []
+    assert unclosed_problems(recall(world.history, CLUSTER, NOW).observations) == []
 
 
 def test_an_old_baseline_is_compared_for_the_user_that_it_covers(world):

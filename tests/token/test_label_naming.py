@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from hsmctl.token.rules.key import Identity, Key, ObjectClass
-from hsmctl.token.rules.key_name import label_naming, name_in_result
+from hsmctl.token.rules.key_name import name_in_result, unique_label
 
 
 def _key(object_class=ObjectClass.PRIVATE, key_id=b"1", label=b"tls"):
@@ -23,12 +23,12 @@ def _key(object_class=ObjectClass.PRIVATE, key_id=b"1", label=b"tls"):
     ],
 )
 def test_a_label_names_a_key_only_if_no_other_could_be_meant(key, others, name):
-    assert label_naming(key, [key, *others]) == name
+    assert unique_label(key, [key, *others]) == name
 
 
 @pytest.mark.parametrize("label", [b"", b"id:01", b"pkcs11:", b"0x1c", b"-a", b"a\n", b"\xff", b"a" * 128])
 def test_a_label_that_cannot_be_typed_or_means_something_else_names_no_key(label):
-    assert not label_naming(_key(label=label), [_key(label=label)])
+    assert not unique_label(_key(label=label), [_key(label=label)])
 
 
 @pytest.mark.parametrize(

@@ -35,6 +35,6 @@ def test_one_password_on_a_descriptor_serves_every_cluster_and_every_reader() ->
 
     passwords = [connection.login(replica).password for replica in connection.token_replicas()]
     passwords += [connection.checking_login(cluster).password for cluster in clusters]
-    passwords += [connection.asked(Prompt(PromptKind.PASSWORD, "ops"), cluster) for cluster in clusters]
+    passwords += [connection.secret_for_change(Prompt(PromptKind.PASSWORD, "ops"), cluster) for cluster in clusters]
     os.close(reading)
     assert passwords == [Secret("only-a-test")] * 6

@@ -125,11 +125,11 @@ def test_a_reset_unblocks_only_the_given_logins(tmp_path: Path) -> None:
     other = Login("app_cu", Secret(PIN))
     refuse(breaker(tmp_path))
     refuse(breaker(tmp_path), login=other)
-    first, second = breaker(tmp_path).refused()
+    first, second = breaker(tmp_path).refused_logins()
     breaker(tmp_path).reset([first])
 
     assert (first.user, first.cluster_or_token, first.replica, second.user) == ("ops_cu", CLUSTER, "hsm-1", "app_cu")
-    assert breaker(tmp_path).refused() == (second,)
+    assert breaker(tmp_path).refused_logins() == (second,)
     assert may_try(breaker(tmp_path))
     assert not may_try(breaker(tmp_path), login=other)
 
@@ -258,8 +258,8 @@ def test_a_refusal_on_a_full_disk_is_kept_until_it_is_reset(tmp_path: Path) -> N
     guard = breaker(tmp_path)
     with pytest.raises(Denied, match="by hsm-1; hsmctl does not retry it"), guard.gate(TWO, LOGIN, PATIENCE):
         pass
-    guard.reset(guard.refused()[1:])
-    assert [each.user for each in guard.refused()] == ["another"]
+    guard.reset(guard.refused_logins()[1:])
+    assert [each.user for each in guard.refused_logins()] == ["another"]
 
 
 def test_a_damaged_key_allows_no_login_before_the_refusals_are_reset(tmp_path: Path) -> None:
@@ -268,6 +268,6 @@ def test_a_damaged_key_allows_no_login_before_the_refusals_are_reset(tmp_path: P
     guard = breaker(tmp_path)
     with pytest.raises(Conflict, match="failed before"), guard.gate(ONE, LOGIN, PATIENCE):
         pass
-    guard.reset(guard.refused())
+    guard.reset(guard.refused_logins())
     with guard.gate(ONE, LOGIN, PATIENCE):
         assert (tmp_path / "breaker.key.damaged").read_bytes() == b"cut"

@@ -14,7 +14,15 @@ from hsmctl.base.evidence import Failed, Ok
 from hsmctl.state.rules.past_check import Cell
 from hsmctl.sync.rules.replicas.comparison import compare
 from hsmctl.token.rules.key import Identity, Key, ObjectClass, Proof, ProofKind
-from hsmctl.token.rules.proof import Certified, ProofPermission, challenge, refusals, refused, usable, verify_signatures
+from hsmctl.token.rules.proof import (
+    Certified,
+    ProofPermission,
+    challenge,
+    forbidden_keys,
+    usable_identities,
+    verify_signatures,
+    with_refusal_reasons,
+)
 from hsmctl.token.rules.replica import Inventory, Reading, Replica
 
 NONCE = bytes(32)
@@ -58,7 +66,7 @@ def certify(value: bytes) -> Certified:
 
 def refused_because(*keys: Key, user: str = "ops_check", module: str = "libsofthsm2.so") -> set[str]:
     replica = Replica(name="hsm-1", address=f"module:/usr/lib/{module}?token=a")
-    return set(refusals(replica, inventory(*keys, user=user), SOME, certify).values())
+    return set(forbidden_keys(replica, inventory(*keys, user=user), SOME, certify).values())
 
 
 @pytest.mark.parametrize(
@@ -103,14 +111,14 @@ def test_a_reason_applies_to_all_keys_with_the_same_identity() -> None:
 
 def test_every_key_in_a_lab_is_used() -> None:
     everything = ProofPermission(everything=True)
-    assert refusals(Replica(name="a"), inventory(key(uses="wrap trusted")), everything, certify) == {}
+    assert forbidden_keys(Replica(name="a"), inventory(key(uses="wrap trusted")), everything, certify) == {}
 
 
 def test_only_private_and_secret_keys_can_be_used() -> None:
     held = inventory(key(), public(b"P"), certificate(b""), key("data", object_class=ObjectClass.DATA))
-    assert usable(held) == {key().identity}
+    assert usable_identities(held) == {key().identity}
 
-    told = refused(held, {key().identity: "it is trusted"})
+    told = with_refusal_reasons(held, {key().identity: "it is trusted"})
     assert told.keys == (key(proof=Proof(ProofKind.NONE, reason="it is trusted")), *held.keys[1:])
 
 

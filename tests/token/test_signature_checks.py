@@ -55,10 +55,10 @@ def test_signatures_verified_in_advance_are_not_verified_again() -> None:
     verifier, readings = Verifier(), replicas()
     signatures = Signatures(verifier, NONCE)
     for reading in readings:
-        signatures.foresee(reading)
+        signatures.verify_early(reading)
     ahead = len(verifier.asked)
 
-    settled = signatures.settled(readings)
+    settled = signatures.verify_all(readings)
 
     assert settled == verify_signatures(readings, NONCE, Verifier().fits, verifier.certify)
     assert all(key.proof is None or key.proof.kind is ProofKind.DIGEST for key in keys_of(settled))
@@ -67,16 +67,16 @@ def test_signatures_verified_in_advance_are_not_verified_again() -> None:
 
 
 def test_a_verified_signature_counts_only_for_its_key() -> None:
-    stolen = signed(PAIR, 0, b"P").answering(Proof(ProofKind.SIGNATURE, b"0 by P" + challenge(NONCE, LONE), "sign"))
+    stolen = signed(PAIR, 0, b"P").with_proof(Proof(ProofKind.SIGNATURE, b"0 by P" + challenge(NONCE, LONE), "sign"))
     readings = replicas()
     readings[1] = Reading(
         Replica(name="1"), Ok(Inventory(keys=(stolen, half(PAIR, b"P")), taken_at=datetime.now(UTC), user="u"))
     )
     signatures = Signatures(Verifier(), NONCE)
     for reading in readings:
-        signatures.foresee(reading)
+        signatures.verify_early(reading)
 
-    first, thief = (next(iter(keys_of([each]))).proof for each in signatures.settled(readings)[:2])
+    first, thief = (next(iter(keys_of([each]))).proof for each in signatures.verify_all(readings)[:2])
 
     assert first is not None
     assert thief is not None

@@ -26,10 +26,11 @@ from hsmctl.base.errors import Conflict, ExitCode, UsageError
 from hsmctl.base.evidence import Failed
 from hsmctl.base.findings import FindingLevel
 from hsmctl.base.marks import Mark
+from hsmctl.base.scale import NagiosState
 from hsmctl.base.settings.entries import ClientEntry
 from hsmctl.base.settings.hints import ADD_CLIENT
 from hsmctl.base.settings.tokens import has_only_tokens
-from hsmctl.base.text_format import counted, some
+from hsmctl.base.text_format import list_names, pluralize
 from hsmctl.base.time_limit import seconds_left
 from hsmctl.change.rules.plan import Plan
 from hsmctl.cli.change import ChangeOptions, changes, run_change, saves_settings
@@ -38,8 +39,8 @@ from hsmctl.cli.problem_text import with_next_steps
 from hsmctl.cli.session import Session
 from hsmctl.cli.table import Column, table
 from hsmctl.cli.verb import Noun, verb
-from hsmctl.cli.view import Case, Check, Level, Page, View, list_view
-from hsmctl.cluster.rules.takeover import risk_of
+from hsmctl.cli.view import Case, MonitoringResult, Page, View, list_view
+from hsmctl.cluster.rules.takeover import takeover_warning
 from hsmctl.host.rules.client_check import ClientFinding
 from hsmctl.state.rules.observation import Subject, Topic
 from hsmctl.sync.commands.last_check import other_findings
@@ -77,7 +78,7 @@ class ClientHostRow:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class FindingRow:
+class ClientFindingRow:
     """A `ClientFinding`, or a host that could not be read; one row of `client check`."""
 
     host: str
@@ -97,7 +98,7 @@ class ClientCheck:
     """Empty in a context that has only tokens."""
     hosts: int
     unreachable: int
-    findings: tuple[FindingRow, ...]
+    findings: tuple[ClientFindingRow, ...]
     sync_check: str | None = None
     """What the last sync check of the cluster found, with its age."""
     key_operations: tuple[KeyOperations, ...] = ()
@@ -131,7 +132,7 @@ def check(session: Session, hosts: tuple[str, ...], cluster: str | None) -> int:
         return _check_token_hosts(session, hosts or _key_hosts(session, None), seconds_left())
     session.check_account(cluster)
     target = _select_cluster(session, cluster)
-    rows: list[FindingRow] = []
+    rows: list[ClientFindingRow] = []
     checked_subjects: set[Subject] = set()
     names = hosts or connection.host_names(target, connection.clients.names())
     seconds = max(1.0, seconds_left())
@@ -319,8 +320,8 @@ def _select_cluster(session: Session, name: str | None) -> Cluster:
 
     Hosts are often set up between initialization and activation, when anyone could take the cluster over.
     """
-    cluster = session.connection.account.only(name)
-    session.out.risk = risk_of(cluster)
+    cluster = session.connection.account.cluster_or_only(name)
+    session.out.risk = takeover_warning(cluster)
     return cluster
 
 
@@ -346,9 +347,9 @@ def _check_token_hosts(session: Session, hosts: Sequence[str], seconds: float) -
     return session.show(CHECK, document, code=_exit_code(document))
 
 
-def _key_operations_row(result: KeyOperations) -> FindingRow:
+def _key_operations_row(result: KeyOperations) -> ClientFindingRow:
     level = {True: FindingLevel.OK, False: FindingLevel.BAD, None: FindingLevel.UNKNOWN}[result.possible]
-    return FindingRow(
+    return ClientFindingRow(
         host=result.host, component="host", what="key operations", level=level, says=result.says, fix=result.fix
     )
 
@@ -375,7 +376,7 @@ def _plan_for_hosts(
     target = _select_cluster(session, cluster)
     if len(hosts) == 1:
         return plan_one(target, hosts[0])
-    title = f"{verb_name} the CloudHSM client of {some(hosts) or 'all hosts'} for {target.cluster_id}"
+    title = f"{verb_name} the CloudHSM client of {list_names(hosts) or 'all hosts'} for {target.cluster_id}"
     setups = session.connection.use(ClientSetups)
     return setups.plan_several(target, hosts, title, partial(plan_one, target), keeps_tunnels=verb_name == "configure")
 
@@ -408,8 +409,8 @@ def _host_row(entry: ClientEntry) -> ClientHostRow:
     )
 
 
-def _finding_row(finding: ClientFinding) -> FindingRow:
-    return FindingRow(
+def _finding_row(finding: ClientFinding) -> ClientFindingRow:
+    return ClientFindingRow(
         host=finding.host,
         component=finding.component,
         what=finding.what,
@@ -419,11 +420,11 @@ def _finding_row(finding: ClientFinding) -> FindingRow:
     )
 
 
-def _unreadable_row(name: str, failed: Failed) -> FindingRow:
+def _unreadable_row(name: str, failed: Failed) -> ClientFindingRow:
     """Return the row of a host that could not be read. It never counts as correctly configured."""
     says = str(failed.error)
     fix = failed.error.hint or None
-    return FindingRow(host=name, component="host", what="reached", level="unknown", says=says, fix=fix)
+    return ClientFindingRow(host=name, component="host", what="reached", level="unknown", says=says, fix=fix)
 
 
 def _exit_code(document: ClientCheck) -> ExitCode:
@@ -439,7 +440,7 @@ def _exit_code(document: ClientCheck) -> ExitCode:
 def _check_lines(document: ClientCheck, page: Page) -> Iterator[str]:
     yield _summary_line(document)
     rows = [row for row in document.findings if page.wide or row.level != FindingLevel.OK]
-    columns: tuple[Column[FindingRow], ...] = (
+    columns: tuple[Column[ClientFindingRow], ...] = (
         Column(title="", cell=lambda row: FindingLevel(row.level).mark.glyph),
         Column(title="CLIENT", cell=lambda row: row.host),
         Column(title="COMPONENT", cell=lambda row: row.component),
@@ -479,7 +480,7 @@ def _check_lines(document: ClientCheck, page: Page) -> Iterator[str]:
 
 def _key_operations_lines(results: Sequence[KeyOperations]) -> Iterator[str]:
     if ready_hosts := [result.host for result in results if result.possible]:
-        yield f"Key operations are possible on {some(ready_hosts)}"
+        yield f"Key operations are possible on {list_names(ready_hosts)}"
     for result in results:
         if result.possible is None:
             yield f"Could not tell whether key operations are possible on {result.host}: {result.says}"
@@ -494,9 +495,9 @@ def _is_covered_by_fix(fix: str | None) -> bool:
     return isinstance(fix, Command) and fix.verb in ("client configure", "client install-ca") and not fix.options
 
 
-def _merge_components(rows: Sequence[FindingRow]) -> list[FindingRow]:
+def _merge_components(rows: Sequence[ClientFindingRow]) -> list[ClientFindingRow]:
     """Return one row for what is wrong with several components of a host in the same way."""
-    components_by_cause: dict[FindingRow, list[str]] = {}
+    components_by_cause: dict[ClientFindingRow, list[str]] = {}
     for row in rows:
         components_by_cause.setdefault(replace(row, component=""), []).append(row.component)
     return [replace(cause, component=", ".join(components)) for cause, components in components_by_cause.items()]
@@ -506,10 +507,10 @@ def _summary_line(document: ClientCheck) -> str:
     """Return the verdict in a sentence."""
     errors = sum(row.level == FindingLevel.BAD for row in document.findings)
     warnings = sum(row.level == FindingLevel.WARN for row in document.findings)
-    clients = counted(document.hosts, "client")
+    clients = pluralize(document.hosts, "client")
     if errors or warnings:
         mark = Mark.BAD if errors else Mark.ATTENTION
-        return f"{mark.glyph} {counted(errors, 'error')}, {counted(warnings, 'warning')} on {clients}"
+        return f"{mark.glyph} {pluralize(errors, 'error')}, {pluralize(warnings, 'warning')} on {clients}"
     if document.unreachable:
         return f"{Mark.UNREADABLE.glyph} {document.unreachable} of {clients} could not be read"
     if not document.cluster_id:
@@ -517,18 +518,18 @@ def _summary_line(document: ClientCheck) -> str:
     return f"{Mark.REPORTED.glyph} {clients} configured for {document.cluster_id}"
 
 
-def _monitoring_case(row: FindingRow) -> Case:
+def _monitoring_case(row: ClientFindingRow) -> Case:
     says = "" if row.level == FindingLevel.OK else row.says
     labels = {"client": row.host, "component": row.component, "what": row.what}
     return Case(labels=labels, level=FindingLevel(row.level).level, says=says)
 
 
-def _monitoring_result(document: ClientCheck) -> Check:
+def _monitoring_result(document: ClientCheck) -> MonitoringResult:
     """Summarize the findings for monitoring output, such as `-o nagios`."""
     cases = [_monitoring_case(row) for row in document.findings]
-    order = (Level.CRITICAL, Level.UNKNOWN, Level.WARNING, Level.OK)
-    worst = next((level for level in order if any(case.level is level for case in cases)), Level.UNKNOWN)
-    return Check(
+    order = (NagiosState.CRITICAL, NagiosState.UNKNOWN, NagiosState.WARNING, NagiosState.OK)
+    worst = next((level for level in order if any(case.level is level for case in cases)), NagiosState.UNKNOWN)
+    return MonitoringResult(
         level=worst,
         says=_summary_line(document)[2:],  # without its sign
         figures={"hosts": document.hosts, "unreachable": document.unreachable},

@@ -14,7 +14,7 @@ import click
 
 from hsmctl.base.command import advice_lines
 from hsmctl.base.errors import ExitCode, UsageError
-from hsmctl.base.text_file import MIB, decoded, read_limited
+from hsmctl.base.text_file import MIB, decode_text, read_limited
 from hsmctl.cli.session import Session
 from hsmctl.cli.verb import verb
 from hsmctl.cli.view import Page, View
@@ -51,10 +51,12 @@ def _read_standard_input() -> str:
     """
     if sys.stdin.isatty():
         raise UsageError("explain -", "standard input is a terminal", "hsmctl explain - < FILE")
-    return decoded(read_limited(sys.stdin.buffer, "standard input", _MAX_INPUT_BYTES), "standard input", strict=False)
+    return decode_text(
+        read_limited(sys.stdin.buffer, "standard input", _MAX_INPUT_BYTES), "standard input", strict=False
+    )
 
 
-def _lines(explanations: tuple[Explanation, ...], _: Page) -> Iterator[str]:
+def _explanation_lines(explanations: tuple[Explanation, ...], _: Page) -> Iterator[str]:
     for explanation in explanations:
         yield f"{explanation.found}  ({explanation.source}; {explanation.page})"
         yield f"  {explanation.means}"
@@ -64,7 +66,7 @@ def _lines(explanations: tuple[Explanation, ...], _: Page) -> Iterator[str]:
 VIEW: View[tuple[Explanation, ...]] = View(
     schema="explain@1",
     document=tuple[Explanation, ...],
-    lines=_lines,
+    lines=_explanation_lines,
     names=lambda explanations: [explanation.found for explanation in explanations],
     items=lambda explanations: explanations,
     nothing="unknown error; the log on the client host may say more: /opt/cloudhsm/run/cloudhsm-*.log*",

@@ -23,7 +23,7 @@ from hsmctl.base.evidence import Grade
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import instant
 from hsmctl.change.rules.plan import Plan, Precondition
-from hsmctl.cli.admin_options import AdminOptions, through
+from hsmctl.cli.admin_options import AdminOptions, admin_options
 from hsmctl.cli.change import ChangeOptions, changes, run_change
 from hsmctl.cli.parameters import CLUSTER_NAME
 from hsmctl.cli.session import Session
@@ -34,7 +34,7 @@ from hsmctl.cli.view import Page, View
 from hsmctl.host.rules.mtls import MtlsEnforcement, MtlsState
 from hsmctl.host.rules.reported import connected_hsms
 from hsmctl.host.rules.user import FULL
-from hsmctl.net.commands.exposure import reaching
+from hsmctl.net.commands.exposure import list_exposed_sources
 
 _allow_unreachable_option = click.option(
     ALLOW_UNREACHABLE, metavar="REASON", default="", help="Allow although a client host could no longer connect."
@@ -84,7 +84,7 @@ def status(session: Session, cluster: str | None, client: str | None) -> int:
     No login is needed, so it cannot show whether mTLS is enforced. Exit 1 if an HSM lacks an anchor.
     """
     connection = session.connection
-    document = _status_document(connection.use(MutualTls).state(connection.account.only(cluster), client))
+    document = _status_document(connection.use(MutualTls).state(connection.account.cluster_or_only(cluster), client))
     is_missing_somewhere = any(row.coverage != FULL for row in document.anchors)
     code = ExitCode.NO if is_missing_somewhere else ExitCode.OK
     return session.show(STATUS, document, region=connection.aws.plane.region, code=code)
@@ -92,7 +92,7 @@ def status(session: Session, cluster: str | None, client: str | None) -> int:
 
 @verb("register", "hsmctl -c prod mtls register clients-ca.pem")
 @click.argument("file")
-@through()
+@admin_options()
 @changes
 def register(session: Session, file: str, reach: AdminOptions, options: ChangeOptions) -> int:
     """Register the CA of client certificates as a trust anchor on every HSM.
@@ -110,7 +110,7 @@ def register(session: Session, file: str, reach: AdminOptions, options: ChangeOp
 @verb("deregister", "hsmctl -c prod mtls deregister 0x01 --confirm d5e6f7", rare=True)
 @click.argument("reference")
 @_allow_unreachable_option
-@through()
+@admin_options()
 @changes
 def deregister(
     session: Session, reference: str, allow_unreachable: str, reach: AdminOptions, options: ChangeOptions
@@ -120,7 +120,7 @@ def deregister(
     def plan() -> Plan:
         cluster, access = reach.resolve(session)
         deregistration = session.connection.use(MutualTls).plan_deregister(cluster, access, reference)
-        return deregistration.waiving({ALLOW_UNREACHABLE: allow_unreachable})
+        return deregistration.with_waivers({ALLOW_UNREACHABLE: allow_unreachable})
 
     return run_change(session, options, plan)
 
@@ -130,7 +130,7 @@ def deregister(
     "--allow-sources", metavar="REASON", default="", help="Enforce although unregistered sources can reach the HSMs."
 )
 @_allow_unreachable_option
-@through()
+@admin_options()
 @changes
 def enforce(
     session: Session, allow_sources: str, allow_unreachable: str, reach: AdminOptions, options: ChangeOptions
@@ -146,13 +146,13 @@ def enforce(
         cluster, access = reach.resolve(session)
         sources = _check_only_clients_reach(session, cluster.cluster_id).waived_by(allow_sources)
         enforcement = session.connection.use(MutualTls).plan_enforce(cluster, access, MtlsEnforcement.CLUSTER, sources)
-        return enforcement.waiving({ALLOW_UNREACHABLE: allow_unreachable})
+        return enforcement.with_waivers({ALLOW_UNREACHABLE: allow_unreachable})
 
     return run_change(session, options, plan)
 
 
 @verb("release", "hsmctl -c prod mtls release")
-@through()
+@admin_options()
 @changes
 def release(session: Session, reach: AdminOptions, options: ChangeOptions) -> int:
     """Allow connections without a client certificate again.
@@ -189,7 +189,7 @@ def _check_only_clients_reach(session: Session, cluster_id: str) -> Precondition
         waiver="--allow-sources",
     )
     try:
-        sources = reaching(session, cluster_id)
+        sources = list_exposed_sources(session, cluster_id)
     except HsmctlError as error:
         return replace(precondition, unknown=True, why=str(error))
     return replace(precondition, holds=not sources, why=", ".join(sources))

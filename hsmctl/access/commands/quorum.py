@@ -22,7 +22,7 @@ from hsmctl.base.errors import Denied, ExitCode
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import instant
 from hsmctl.change.rules.plan import Plan
-from hsmctl.cli.admin_options import AdminOptions, through
+from hsmctl.cli.admin_options import AdminOptions, admin_options
 from hsmctl.cli.change import ChangeOptions, changes, run_change, saves_settings
 from hsmctl.cli.parameters import CLUSTER_NAME, Completed, Rare
 from hsmctl.cli.session import Session
@@ -30,7 +30,7 @@ from hsmctl.cli.table import Column, table
 from hsmctl.cli.time_limit import time_limited
 from hsmctl.cli.verb import Noun, passphrase_file_option, verb
 from hsmctl.cli.view import Page, View, list_view
-from hsmctl.host.rules.quorum import ApprovalBundle, QuorumToken, QuorumTopic, approvers, largest
+from hsmctl.host.rules.quorum import ApprovalBundle, QuorumToken, QuorumTopic, approvers, largest_quorum_value
 from hsmctl.host.rules.user import HsmUser, check_name
 from hsmctl.token.rules.pkcs11_uri import SCHEME
 
@@ -114,7 +114,7 @@ def status(session: Session, cluster: str | None, client: str | None) -> int:
     HSMs disagree about a value.
     """
     connection = session.connection
-    document = _status_document(connection.use(Quorums).state(connection.account.only(cluster), client))
+    document = _status_document(connection.use(Quorums).state(connection.account.cluster_or_only(cluster), client))
     too_few_approvers = document.approvers < document.needed
     hsms_disagree = None in document.values.values()
     code = ExitCode.NO if too_few_approvers or hsms_disagree else ExitCode.OK
@@ -124,7 +124,7 @@ def status(session: Session, cluster: str | None, client: str | None) -> int:
 @verb("register", "hsmctl -c prod quorum register alice --key alice.pem")
 @click.argument("name")
 @click.option("--key", metavar="KEY", required=True, help=KEY)
-@through(approved=False, admin=False)
+@admin_options(approved=False, admin=False)
 @changes
 @saves_settings
 def register(session: Session, name: str, key: str, reach: AdminOptions, options: ChangeOptions) -> int:
@@ -143,7 +143,7 @@ def register(session: Session, name: str, key: str, reach: AdminOptions, options
 @verb("set", "hsmctl -c prod quorum set user 2", "hsmctl -c prod quorum set quorum 3 --bundle approve.json")
 @click.argument("service", type=_SERVICES)
 @click.argument("value", type=int)
-@through()
+@admin_options()
 @changes
 def set_value(session: Session, service: str, value: int, reach: AdminOptions, options: ChangeOptions) -> int:
     """Set how many approvals a service needs: 2 to 8, or 1 to switch its quorum off.
@@ -196,7 +196,7 @@ def list_tokens(session: Session, cluster: str | None, client: str | None) -> in
     with --bundle FILE, waits for the signatures and continues in the same session.
     """
     connection = session.connection
-    state = connection.use(Quorums).state(connection.account.only(cluster), client)
+    state = connection.use(Quorums).state(connection.account.cluster_or_only(cluster), client)
     if state.tokens is None:
         why = f"{state.host} could not list them; some SDK versions require a login"
         raise Denied(
@@ -207,7 +207,7 @@ def list_tokens(session: Session, cluster: str | None, client: str | None) -> in
 
 @verb("delete", "hsmctl -c prod quorum delete", "hsmctl -c prod quorum delete --everybody", rare=True)
 @click.option("--everybody", is_flag=True, help="Delete the quorum tokens of all users, not only your own.")
-@through(approved=False)
+@admin_options(approved=False)
 @changes
 def delete_tokens(session: Session, reach: AdminOptions, options: ChangeOptions, *, everybody: bool) -> int:
     """Delete open quorum tokens.
@@ -226,7 +226,7 @@ noun = Noun("quorum", "Manage quorum approvals.", status, register, set_value, s
 
 
 def _status_document(state: QuorumState) -> QuorumStatus:
-    largest_value = largest(state.values)
+    largest_value = largest_quorum_value(state.values)
     approvers_needed = largest_value + 1 if largest_value else 0
     return QuorumStatus(
         cluster_id=state.cluster_id,

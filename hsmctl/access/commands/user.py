@@ -19,7 +19,7 @@ import click
 from hsmctl.access.commands.quorum import KEY, client_option
 from hsmctl.access.user import UserAccounts, Users
 from hsmctl.base.command import Command
-from hsmctl.cli.admin_options import AdminOptions, through
+from hsmctl.cli.admin_options import AdminOptions, admin_options
 from hsmctl.cli.change import ChangeOptions, changes, run_change, saves_settings
 from hsmctl.cli.parameters import CLUSTER_NAME
 from hsmctl.cli.problem_text import with_next_steps
@@ -29,7 +29,7 @@ from hsmctl.cli.time_limit import time_limited
 from hsmctl.cli.verb import Noun, verb
 from hsmctl.cli.view import Page, View
 from hsmctl.host.rules.reported import connected_hsms
-from hsmctl.host.rules.user import HsmUser, Role, Trouble, troubles_mark
+from hsmctl.host.rules.user import HsmUser, Role, UserDefect, troubles_mark
 from hsmctl.password.passwords import SINK_HELP
 from hsmctl.sync.commands.last_check import other_findings
 from hsmctl.sync.rules.evidence.observed import subjects_seen
@@ -85,9 +85,9 @@ def list_users(session: Session, cluster: str | None, client: str | None) -> int
     Exit 1 if a user is locked or not the same on every HSM, 6 if the client host is not connected to all HSMs.
     """
     connection = session.connection
-    target = connection.account.only(cluster)
+    target = connection.account.cluster_or_only(cluster)
     listing, report = connection.use(UserAccounts).check(target, client)
-    user_list = replace(document(listing), sync_check=other_findings(session, target, subjects_seen(report)))
+    user_list = replace(user_list_document(listing), sync_check=other_findings(session, target, subjects_seen(report)))
     return session.show(
         LIST,
         user_list,
@@ -105,7 +105,7 @@ def list_users(session: Session, cluster: str | None, client: str | None) -> int
 @click.argument("name")
 @click.option("--role", type=_ROLES, required=True, help="Role of the user.")
 @_sink_option
-@through()
+@admin_options()
 @changes
 @saves_settings
 def create_user(session: Session, name: str, role: str, sink: str, reach: AdminOptions, options: ChangeOptions) -> int:
@@ -121,7 +121,7 @@ def create_user(session: Session, name: str, role: str, sink: str, reach: AdminO
 
 @verb("delete", "hsmctl -c prod user delete bob --confirm d5e6f7")
 @click.argument("name")
-@through()
+@admin_options()
 @changes
 @saves_settings
 def delete_user(session: Session, name: str, reach: AdminOptions, options: ChangeOptions) -> int:
@@ -132,7 +132,7 @@ def delete_user(session: Session, name: str, reach: AdminOptions, options: Chang
 @verb("change-password", "hsmctl -c prod user change-password alice")
 @click.argument("name")
 @_sink_option
-@through()
+@admin_options()
 @changes
 def change_password(session: Session, name: str, sink: str, reach: AdminOptions, options: ChangeOptions) -> int:
     """Set a user's password on every HSM.
@@ -150,7 +150,7 @@ def change_password(session: Session, name: str, sink: str, reach: AdminOptions,
 
 @verb("unlock", "hsmctl -c prod user unlock alice")
 @click.argument("name")
-@through()
+@admin_options()
 @changes
 def unlock_user(session: Session, name: str, reach: AdminOptions, options: ChangeOptions) -> int:
     """Unlock a user by setting a password. It may be the old one.
@@ -163,7 +163,7 @@ def unlock_user(session: Session, name: str, reach: AdminOptions, options: Chang
 @verb("repair", "hsmctl -c prod user repair alice --dry-run", "hsmctl -c prod user repair alice --role crypto-user")
 @click.argument("name")
 @click.option("--role", type=_ROLES, help="Correct role. Needed if HSMs disagree about it.")
-@through()
+@admin_options()
 @changes
 def repair_user(session: Session, name: str, role: str | None, reach: AdminOptions, options: ChangeOptions) -> int:
     """Repair a user who is missing, locked or different on some HSMs. CloudHSM does not do this by itself.
@@ -183,7 +183,7 @@ def repair_user(session: Session, name: str, role: str | None, reach: AdminOptio
     rare=True,
 )
 @click.argument("name")
-@through()
+@admin_options()
 @changes
 def replicate_user(session: Session, name: str, reach: AdminOptions, options: ChangeOptions) -> int:
     """Create a user on the HSMs that lack it. Nothing changes on the other HSMs.
@@ -196,7 +196,7 @@ def replicate_user(session: Session, name: str, reach: AdminOptions, options: Ch
 @verb("enrol", "hsmctl -c prod user mfa enrol alice --key alice.pem", aliases=("enroll",))
 @click.argument("name")
 @click.option("--key", metavar="KEY", required=True, help=KEY)
-@through()
+@admin_options()
 @changes
 @saves_settings
 def enrol(session: Session, name: str, key: str, reach: AdminOptions, options: ChangeOptions) -> int:
@@ -209,7 +209,7 @@ def enrol(session: Session, name: str, key: str, reach: AdminOptions, options: C
 
 @verb("remove", "hsmctl -c prod user mfa remove alice")
 @click.argument("name")
-@through()
+@admin_options()
 @changes
 def disenrol(session: Session, name: str, reach: AdminOptions, options: ChangeOptions) -> int:
     """Disable MFA for a user. This sets a new password and ends the user's registration as an approver."""
@@ -228,7 +228,7 @@ def _user_accounts(session: Session) -> UserAccounts:
     return session.connection.use(UserAccounts)
 
 
-def document(listing: Users) -> UserList:
+def user_list_document(listing: Users) -> UserList:
     """Convert a listing of users to the output of `user list`."""
     return UserList(
         cluster_id=listing.cluster_id,
@@ -272,7 +272,7 @@ def _locked_cell(row: UserRow) -> str:
 
 
 def _problem_cell(row: UserRow) -> str:
-    return "; ".join(Trouble(defect).words for defect in row.troubles)
+    return "; ".join(UserDefect(defect).words for defect in row.troubles)
 
 
 def _list_lines(user_list: UserList, page: Page) -> Iterator[str]:
@@ -296,9 +296,9 @@ def _list_lines(user_list: UserList, page: Page) -> Iterator[str]:
 
 def _repair_command(row: UserRow) -> Command | None:
     """Return the command that repairs the user's first defect; None if there is none, or it is unknown."""
-    if not row.troubles or row.troubles[0] == Trouble.UNKNOWN:
+    if not row.troubles or row.troubles[0] == UserDefect.UNKNOWN:
         return None
-    return Trouble(row.troubles[0]).repair(row.name)
+    return UserDefect(row.troubles[0]).repair(row.name)
 
 
 LIST: View[UserList] = View(

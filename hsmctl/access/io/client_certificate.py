@@ -28,7 +28,7 @@ _RSA_BITS = (2048, 3072, 4096)
 class ClientCertificates:
     """Checks certificates with `cryptography`."""
 
-    def anchor(self, path: str) -> str:
+    def read_anchor(self, path: str) -> str:
         """Read a trust anchor from a file on this machine, in PEM.
 
         Raises:
@@ -48,7 +48,7 @@ class ClientCertificates:
         _check_key(certificate, path)
         return text
 
-    def ends(self, certificate: str) -> datetime:
+    def expires_at(self, certificate: str) -> datetime:
         """Return when a certificate in PEM expires.
 
         Raises:
@@ -81,7 +81,7 @@ class ClientCertificates:
                 "issue a new certificate",
             )
 
-    def rejection(self, certificate: str, anchors: Sequence[str] | None, now: datetime) -> str:
+    def rejection_reason(self, certificate: str, anchors: Sequence[str] | None, now: datetime) -> str:
         """Return why an HSM with these trust anchors would reject a client's certificate; empty if not.
 
         If `anchors` is None, they are unknown, and only the certificate itself is judged.

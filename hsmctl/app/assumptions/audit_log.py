@@ -10,15 +10,15 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from datetime import timedelta
 
-from hsmctl.app.assumptions.result import Tested, holds, matching, not_tested, wrong
+from hsmctl.app.assumptions.result import Tested, holds, join_matching, not_tested, wrong
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.command import Command
 from hsmctl.base.findings import FindingLevel
-from hsmctl.base.text_format import counted, lasting
+from hsmctl.base.text_format import elapsed_text, pluralize
 from hsmctl.cluster.io.audit_log import PAGE, AuditLogEntries, AwsAuditLog
 from hsmctl.cluster.rules.audit_log import CREATES, INSERT, OPCODES, SUCCESS, AuditEntry
 from hsmctl.cluster.rules.count_gaps import SETTLED
-from hsmctl.cluster.rules.log_search import EVERYTHING, FAILURES, LogSearch, searches_for
+from hsmctl.cluster.rules.log_search import EVERYTHING, FAILURES, LogSearch, key_and_user_searches
 from hsmctl.connection import Connection
 from hsmctl.host.io.cli_answers import BUG_REPORT
 
@@ -79,9 +79,9 @@ class AuditLogAssumptions:
             return wrong("; ".join(differences))
         if not entries:
             fix = "after a login, run it again: " + Command("doctor", cluster=None)
-            return not_tested(f"no HSM has logged anything for {lasting(_PERIOD)}", fix)
-        says = f"read {counted(len(entries), 'event')} in the expected format"
-        if new_opcodes := matching(OPCODE, {entry.opcode for entry in entries} - OPCODES.keys()):
+            return not_tested(f"no HSM has logged anything for {elapsed_text(_PERIOD)}", fix)
+        says = f"read {pluralize(len(entries), 'event')} in the expected format"
+        if new_opcodes := join_matching(OPCODE, {entry.opcode for entry in entries} - OPCODES.keys()):
             says += f"; not decoded, shown by name only: {new_opcodes}"
         return holds(says)
 
@@ -112,7 +112,7 @@ class AuditLogAssumptions:
         if any(entry.code == SUCCESS for entry in self._read(hsm_id, FAILURES, most=20).entries):
             return wrong("a search for failures returns successful entries")
         handles = next((entry.handles[:1] for entry in reversed(entries) if entry.handles), ())
-        for search in searches_for(handles):
+        for search in key_and_user_searches(handles):
             page = self._read(hsm_id, search)
             if page.cut_at is None and not any(handles[0] in entry.handles for entry in page.entries):
                 return wrong("a search for the handle of a key does not find its entries")
@@ -130,7 +130,7 @@ class AuditLogAssumptions:
         if not delays:
             return not_tested("the logs show no new key with its copy")
         longest = max(*delays, timedelta())
-        says = f"the slowest of {counted(len(delays), 'new key')} reached another HSM after {lasting(longest)}"
+        says = f"the slowest of {pluralize(len(delays), 'new key')} reached another HSM after {elapsed_text(longest)}"
         if longest > SETTLED:
             return Tested(FindingLevel.WARN, says, BUG_REPORT)
         return holds(says)
@@ -140,5 +140,5 @@ class AuditLogAssumptions:
 
 
 def _describe_missing_fields(entry: AuditEntry) -> str:
-    opcode = matching(OPCODE, [entry.opcode]) or "an unknown opcode"
+    opcode = join_matching(OPCODE, [entry.opcode]) or "an unknown opcode"
     return f"entries of {opcode} have no readable {' or '.join(entry.lacks)}"

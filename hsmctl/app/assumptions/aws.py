@@ -18,9 +18,9 @@ from hsmctl.aws.metrics import Samples
 from hsmctl.base.command import AwsCommand, Command
 from hsmctl.base.errors import Conflict, Denied, Unreachable
 from hsmctl.base.evidence import Failed
-from hsmctl.base.fanout import each
+from hsmctl.base.fanout import fan_out
 from hsmctl.base.findings import FindingLevel
-from hsmctl.base.text_format import counted, lasting
+from hsmctl.base.text_format import elapsed_text, pluralize
 from hsmctl.cluster.io.audit_log import AwsAuditLog
 from hsmctl.cluster.io.metrics import AwsMetrics
 from hsmctl.cluster.io.subnets import AwsClusterPlacement
@@ -72,7 +72,7 @@ class AwsAssumptions:
             partial(self._samples, KEY_METRIC),
             partial(use(AwsAuditLog).streams, cluster.cluster_id, now),
             partial(use(AwsAuditLog).entries, cluster.cluster_id, self._hsm_ids[0], now, now),
-            partial(use(AwsCloudTrail).of_operation, "CreateHsm", now - _METRIC_SPAN, now),
+            partial(use(AwsCloudTrail).operation_events, "CreateHsm", now - _METRIC_SPAN, now),
             self._connection.key_stores.all,
             partial(self._read_network, NetworkKind.SECURITY_GROUPS, SelectBy.BY_ID, cluster.security_group),
             partial(self._read_network, NetworkKind.INTERFACES, SelectBy.BY_ID, cluster.active_hsms[0].eni_id),
@@ -81,7 +81,7 @@ class AwsAssumptions:
                 for kind in (NetworkKind.SUBNETS, NetworkKind.ROUTE_TABLES, NetworkKind.NETWORK_ACLS)
             ),
         )
-        outcomes = each(reads, lambda read: read(), clock=self._clock)
+        outcomes = fan_out(reads, lambda read: read(), clock=self._clock)
         errors = [outcome.error for _, outcome in outcomes if isinstance(outcome, Failed)]
         if denied_actions := sorted({denied_action(error) for error in errors if isinstance(error, Denied)}):
             return Tested(FindingLevel.WARN, f"IAM denies {', '.join(denied_actions)}", _POLICY)
@@ -113,7 +113,7 @@ class AwsAssumptions:
         if not gaps:
             return holds(f"every HSM reports all {len(_METRICS)} metrics")
         level = FindingLevel.WARN if all(hsms_by_metric.values()) else FindingLevel.BAD
-        says = f"no values in {lasting(_METRIC_SPAN)} for {', '.join(gaps)}"
+        says = f"no values in {elapsed_text(_METRIC_SPAN)} for {', '.join(gaps)}"
         return Tested(level, says, "if the HSMs are new, wait; otherwise: " + BUG_REPORT)
 
     def _test_metric_period(self) -> Tested:
@@ -124,7 +124,7 @@ class AwsAssumptions:
             return not_tested(f"{KEY_METRIC} has too few values", "try again in a few minutes")
         period = min(intervals)
         delay = max(self._clock.now() - values[-1].at for values in series)
-        says = f"one value every {lasting(period)}; the newest is {lasting(delay)} old"
+        says = f"one value every {elapsed_text(period)}; the newest is {elapsed_text(delay)} old"
         if max(period, delay) > timedelta(minutes=5):
             return Tested(FindingLevel.WARN, says, BUG_REPORT)
         return holds(says)
@@ -132,7 +132,7 @@ class AwsAssumptions:
     def _test_cloudtrail(self) -> Tested:
         """Test that CloudTrail's CreateHsm events name their cluster."""
         now = self._clock.now()
-        events = self._connection.use(AwsCloudTrail).of_operation("CreateHsm", now - timedelta(days=90), now).events
+        events = self._connection.use(AwsCloudTrail).operation_events("CreateHsm", now - timedelta(days=90), now).events
         if not events:
             return not_tested("no HSM was created in the last 90 days")
         with_cluster = sum(any(name.startswith("cluster-") for name in event.mentions) for event in events)
@@ -156,7 +156,7 @@ class AwsAssumptions:
             return not_tested("EC2 lists no AZs for CloudHSM's endpoint service")
         used_zones = {hsm.zone for hsm in self._cluster.active_hsms}
         if unlisted_zones := used_zones - listed_zones:
-            return wrong(f"CloudHSM's endpoint service lacks {counted(len(unlisted_zones), 'AZ')} with an ACTIVE HSM")
+            return wrong(f"CloudHSM's endpoint service lacks {pluralize(len(unlisted_zones), 'AZ')} with an ACTIVE HSM")
         return holds("CloudHSM's endpoint service lists every AZ that has an ACTIVE HSM")
 
     def _test_restored_cluster(self) -> Tested:

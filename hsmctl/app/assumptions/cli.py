@@ -24,7 +24,7 @@ from hsmctl.base.errors import HsmctlError, Interrupted, PinRefused
 from hsmctl.base.findings import FindingLevel
 from hsmctl.base.settings.entries import CliMode
 from hsmctl.base.settings.hints import ADD_CLIENT
-from hsmctl.base.text_format import counted, some
+from hsmctl.base.text_format import list_names, pluralize
 from hsmctl.base.time_limit import end_of_limit
 from hsmctl.connection import Connection, is_stored
 from hsmctl.host.io.cli_answers import BUG_REPORT, CliExchange, UnknownFormat
@@ -176,7 +176,7 @@ class CliAssumptions:
         """Test that the installed release of cloudhsm-cli suits hsmctl and the HSM type."""
         if not self._host:
             return _NO_CLI
-        self.components = self._connection.clients.look(self._host).components
+        self.components = self._connection.clients.inspect(self._host).components
         versions = " ".join(component.version for component in self.components if component.name == "cli")
         version = re.search(r"\d{1,2}\.\d{1,3}\.\d{1,3}", versions)
         if version is None:
@@ -241,9 +241,9 @@ class CliAssumptions:
             return Tested(FindingLevel.WARN, says, "try again; if no keys are being created or deleted: " + BUG_REPORT)
         self.listing = listing
         scope = listing.scope
-        says = f"key list reports the coverage of {counted(len(keys), 'key')}"
+        says = f"key list reports the coverage of {pluralize(len(keys), 'key')}"
         if not scope.complete:
-            says += f"; the keys of {counted(len(scope.unlisted_users), 'crypto user')} were not listed"
+            says += f"; the keys of {pluralize(len(scope.unlisted_users), 'crypto user')} were not listed"
         return Tested(FindingLevel.OK, says, scope.fix, detail=scope.line)
 
     def _explain_empty(self, listing: ClusterKeyListing) -> Tested:
@@ -254,7 +254,7 @@ class CliAssumptions:
             return not_tested("the keys of every crypto user are only counted")
         fix = self._connection.use(PasswordPlaces).missing_login_hint(self._cluster_id)
         untested = not_tested("the context has no crypto user with a stored password", fix)
-        return replace(untested, detail=f"the cluster has {some(listing.scope.unlisted_users) or 'none'}")
+        return replace(untested, detail=f"the cluster has {list_names(listing.scope.unlisted_users) or 'none'}")
 
     def _test_keys_without_user_list(self, mode: CliMode) -> Tested:
         """List the keys of the context's own user, although `user list` cannot show whether that user is locked."""
@@ -292,7 +292,7 @@ class CliAssumptions:
         if expected is None:
             return not_tested("the number of all keys is unknown; see metrics")
         if visible_keys < expected:
-            says = f"an admin lists {visible_keys:,} of {counted(expected, 'key')}; hsmctl does not depend on it"
+            says = f"an admin lists {visible_keys:,} of {pluralize(expected, 'key')}; hsmctl does not depend on it"
             return Tested(FindingLevel.WARN, says)
         return holds(f"an admin lists every key ({visible_keys:,})")
 
@@ -304,12 +304,12 @@ class CliAssumptions:
         if len(hsms) < 2:
             return not_tested("it needs two ACTIVE HSMs")
         with self._open_console(self._mode) as console:
-            entry = console.configuration().of(self._cluster_id)
+            entry = console.configuration().entry_for(self._cluster_id)
             address = hsms[0].addresses_for(entry.addresses if entry else ())[0]
             with console.isolated(()).open(hsms[0].hsm_id, address, end_of_limit(self._connection.clock)) as session:
                 listed_hsms = len(session.serials)
         if listed_hsms != 1:
-            says = f"cloudhsm-cli lists {counted(listed_hsms, 'HSM')} although it reaches only one"
+            says = f"cloudhsm-cli lists {pluralize(listed_hsms, 'HSM')} although it reaches only one"
             return Tested(FindingLevel.WARN, says, "use sync check --via login instead of --via each-hsm")
         return holds("cloudhsm-cli starts with one reachable HSM and lists only that one")
 

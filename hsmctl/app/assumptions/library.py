@@ -19,7 +19,7 @@ from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict, Unreachable, UsageError
 from hsmctl.base.findings import FindingLevel
 from hsmctl.base.settings.hints import PASSWORD_SOURCE, set_token
-from hsmctl.base.text_format import counted
+from hsmctl.base.text_format import pluralize
 from hsmctl.base.time_limit import seconds_left
 from hsmctl.connection import Connection, is_stored
 from hsmctl.host.io.cli_answers import BUG_REPORT
@@ -77,7 +77,7 @@ class LibraryAssumptions:
         if self._cli.has_login_failed:
             return not_tested("the login failed; see cli-keys")
         try:
-            facts = connection.token_opener.look([replica], seconds_left(), self._read_library)
+            facts = connection.token_opener.read([replica], seconds_left(), self._read_library)
         except UnknownSlot as error:
             self._slot_error = error
             return not_tested("the cluster's slot is unknown; see slots")
@@ -134,14 +134,14 @@ class LibraryAssumptions:
                 "the HSMs report different key counts, or none", Command("sync check", cluster=SAME_CLUSTER)
             )
         (count,) = counts
-        says = f"CloudWatch counts {count:,}, and the crypto users see {counted(listed_keys, 'key')}"
+        says = f"CloudWatch counts {count:,}, and the crypto users see {pluralize(listed_keys, 'key')}"
         if count < listed_keys:
             return Tested(FindingLevel.WARN, says, "if keys are new, wait 10 minutes; otherwise: " + BUG_REPORT)
         if count == listed_keys:
             certificate_note = "certificates are not counted" if certificates else "no certificates were seen"
             return holds(f"{says}; {certificate_note}")
         if certificates and count == listed_keys + certificates:
-            says += f" and {counted(certificates, 'certificate')}, so a missing certificate looks like a missing key"
+            says += f" and {pluralize(certificates, 'certificate')}, so a missing certificate looks like a missing key"
             return Tested(FindingLevel.WARN, says)
         if not scope.unlisted:
             return Tested(

@@ -63,7 +63,7 @@ def result_of_error(error: HsmctlError) -> Tested:
         why = f"{denied_action(error)} was denied"
     if isinstance(error, TimedOut):
         why = "timed out"
-    if isinstance(error, DeviceError) and (code := matching(r"CKR_[A-Z_]{1,40}", [error.ckr])):
+    if isinstance(error, DeviceError) and (code := join_matching(r"CKR_[A-Z_]{1,40}", [error.ckr])):
         why += f", {code}"
     return replace(not_tested(why, error.hint), detail=str(error))
 
@@ -71,9 +71,9 @@ def result_of_error(error: HsmctlError) -> Tested:
 def denied_action(error: HsmctlError) -> str:
     """Return the IAM action that an error names, or "access" if it names none."""
     services = "cloudhsm|cloudwatch|cloudtrail|logs|kms|ec2|secretsmanager|ssm"
-    return matching(rf"(?:{services}):[A-Z][A-Za-z]+", error.what.split()[:1]) or "access"
+    return join_matching(rf"(?:{services}):[A-Z][A-Za-z]+", error.what.split()[:1]) or "access"
 
 
-def matching(pattern: str, texts: Iterable[str]) -> str:
+def join_matching(pattern: str, texts: Iterable[str]) -> str:
     """Sort and join the texts that match a pattern, and drop the others, which may be names or ids."""
     return ", ".join(sorted(text for text in texts if re.fullmatch(pattern, text)))

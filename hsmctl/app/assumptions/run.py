@@ -17,7 +17,7 @@ from hsmctl.app.assumptions.library import LibraryAssumptions
 from hsmctl.app.assumptions.result import Tested, not_tested, result_of_error
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.evidence import Failed
-from hsmctl.base.fanout import each
+from hsmctl.base.fanout import fan_out
 from hsmctl.base.progress import PROGRESS
 from hsmctl.base.time_limit import more_time, seconds_left
 from hsmctl.connection import Connection
@@ -55,7 +55,9 @@ class Assumptions:
             return dict.fromkeys(tests, not_tested("timed out", more_time()))
         began = self._clock.monotonic()
         results = {}
-        for name, outcome in each(list(tests), lambda name: tests[name](), clock=self._clock, deadline=began + seconds):
+        for name, outcome in fan_out(
+            list(tests), lambda name: tests[name](), clock=self._clock, deadline=began + seconds
+        ):
             result = result_of_error(outcome.error) if isinstance(outcome, Failed) else outcome.value
             results[name] = replace(result, seconds=self._clock.monotonic() - began)
         return {name: results[name] for name in tests}

@@ -17,18 +17,18 @@ import click
 from hsmctl.app.commands.config_contexts import get_contexts
 from hsmctl.app.commands.config_set import set_values, unset
 from hsmctl.base.command import Command, advice_lines
-from hsmctl.base.errors import Conflict, ExitCode, UsageError, explained
+from hsmctl.base.errors import Conflict, ExitCode, UsageError, file_errors
 from hsmctl.base.marks import Mark
 from hsmctl.base.private_files import write_private
 from hsmctl.base.secret import Source, SourceKind
 from hsmctl.base.settings import Context, Flags, Settings, Ui
-from hsmctl.base.settings.check import problems
+from hsmctl.base.settings.check import find_problems
 from hsmctl.base.settings.entries import ClientEntry, ClusterEntry, TokenEntry
 from hsmctl.base.settings.hints import config_unset
 from hsmctl.base.settings.lines import key_lines, line_of
 from hsmctl.base.settings.loader import LAB, VARIABLES, config_path, config_text, context_from, read, read_ui
-from hsmctl.base.settings.values import nearest
-from hsmctl.base.text_format import counted
+from hsmctl.base.settings.values import did_you_mean
+from hsmctl.base.text_format import pluralize
 from hsmctl.base.waiver import unknown_rule_warnings
 from hsmctl.cli.parameters import Completed
 from hsmctl.cli.session import Session
@@ -40,7 +40,7 @@ _NOT_SET = "–"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class ConfigProblem:
+class SettingProblemRow:
     """A setting that would make a later command fail, with its line in the file; one row of `config check`."""
 
     key: str
@@ -56,7 +56,7 @@ class ConfigChecked:
     path: str
     exists: bool
     contexts: tuple[str, ...]
-    problems: tuple[ConfigProblem, ...]
+    problems: tuple[SettingProblemRow, ...]
 
 
 @verb("check", "hsmctl config check")
@@ -70,7 +70,7 @@ def check(session: Session) -> int:
     findings = [
         problem._replace(key=f"context.{name}.{problem.key}")
         for name, context in contexts.items()
-        for problem in problems(context, session.environ)
+        for problem in find_problems(context, session.environ)
     ]
     errors = [(problem.key, problem.why, problem.fix) for problem in findings if not problem.is_note]
     notes = tuple(f"{problem.key}: {problem.why}" for problem in findings if problem.is_note)
@@ -80,7 +80,7 @@ def check(session: Session) -> int:
         notes += tuple(unknown_rule_warnings(waivers, EVERY_RULE))
     lines = key_lines(config_text(config_file))
     rows = [
-        ConfigProblem(key=key, line=line_of(key, lines), why=why, fix=fix or None)
+        SettingProblemRow(key=key, line=line_of(key, lines), why=why, fix=fix or None)
         for key, why, fix in (
             *errors,
             *_ui_problems(read_ui(config_file)),
@@ -110,16 +110,20 @@ def _variable_problems(environ: Mapping[str, str], contexts: Iterable[str]) -> I
     if environ.get("HSMCTL_CONFIG") and not config_file.exists():
         yield "HSMCTL_CONFIG", f"there is no file {config_file}", "hsmctl config init"
     if context and context not in (LAB, *contexts):
-        yield "HSMCTL_CONTEXT", f"there is no context {context}", nearest(context, contexts) or "unset HSMCTL_CONTEXT"
+        yield (
+            "HSMCTL_CONTEXT",
+            f"there is no context {context}",
+            did_you_mean(context, contexts) or "unset HSMCTL_CONTEXT",
+        )
     for name in environ:
-        if name.startswith("HSMCTL_") and name not in VARIABLES and (hint := nearest(name, VARIABLES)):
+        if name.startswith("HSMCTL_") and name not in VARIABLES and (hint := did_you_mean(name, VARIABLES)):
             yield name, "hsmctl does not read this variable", hint
 
 
 def _check_lines(result: ConfigChecked, _: Page) -> Iterator[str]:
     if result.exists:
         mark = Mark.BAD if result.problems else Mark.PROVED
-        summary = counted(len(result.problems), "problem") if result.problems else "no errors"
+        summary = pluralize(len(result.problems), "problem") if result.problems else "no errors"
         yield f"{mark.glyph} {result.path} has {summary}"
         yield f"  contexts: {', '.join(result.contexts) or 'none'}"
     elif not result.problems:
@@ -498,7 +502,7 @@ def init(session: Session) -> int:
 
     With --profile or --region it gets a read-only default context for them, named by --context or after the profile.
     """
-    from hsmctl.base.settings.editor import editing
+    from hsmctl.base.settings.editor import edit_config
 
     config_file = config_path(session.environ)
     exists_error = Conflict(
@@ -509,12 +513,12 @@ def init(session: Session) -> int:
     flags = session.flags
     if flags.profile or flags.region:
         context = _first_context(flags, config_file)
-        mistakes = [problem for problem in problems(context, session.environ) if not problem.is_note]
+        mistakes = [problem for problem in find_problems(context, session.environ) if not problem.is_note]
         for mistake in mistakes:
             if flags.region and mistake.key == "region":  # a missing profile can still be created
                 raise UsageError("--region", mistake.why, "write the region like eu-central-1")
         examples = EXAMPLE[EXAMPLE.index("# account_id") :].replace("[context.prod", f"[context.{context.name}")
-        with editing(config_file, session.environ) as file:
+        with edit_config(config_file, session.environ) as file:
             if file.text:
                 raise exists_error
             file.add_first_context(context.name, flags)
@@ -524,7 +528,7 @@ def init(session: Session) -> int:
             session.out.say(f"warning: {mistake.key}: {mistake.why}")
         session.out.say("next: " + Command("config check" if mistakes else "status", cluster=None))
     else:
-        with explained(config_file, "written"):
+        with file_errors(config_file, "written"):
             write_private(config_file, EXAMPLE.encode())
         session.out.say("created; uncomment the lines that you need, then run hsmctl config check")
     return session.show_local(INIT, str(config_file))
@@ -546,9 +550,9 @@ def _first_context(flags: Flags, config_file: Path) -> Context:
 @click.argument("name", metavar="CONTEXT", type=Completed("default context"))
 def use_context(session: Session, name: str) -> int:
     """Set the default context in the configuration file."""
-    from hsmctl.base.settings.editor import editing
+    from hsmctl.base.settings.editor import edit_config
 
-    with editing(config_path(session.environ), session.environ) as file:
+    with edit_config(config_path(session.environ), session.environ) as file:
         file.set_default(name)
     shell_context = session.environ.get("HSMCTL_CONTEXT", name)
     if shell_context != name:

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 
 from hsmctl.base.command import Command
 from hsmctl.base.settings import Context
-from hsmctl.base.settings.loader import LAB, chosen, config_path, config_text, folders, load_lab_context, read
+from hsmctl.base.settings.loader import LAB, config_path, config_text, folders, load_lab_context, read, selected_context
 from hsmctl.cli.session import Session
 from hsmctl.cli.table import Column
 from hsmctl.cli.verb import verb
@@ -42,7 +42,9 @@ def get_contexts(session: Session) -> int:
     settings = folders(session.environ)
     if (settings.lab_home / "context.toml").is_file():
         contexts[LAB] = load_lab_context(settings).context
-    current_name = chosen(session.flags, session.environ) or ConfigFile(path, config_text(path)).default_context
+    current_name = (
+        selected_context(session.flags, session.environ) or ConfigFile(path, config_text(path)).default_context
+    )
     rows = tuple(_row(name, context, current_name) for name, context in contexts.items())
     return session.show_local(CONTEXTS, rows)
 

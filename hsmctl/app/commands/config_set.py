@@ -19,9 +19,9 @@ from hsmctl.base.errors import HsmctlError, Interrupted, UsageError
 from hsmctl.base.marks import Mark
 from hsmctl.base.settings import Ui
 from hsmctl.base.settings.clusters import ID_PREFIX
-from hsmctl.base.settings.keys import UI, dotted, parse_key
-from hsmctl.base.settings.loader import LAB, chosen, config_path, folders, load, load_lab_context
-from hsmctl.base.text_format import some
+from hsmctl.base.settings.keys import UI, dotted_name, parse_key
+from hsmctl.base.settings.loader import LAB, config_path, folders, load, load_lab_context, selected_context
+from hsmctl.base.text_format import list_names
 from hsmctl.cli.parameters import Rare
 from hsmctl.cli.session import Session
 from hsmctl.cli.verb import verb
@@ -69,7 +69,9 @@ def set_values(session: Session, words: tuple[str, ...], like: str, *, add: bool
     typed_settings = _parse_pairs(words)
     sections = _SectionNames(session, typed_settings)
     with _editing(session, typed_settings, may_create=True, create=create) as (file, context):
-        settings = {sections.key_in_force(_strip_context(key, context)): value for key, value in typed_settings.items()}
+        settings = {
+            sections.effective_key(_strip_context(key, context)): value for key, value in typed_settings.items()
+        }
         file.set(context, settings, add=add, like=like)
         file.warnings += sections.warnings
         _check_user_names(settings)
@@ -88,7 +90,7 @@ def unset(session: Session, keys: tuple[str, ...]) -> int:
     with _editing(session, keys) as (file, context):
         for typed_key in keys:
             key = _strip_context(typed_key, context)
-            file.unset(context, key if file.has(context, key) else sections.key_in_force(key))
+            file.unset(context, key if file.has(context, key) else sections.effective_key(key))
     changed = ConfigChanged(path=str(file.path), context=context or None, set=(), unset=tuple(file.removed))
     return session.show_local(UNSET, changed, warnings=tuple(file.warnings))
 
@@ -107,14 +109,14 @@ def _editing(
         may_create: Whether to create a first context if the file has none.
         create: Whether to create the chosen context if it is new.
     """
-    from hsmctl.base.settings.editor import context_name_for, editing
+    from hsmctl.base.settings.editor import context_name_for, edit_config
 
     needs_context = any(parse_key(key).parts[0] != UI for key in keys)
-    context = (chosen(session.flags, session.environ) or "") if needs_context else ""
+    context = (selected_context(session.flags, session.environ) or "") if needs_context else ""
     path = config_path(session.environ)
     if context == LAB:
         path = load_lab_context(folders(session.environ)).lab_home / "context.toml"
-    with editing(path, session.environ) as file:
+    with edit_config(path, session.environ) as file:
         if needs_context:
             context = context or file.default_context
             if may_create and not file.context_names:
@@ -165,12 +167,13 @@ class _SectionNames:
             raise
         except HsmctlError as error:
             self.warnings = [
-                f"cluster.{name} is ignored if {name} has a section by id ({some(self._section_ids)}); in that case, "
+                f"cluster.{name} is ignored if {name} has a section by id ({list_names(self._section_ids)}); "
+                "in that case, "
                 f"write its id instead of {name} in the key. AWS could not be asked: {error}"
                 for name in sorted(names)
             ]
 
-    def key_in_force(self, key: str) -> str:
+    def effective_key(self, key: str) -> str:
         """Return the key in the section that applies to the cluster which it names.
 
         Raises:
@@ -181,8 +184,10 @@ class _SectionNames:
         if not cluster_ids or any(cluster_id not in self._section_ids for cluster_id in cluster_ids):
             return key
         if len(cluster_ids) > 1:
-            raise UsageError(key, f"several clusters are named {name}", f"write one of their ids: {some(cluster_ids)}")
-        return dotted(("cluster", cluster_ids[0], *parse_key(key).parts[2:]))
+            raise UsageError(
+                key, f"several clusters are named {name}", f"write one of their ids: {list_names(cluster_ids)}"
+            )
+        return dotted_name(("cluster", cluster_ids[0], *parse_key(key).parts[2:]))
 
 
 def _cluster_name(key: str) -> str:

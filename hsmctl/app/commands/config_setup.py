@@ -12,7 +12,7 @@ from pathlib import Path
 
 import click
 
-from hsmctl.app.setup.dialog import Answers, Question
+from hsmctl.app.setup.dialog import Answers, SetupQuestion
 from hsmctl.app.setup.service import Setup, SetupResult
 from hsmctl.base.alarm import alarm_paused
 from hsmctl.base.command import Command, advice_lines
@@ -35,7 +35,7 @@ class TerminalDialog:
         self._out = out
         self.can_ask = can_ask
 
-    def ask(self, question: Question) -> str:
+    def ask(self, question: SetupQuestion) -> str:
         """Print the question and read one line. The end of the input ends the setup, as Ctrl-C does."""
         for line in question.introduction:
             self._out.say(line)
@@ -153,7 +153,7 @@ def setup(
             session.typed.pop(option, None)
         session.typed["context"] = connection.context.name
 
-    service = Setup(TerminalDialog(session.out, can_ask=can_ask), answers, session.connected, session.environ)
+    service = Setup(TerminalDialog(session.out, can_ask=can_ask), answers, session.open_connection, session.environ)
     result = service.run(session.flags, choose_context)
     code = session.show(SETUP, result, code=result.exit_code)
     if result.checks and not any(check.next_step for check in result.checks):

@@ -38,11 +38,11 @@ from hsmctl.base.settings import ContextKind
 from hsmctl.base.settings.loader import config_path, read
 from hsmctl.base.settings.tokens import has_only_tokens
 from hsmctl.base.softhsm import explain_missing_softhsm, find_softhsm
-from hsmctl.base.text_format import counted, shell_word
+from hsmctl.base.text_format import pluralize, shell_word
 from hsmctl.cli.parameters import CLUSTER_NAME, OutputPath
 from hsmctl.cli.problem_text import with_next_steps
 from hsmctl.cli.session import Session
-from hsmctl.cli.table import Column, table, wrapped
+from hsmctl.cli.table import Column, table, wrap_words
 from hsmctl.cli.verb import verb
 from hsmctl.cli.view import Page, View
 from hsmctl.lab_client.lab import LabRunner
@@ -64,7 +64,7 @@ _OUTCOMES = {
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class CheckResult:
+class DoctorRow:
     """One checked item of `doctor`; a row of its table and its JSON."""
 
     level: FindingLevel
@@ -112,13 +112,13 @@ def noun(session: Session, cluster: str | None, out: Path | None, *, repair: boo
     findings = (*local_results, *(_assumption_row(name, result, out) for name, result in assumption_results.items()))
     if out is not None:
         write_output(out, _REPORT, _build_report(session, local_results, test_run, assumption_results))
-        session.out.say(f"Wrote {out}: {counted(len(findings), 'result')} without names, ids or secrets")
+        session.out.say(f"Wrote {out}: {pluralize(len(findings), 'result')} without names, ids or secrets")
     has_failure = any(finding.level is FindingLevel.BAD for finding in findings)
     warnings = ("this tested the lab, which proves nothing about AWS",) if test_run and session.names_lab else ()
     return session.show_local(VIEW, findings, code=ExitCode.NO if has_failure else ExitCode.OK, warnings=warnings)
 
 
-def _has_working_aws_context(session: Session, local_results: Iterable[CheckResult]) -> bool:
+def _has_working_aws_context(session: Session, local_results: Iterable[DoctorRow]) -> bool:
     """Return whether a context for AWS is chosen, and the local checks found that its credentials work."""
     if any(result.what == "context" and result.level is not FindingLevel.OK for result in local_results):
         return False
@@ -160,7 +160,7 @@ def _test_assumptions(session: Session, name: str | None) -> tuple[Assumptions |
     return assumptions, assumptions.run()
 
 
-def _assumption_row(name: str, tested: Tested, report: Path | None) -> CheckResult:
+def _assumption_row(name: str, tested: Tested, report: Path | None) -> DoctorRow:
     """Return an assumption's result as a row; `report` is the file that this run writes."""
     from hsmctl.host.io.cli_answers import BUG_REPORT
 
@@ -168,12 +168,12 @@ def _assumption_row(name: str, tested: Tested, report: Path | None) -> CheckResu
     fix = tested.fix
     if report is not None and fix == BUG_REPORT:
         fix = f"update hsmctl, or send {report} to its maintainers"
-    return CheckResult(level=tested.level, what=f"{_ASSUMPTION_PREFIX}{name}", says=says, next_step=fix or None)
+    return DoctorRow(level=tested.level, what=f"{_ASSUMPTION_PREFIX}{name}", says=says, next_step=fix or None)
 
 
 def _build_report(
     session: Session,
-    local_results: Iterable[CheckResult],
+    local_results: Iterable[DoctorRow],
     assumptions: Assumptions | None,
     assumption_results: Mapping[str, Tested],
 ) -> bytes:
@@ -199,7 +199,7 @@ def _build_report(
     return f"{json.dumps(document, indent=2, ensure_ascii=False)}\n".encode()
 
 
-def _run_local_checks(session: Session) -> Iterator[CheckResult]:
+def _run_local_checks(session: Session) -> Iterator[DoctorRow]:
     yield _check_python()
     yield _check_softhsm(session.environ)
     if _can_run_lab():
@@ -218,28 +218,28 @@ def _can_run_lab() -> bool:
     return sys.platform == "linux"
 
 
-def _run_check(what: str, check: Callable[[], CheckResult]) -> CheckResult:
+def _run_check(what: str, check: Callable[[], DoctorRow]) -> DoctorRow:
     """Run a check and return its result; an error becomes a failed result named `what`."""
     try:
         return check()
     except HsmctlError as error:
-        return CheckResult(level=FindingLevel.BAD, what=what, says=str(error), next_step=error.hint or None)
+        return DoctorRow(level=FindingLevel.BAD, what=what, says=str(error), next_step=error.hint or None)
 
 
-def _check_python() -> CheckResult:
+def _check_python() -> DoctorRow:
     version = ".".join(map(str, sys.version_info[:3]))
-    return CheckResult(level=FindingLevel.OK, what="python", says=f"{version} in {sys.prefix}")
+    return DoctorRow(level=FindingLevel.OK, what="python", says=f"{version} in {sys.prefix}")
 
 
-def _check_softhsm(environ: Mapping[str, str]) -> CheckResult:
+def _check_softhsm(environ: Mapping[str, str]) -> DoctorRow:
     if library := find_softhsm(environ):
-        return CheckResult(level=FindingLevel.OK, what="softhsm", says=str(library))
+        return DoctorRow(level=FindingLevel.OK, what="softhsm", says=str(library))
     purpose = "only the lab needs it" if _can_run_lab() else "needed only to try the key commands on a software token"
     why, step = explain_missing_softhsm(environ)
-    return CheckResult(level=FindingLevel.WARN, what="softhsm", says=f"{why}; {purpose}", next_step=step)
+    return DoctorRow(level=FindingLevel.WARN, what="softhsm", says=f"{why}; {purpose}", next_step=step)
 
 
-def _check_lab_extra() -> CheckResult:
+def _check_lab_extra() -> DoctorRow:
     """Check whether the packages of the extra `lab` are installed, as the metadata of hsmctl lists them."""
     missing = [
         name
@@ -248,8 +248,8 @@ def _check_lab_extra() -> CheckResult:
     ]
     if missing:
         says = f"{', '.join(missing)} not installed; only the lab needs it"
-        return CheckResult(level=FindingLevel.WARN, what="extra lab", says=says, next_step=install_command("lab"))
-    return CheckResult(level=FindingLevel.OK, what="extra lab", says="installed")
+        return DoctorRow(level=FindingLevel.WARN, what="extra lab", says=says, next_step=install_command("lab"))
+    return DoctorRow(level=FindingLevel.OK, what="extra lab", says="installed")
 
 
 def _is_installed(name: str) -> bool:
@@ -261,32 +261,30 @@ def _is_installed(name: str) -> bool:
         return False
 
 
-def _check_configuration(path: Path) -> CheckResult:
+def _check_configuration(path: Path) -> DoctorRow:
     if not path.exists():
         step = "hsmctl config setup"
-        return CheckResult(
-            level=FindingLevel.OK, what="configuration", says=f"not created yet ({path})", next_step=step
-        )
+        return DoctorRow(level=FindingLevel.OK, what="configuration", says=f"not created yet ({path})", next_step=step)
     if path.stat().st_mode & (stat.S_IWGRP | stat.S_IWOTH):
         # The file can name commands that hsmctl runs.
         says = f"other users can write {path}"
         step = f"chmod go-w {shell_word(path)}"
-        return CheckResult(level=FindingLevel.BAD, what="configuration", says=says, next_step=step)
-    return CheckResult(
+        return DoctorRow(level=FindingLevel.BAD, what="configuration", says=says, next_step=step)
+    return DoctorRow(
         level=FindingLevel.OK, what="configuration", says=f"{path}: {', '.join(read(path)) or 'no context'}"
     )
 
 
-def _check_state_folder(session: Session) -> Iterator[CheckResult]:
+def _check_state_folder(session: Session) -> Iterator[DoctorRow]:
     """Yield a result for each problem in the state folder, or one passed result if there is none."""
     what = "state folder"
     folder = session.local_state.settings.state_folder
     problems = _state_problems(session)
     for problem in problems:
-        yield CheckResult(level=FindingLevel.BAD, what=what, says=problem.says, next_step=problem.next_step)
+        yield DoctorRow(level=FindingLevel.BAD, what=what, says=problem.says, next_step=problem.next_step)
     if not problems:
         says = str(folder) if folder.exists() else f"{folder} will be created when needed"
-        yield CheckResult(level=FindingLevel.OK, what=what, says=says)
+        yield DoctorRow(level=FindingLevel.OK, what=what, says=says)
 
 
 def _state_problems(session: Session) -> tuple[StateProblem, ...]:
@@ -306,7 +304,7 @@ def _read_state(session: Session, path: Path) -> None:
     if path.parent.name == "holds":
         parse_hold(path.read_bytes(), str(path))
     elif path.name == "breaker.json":
-        connection.breaker.refused()
+        connection.breaker.refused_logins()
     elif path.name == "ceremony.json":
         connection.initializations.load(path.parent.name)
     elif path.name == "history.sqlite":
@@ -325,22 +323,22 @@ def _repair(session: Session) -> None:
             session.out.say(f"repaired: {problem.says}")
 
 
-def _check_context(session: Session) -> CheckResult:
+def _check_context(session: Session) -> DoctorRow:
     """Check the current context and the identity that AWS reports for it."""
     context = session.connection.context
     if not context.name:
         step = "--context NAME or --lab"
-        return CheckResult(
+        return DoctorRow(
             level=FindingLevel.OK,
             what="context",
             says="no context selected; AWS credentials not checked",
             next_step=step,
         )
     caller = session.connection.aws.identity(context.account_id).caller()
-    return CheckResult(level=FindingLevel.OK, what="context", says=f"{context.name}: {caller.arn}")
+    return DoctorRow(level=FindingLevel.OK, what="context", says=f"{context.name}: {caller.arn}")
 
 
-def _check_passwords(session: Session) -> Iterator[CheckResult]:
+def _check_passwords(session: Session) -> Iterator[DoctorRow]:
     """Check that the stored passwords can be read.
 
     Clusters that are not activated are skipped, because their passwords have not been written yet.
@@ -358,52 +356,52 @@ def _check_passwords(session: Session) -> Iterator[CheckResult]:
     for secret, error in errors.items():
         if isinstance(error, IamDenial) and secret.is_for_changes:
             says = f"skipped that of {secret.owner}, which this role may not read and checks do not need"
-            yield CheckResult(level=FindingLevel.UNKNOWN, what="passwords", says=says)
+            yield DoctorRow(level=FindingLevel.UNKNOWN, what="passwords", says=says)
         elif error is not None:
             level = FindingLevel.WARN if secret.is_optional else FindingLevel.BAD
             says = f"that of {secret.owner} cannot be read: {error}"
-            yield CheckResult(level=level, what="passwords", says=says, next_step=error.hint or None)
+            yield DoctorRow(level=level, what="passwords", says=says, next_step=error.hint or None)
     if errors and not any(errors.values()):
-        yield CheckResult(level=FindingLevel.OK, what="passwords", says=f"{len(errors):,} stored and readable")
+        yield DoctorRow(level=FindingLevel.OK, what="passwords", says=f"{len(errors):,} stored and readable")
     if not connection.context.conveniences.own_secrets:
         yield from _check_shared_passwords(session, activated)
 
 
-def _check_shared_passwords(session: Session, clusters: Sequence[Cluster]) -> Iterator[CheckResult]:
+def _check_shared_passwords(session: Session, clusters: Sequence[Cluster]) -> Iterator[DoctorRow]:
     """Yield a warning for each stored password that is read by clusters which are not copies of each other."""
     from hsmctl.password.places import PasswordPlaces
 
-    for shared in session.connection.use(PasswordPlaces).shared_by_unrelated(clusters):
+    for shared in session.connection.use(PasswordPlaces).find_shared_places(clusters):
         says = (
             f"{' and '.join(shared.clusters)} read that of {shared.user} from one place, but are not copies of each "
             f"other; if their passwords differ, five runs with fresh state folders lock {shared.user}"
         )
-        yield CheckResult(level=FindingLevel.WARN, what="passwords", says=says, next_step=shared.fix)
+        yield DoctorRow(level=FindingLevel.WARN, what="passwords", says=says, next_step=shared.fix)
 
 
-def _check_lab(session: Session) -> CheckResult:
+def _check_lab(session: Session) -> DoctorRow:
     if not _can_run_lab():
-        return CheckResult(level=FindingLevel.OK, what="lab", says="not available; it needs Linux")
+        return DoctorRow(level=FindingLevel.OK, what="lab", says="not available; it needs Linux")
     if outdated := outdated_lab_error(session.without_context.settings.lab_home):
         raise outdated
     status = session.without_context.use(LabRunner).status()
     if status.healthy:
         says = f"running in {status.folder} with {len(status.nodes)} HSMs"
-        return CheckResult(level=FindingLevel.OK, what="lab", says=says)
+        return DoctorRow(level=FindingLevel.OK, what="lab", says=says)
     if status.running:
         says = f"something is broken in {status.folder}"
-        return CheckResult(level=FindingLevel.BAD, what="lab", says=says, next_step="hsmctl lab up")
-    return CheckResult(level=FindingLevel.OK, what="lab", says="not running", next_step="hsmctl lab up")
+        return DoctorRow(level=FindingLevel.BAD, what="lab", says=says, next_step="hsmctl lab up")
+    return DoctorRow(level=FindingLevel.OK, what="lab", says="not running", next_step="hsmctl lab up")
 
 
-def _lines(findings: tuple[CheckResult, ...], page: Page) -> Iterator[str]:
+def _lines(findings: tuple[DoctorRow, ...], page: Page) -> Iterator[str]:
     assumption_rows = [finding for finding in findings if finding.what.startswith(_ASSUMPTION_PREFIX)]
     yield from _machine_lines([finding for finding in findings if finding not in assumption_rows], page)
     if assumption_rows:
         yield from _assumption_lines(assumption_rows, page)
 
 
-def _machine_lines(results: Sequence[CheckResult], page: Page) -> Iterator[str]:
+def _machine_lines(results: Sequence[DoctorRow], page: Page) -> Iterator[str]:
     """Yield the lines for the local checks.
 
     Without -o wide, the passed checks that have no next step are summed up in one line.
@@ -417,11 +415,11 @@ def _machine_lines(results: Sequence[CheckResult], page: Page) -> Iterator[str]:
     others = [result for result in results if result not in folded]
     yield from _result_lines(others, page)
     if folded:
-        checks = counted(len(folded), "other check" if others else "check")
+        checks = pluralize(len(folded), "other check" if others else "check")
         yield f"{FindingLevel.OK.mark.glyph} {checks} of this machine passed (-o wide lists them)"
 
 
-def _assumption_lines(results: Sequence[CheckResult], page: Page) -> Iterator[str]:
+def _assumption_lines(results: Sequence[DoctorRow], page: Page) -> Iterator[str]:
     """Yield a count of the assumptions' results, then the failures, warnings and untested assumptions.
 
     Without -o wide, an untested assumption gets its own line only if it is the first with its next step.
@@ -441,30 +439,30 @@ def _assumption_lines(results: Sequence[CheckResult], page: Page) -> Iterator[st
     yield from _result_lines(detailed, page)
     if names := [result.what.removeprefix(_ASSUMPTION_PREFIX) for result in untested if result not in detailed]:
         words = f"Not tested: {', '.join(names)} (-o wide says why)".split()
-        yield from wrapped(FindingLevel.UNKNOWN.mark.glyph, words, page.width, 2)
+        yield from wrap_words(FindingLevel.UNKNOWN.mark.glyph, words, page.width, 2)
     if names := [result.what.removeprefix(_ASSUMPTION_PREFIX) for result in results if result.level is FindingLevel.OK]:
-        yield from wrapped(FindingLevel.OK.mark.glyph, f"Passed: {', '.join(names)}".split(), page.width, 2)
+        yield from wrap_words(FindingLevel.OK.mark.glyph, f"Passed: {', '.join(names)}".split(), page.width, 2)
 
 
-def _result_lines(results: Sequence[CheckResult], page: Page) -> Iterator[str]:
+def _result_lines(results: Sequence[DoctorRow], page: Page) -> Iterator[str]:
     """Yield the lines of each result. Consecutive results with the same next step print it once."""
     names = [result.what.removeprefix(_ASSUMPTION_PREFIX) for result in results]
     indent = max(map(len, names), default=0) + 4
     for name, result, following in zip_longest(names, results, results[1:]):
-        yield from wrapped(f"{result.level.mark.glyph} {name}", result.says.split(), page.width, indent)
+        yield from wrap_words(f"{result.level.mark.glyph} {name}", result.says.split(), page.width, indent)
         if result.next_step and (following is None or following.next_step != result.next_step):
             yield from advice_lines(" " * indent + "next: ", result.next_step)
 
 
-_COLUMNS: tuple[Column[CheckResult], ...] = (
+_COLUMNS: tuple[Column[DoctorRow], ...] = (
     Column(title="", cell=lambda row: row.level.mark.glyph),
     Column(title="", cell=lambda row: row.level),
     Column(title="CHECK", cell=lambda row: row.what),
     Column(title="RESULT", cell=lambda row: row.says),
 )
-VIEW: View[tuple[CheckResult, ...]] = View(
+VIEW: View[tuple[DoctorRow, ...]] = View(
     schema="doctor.check@1",
-    document=tuple[CheckResult, ...],
+    document=tuple[DoctorRow, ...],
     lines=_lines,
     names=lambda findings: [finding.what for finding in findings if finding.level is not FindingLevel.OK],
     items=lambda findings: findings,

@@ -19,10 +19,10 @@ from hsmctl.app.manual_search import ManualMatch, search_manual
 from hsmctl.base.command import Command
 from hsmctl.base.errors import UsageError
 from hsmctl.base.manual_pages import MANUAL, SECTIONS, manual_text, page_names
-from hsmctl.base.settings.values import nearest
+from hsmctl.base.settings.values import did_you_mean
 from hsmctl.cli.manual import show_page, show_text
 from hsmctl.cli.session import Session
-from hsmctl.cli.table import wrapped
+from hsmctl.cli.table import wrap_words
 from hsmctl.cli.verb import verb
 from hsmctl.cli.view import Page, View
 
@@ -38,7 +38,7 @@ _CHAPTERS = {
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Topic:
+class HelpTopic:
     """A page of the manual, or a section that has a name of its own."""
 
     topic: str
@@ -106,16 +106,16 @@ def schema(folder: Path, name: str) -> str:
     bare_name = name.removeprefix("hsmctl/")
     versions = [schema_name for schema_name in all_names if bare_name in (schema_name, schema_name.partition("@")[0])]
     if not versions:
-        raise UsageError(f"no schema {name}", "", nearest(bare_name, all_names) or "hsmctl help schema")
+        raise UsageError(f"no schema {name}", "", did_you_mean(bare_name, all_names) or "hsmctl help schema")
     newest = max(versions, key=lambda schema_name: int(schema_name.partition("@")[2]))
     return (folder / f"{newest}.json").read_text()
 
 
-def _read_topic(name: str) -> Topic:
+def _read_topic(name: str) -> HelpTopic:
     """Read the title and the summary of a topic, whose text begins with `# Title` and a summary paragraph."""
     title, paragraph, _ = manual_text(name).split("\n\n", 2)
     page = SECTIONS[name].page if name in SECTIONS else name
-    return Topic(topic=name, title=title.removeprefix("# "), says=" ".join(paragraph.split()), page=page)
+    return HelpTopic(topic=name, title=title.removeprefix("# "), says=" ".join(paragraph.split()), page=page)
 
 
 def _help_of_command(words: Sequence[str]) -> str:
@@ -130,20 +130,20 @@ def _help_of_command(words: Sequence[str]) -> str:
         if command is None:
             candidates = group.list_commands(context) if isinstance(group, click.Group) else []
             candidates += [] if context.parent else topic_names()
-            raise UsageError(f"no help on {' '.join(words)}", "", nearest(word, candidates) or "hsmctl help")
+            raise UsageError(f"no help on {' '.join(words)}", "", did_you_mean(word, candidates) or "hsmctl help")
         context = click.Context(command, context, command.name)
     return context.get_help()
 
 
-def _topic_lines(topics: tuple[Topic, ...], page: Page) -> Iterator[str]:
+def _topic_lines(topics: tuple[HelpTopic, ...], page: Page) -> Iterator[str]:
     summaries = {topic.topic: re.sub(r"[`*]", "", topic.says) for topic in topics}
     indent = max(map(len, summaries)) + 4
     for chapter, names in _CHAPTERS.items():
         yield f"{chapter}:"
         for name in names:
-            yield from wrapped(f"  {name}", summaries[name].split(), page.width or sys.maxsize, indent)
+            yield from wrap_words(f"  {name}", summaries[name].split(), page.width or sys.maxsize, indent)
         yield ""
-    yield from wrapped("Sections:", ", ".join(SECTIONS).split(), page.width or sys.maxsize, indent)
+    yield from wrap_words("Sections:", ", ".join(SECTIONS).split(), page.width or sys.maxsize, indent)
     yield ""
     yield "Read a page or a section with: hsmctl help TOPIC"
 
@@ -152,7 +152,7 @@ def _match_lines(matches: tuple[ManualMatch, ...], page: Page) -> Iterator[str]:
     for match in matches:
         yield f"{match.page}: {match.heading}"
         if match.says:
-            yield from wrapped(" ", match.says.split(), page.width, 2)
+            yield from wrap_words(" ", match.says.split(), page.width, 2)
     yield ""
     yield "Read a page with: " + Command("help", matches[0].page, cluster=None)
 
@@ -164,9 +164,9 @@ MATCHES: View[tuple[ManualMatch, ...]] = View(
     names=lambda matches: dict.fromkeys(match.page for match in matches),
     items=lambda matches: matches,
 )
-TOPICS: View[tuple[Topic, ...]] = View(
+TOPICS: View[tuple[HelpTopic, ...]] = View(
     schema="help.topics@1",
-    document=tuple[Topic, ...],
+    document=tuple[HelpTopic, ...],
     lines=_topic_lines,
     names=lambda topics: [topic.topic for topic in topics],
     items=lambda topics: topics,

@@ -10,11 +10,11 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from hsmctl.app.commands.team import BREAK_GLASS, REASON, machine_lines
-from hsmctl.app.team import JournalVerdict, Team
+from hsmctl.app.team import JournalVerification, Team
 from hsmctl.base.command import Blank, Command, advice_lines
 from hsmctl.base.errors import ExitCode
 from hsmctl.base.marks import Mark
-from hsmctl.base.text_format import counted
+from hsmctl.base.text_format import pluralize
 from hsmctl.cli.session import Session
 from hsmctl.cli.time_limit import time_limited
 from hsmctl.cli.verb import Noun, verb
@@ -47,23 +47,23 @@ def accept(session: Session, reason: str, break_glass: str) -> int:
 noun = Noun("journal", "Verify the journal, the audit trail of all changes.", verify, accept)
 
 
-def _show(session: Session, verdict: JournalVerdict) -> int:
+def _show(session: Session, verdict: JournalVerification) -> int:
     return session.show(VERDICT, verdict, code=ExitCode.NO if verdict.problems else ExitCode.OK)
 
 
-def _lines(verdict: JournalVerdict, page: Page) -> Iterator[str]:
+def _lines(verdict: JournalVerification, page: Page) -> Iterator[str]:
     if verdict.problems:
         yield f"{Mark.BAD.glyph} {verdict.journal} is damaged"
         yield from (f"  {problem}" for problem in verdict.problems)
         yield from advice_lines("next: ", _next_step(verdict))
     else:
         conclusion = "no new damage found" if verdict.accepted else "all hashes match"
-        yield f"{Mark.REPORTED.glyph} {verdict.journal}: {counted(verdict.records, 'record')}, {conclusion}"
+        yield f"{Mark.REPORTED.glyph} {verdict.journal}: {pluralize(verdict.records, 'record')}, {conclusion}"
     yield from (f"  accepted {damage}" for damage in verdict.accepted)
     yield from machine_lines(verdict.machines, page)
 
 
-def _next_step(verdict: JournalVerdict) -> str:
+def _next_step(verdict: JournalVerification) -> str:
     if verdict.journal.startswith("s3://"):
         return "restore earlier versions of these objects, or: " + Command(
             "journal accept", cluster=None, options={"--reason": Blank("TEXT")}
@@ -71,6 +71,6 @@ def _next_step(verdict: JournalVerdict) -> str:
     return Command("doctor", cluster=None)
 
 
-VERDICT: View[JournalVerdict] = View(
-    schema="journal.verify@1", document=JournalVerdict, lines=_lines, names=lambda verdict: [verdict.journal]
+VERDICT: View[JournalVerification] = View(
+    schema="journal.verify@1", document=JournalVerification, lines=_lines, names=lambda verdict: [verdict.journal]
 )

@@ -17,17 +17,25 @@ from hsmctl.app.left_behind import LeftBehind, left_behind_lines
 from hsmctl.app.plans import leaves_behind, playbook_of
 from hsmctl.base.command import Command
 from hsmctl.base.marks import Mark
-from hsmctl.base.text_format import age, clipped, instant
+from hsmctl.base.text_format import age, clip_long_words, instant
 from hsmctl.change.rules.operation import Operation, OperationState, StepRecord, StepState
 from hsmctl.change.rules.plan import confirmation_reason
-from hsmctl.cli.change import ChangeOptions, begin, changes, completed, confirm, run_with_progress, settle_settings
+from hsmctl.cli.change import (
+    ChangeOptions,
+    begin_change,
+    change_result,
+    changes,
+    confirm,
+    run_with_progress,
+    settle_settings,
+)
 from hsmctl.cli.change_view import CHANGE, PLAN, StepRow, plan_document, step_document
 from hsmctl.cli.parameters import Completed, only_cluster_option
 from hsmctl.cli.session import Session
 from hsmctl.cli.table import Column, details, table
 from hsmctl.cli.verb import LONG, Noun, verb
 from hsmctl.cli.view import Page, View
-from hsmctl.cluster.rules.takeover import risk_after
+from hsmctl.cluster.rules.takeover import takeover_warning_after
 from hsmctl.key.planned_tokens import PlannedTokens
 
 
@@ -98,7 +106,7 @@ def list_operations(session: Session, only_cluster: str | None, *, whole: bool) 
         for operation in reversed(selected)
         if only_cluster in (None, operation.target, operation.plan.cluster_id)
     )
-    return session.show(LIST, rows, warnings=operations.lost())
+    return session.show(LIST, rows, warnings=operations.damage_warnings())
 
 
 @verb("show", "hsmctl operation show 01KAT3", "hsmctl operation show 01KAT3 -o json --query found")
@@ -120,13 +128,13 @@ def show_operation(session: Session, operation: str) -> int:
 @changes
 def resume(session: Session, operation: str, options: ChangeOptions) -> int:
     """Resume an interrupted operation; completed steps are not repeated, uncertain steps are checked first."""
-    begin(session, options)
+    begin_change(session, options)
     connection = session.connection
-    open_operation = connection.operations.open_one(operation)
+    open_operation = connection.operations.find_open(operation)
     connection.use(PlannedTokens).use_planned_host(open_operation.plan)
     playbook = playbook_of(connection, open_operation.plan.noun)
     session.out.risk = playbook.risk(open_operation)
-    open_operation = playbook.resumable(open_operation)
+    open_operation = playbook.prepare_resume(open_operation)
     if options.dry_run:
         return session.show(PLAN, plan_document(open_operation.plan), region=open_operation.plan.region)
     for line in _step_lines(session.out.runnable(_operation_document(open_operation, None))):
@@ -145,7 +153,10 @@ def resume(session: Session, operation: str, options: ChangeOptions) -> int:
     )
     warnings = settle_settings(session, open_operation.plan, save=False)
     return session.show(
-        CHANGE, completed(session, finished, open_operation.plan), region=open_operation.plan.region, warnings=warnings
+        CHANGE,
+        change_result(session, finished, open_operation.plan),
+        region=open_operation.plan.region,
+        warnings=warnings,
     )
 
 
@@ -159,15 +170,15 @@ def abandon(session: Session, operation: str, reason: str, break_glass: str, *, 
 
     The answer says what is left behind, what that costs, and which commands remove it.
     """
-    begin(session, ChangeOptions(break_glass=break_glass, dry_run=dry_run))
+    begin_change(session, ChangeOptions(break_glass=break_glass, dry_run=dry_run))
     connection = session.connection
     operations = session.connection.operations
     operation_id = operations.find(operation).operation_id
-    stored_operation = operations.open_one(operation_id) if dry_run else operations.abandon(operation_id, reason)
+    stored_operation = operations.find_open(operation_id) if dry_run else operations.abandon(operation_id, reason)
     document = _operation_document(
         stored_operation, operations.holder(stored_operation), operations.running_elsewhere(stored_operation)
     )
-    session.out.risk = risk_after(stored_operation)
+    session.out.risk = takeover_warning_after(stored_operation)
     leftovers = leaves_behind(connection, stored_operation, ask_aws=True)
     return session.show(SHOW, replace(document, left_behind=leftovers), region=stored_operation.plan.region)
 
@@ -250,7 +261,7 @@ def _list_lines(rows: tuple[OperationRow, ...], page: Page) -> list[str]:
         Column(title="STATE", cell=_state_text),
         Column(title="STEPS", cell=lambda row: f"{row.steps_done}/{row.steps_total}", right=True),
         Column(title="SINCE", cell=lambda row: age(page.now, row.started_at), right=True),
-        Column(title="CHANGE", cell=lambda row: row.title if page.wide else clipped(row.title)),
+        Column(title="CHANGE", cell=lambda row: row.title if page.wide else clip_long_words(row.title)),
         Column(title="ERROR", cell=lambda row: row.error or "", wide=True),
     )
     return table(columns, rows, wide=page.wide, width=page.width)
@@ -262,7 +273,7 @@ def _show_lines(document: OperationShown, page: Page) -> Iterator[str]:
     yield from details(
         [
             ("operation", row.operation_id),
-            ("change", clipped(row.title)),
+            ("change", clip_long_words(row.title)),
             ("target", row.target),
             ("state", _state_text(row)),
             ("started", began),
@@ -286,7 +297,7 @@ def _step_lines(document: OperationShown) -> Iterator[str]:
         glyph = StepState(record.state).mark.glyph
         if record.state == StepState.PLANNED:
             glyph = " "
-        yield f"{glyph} {record.step.number} {clipped(record.step.says)}{state_suffix}"
+        yield f"{glyph} {record.step.number} {clip_long_words(record.step.says)}{state_suffix}"
         if record.error:
             yield f"    {record.error}"
         for name, value in record.found.items():

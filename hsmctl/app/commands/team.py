@@ -46,7 +46,7 @@ def show_status(session: Session) -> int:
 
     Also sends what only this machine has stored. The exit code is not 0 if the shared state cannot be used.
     """
-    return _show(session)
+    return _show_team_status(session)
 
 
 @verb("unlock", "hsmctl -c prod team unlock cluster-a2b3c4d5e6f --reason 'left at a password prompt'")
@@ -81,13 +81,13 @@ def go_offline(session: Session, reason: str, break_glass: str) -> int:
 def go_online(session: Session) -> int:
     """End `team offline` early, and upload what was recorded meanwhile."""
     session.connection.use(Team).go_online()
-    return _show(session)
+    return _show_team_status(session)
 
 
 noun = Noun("team", "Share locks, holds and operations through S3.", show_status, unlock, go_offline, go_online)
 
 
-def _show(session: Session) -> int:
+def _show_team_status(session: Session) -> int:
     """Print the team's status. If the shared state cannot be used, add a warning and return its exit code."""
     status, error = session.connection.use(Team).status()
     if error is None:

@@ -26,7 +26,7 @@ from hsmctl.base.errors import Denied, ExitCode, UsageError
 from hsmctl.base.output_files import FileKind, write_output
 from hsmctl.base.private_files import private_folder
 from hsmctl.base.settings import Flags
-from hsmctl.base.settings.loader import chosen, config_path, folders, read_ui
+from hsmctl.base.settings.loader import config_path, folders, read_ui, selected_context
 from hsmctl.cli.parameters import Completed, OutputPath, Rare
 from hsmctl.cli.session import Session, split_names
 from hsmctl.cli.verb import verb
@@ -170,7 +170,7 @@ def start_missing_lab(session: Session) -> None:
 
 def _is_first_start(session: Session) -> bool:
     """Return whether there is no configuration file, and no option or variable selects a context."""
-    is_selected = session.flags != Flags() or chosen(session.flags, session.environ)
+    is_selected = session.flags != Flags() or selected_context(session.flags, session.environ)
     return not (is_selected or os.path.lexists(config_path(session.environ)))
 
 

@@ -13,17 +13,17 @@ from contextlib import suppress
 from dataclasses import replace
 from itertools import chain, count
 
-from hsmctl.app.setup.dialog import ALL, Question
-from hsmctl.app.setup.draft import Conversation, title
+from hsmctl.app.setup.dialog import ALL, SetupQuestion
+from hsmctl.app.setup.draft import SetupInterview, title
 from hsmctl.app.setup.regions import search_regions
-from hsmctl.aws.cluster import called, existing_clusters
-from hsmctl.base.aws_profiles import AwsProfile, described_profiles
+from hsmctl.aws.cluster import existing_clusters, find_cluster
+from hsmctl.base.aws_profiles import AwsProfile, describe_profiles
 from hsmctl.base.command import Command
 from hsmctl.base.errors import HsmctlError, UsageError
 from hsmctl.base.loopback import is_loopback
 from hsmctl.base.marks import Mark
 from hsmctl.base.settings import Context, Flags, Settings
-from hsmctl.base.settings.editor import ConfigFile, check_context_name, context_name_for, editing
+from hsmctl.base.settings.editor import ConfigFile, check_context_name, context_name_for, edit_config
 from hsmctl.base.settings.hints import config_set
 from hsmctl.base.settings.loader import (
     LAB,
@@ -36,7 +36,7 @@ from hsmctl.base.settings.loader import (
     settings_for,
 )
 from hsmctl.base.settings.tokens import has_only_tokens
-from hsmctl.base.text_format import counted, some
+from hsmctl.base.text_format import list_names, pluralize
 from hsmctl.connection import Connection
 
 
@@ -48,7 +48,7 @@ class AccountSetup:
 
     def __init__(
         self,
-        conversation: Conversation,
+        conversation: SetupInterview,
         connect: Callable[[Settings], Connection],
         flags: Flags,
         environ: Mapping[str, str],
@@ -59,7 +59,7 @@ class AccountSetup:
         self._environ = environ
         self._path = config_path(environ)
         self._contexts = read(self._path)
-        self._profiles = {profile.name: profile for profile in described_profiles(environ)}
+        self._profiles = {profile.name: profile for profile in describe_profiles(environ)}
 
     def run(self) -> Connection:
         """Sign in, save the context with its clusters, and return a connection to it.
@@ -102,7 +102,7 @@ class AccountSetup:
             only_profile = next(iter(self._profiles)) if self._has_one_profile(environment_profile) else None
             return self._sign_in(self._new_context(name, self._flags.profile or environment_profile or only_profile))
         connections: list[Connection] = []
-        question = Question(
+        question = SetupQuestion(
             text="AWS profile",
             choices={profile.name: f"{profile.sign_in}  {profile.region}" for profile in self._profiles.values()},
             default=environment_profile or ("default" if "default" in self._profiles else next(iter(self._profiles))),
@@ -112,8 +112,10 @@ class AccountSetup:
             connections.append(self._sign_in(self._new_context(name, profile)))
 
         preset_answer = "" if self._conversation.dialog.can_ask or "default" not in self._profiles else "default"
-        if not self._conversation.insist(question, sign_in, preset_answer):
-            raise UsageError("no AWS profile", f"there are {some(list(self._profiles))}", "choose one with --profile")
+        if not self._conversation.ask_until_accepted(question, sign_in, preset_answer):
+            raise UsageError(
+                "no AWS profile", f"there are {list_names(list(self._profiles))}", "choose one with --profile"
+            )
         return connections[0]
 
     def _has_no_choice(self, environment_profile: str) -> bool:
@@ -172,7 +174,7 @@ class AccountSetup:
             lab = load_lab_context(folders(environ)).context
             if lab.endpoint_url == endpoint:
                 return replace(context, emulator=True, endpoint_url=endpoint, ssh_config=lab.ssh_config)
-        question = Question(text=f"The endpoint {endpoint} is on this machine. Is it a lab?", is_yes_or_no=True)
+        question = SetupQuestion(text=f"The endpoint {endpoint} is on this machine. Is it a lab?", is_yes_or_no=True)
         explicit_endpoint = (
             context.endpoint_url or profile.endpoint_url
         )  # a variable may be left over from something else
@@ -202,15 +204,15 @@ class AccountSetup:
         if len(search.clusters) == 1:
             (region,) = search.clusters
         elif search.clusters or not region:
-            choices = {name: some(list(map(title, clusters))) for name, clusters in search.clusters.items()}
-            question = Question(text="AWS region", choices=choices, default=next(iter(choices), ""))
+            choices = {name: list_names(list(map(title, clusters))) for name, clusters in search.clusters.items()}
+            question = SetupQuestion(text="AWS region", choices=choices, default=next(iter(choices), ""))
             region = self._conversation.ask(question) or region
         if not region:
             why = (
                 "no cluster was found in those that could be read" if unread_regions else "no cluster was found in any"
             )
             if search.clusters:
-                why = f"there are clusters in {some(list(search.clusters))}"
+                why = f"there are clusters in {list_names(list(search.clusters))}"
             raise UsageError("no AWS region", why, "choose one with --region")
         if region == context.region:
             return connection
@@ -231,7 +233,7 @@ class AccountSetup:
         conversation = self._conversation
         is_new = connection.context.name not in self._contexts
         try:
-            clusters = existing_clusters(connection.account.described())
+            clusters = existing_clusters(connection.account.describe_clusters())
         except HsmctlError as error:
             if is_new:  # such a context could not work, so it is not saved
                 raise
@@ -242,14 +244,14 @@ class AccountSetup:
         if not clusters:
             conversation.omit(f"There is no cluster in {region} yet", Command("help", "first-cluster", cluster=None))
             return ()
-        sizes = {cluster.cluster_id: counted(len(cluster.active_hsms), "HSM") for cluster in clusters}
-        names = some([f"{title(cluster)} ({sizes[cluster.cluster_id]})" for cluster in clusters])
-        conversation.dialog.tell(Mark.REPORTED, f"{counted(len(clusters), 'cluster')} found: {names}")
+        sizes = {cluster.cluster_id: pluralize(len(cluster.active_hsms), "HSM") for cluster in clusters}
+        names = list_names([f"{title(cluster)} ({sizes[cluster.cluster_id]})" for cluster in clusters])
+        conversation.dialog.tell(Mark.REPORTED, f"{pluralize(len(clusters), 'cluster')} found: {names}")
         included_ids = connection.context.clusters
         other_clusters = [cluster for cluster in clusters if cluster.cluster_id not in included_ids]
-        chosen_ids = [called(text, clusters).cluster_id for text in conversation.answers.clusters]
+        chosen_ids = [find_cluster(text, clusters).cluster_id for text in conversation.answers.clusters]
         if not chosen_ids and ((included_ids and other_clusters) or (is_new and len(clusters) > 1)):
-            question = Question(
+            question = SetupQuestion(
                 text="Which clusters does this context get?",
                 choices={cluster.cluster_id: cluster.name for cluster in other_clusters},
                 default=ALL if is_new else "",
@@ -257,9 +259,9 @@ class AccountSetup:
             )
 
             def choose(answer: str) -> None:
-                chosen_ids.extend([called(text, clusters).cluster_id for text in answer.split(",")])
+                chosen_ids.extend([find_cluster(text, clusters).cluster_id for text in answer.split(",")])
 
-            conversation.insist(question, choose)
+            conversation.ask_until_accepted(question, choose)
         if included_ids:
             return list(dict.fromkeys((*included_ids, *chosen_ids)))
         return chosen_ids if is_new and len(set(chosen_ids)) < len(clusters) else ()
@@ -280,7 +282,7 @@ class AccountSetup:
             settings["ssh_config"] = str(context.ssh_config)
         if saved_context is None and self._conversation.answers.read_only:
             settings["read_only"] = "true"
-        with editing(self._path, self._environ) as file:
+        with edit_config(self._path, self._environ) as file:
             if saved_context is None:
                 file.add_context(context.name)
             if saved_context is None and not file.default_context:

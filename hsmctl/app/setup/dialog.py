@@ -21,7 +21,7 @@ MOST_LISTED = 20
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Question:
+class SetupQuestion:
     """A question to the operator, with its proposed answers."""
 
     text: str
@@ -105,7 +105,7 @@ class Dialog(Protocol):
     def can_ask(self) -> bool:
         """Return whether somebody is there to answer; if not, every question is skipped."""
 
-    def ask(self, question: Question) -> str:
+    def ask(self, question: SetupQuestion) -> str:
         """Show the question, and return the text that the operator types.
 
         Raises Interrupted if the operator has ended the setup.

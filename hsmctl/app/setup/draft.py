@@ -10,14 +10,14 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
 
-from hsmctl.app.setup.dialog import Answers, Dialog, Question
+from hsmctl.app.setup.dialog import Answers, Dialog, SetupQuestion
 from hsmctl.aws.cluster import Cluster
 from hsmctl.aws.cluster_section import section_if_needed
 from hsmctl.aws.secrets import PasswordDenial, reading_policy_hint
 from hsmctl.base.errors import HsmctlError, Interrupted
 from hsmctl.base.marks import Mark
 from hsmctl.base.settings import Context, Flags
-from hsmctl.base.settings.editor import ConfigFile, editing
+from hsmctl.base.settings.editor import ConfigFile, edit_config
 from hsmctl.base.settings.hints import ClusterSection
 from hsmctl.base.settings.loader import config_path, config_text, settings_for
 from hsmctl.connection import Connection
@@ -32,7 +32,7 @@ class Omission:
 
 
 @dataclass
-class Conversation:
+class SetupInterview:
     """Asks the questions of one run of the setup, and records omissions and failures."""
 
     dialog: Dialog
@@ -43,13 +43,15 @@ class Conversation:
     denied_places: set[str] = field(default_factory=set)
     """The stored passwords that IAM has denied so far, so that the last suggested policy covers all."""
 
-    def ask(self, question: Question) -> str:
+    def ask(self, question: SetupQuestion) -> str:
         """Return the answer; empty if it is skipped."""
         if not self.dialog.can_ask:
             return ""
         return question.answer(self.dialog.ask(question))
 
-    def insist(self, question: Question, accept: Callable[[str], object], first_answer: str = "") -> bool:
+    def ask_until_accepted(
+        self, question: SetupQuestion, accept: Callable[[str], object], first_answer: str = ""
+    ) -> bool:
         """Ask until an answer is accepted; return False if the question is skipped.
 
         Args:
@@ -119,7 +121,7 @@ class Draft:
 
     def save(self, settings: Mapping[str, str], section: ClusterSection | None = None) -> None:
         """Write settings of the context, or of one of its clusters."""
-        with editing(self.path, self._environ) as file:
+        with edit_config(self.path, self._environ) as file:
             self._set(file, settings, section)
         self._apply_to_connection(file)
         self._saved = self.connection.settings

@@ -21,21 +21,21 @@ from itertools import chain
 from pathlib import Path
 
 from hsmctl.access.key_packages import KeyPackages
-from hsmctl.app.setup.dialog import ALL, MOST_LISTED, Question
-from hsmctl.app.setup.draft import Conversation, Draft, title
+from hsmctl.app.setup.dialog import ALL, MOST_LISTED, SetupQuestion
+from hsmctl.app.setup.draft import Draft, SetupInterview, title
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.command import Blank, Command
-from hsmctl.base.errors import Conflict, HsmctlError, Interrupted, UsageError, explained
+from hsmctl.base.errors import Conflict, HsmctlError, Interrupted, UsageError, file_errors
 from hsmctl.base.marks import Mark
 from hsmctl.base.private_files import atomic_writer
 from hsmctl.base.settings.hints import FILE, HOST, INSTANCE, NAME, config_set_in, set_client, settings_of
-from hsmctl.base.text_format import counted, some
+from hsmctl.base.text_format import list_names, pluralize
 from hsmctl.base.time_limit import seconds_left
 from hsmctl.cluster.io.cluster_ca import CustomerCas, certificates_only, fingerprint, issuing_ca
 from hsmctl.host.io.ssh_aliases import SshAliases, overlooked_config
 from hsmctl.host.rules.client_check import CLI, CLI_FOLDER
 from hsmctl.host.rules.probe import LOCAL
-from hsmctl.host.rules.serving import addressed_clusters, serving
+from hsmctl.host.rules.serving import addressed_clusters, judge_serving
 from hsmctl.net.admitted_hosts import AdmittedHost, AdmittedHosts
 
 _DESTINATION = re.compile(r"(?:([^\s-]\S*)@)?([0-9a-fA-F]*:[0-9a-fA-F]*:[0-9a-fA-F:]*|\w[^\s@:]*)(?::([0-9]+))?")
@@ -59,7 +59,7 @@ class _Candidate:
 class HostSetup:
     """Gives each cluster the client hosts through which its users and keys are read."""
 
-    def __init__(self, conversation: Conversation, draft: Draft, clusters: Sequence[Cluster]) -> None:
+    def __init__(self, conversation: SetupInterview, draft: Draft, clusters: Sequence[Cluster]) -> None:
         self._conversation = conversation
         self._tell = conversation.dialog.tell
         self._draft = draft
@@ -114,7 +114,7 @@ class HostSetup:
         for cluster in self._clusters:
             self._offer_to_record(cluster, candidates[cluster.cluster_id])
 
-    def speaker(self, cluster: Cluster) -> str:
+    def connected_host(self, cluster: Cluster) -> str:
         """Return the name of a host whose cloudhsm-cli is connected to the cluster; empty if there is none."""
         return self._connected_hosts.get(cluster.cluster_id, "")
 
@@ -173,23 +173,23 @@ class HostSetup:
     def _offer_logins(self, cluster: Cluster, admitted: Sequence[_Candidate]) -> None:
         """Ask which hosts hsmctl can log in to, until one connects to the cluster or the operator skips."""
         candidates = self._possible_logins(admitted)
-        if self.speaker(cluster) and not candidates:
+        if self.connected_host(cluster) and not candidates:
             return
         choices = {candidate.name: _description(candidate) for candidate in candidates}
         about = f"These hosts are allowed to reach {title(cluster)}. You can also type all, or [USER@]HOST as for ssh."
-        question = Question(
+        question = SetupQuestion(
             text="Which can hsmctl log in to?",
             about=about,
             choices=choices,
-            default="" if self.speaker(cluster) else next(iter(choices), ""),
+            default="" if self.connected_host(cluster) else next(iter(choices), ""),
             several=True,
         )
         if not candidates:
             about = f"Users and keys are read through a host with cloudhsm-cli. None was found for {title(cluster)}."
-            question = Question(text=f"SSH name of such a host, or {LOCAL}", about=about, several=True)
+            question = SetupQuestion(text=f"SSH name of such a host, or {LOCAL}", about=about, several=True)
         while answer := self._conversation.ask(question):
             were_added = [self._add_typed(_parse_host(text, admitted), cluster) for text in answer.split(",") if text]
-            if all(were_added) and self.speaker(cluster):
+            if all(were_added) and self.connected_host(cluster):
                 return
             question = replace(question, default="")
 
@@ -208,10 +208,10 @@ class HostSetup:
             sources = {_parse_host(name, admitted).source for name in names}
             if selected_hosts := [candidate for candidate in unregistered if candidate.source in sources]:
                 self._record_without_login(selected_hosts, [cluster])
-                says = f"Recorded {some([candidate.name for candidate in selected_hosts])} without a login"
+                says = f"Recorded {list_names([candidate.name for candidate in selected_hosts])} without a login"
                 self._tell(Mark.REPORTED, f"{says}, for checks of the network path to {title(cluster)}")
 
-        question = Question(
+        question = SetupQuestion(
             text="Which shall be recorded without a login?",
             about=f"These hosts may also reach {title(cluster)}. Record your own, to have their network paths checked.",
             choices={candidate.name: _description(candidate) for candidate in unregistered},
@@ -222,14 +222,14 @@ class HostSetup:
         )
         names_from_options = conversation.answers.recorded_hosts
         if not names_from_options:
-            conversation.insist(question, record)
+            conversation.ask_until_accepted(question, record)
         elif names_here := [
             text for text in names_from_options if text == ALL or _parse_host(text, unregistered).source
         ]:
             record(question.answer(",".join(names_here)))
         left_out = [candidate.name for candidate in self._unregistered_instances(cluster, unregistered)]
         if left_out and not conversation.dialog.can_ask:
-            says = f"Not recorded, so their network paths to {title(cluster)} are not checked: {some(left_out)}"
+            says = f"Not recorded, so their network paths to {title(cluster)} are not checked: {list_names(left_out)}"
             self._tell(Mark.UNPROVEN, says, self._setup_command({"--record-host": ALL}))
 
     def _unregistered_instances(self, cluster: Cluster, admitted: Sequence[_Candidate]) -> list[_Candidate]:
@@ -278,8 +278,10 @@ class HostSetup:
         """
         if candidate.name in self._connection.consoles.names():
             return
-        question = Question(text=f"SSH name of {candidate.name}", default=candidate.address)
-        if self._conversation.insist(question, partial(self._add_with_login, candidate), candidate.destination):
+        question = SetupQuestion(text=f"SSH name of {candidate.name}", default=candidate.address)
+        if self._conversation.ask_until_accepted(
+            question, partial(self._add_with_login, candidate), candidate.destination
+        ):
             self._assign([candidate.name], self._clusters_of(candidate.name, meant_for))
             return
         self._draft.drop()
@@ -310,12 +312,12 @@ class HostSetup:
         answers = self._conversation.answers
         cli, folder = self._connection.clients.locate(name)
         if not cli:
-            typed_path = answers.cli or self._conversation.ask(Question(text=f"Path of cloudhsm-cli on {name}"))
+            typed_path = answers.cli or self._conversation.ask(SetupQuestion(text=f"Path of cloudhsm-cli on {name}"))
             cli, folder = self._connection.clients.locate(name, typed_path)
         if not cli:
             fix = "install it there (hsmctl help client-hosts), or give its path with --cli"
             raise Conflict(f"no cloudhsm-cli on {name}", f"it is neither in {Path(CLI).parent} nor in PATH", fix)
-        question = Question(text=f"Folder of cloudhsm-cli.cfg on {name}")
+        question = SetupQuestion(text=f"Folder of cloudhsm-cli.cfg on {name}")
         folder = folder or answers.config_folder or self._conversation.ask(question) or CLI_FOLDER
         paths = {"cli": cli, "config_folder": folder}
         return {key: path for key, path in paths.items() if path not in (CLI, CLI_FOLDER)}
@@ -326,11 +328,11 @@ class HostSetup:
         Raises HsmctlError if the host's cloudhsm-cli or its configuration cannot be read.
         """
         connection = self._connection
-        all_clusters = connection.account.described()
+        all_clusters = connection.account.describe_clusters()
         with connection.consoles.open(name, self._clusters[0].cluster_id) as console:
             version = console.version(in_terminal=False)
             configuration = console.configuration()
-        verdicts = {cluster.cluster_id: serving(configuration, cluster, all_clusters) for cluster in all_clusters}
+        verdicts = {cluster.cluster_id: judge_serving(configuration, cluster, all_clusters) for cluster in all_clusters}
         self._served_clusters[name] = [
             cluster for cluster in connection.account.clusters() if verdicts[cluster.cluster_id].serves
         ]
@@ -353,7 +355,7 @@ class HostSetup:
                 continue
             self._connected_hosts.setdefault(cluster.cluster_id, name)
             expected = len(cluster.active_hsms)
-            says = f"cloudhsm-cli {version} on {name} is connected to {connected} of {counted(expected, 'HSM')}"
+            says = f"cloudhsm-cli {version} on {name} is connected to {connected} of {pluralize(expected, 'HSM')}"
             if connected >= expected:
                 self._tell(Mark.REPORTED, f"{says} of {title(cluster)}")
             else:
@@ -386,7 +388,7 @@ class HostSetup:
 
     def _finish_cluster(self, cluster: Cluster) -> None:
         """Report a cluster without a working host; otherwise save its CA and check that key operations work."""
-        host = self.speaker(cluster)
+        host = self.connected_host(cluster)
         if not host:
             says = f"{title(cluster)} has no working client host, so its users and keys are only counted"
             self._conversation.omit(says, self._setup_command({"--host": HOST}))
@@ -401,7 +403,7 @@ class HostSetup:
         hosts = [name for name, served in self._served_clusters.items() if cluster in served]
         results = self._connection.use(KeyPackages).check(hosts, seconds_left(), cluster.cluster_id)
         if capable_hosts := [result.host for result in results if result.possible]:
-            self._tell(Mark.REPORTED, f"Key operations are possible on {some(capable_hosts)}")
+            self._tell(Mark.REPORTED, f"Key operations are possible on {list_names(capable_hosts)}")
             return
         for result in results:
             says = f"Key operations, which checks do not need, may fail on {result.host}: {result.says}"
@@ -413,7 +415,7 @@ class HostSetup:
             if not self.is_new(cluster):
                 return
             with suppress(Conflict):
-                issuing_ca(CustomerCas.for_cluster(self._connection, cluster).own(), cluster, "")
+                issuing_ca(CustomerCas.for_cluster(self._connection, cluster).read_local_ca(), cluster, "")
                 return
         if not cluster.certificates.cluster:
             raise Conflict("AWS has no certificate of the cluster to compare it with")
@@ -421,9 +423,13 @@ class HostSetup:
             trusted = console.trusted_ca()
         authority = issuing_ca(trusted, cluster, "")
         file = self._draft.path.with_name(f"customerCA-{fingerprint(authority)[:12]}.crt")
-        with explained(file, "written"), suppress(FileExistsError), atomic_writer(file, None, replaces=False) as stream:
+        with (
+            file_errors(file, "written"),
+            suppress(FileExistsError),
+            atomic_writer(file, None, replaces=False) as stream,
+        ):
             stream.write(certificates_only(trusted).encode())
-        issuing_ca(CustomerCas(file).own(), cluster, "")
+        issuing_ca(CustomerCas(file).read_local_ca(), cluster, "")
         self._draft.save({"customer_ca": str(file)}, self._draft.section(cluster))
         self._tell(Mark.PROVED, f"The CA that {host} trusts has signed the certificate of {title(cluster)}")
 

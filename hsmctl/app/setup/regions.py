@@ -13,8 +13,8 @@ from hsmctl.aws.cluster import Cluster, existing_clusters
 from hsmctl.aws.errors import NOT_ENABLED, UNKNOWN_CREDENTIALS, IamDenial
 from hsmctl.base.errors import HsmctlError, Unreachable
 from hsmctl.base.evidence import Failed
-from hsmctl.base.fanout import each
-from hsmctl.base.text_format import some
+from hsmctl.base.fanout import fan_out
+from hsmctl.base.text_format import list_names
 from hsmctl.connection import Connection
 
 
@@ -36,7 +36,7 @@ class RegionSearch:
             if not _may_be_disabled(error):
                 reason = "no answer" if isinstance(error, Unreachable) else error.what
                 regions_by_reason.setdefault(reason, []).append(region)
-        return "; ".join(f"{some(regions)} ({reason})" for reason, regions in regions_by_reason.items())
+        return "; ".join(f"{list_names(regions)} ({reason})" for reason, regions in regions_by_reason.items())
 
 
 def search_regions(connection: Connection) -> RegionSearch:
@@ -55,7 +55,7 @@ def search_regions(connection: Connection) -> RegionSearch:
     if not any(clusters.values()):
         aws = connection.aws
         other_regions = [region for region in aws.regions() if region != own_region]
-        outcomes = each(other_regions, lambda region: aws.plane_in(region, 1).clusters(()), clock=connection.clock)
+        outcomes = fan_out(other_regions, lambda region: aws.plane_in(region, 1).clusters(()), clock=connection.clock)
         for region, outcome in sorted(dict(outcomes).items()):
             if isinstance(outcome, Failed):
                 errors[region] = outcome.error

@@ -12,7 +12,7 @@ from dataclasses import dataclass, replace
 
 from hsmctl.app.setup.account import AccountSetup
 from hsmctl.app.setup.dialog import Answers, Dialog
-from hsmctl.app.setup.draft import Conversation, Draft, Omission, title
+from hsmctl.app.setup.draft import Draft, Omission, SetupInterview, title
 from hsmctl.app.setup.hosts import HostSetup
 from hsmctl.app.setup.users import UserSetup
 from hsmctl.aws.cluster import Cluster, ClusterState
@@ -88,7 +88,7 @@ class Setup:
     def __init__(
         self, dialog: Dialog, answers: Answers, connect: Callable[[Settings], Connection], environ: Mapping[str, str]
     ) -> None:
-        self._conversation = Conversation(dialog, answers)
+        self._conversation = SetupInterview(dialog, answers)
         self._connect = connect
         self._environ = environ
 
@@ -152,10 +152,10 @@ class Setup:
         hosts.run()
         unused_answers = set(conversation.answers.password_sources)
         allowed_users: dict[str, list[str]] = {}
-        for cluster in filter(hosts.speaker, clusters):
+        for cluster in filter(hosts.connected_host, clusters):
             users = UserSetup(conversation, draft, cluster, is_new=hosts.is_new(cluster))
             try:
-                allowed_users[cluster.cluster_id] = users.run(hosts.speaker(cluster))
+                allowed_users[cluster.cluster_id] = users.run(hosts.connected_host(cluster))
             except Interrupted:
                 raise
             except HsmctlError as error:

@@ -12,8 +12,8 @@ import json
 from collections.abc import Sequence
 from functools import partial
 
-from hsmctl.app.setup.dialog import YES, Question
-from hsmctl.app.setup.draft import Conversation, Draft, title
+from hsmctl.app.setup.dialog import YES, SetupQuestion
+from hsmctl.app.setup.draft import Draft, SetupInterview, title
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.command import Blank, Command
 from hsmctl.base.errors import HsmctlError, Interrupted
@@ -23,7 +23,7 @@ from hsmctl.base.settings import Context
 from hsmctl.base.settings.entries import ClusterEntry
 from hsmctl.base.settings.hints import PASSWORD_SOURCE, ClusterSection
 from hsmctl.base.settings.typed import typed_source
-from hsmctl.base.text_format import counted, some
+from hsmctl.base.text_format import list_names, pluralize
 from hsmctl.connection import is_stored
 from hsmctl.host.io.cli_console import CliConsole
 from hsmctl.host.rules.user import KMS_USER, HsmUser
@@ -39,7 +39,7 @@ _PLACE_HELP = (
 class UserSetup:
     """Asks for the passwords that the context lacks. None is tried without the operator's consent."""
 
-    def __init__(self, conversation: Conversation, draft: Draft, cluster: Cluster, *, is_new: bool) -> None:
+    def __init__(self, conversation: SetupInterview, draft: Draft, cluster: Cluster, *, is_new: bool) -> None:
         """Prepare the questions for one cluster.
 
         Args:
@@ -73,7 +73,7 @@ class UserSetup:
             configured_users = [name for name in names if self._is_configured(name) and not option_sources[name]]
             for name in names:
                 if name not in configured_users:
-                    question = Question(text=f"Where is the password of {name}?", about=_PLACE_HELP)
+                    question = SetupQuestion(text=f"Where is the password of {name}?", about=_PLACE_HELP)
                     self._ask_for_source(console, name, question, option_sources[name])
             if configured_users:
                 self._test_configured_users(console, configured_users)
@@ -83,7 +83,7 @@ class UserSetup:
 
     def _test_configured_users(self, console: CliConsole, names: Sequence[str]) -> None:
         """Test the passwords that the context already names, and ask for a new place if one fails."""
-        if not self._has_consent(f"Log in as {some(names)} for the check?"):
+        if not self._has_consent(f"Log in as {list_names(names)} for the check?"):
             self._omit_untried(names)
             return
         for name in names:
@@ -94,16 +94,19 @@ class UserSetup:
             except HsmctlError as error:
                 self._conversation.fail(error)
                 self._ask_for_source(
-                    console, name, Question(text=f"Where is the current password of {name}?", about=_PLACE_HELP), ""
+                    console,
+                    name,
+                    SetupQuestion(text=f"Where is the current password of {name}?", about=_PLACE_HELP),
+                    "",
                 )
             else:
                 self._allowed_users.append(name)
 
     def _show_inventory(self, names: Sequence[str]) -> None:
         """Show the number of the cluster's keys and the names of its crypto users."""
-        users = f"{counted(len(names), 'crypto user')}{': ' if names else ''}{some(names)}"
+        users = f"{pluralize(len(names), 'crypto user')}{': ' if names else ''}{list_names(names)}"
         key_count = self._connection.use(KeyListings).count(self._cluster).keys
-        inventory = users if key_count is None else f"{counted(key_count, 'key')} and {users}"
+        inventory = users if key_count is None else f"{pluralize(key_count, 'key')} and {users}"
         self._conversation.dialog.tell(Mark.REPORTED, f"{title(self._cluster)} has {inventory}")
 
     def _source_from_options(self, name: str) -> str:
@@ -130,13 +133,13 @@ class UserSetup:
         in_force = self._connection.checking_source(self._cluster.cluster_id, name)
         return self._is_new and shared is not None and shared == in_force
 
-    def _ask_for_source(self, console: CliConsole, name: str, question: Question, option_source: str) -> None:
+    def _ask_for_source(self, console: CliConsole, name: str, question: SetupQuestion, option_source: str) -> None:
         """Ask where a user's password is, then test and save it; if the question is skipped, report that.
 
         Args:
             option_source: The source from --password-source, which is tried first; empty if there is none.
         """
-        if self._conversation.insist(question, partial(self._test_and_save, console, name), option_source):
+        if self._conversation.ask_until_accepted(question, partial(self._test_and_save, console, name), option_source):
             return
         self._draft.drop()
         says = f"The keys of {name} are only counted"
@@ -200,11 +203,11 @@ class UserSetup:
 
     def _test_login(self, console: CliConsole, name: str) -> None:
         """Log in as a user and show how many keys it sees; raise the error if that fails."""
-        listing = self._connection.use(KeyListings).through(console, self._read_login(name), only_count=True)
+        listing = self._connection.use(KeyListings).list_on_console(console, self._read_login(name), only_count=True)
         if name in listing.errors:
             self._connection.passwords.forget_refused()
             raise listing.errors[name]
-        self._conversation.dialog.tell(Mark.REPORTED, f"{name} sees {counted(listing.missed_keys, 'key')}")
+        self._conversation.dialog.tell(Mark.REPORTED, f"{name} sees {pluralize(listing.missed_keys, 'key')}")
 
     def _read_login(self, name: str) -> ListingLogins:
         """Read a user's password without logging in; raise the error if it cannot be read."""
@@ -234,9 +237,11 @@ class UserSetup:
         """Return whether a password may be tried: by --test-passwords, or else by asking this question."""
         consent = self._conversation.answers.test_passwords
         if consent is None:
-            return bool(self._conversation.ask(Question(text=text, default=YES, is_yes_or_no=True)))
+            return bool(self._conversation.ask(SetupQuestion(text=text, default=YES, is_yes_or_no=True)))
         return consent
 
     def _omit_untried(self, names: Sequence[str]) -> None:
         fix = Command("sync check", cluster=self._cluster.cluster_id)
-        self._conversation.omit(f"No password of {some(names)} was tried, so those keys are only counted now", fix)
+        self._conversation.omit(
+            f"No password of {list_names(names)} was tried, so those keys are only counted now", fix
+        )

@@ -14,7 +14,7 @@ from enum import StrEnum
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from hsmctl.base.conveniences import OF_THE_LAB, ORDINARY, Conveniences
+from hsmctl.base.conveniences import LAB_CONVENIENCES, ORDINARY, Conveniences
 from hsmctl.base.errors import Denied
 from hsmctl.base.settings.hints import config_set
 
@@ -120,7 +120,7 @@ class Context:
         """The timings and shortcuts in force. Only the lab's own context differs from AWS's values."""
         if self.kind is ContextKind.AWS:
             return ORDINARY
-        conveniences = OF_THE_LAB
+        conveniences = LAB_CONVENIENCES
         if self.closed_groups:
             conveniences = replace(conveniences, joins_groups=False)
         if self.workload:  # replication takes time, and key counts can be late

@@ -17,7 +17,7 @@ from typing import NamedTuple
 from hsmctl.base.aws_profiles import aws_profiles
 from hsmctl.base.command import Command
 from hsmctl.base.errors import HsmctlError, UsageError
-from hsmctl.base.loopback import NAME_EMULATOR, is_loopback
+from hsmctl.base.loopback import EMULATOR_ENDPOINT_HINT, is_loopback
 from hsmctl.base.pem import read_certificates
 from hsmctl.base.secret import Secret, Source, SourceKind, read_secret
 from hsmctl.base.secret_names import name_problem
@@ -25,7 +25,7 @@ from hsmctl.base.settings import Context, ContextKind
 from hsmctl.base.settings.clusters import ID_PREFIX, PLACEHOLDER, is_template
 from hsmctl.base.settings.entries import ClientEntry, ClusterEntry, TokenEntry
 from hsmctl.base.settings.hints import HOST, config_set, set_client
-from hsmctl.base.settings.values import nearest
+from hsmctl.base.settings.values import did_you_mean
 from hsmctl.base.text_format import shell_word
 
 _REGION = re.compile(r"[a-z]{2,4}(-[a-z]+)*-(central|(north|south)?(east|west)|north|south)-\d{1,2}")
@@ -46,7 +46,7 @@ class SettingProblem(NamedTuple):
     """Whether the cause may lie outside the configuration: in a file, a program or an AWS profile."""
 
 
-def problems(context: Context, environ: Mapping[str, str] = os.environ) -> Iterator[SettingProblem]:
+def find_problems(context: Context, environ: Mapping[str, str] = os.environ) -> Iterator[SettingProblem]:
     """Yield the problems of all settings of a context."""
     yield from _check_aws(context, environ)
     yield from _check_passwords_and_ca(context, creates_cluster=_creates_clusters(context))
@@ -147,7 +147,7 @@ def _check_endpoint(url: str, *, emulator: bool) -> Iterator[SettingProblem]:
     if is_local and not emulator:
         yield SettingProblem("endpoint_url", "only the lab may use localhost", "use --lab, or set emulator to true")
     if emulator and not is_local:
-        yield SettingProblem("endpoint_url", "emulator = true needs an endpoint on localhost", NAME_EMULATOR)
+        yield SettingProblem("endpoint_url", "emulator = true needs an endpoint on localhost", EMULATOR_ENDPOINT_HINT)
 
 
 def _check_profile(name: str, environ: Mapping[str, str]) -> Iterator[SettingProblem]:
@@ -158,7 +158,7 @@ def _check_profile(name: str, environ: Mapping[str, str]) -> Iterator[SettingPro
         yield SettingProblem("profile", str(error), error.hint, is_outside=True)
         return
     if name not in profiles:
-        hint = nearest(name, profiles) or f"aws configure --profile {shell_word(name)}"
+        hint = did_you_mean(name, profiles) or f"aws configure --profile {shell_word(name)}"
         yield SettingProblem("profile", f"there is no AWS profile {name!r}", hint, is_outside=True)
 
 
@@ -210,7 +210,7 @@ def _check_token(token: TokenEntry, hosts: Iterable[str]) -> Iterator[SettingPro
         yield SettingProblem(
             "host",
             f"no client is named {token.host!r}",
-            nearest(token.host, hosts) or set_client(token.host, host=HOST),
+            did_you_mean(token.host, hosts) or set_client(token.host, host=HOST),
         )
     if not token.host:
         yield from _check_library(Path(token.module))

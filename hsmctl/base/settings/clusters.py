@@ -38,7 +38,7 @@ def for_cluster(context: Context, cluster_id: str, name: str) -> Context:
     )
     if not has_placeholder(cluster_context):
         return cluster_context
-    return filled(cluster_context, placeholder_value(cluster_id, name))
+    return fill_cluster_name(cluster_context, placeholder_value(cluster_id, name))
 
 
 def placeholder_value(cluster_id: str, name: str) -> str:
@@ -86,7 +86,7 @@ def differs_by_cluster(context: Context) -> bool:
 
 def has_placeholder(context: Context) -> bool:
     """Return whether a setting of the context or of one of its tables has `{cluster}`."""
-    return any(PLACEHOLDER in text for text in _names(context))
+    return any(PLACEHOLDER in text for text in _template_texts(context))
 
 
 def is_template(source: Source) -> bool:
@@ -94,7 +94,7 @@ def is_template(source: Source) -> bool:
     return any(PLACEHOLDER in part for part in source.where)
 
 
-def filled(context: Context, word: str) -> Context:
+def fill_cluster_name(context: Context, word: str) -> Context:
     """Return the context with every `{cluster}` replaced by `word`."""
     customer_ca = context.customer_ca and Path(str(context.customer_ca).replace(PLACEHOLDER, word))
     return replace(
@@ -113,7 +113,7 @@ def _fill_placeholder(source: Source, word: str) -> Source:
     return replace(source, where=tuple(part.replace(PLACEHOLDER, word) for part in source.where))
 
 
-def _names(context: Context) -> Iterator[str]:
+def _template_texts(context: Context) -> Iterator[str]:
     """Yield every setting's text in which `{cluster}` may occur."""
     sources = [token.password for token in context.tokens]
     tables: list[Context | ClusterEntry] = [context, *context.cluster.values()]

@@ -24,18 +24,18 @@ from pathlib import Path
 from typing import Any
 
 from hsmctl.base.documents import toml_document
-from hsmctl.base.errors import Conflict, Denied, UsageError, explained
+from hsmctl.base.errors import Conflict, Denied, UsageError, file_errors
 from hsmctl.base.private_files import atomic_writer, private_folder
 from hsmctl.base.secret import Source, SourceKind
 from hsmctl.base.settings import Context, Flags
-from hsmctl.base.settings.check import problems
+from hsmctl.base.settings.check import find_problems
 from hsmctl.base.settings.hints import SECTION_NAME
-from hsmctl.base.settings.keys import NAMED_BY, UI, Key, Kind, dotted, parse_key
+from hsmctl.base.settings.keys import NAMED_BY, UI, SettingKey, SettingType, dotted_name, parse_key
 from hsmctl.base.settings.loader import LAB, contexts_in
 from hsmctl.base.settings.toml_text import KeyPath, TomlText
 from hsmctl.base.settings.typed import typed_value, unknown_key
-from hsmctl.base.settings.values import PARSERS, nearest
-from hsmctl.base.text_file import decoded, encoding_of, read_bytes
+from hsmctl.base.settings.values import PARSERS, did_you_mean
+from hsmctl.base.text_file import decode_text, encoding_of, read_bytes
 from hsmctl.base.text_format import shell_word
 from hsmctl.base.waiver import Waiver
 
@@ -80,7 +80,7 @@ class ConfigFile:
 
     def contexts(self) -> dict[str, Context]:
         """Return the contexts with the changes so far."""
-        return contexts_in(decoded(self.text.encode(), str(self.path)), self.path)
+        return contexts_in(decode_text(self.text.encode(), str(self.path)), self.path)
 
     def has(self, context: str, name: str) -> bool:
         """Return whether the file has this setting or section."""
@@ -142,15 +142,19 @@ class ConfigFile:
             if len(key.parts) > 2 and key.parts[0] != UI:
                 self._add_member(context, key, like)
             path = self._path_of(context, key)
-            if add and isinstance(value, list) and key.kind is not Kind.COMMAND:
+            if add and isinstance(value, list) and key.kind is not SettingType.COMMAND:
                 value = list(dict.fromkeys((*self._effective_list(context, path), *value)))
-            if key.kind is Kind.TEXT and path[-1] == "user" and f"{name.removesuffix('user')}password" not in settings:
+            if (
+                key.kind is SettingType.TEXT
+                and path[-1] == "user"
+                and f"{name.removesuffix('user')}password" not in settings
+            ):
                 self._warn_of_kept_password(path, str(value))
             self._put(path, value)
             for replaced in _REPLACES.get((str(key.parts[0]), str(key.parts[-1])), ()):
                 if self._value((*path[:-1], replaced)) is not None:
                     self._remove((*path[:-1], replaced))
-                    self.removed.append(dotted((*key.parts[:-1], replaced)))
+                    self.removed.append(dotted_name((*key.parts[:-1], replaced)))
 
     def add_waiver(self, context: str, waiver: Waiver) -> None:
         """Add a waiver, which accepts a finding of an audit. Other waivers of the same rule stay."""
@@ -166,15 +170,15 @@ class ConfigFile:
         key = parse_key(name)
         path = self._path_of(context, key)
         removed_value = self._value(path)
-        if removed_value is None and key.kind is Kind.UNKNOWN:
+        if removed_value is None and key.kind is SettingType.UNKNOWN:
             raise unknown_key(key)
-        if key.kind is Kind.MEMBER or len(key.parts) > 2:
+        if key.kind is SettingType.MEMBER or len(key.parts) > 2:
             self._check_member(context, key, path)
         if removed_value is None:
             return
         self._remove(path)
         self.removed.append(str(key))
-        if key.parts[0] == "clients" and key.kind is Kind.MEMBER and isinstance(removed_value, dict):
+        if key.parts[0] == "clients" and key.kind is SettingType.MEMBER and isinstance(removed_value, dict):
             self._remove_from_clusters(context, removed_value.get("name"))
         for length in range(len(path) - 1, 2, -1):
             if self._value(path[:length]) in ({}, []):
@@ -184,11 +188,13 @@ class ConfigFile:
 
     def _rename_section(self, context: str, name: str, new_name: str, like: str) -> None:
         """Rename a cluster's section. If it is missing, it is first copied from the section `like`."""
-        key = Key(("cluster", name), Kind.MEMBER)
+        key = SettingKey(("cluster", name), SettingType.MEMBER)
         path = self._path_of(context, key)
         new_path = (*path[:-1], new_name)
         _check_value(
-            Key((*key.parts, SECTION_NAME), Kind.TEXT), typed_value(Key(key.parts, Kind.TEXT), new_name), self.path
+            SettingKey((*key.parts, SECTION_NAME), SettingType.TEXT),
+            typed_value(SettingKey(key.parts, SettingType.TEXT), new_name),
+            self.path,
         )
         if like:
             self._add_member(context, key, like)
@@ -219,14 +225,14 @@ class ConfigFile:
         names = self.context_names
         if context not in names:
             why = f"contexts in {self.path}: {', '.join(names) or 'none'}"
-            raise UsageError(f"no context {context}", why, nearest(context, names) or "hsmctl config setup")
+            raise UsageError(f"no context {context}", why, did_you_mean(context, names) or "hsmctl config setup")
 
-    def _check_member(self, context: str, key: Key, path: KeyPath) -> None:
+    def _check_member(self, context: str, key: SettingKey, path: KeyPath) -> None:
         """Raise UsageError unless the member to which the key belongs exists."""
         if key.parts[0] != UI and self._value(path[:4]) is None:
             members = self._member_names(context, str(key.parts[0]))
             why = f"{key.parts[0]} has only: {', '.join(members)}" if members else "the context has none"
-            raise UsageError(f"no {dotted(key.parts[:2])}", why, nearest(str(key.parts[1]), members))
+            raise UsageError(f"no {dotted_name(key.parts[:2])}", why, did_you_mean(str(key.parts[1]), members))
 
     def _member_names(self, context: str, group: str) -> list[str]:
         members = self._value(("context", context, group))
@@ -234,7 +240,7 @@ class ConfigFile:
             return [str(member.get(NAMED_BY[group], "")) if isinstance(member, dict) else "" for member in members]
         return list(members) if isinstance(members, dict) else []
 
-    def _path_of(self, context: str, key: Key) -> KeyPath:
+    def _path_of(self, context: str, key: SettingKey) -> KeyPath:
         """Return the path at which a key is, or would be added, in the document.
 
         The name of a client, token or waiver becomes its index in the list. User names match in any case.
@@ -254,7 +260,7 @@ class ConfigFile:
             parts[-1] = next((user for user in users if user.lower() == str(parts[-1]).lower()), parts[-1])
         return ("context", context, *parts)
 
-    def _add_member(self, context: str, key: Key, like: str) -> None:
+    def _add_member(self, context: str, key: SettingKey, like: str) -> None:
         """Add the client, token, waiver or cluster that the key belongs to, unless it exists."""
         group, name = key.parts[:2]
         path = self._path_of(context, key)[:4]
@@ -267,7 +273,7 @@ class ConfigFile:
                 self._remove(path[:3])
             self._add_table(path, {NAMED_BY[str(group)]: name})
         elif group == "cluster" and like:
-            self._check_member(context, Key((group, like), Kind.MEMBER), (*path[:3], like))
+            self._check_member(context, SettingKey((group, like), SettingType.MEMBER), (*path[:3], like))
             self._add_table(path, self._value((*path[:3], like)))
         elif group == "cluster":
             self._add_table(path, {})
@@ -339,7 +345,7 @@ class ConfigFile:
             parent = parent[part] if isinstance(part, int) else parent.setdefault(part, kind())
             if not isinstance(parent, kind):
                 why = f"not a {'list' if kind is list else 'section'}"
-                raise UsageError(f"{self.path}: {dotted(path[:depth])}", why, "hsmctl config check")
+                raise UsageError(f"{self.path}: {dotted_name(path[:depth])}", why, "hsmctl config check")
         return parent
 
     def _check_meaning(self) -> None:
@@ -358,7 +364,7 @@ class ConfigFile:
 def renamed_section(key: str) -> str:
     """Return the NAME of a key `cluster.NAME.name`; empty for any other key."""
     section, _, last_part = key.rpartition(".")
-    if last_part == SECTION_NAME and section.startswith("cluster.") and parse_key(key).kind is Kind.MEMBER:
+    if last_part == SECTION_NAME and section.startswith("cluster.") and parse_key(key).kind is SettingType.MEMBER:
         return str(parse_key(section).parts[1])
     return ""
 
@@ -378,7 +384,7 @@ def check_context_name(name: str) -> None:
 
 
 @contextmanager
-def editing(path: Path, environ: Mapping[str, str] = os.environ) -> Iterator[ConfigFile]:
+def edit_config(path: Path, environ: Mapping[str, str] = os.environ) -> Iterator[ConfigFile]:
     """Yield the configuration for changes, and write or create the file when the `with` block ends.
 
     Other writers wait meanwhile, so do nothing slow in the block. Raises UsageError if the file is not TOML or the
@@ -389,17 +395,17 @@ def editing(path: Path, environ: Mapping[str, str] = os.environ) -> Iterator[Con
         raise Conflict(str(path), "it is not a file that can be changed", "set HSMCTL_CONFIG to the file itself")
     with _lock_folder(path, target.parent):
         data = _read_config(path, target)
-        toml_document(decoded(data, str(path)), str(path))
+        toml_document(decode_text(data, str(path)), str(path))
         mark, encoding = encoding_of(data)
         original = data[len(mark) :].decode(encoding)
         file = ConfigFile(path, original)
         yield file
         if file.text != original:
             file.warnings += _new_problems(ConfigFile(path, original), file, environ)
-            _replace(path, target, data, mark + file.text.encode(encoding))
+            _replace_file(path, target, data, mark + file.text.encode(encoding))
 
 
-def _check_value(key: Key, value: object, path: Path) -> None:
+def _check_value(key: SettingKey, value: object, path: Path) -> None:
     if isinstance(value, float):
         value = Decimal(str(value))  # as the loader reads it
     try:
@@ -429,8 +435,8 @@ def _new_problems(before: ConfigFile, after: ConfigFile, environ: Mapping[str, s
         old_context = (contexts if old_contexts is None else old_contexts).get(name)
         if old_context == context:
             continue
-        old_reasons = {problem.why for problem in problems(old_context, environ)} if old_context else set()
-        for problem in problems(context, environ):
+        old_reasons = {problem.why for problem in find_problems(old_context, environ)} if old_context else set()
+        for problem in find_problems(context, environ):
             if problem.why in old_reasons:
                 continue
             if not (problem.is_note or problem.is_outside):
@@ -449,10 +455,10 @@ def _password_places(path: KeyPath, value: object) -> Iterator[tuple[str, str]]:
         if path[-1:] != ("password",) and path[-2:-1] != ("passwords",):
             yield from _password_places((*path, name), inner)
         elif name == SourceKind.COMMAND and isinstance(inner, list) and inner:
-            yield dotted(path), f"{name}:{inner[0]}" + (" ..." if inner[1:] else "")
+            yield dotted_name(path), f"{name}:{inner[0]}" + (" ..." if inner[1:] else "")
         elif name in tuple(SourceKind) and Source(SourceKind(name)).is_writable:
             parts = inner if isinstance(inner, list) else [inner]
-            yield dotted(path), f"{name}:{'/'.join(map(str, parts))}"
+            yield dotted_name(path), f"{name}:{'/'.join(map(str, parts))}"
 
 
 def _without_empty(value: object) -> object:
@@ -468,10 +474,10 @@ def _without_empty(value: object) -> object:
 @contextmanager
 def _lock_folder(path: Path, folder: Path) -> Iterator[None]:
     """Lock the folder and not the file, because the file is replaced by a new one."""
-    with explained(path, "written"):
+    with file_errors(path, "written"):
         descriptor = os.open(private_folder(folder), os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
-        with suppress(OSError):  # NFS locks no folders; `_replace` still notices another writer
+        with suppress(OSError):  # NFS locks no folders; `_replace_file` still notices another writer
             fcntl.flock(descriptor, fcntl.LOCK_EX)
         yield
     finally:
@@ -480,13 +486,13 @@ def _lock_folder(path: Path, folder: Path) -> Iterator[None]:
 
 def _read_config(path: Path, target: Path) -> bytes:
     """Return the bytes of the file; empty if it is missing. `target` is `path` with links resolved."""
-    with explained(path, "read"):
+    with file_errors(path, "read"):
         return read_bytes(target) if os.path.lexists(target) else b""
 
 
-def _replace(path: Path, target: Path, old: bytes, new: bytes) -> None:
+def _replace_file(path: Path, target: Path, old: bytes, new: bytes) -> None:
     """Replace the file atomically with its mode and owner kept, unless its content is no longer `old`."""
-    with explained(path, "written"):
+    with file_errors(path, "written"):
         status = target.stat() if target.exists() else None
         mode = stat.S_IMODE(status.st_mode) if status else 0o600
         if not mode & stat.S_IWUSR:

@@ -10,7 +10,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 
 from hsmctl.base.command import Blank, Command
-from hsmctl.base.settings.keys import MAP_VALUES, MEMBER_KEYS, Key, Kind
+from hsmctl.base.settings.keys import MAP_VALUES, MEMBER_KEYS, SettingKey, SettingType
 
 NAME = Blank("NAME")
 NAMES = Blank("NAME,NAME")
@@ -25,25 +25,25 @@ PASSWORD_SOURCE = Blank("secretsmanager:NAME")
 STATE_URL = Blank("s3://BUCKET/PREFIX")
 SECTION_NAME = "name"
 """Setting this key of a cluster's section renames the section."""
-_EXAMPLES: Mapping[Kind, str] = {
-    Kind.TEXT: Blank("TEXT"),
-    Kind.TEXTS: NAMES,
-    Kind.COMMAND: Blank("COMMAND"),
-    Kind.FLAG: "true",
-    Kind.PORT: NUMBER,
-    Kind.SLOT: NUMBER,
-    Kind.HSM_COUNT: NUMBER,
-    Kind.PRICE: NUMBER,
-    Kind.DATE: Blank("YYYY-MM-DD"),
-    Kind.ACCOUNT_ID: NUMBER,
-    Kind.STATE_URL: STATE_URL,
-    Kind.CONTEXT_KIND: "aws",
-    Kind.CLI_MODE: "auto",
-    Kind.PATH: FILE,
-    Kind.PATHS: Blank("FILE,FILE"),
-    Kind.LIBRARY: FILE,
-    Kind.KEY_PLACE: FILE,
-    Kind.SOURCE: PASSWORD_SOURCE,
+_EXAMPLES: Mapping[SettingType, str] = {
+    SettingType.TEXT: Blank("TEXT"),
+    SettingType.TEXTS: NAMES,
+    SettingType.COMMAND: Blank("COMMAND"),
+    SettingType.FLAG: "true",
+    SettingType.PORT: NUMBER,
+    SettingType.SLOT: NUMBER,
+    SettingType.HSM_COUNT: NUMBER,
+    SettingType.PRICE: NUMBER,
+    SettingType.DATE: Blank("YYYY-MM-DD"),
+    SettingType.ACCOUNT_ID: NUMBER,
+    SettingType.STATE_URL: STATE_URL,
+    SettingType.CONTEXT_KIND: "aws",
+    SettingType.CLI_MODE: "auto",
+    SettingType.PATH: FILE,
+    SettingType.PATHS: Blank("FILE,FILE"),
+    SettingType.LIBRARY: FILE,
+    SettingType.KEY_PLACE: FILE,
+    SettingType.SOURCE: PASSWORD_SOURCE,
 }
 BLANKS = frozenset(
     {NAME, USER, HOST, ADDRESS, INSTANCE, CLUSTER_ID, *(word for word in _EXAMPLES.values() if isinstance(word, Blank))}
@@ -85,7 +85,9 @@ def set_client(name: str, /, **values: str) -> Command:
 def add_waiver(rule_id: str, about: str) -> Command:
     """Return the command that accepts a finding of an audit."""
     return config_set(
-        settings_of(f"waivers.{rule_id}", about=about, reason=_EXAMPLES[Kind.TEXT], until=_EXAMPLES[Kind.DATE])
+        settings_of(
+            f"waivers.{rule_id}", about=about, reason=_EXAMPLES[SettingType.TEXT], until=_EXAMPLES[SettingType.DATE]
+        )
     )
 
 
@@ -119,14 +121,14 @@ def password_key(context_user: str, user: str) -> str:
     return f"passwords.{user}"
 
 
-def example_hint(key: Key, context: str) -> str:
+def example_hint(key: SettingKey, context: str) -> str:
     """Return how to correct a key of the file whose value is missing or of the wrong kind."""
     if key.kind in _EXAMPLES:
         return config_set({str(key): _EXAMPLES[key.kind]}, context=context)
     remove = config_unset(str(key), context=context)
     if key.kind in MAP_VALUES:
         return remove + ", then " + config_set({f"{key}.{NAME}": _EXAMPLES[MAP_VALUES[key.kind]]}, context=context)
-    if key.kind in MEMBER_KEYS or key.kind is Kind.MEMBER:
+    if key.kind in MEMBER_KEYS or key.kind is SettingType.MEMBER:
         return remove + ", then add it again; see hsmctl config set --help"
     return remove
 
@@ -155,5 +157,5 @@ cluster."""
 SET_CUSTOMER_CA = "name the certificate of the customer CA: " + config_set({"customer_ca": FILE})
 SET_PRICE = "to see the amount: " + config_set({"price_per_hour": NUMBER})
 SET_HARDWARE_ROOTS = "give --aws-root FILE --manufacturer-root FILE, or name both files: " + config_set(
-    {"hardware_roots": _EXAMPLES[Kind.PATHS]}
+    {"hardware_roots": _EXAMPLES[SettingType.PATHS]}
 )

@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from enum import Enum, auto
 
 
-class Kind(Enum):
+class SettingType(Enum):
     """The type of a setting's value."""
 
     TEXT = auto()
@@ -51,104 +51,109 @@ class Kind(Enum):
     """There is no such key."""
 
 
-Keys = Mapping[str, Kind]
+Keys = Mapping[str, SettingType]
 
 CONTEXT_KEYS: Keys = {
-    "kind": Kind.CONTEXT_KIND,
-    "profile": Kind.TEXT,
-    "region": Kind.TEXT,
-    "endpoint_url": Kind.TEXT,
-    "emulator": Kind.FLAG,
-    "account_id": Kind.ACCOUNT_ID,
-    "accounts": Kind.ACCOUNTS,
-    "clusters": Kind.TEXTS,
-    "user": Kind.TEXT,
-    "password": Kind.SOURCE,
-    "passwords": Kind.SOURCES,
-    "admin_keys": Kind.KEY_PLACES,
-    "crypto_users": Kind.TEXTS,
-    "count_only_users": Kind.TEXTS,
-    "customer_ca": Kind.PATH,
-    "hardware_roots": Kind.PATHS,
-    "subnets": Kind.TEXT_MAP,
-    "tokens": Kind.TOKENS,
-    "clients": Kind.CLIENTS,
-    "cluster": Kind.CLUSTERS,
-    "ssh_config": Kind.PATH,
-    "deep_allow": Kind.TEXTS,
-    "canary": Kind.FLAG,
-    "managed_by": Kind.TEXT,
-    "state": Kind.STATE_URL,
-    "update_clients": Kind.FLAG,
-    "protect": Kind.FLAG,
-    "read_only": Kind.FLAG,
-    "price_per_hour": Kind.PRICE,
-    "waivers": Kind.WAIVERS,
+    "kind": SettingType.CONTEXT_KIND,
+    "profile": SettingType.TEXT,
+    "region": SettingType.TEXT,
+    "endpoint_url": SettingType.TEXT,
+    "emulator": SettingType.FLAG,
+    "account_id": SettingType.ACCOUNT_ID,
+    "accounts": SettingType.ACCOUNTS,
+    "clusters": SettingType.TEXTS,
+    "user": SettingType.TEXT,
+    "password": SettingType.SOURCE,
+    "passwords": SettingType.SOURCES,
+    "admin_keys": SettingType.KEY_PLACES,
+    "crypto_users": SettingType.TEXTS,
+    "count_only_users": SettingType.TEXTS,
+    "customer_ca": SettingType.PATH,
+    "hardware_roots": SettingType.PATHS,
+    "subnets": SettingType.TEXT_MAP,
+    "tokens": SettingType.TOKENS,
+    "clients": SettingType.CLIENTS,
+    "cluster": SettingType.CLUSTERS,
+    "ssh_config": SettingType.PATH,
+    "deep_allow": SettingType.TEXTS,
+    "canary": SettingType.FLAG,
+    "managed_by": SettingType.TEXT,
+    "state": SettingType.STATE_URL,
+    "update_clients": SettingType.FLAG,
+    "protect": SettingType.FLAG,
+    "read_only": SettingType.FLAG,
+    "price_per_hour": SettingType.PRICE,
+    "waivers": SettingType.WAIVERS,
 }
 LAB_KEYS: Keys = {
     **CONTEXT_KEYS,
-    "access_key_id": Kind.TEXT,
-    "secret_access_key_file": Kind.SECRET_FILE,
-    "closed_groups": Kind.FLAG,
-    "workload": Kind.FLAG,
+    "access_key_id": SettingType.TEXT,
+    "secret_access_key_file": SettingType.SECRET_FILE,
+    "closed_groups": SettingType.FLAG,
+    "workload": SettingType.FLAG,
 }
 TOKEN_KEYS: Keys = {
-    "name": Kind.TEXT,
-    "module": Kind.LIBRARY,
-    "label": Kind.TEXT,
-    "serial": Kind.TEXT,
-    "slot": Kind.SLOT,
-    "environment": Kind.TEXT_MAP,
-    "init_parameters": Kind.TEXT,
-    "host": Kind.TEXT,
-    "cluster": Kind.TEXT,
-    "site": Kind.TEXT,
-    "user": Kind.TEXT,
-    "password": Kind.SOURCE,
+    "name": SettingType.TEXT,
+    "module": SettingType.LIBRARY,
+    "label": SettingType.TEXT,
+    "serial": SettingType.TEXT,
+    "slot": SettingType.SLOT,
+    "environment": SettingType.TEXT_MAP,
+    "init_parameters": SettingType.TEXT,
+    "host": SettingType.TEXT,
+    "cluster": SettingType.TEXT,
+    "site": SettingType.TEXT,
+    "user": SettingType.TEXT,
+    "password": SettingType.SOURCE,
 }
 CLIENT_KEYS: Keys = {
-    "name": Kind.TEXT,
-    "host": Kind.TEXT,
-    "exec": Kind.COMMAND,
-    "user": Kind.TEXT,
-    "port": Kind.PORT,
-    "source": Kind.TEXT,
-    "cli": Kind.TEXT,
-    "cli_mode": Kind.CLI_MODE,
-    "config_folder": Kind.TEXT,
-    "python": Kind.TEXT,
-    "sudo": Kind.FLAG,
+    "name": SettingType.TEXT,
+    "host": SettingType.TEXT,
+    "exec": SettingType.COMMAND,
+    "user": SettingType.TEXT,
+    "port": SettingType.PORT,
+    "source": SettingType.TEXT,
+    "cli": SettingType.TEXT,
+    "cli_mode": SettingType.CLI_MODE,
+    "config_folder": SettingType.TEXT,
+    "python": SettingType.TEXT,
+    "sudo": SettingType.FLAG,
 }
 CLUSTER_KEYS: Keys = {
-    "user": Kind.TEXT,
-    "password": Kind.SOURCE,
-    "passwords": Kind.SOURCES,
-    "admin_keys": Kind.KEY_PLACES,
-    "crypto_users": Kind.TEXTS,
-    "count_only_users": Kind.TEXTS,
-    "customer_ca": Kind.PATH,
-    "clients": Kind.TEXTS,
-    "count_only": Kind.FLAG,
-    "min_hsms": Kind.HSM_COUNT,
-    "min_azs": Kind.HSM_COUNT,
-    "retired_users": Kind.TEXTS,
+    "user": SettingType.TEXT,
+    "password": SettingType.SOURCE,
+    "passwords": SettingType.SOURCES,
+    "admin_keys": SettingType.KEY_PLACES,
+    "crypto_users": SettingType.TEXTS,
+    "count_only_users": SettingType.TEXTS,
+    "customer_ca": SettingType.PATH,
+    "clients": SettingType.TEXTS,
+    "count_only": SettingType.FLAG,
+    "min_hsms": SettingType.HSM_COUNT,
+    "min_azs": SettingType.HSM_COUNT,
+    "retired_users": SettingType.TEXTS,
 }
-ACCOUNT_KEYS: Keys = {"profile": Kind.TEXT, "role": Kind.TEXT, "external_id": Kind.TEXT}
-WAIVER_KEYS: Keys = {"rule": Kind.TEXT, "reason": Kind.TEXT, "until": Kind.DATE, "about": Kind.TEXT}
-UI_KEYS: Keys = {"theme": Kind.TEXT, "keys": Kind.TEXT_MAP}
+ACCOUNT_KEYS: Keys = {"profile": SettingType.TEXT, "role": SettingType.TEXT, "external_id": SettingType.TEXT}
+WAIVER_KEYS: Keys = {
+    "rule": SettingType.TEXT,
+    "reason": SettingType.TEXT,
+    "until": SettingType.DATE,
+    "about": SettingType.TEXT,
+}
+UI_KEYS: Keys = {"theme": SettingType.TEXT, "keys": SettingType.TEXT_MAP}
 
-MEMBER_KEYS: Mapping[Kind, Keys] = {
-    Kind.TOKENS: TOKEN_KEYS,
-    Kind.CLIENTS: CLIENT_KEYS,
-    Kind.WAIVERS: WAIVER_KEYS,
-    Kind.CLUSTERS: CLUSTER_KEYS,
-    Kind.ACCOUNTS: ACCOUNT_KEYS,
+MEMBER_KEYS: Mapping[SettingType, Keys] = {
+    SettingType.TOKENS: TOKEN_KEYS,
+    SettingType.CLIENTS: CLIENT_KEYS,
+    SettingType.WAIVERS: WAIVER_KEYS,
+    SettingType.CLUSTERS: CLUSTER_KEYS,
+    SettingType.ACCOUNTS: ACCOUNT_KEYS,
 }
 """For each type of group, the keys that its members can have."""
-MAP_VALUES: Mapping[Kind, Kind] = {
-    Kind.TEXT_MAP: Kind.TEXT,
-    Kind.SOURCES: Kind.SOURCE,
-    Kind.KEY_PLACES: Kind.KEY_PLACE,
+MAP_VALUES: Mapping[SettingType, SettingType] = {
+    SettingType.TEXT_MAP: SettingType.TEXT,
+    SettingType.SOURCES: SettingType.SOURCE,
+    SettingType.KEY_PLACES: SettingType.KEY_PLACE,
 }
 """For each type that maps freely chosen names to values, the type of those values."""
 NAMED_BY: Mapping[str, str] = {"tokens": "name", "clients": "name", "waivers": "rule"}
@@ -158,59 +163,59 @@ URI_PREFIX = "pkcs11:"
 
 
 @dataclass(frozen=True, slots=True)
-class Key:
+class SettingKey:
     """A setting of a context or of the terminal UI, such as `clients.app1.host`."""
 
     parts: tuple[str | int, ...]
     """The parts of the dotted name. A number is an index, as in `clients[0].host`."""
-    kind: Kind
+    kind: SettingType
     siblings: tuple[str, ...] = ()
     """The valid keys at the level of an unknown one, for suggesting a correction."""
 
     def __str__(self) -> str:
-        return dotted(self.parts)
+        return dotted_name(self.parts)
 
-    def below(self, *parts: str | int) -> Key:
+    def with_prefix(self, *parts: str | int) -> SettingKey:
         """Return the key with these parts put in front of its own."""
-        return Key((*parts, *self.parts), self.kind, self.siblings)
+        return SettingKey((*parts, *self.parts), self.kind, self.siblings)
 
 
-def dotted(parts: Iterable[str | int]) -> str:
+def dotted_name(parts: Iterable[str | int]) -> str:
     """Join the parts of a key to a name such as `clients[0].host`."""
     return "".join(f"[{part}]" if isinstance(part, int) else f".{part}" for part in parts)[1:]
 
 
-def parse_key(text: str) -> Key:
+def parse_key(text: str) -> SettingKey:
     """Return the key with this dotted name; the name of a client, token or cluster may itself contain dots."""
     if text.startswith(f"{UI}."):
-        return _parse_in_table(text.removeprefix(f"{UI}."), UI_KEYS).below(UI)
+        return _parse_in_table(text.removeprefix(f"{UI}."), UI_KEYS).with_prefix(UI)
     return _parse_in_table(text, CONTEXT_KEYS)
 
 
-def _parse_in_table(text: str, keys: Keys) -> Key:
+def _parse_in_table(text: str, keys: Keys) -> SettingKey:
     """Parse a dotted name relative to a table that allows `keys`."""
     if indexed := re.fullmatch(rf"({'|'.join(NAMED_BY)})\[([0-9]{{1,6}})\](?:\.(.+))?", text):
         member_keys = MEMBER_KEYS[CONTEXT_KEYS[indexed[1]]]
-        inner = _parse_in_table(indexed[3], member_keys) if indexed[3] else Key((), Kind.MEMBER)
-        return inner.below(indexed[1], int(indexed[2]))
+        inner = _parse_in_table(indexed[3], member_keys) if indexed[3] else SettingKey((), SettingType.MEMBER)
+        return inner.with_prefix(indexed[1], int(indexed[2]))
     head, _, rest = text.partition(".")
-    kind = keys.get(head, Kind.UNKNOWN)
+    kind = keys.get(head, SettingType.UNKNOWN)
     if text in keys:
-        return Key((head,), kind)
+        return SettingKey((head,), kind)
     if kind in MAP_VALUES and rest:
-        return Key((head, _unquote_name(rest)), MAP_VALUES[kind])
+        return SettingKey((head, _unquote_name(rest)), MAP_VALUES[kind])
     if kind in MEMBER_KEYS and rest:
-        return _member_key(rest, MEMBER_KEYS[kind]).below(head)
-    return Key((text,), Kind.UNKNOWN, tuple(keys))
+        return _member_key(rest, MEMBER_KEYS[kind]).with_prefix(head)
+    return SettingKey((text,), SettingType.UNKNOWN, tuple(keys))
 
 
-def _member_key(text: str, keys: Keys) -> Key:
+def _member_key(text: str, keys: Keys) -> SettingKey:
     """Parse `NAME.KEY` or `NAME`. The name may contain dots, so it ends at the first dot before a valid key."""
     for dot in re.finditer(r"(?<=.)\.", text):
         key = _parse_in_table(text[dot.end() :], keys)
-        if key.kind is not Kind.UNKNOWN:
-            return key.below(_unquote_name(text[: dot.start()]))
-    return Key((_unquote_name(text),), Kind.MEMBER, tuple(keys))
+        if key.kind is not SettingType.UNKNOWN:
+            return key.with_prefix(_unquote_name(text[: dot.start()]))
+    return SettingKey((_unquote_name(text),), SettingType.MEMBER, tuple(keys))
 
 
 def _unquote_name(name: str) -> str:

@@ -20,10 +20,10 @@ from typing import Any
 
 from hsmctl.base.documents import toml_document
 from hsmctl.base.errors import Conflict, Denied, UsageError
-from hsmctl.base.home_paths import at_home
+from hsmctl.base.home_paths import expand_home
 from hsmctl.base.settings import Context, ContextKind, Flags, Settings, Ui
 from hsmctl.base.settings.lines import key_lines, line_of
-from hsmctl.base.settings.values import context_values, nearest, refuse_unknown, table, ui_values
+from hsmctl.base.settings.values import context_values, did_you_mean, refuse_unknown, require_table, ui_values
 from hsmctl.base.text_file import read_text
 from hsmctl.base.text_format import shell_word
 
@@ -52,8 +52,8 @@ def load(flags: Flags, environ: Mapping[str, str] = os.environ) -> Settings:
     Raises UsageError if the configuration or the options are invalid, and Conflict if the lab is selected but does not
     exist.
     """
-    name = chosen(flags, environ)
-    context = load_lab_context(folders(environ)).context if name == LAB else _configured(name, config_path(environ))
+    name = selected_context(flags, environ)
+    context = load_lab_context(folders(environ)).context if name == LAB else _load_context(name, config_path(environ))
     return settings_for(context, flags, environ)
 
 
@@ -75,7 +75,7 @@ def folders(environ: Mapping[str, str] = os.environ) -> Settings:
     return Settings(context=Context(), state_folder=state, lab_home=home)
 
 
-def chosen(flags: Flags, environ: Mapping[str, str]) -> str | None:
+def selected_context(flags: Flags, environ: Mapping[str, str]) -> str | None:
     """Return the name of the context that the options or the environment select, or None.
 
     Options come first, then HSMCTL_CONTEXT, then the lab if HSMCTL_LAB_HOME is set.
@@ -126,7 +126,7 @@ def contexts_in(text: str, path: Path) -> dict[str, Context]:
     """
     document = toml_document(text, str(path), Decimal)
     refuse_unknown(document, _TOP_LEVEL_KEYS, f"{path}: ")
-    tables = table(document.get("context", {}), f"{path}: context", path)
+    tables = require_table(document.get("context", {}), f"{path}: context", path)
     contexts = {name: context_from(name, raw, path) for name, raw in tables.items()}
     _parse_ui(document, path)
     default = document.get("default_context")
@@ -137,7 +137,7 @@ def contexts_in(text: str, path: Path) -> dict[str, Context]:
     if default is not None and not isinstance(default, str):
         raise UsageError(f"{path}: default_context", "not a string", "hsmctl config use-context NAME")
     if default is not None and default not in contexts:
-        raise UsageError(f"{path}: default_context", f"no context {default}", nearest(str(default), contexts))
+        raise UsageError(f"{path}: default_context", f"no context {default}", did_you_mean(str(default), contexts))
     return contexts
 
 
@@ -151,10 +151,10 @@ def read_ui(path: Path) -> Ui:
 
 def _parse_ui(document: Mapping[str, Any], path: Path) -> Ui:
     what = f"{path}: ui"
-    return Ui(**ui_values(table(document.get("ui", {}), what, path), what, path))
+    return Ui(**ui_values(require_table(document.get("ui", {}), what, path), what, path))
 
 
-def _configured(name: str | None, path: Path) -> Context:
+def _load_context(name: str | None, path: Path) -> Context:
     """Return the named context; without a name the default context, or else an empty one."""
     contexts = read(path)
     selected_name = name or _document(path).get("default_context")
@@ -162,7 +162,9 @@ def _configured(name: str | None, path: Path) -> Context:
         return Context()
     if selected_name not in contexts:
         why = f"contexts in {path}: {', '.join(contexts) or 'none'}" if path.exists() else f"{path} does not exist"
-        raise UsageError(f"no context {selected_name}", why, nearest(selected_name, contexts) or "hsmctl config setup")
+        raise UsageError(
+            f"no context {selected_name}", why, did_you_mean(selected_name, contexts) or "hsmctl config setup"
+        )
     return contexts[selected_name]
 
 
@@ -188,7 +190,7 @@ def _with_state(context: Context, environ: Mapping[str, str]) -> Context:
 
 def _path_from_variable(environ: Mapping[str, str], name: str) -> Path | None:
     if environ.get(name):
-        return at_home(environ[name]).absolute()
+        return expand_home(environ[name]).absolute()
     return None
 
 
@@ -232,7 +234,7 @@ def context_from(name: str, raw: object, path: Path) -> Context:
     The keys are the fields of `Context`, except that the lab names a file with its secret access key.
     """
     what = f"{path}: context.{name}"
-    context_table = table(raw, what, path)
+    context_table = require_table(raw, what, path)
     if (name == LAB) != (context_table.get("kind", "aws") == "lab"):
         raise UsageError(what, "the name lab and kind = lab are reserved for hsmctl lab up", "use another name")
     values = context_values(context_table, what, path, of_lab=name == LAB)

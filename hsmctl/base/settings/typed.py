@@ -18,14 +18,14 @@ from hsmctl.base.documents import toml_document
 from hsmctl.base.errors import UsageError
 from hsmctl.base.secret import EXACT_PREFIX, SOURCE_FORMS, Source, SourceKind, parse_source
 from hsmctl.base.settings.hints import BLANKS, config_unset
-from hsmctl.base.settings.keys import MAP_VALUES, MEMBER_KEYS, NAMED_BY, URI_PREFIX, Key, Kind, parse_key
-from hsmctl.base.settings.values import nearest
+from hsmctl.base.settings.keys import MAP_VALUES, MEMBER_KEYS, NAMED_BY, URI_PREFIX, SettingKey, SettingType, parse_key
+from hsmctl.base.settings.values import did_you_mean
 from hsmctl.base.text_file import lookalike
 
 _FLAGS = {"true": True, "yes": True, "on": True, "false": False, "no": False, "off": False}
 
 
-def typed_value(key: Key, text: str) -> object:
+def typed_value(key: SettingKey, text: str) -> object:
     """Convert the text that was typed for a key to its TOML value.
 
     Raises UsageError if the key takes no value, or not this one. No error repeats the text, which could be a password.
@@ -38,7 +38,7 @@ def typed_value(key: Key, text: str) -> object:
     if not f"{key}{text}".isprintable():
         odd_character = lookalike(f"{key}{text}") or "a control character"
         raise UsageError(str(key), f"it contains {odd_character}", "type it again without that character")
-    if not text.strip() and key.kind not in (Kind.TEXTS, Kind.PATHS):
+    if not text.strip() and key.kind not in (SettingType.TEXTS, SettingType.PATHS):
         raise UsageError(str(key), "the value is empty", "to remove the setting: " + config_unset(str(key)))
     try:
         return _READERS[key.kind](text.strip())
@@ -59,7 +59,7 @@ def typed_settings(values: Mapping[str, Any], above: str = "") -> dict[str, str]
         if key in NAMED_BY:
             for member in value:
                 settings |= typed_settings(member, f"{key}.{member[NAMED_BY[key]]}.")
-        elif kind is Kind.SOURCE:
+        elif kind is SettingType.SOURCE:
             settings[key] = typed_source(parse_source(value, key, Path()))
         elif isinstance(value, Mapping):
             settings |= typed_settings(value, f"{key}.")
@@ -79,7 +79,7 @@ def typed_source(source: Source) -> str:
     return f"{source.kind}:{'/'.join(source.where)}"
 
 
-def unknown_key(key: Key) -> UsageError:
+def unknown_key(key: SettingKey) -> UsageError:
     """Return the error for a key that does not exist, or that only has other keys below it."""
     if key.kind in MAP_VALUES:
         return UsageError(str(key), "it has a value for each name", f"write {key}.NAME")
@@ -87,7 +87,7 @@ def unknown_key(key: Key) -> UsageError:
         keys = ", ".join(MEMBER_KEYS[key.kind])
         return UsageError(str(key), "it has settings for each name", f"write {key}.NAME.KEY, with one of: {keys}")
     last_word = str(key).rpartition(".")[2]
-    hint = nearest(last_word, key.siblings) or f"known keys there: {', '.join(key.siblings) or 'see config show'}"
+    hint = did_you_mean(last_word, key.siblings) or f"known keys there: {', '.join(key.siblings) or 'see config show'}"
     return UsageError(str(key), "unknown key", hint)
 
 
@@ -142,7 +142,7 @@ def _parse_command(text: str) -> list[str]:
         raise ValueError("a quote is not closed", "write the command as in a shell") from None
 
 
-def _path(text: str) -> str:
+def _parse_path(text: str) -> str:
     """Make a typed path absolute, because a relative path in the file would start at the file's folder."""
     if text.startswith("~"):
         return text
@@ -152,7 +152,7 @@ def _path(text: str) -> str:
 def _parse_key_location(text: str) -> str:
     if text.startswith(URI_PREFIX):
         return text
-    return _path(text)
+    return _parse_path(text)
 
 
 def _parse_source(text: str) -> dict[str, object]:
@@ -163,7 +163,7 @@ def _parse_source(text: str) -> dict[str, object]:
     if location and kind in (SourceKind.SECRETS_MANAGER, SourceKind.PARAMETER):
         return {kind: location}
     if location and kind == SourceKind.FILE:
-        return {kind: _path(location)}
+        return {kind: _parse_path(location)}
     if location and kind == SourceKind.COMMAND:
         return {kind: _parse_command(location)}
     if location and text.startswith(EXACT_PREFIX):
@@ -175,24 +175,24 @@ def _parse_source(text: str) -> dict[str, object]:
     raise ValueError("it takes the place of a password, never the password", f"write {SOURCE_FORMS}")
 
 
-_READERS: Mapping[Kind, Callable[[str], object]] = {
-    Kind.TEXT: str,
-    Kind.ACCOUNT_ID: str,
-    Kind.STATE_URL: str,
-    Kind.CONTEXT_KIND: str,
-    Kind.CLI_MODE: str,
-    Kind.TEXTS: _parse_list,
-    Kind.COMMAND: _parse_command,
-    Kind.FLAG: _parse_flag,
-    Kind.PORT: _parse_whole_number,
-    Kind.SLOT: _parse_whole_number,
-    Kind.HSM_COUNT: _parse_whole_number,
-    Kind.PRICE: _parse_price,
-    Kind.DATE: _parse_date,
-    Kind.PATH: _path,
-    Kind.LIBRARY: _path,
-    Kind.PATHS: lambda text: [_path(word) for word in _parse_list(text)],
-    Kind.SOURCE: _parse_source,
-    Kind.KEY_PLACE: _parse_key_location,
+_READERS: Mapping[SettingType, Callable[[str], object]] = {
+    SettingType.TEXT: str,
+    SettingType.ACCOUNT_ID: str,
+    SettingType.STATE_URL: str,
+    SettingType.CONTEXT_KIND: str,
+    SettingType.CLI_MODE: str,
+    SettingType.TEXTS: _parse_list,
+    SettingType.COMMAND: _parse_command,
+    SettingType.FLAG: _parse_flag,
+    SettingType.PORT: _parse_whole_number,
+    SettingType.SLOT: _parse_whole_number,
+    SettingType.HSM_COUNT: _parse_whole_number,
+    SettingType.PRICE: _parse_price,
+    SettingType.DATE: _parse_date,
+    SettingType.PATH: _parse_path,
+    SettingType.LIBRARY: _parse_path,
+    SettingType.PATHS: lambda text: [_parse_path(word) for word in _parse_list(text)],
+    SettingType.SOURCE: _parse_source,
+    SettingType.KEY_PLACE: _parse_key_location,
 }
 """The parser for each type of setting. Each raises ValueError with two arguments: the reason and the fix."""

@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from hsmctl.base.errors import UsageError
-from hsmctl.base.home_paths import at_home
+from hsmctl.base.home_paths import expand_home
 from hsmctl.base.secret import Source, SourceKind, parse_source
 from hsmctl.base.settings import EVERY_ACCOUNT, ContextKind
 from hsmctl.base.settings.hints import example_hint
@@ -33,7 +33,7 @@ from hsmctl.base.settings.keys import (
     URI_PREFIX,
     WAIVER_KEYS,
     Keys,
-    Kind,
+    SettingType,
     parse_key,
 )
 
@@ -54,7 +54,7 @@ def context_values(context_table: Mapping[str, object], what: str, path: Path, *
     for key, entry in values.get("cluster", {}).items():
         for host in entry.clients or ():
             if host not in hosts:
-                fix = nearest(host, hosts) or _fix_hint(f"{what}.clients.{host}.host")
+                fix = did_you_mean(host, hosts) or _fix_hint(f"{what}.clients.{host}.host")
                 raise UsageError(f"{what}.cluster.{key}.clients", f"no client is named {host!r}", fix)
     return values
 
@@ -68,10 +68,10 @@ def refuse_unknown(table: Iterable[str], known: Iterable[str], prefix: str) -> N
     """Raise UsageError for the first key of `table` that is not in `known`; `prefix` precedes its name."""
     for key in table:
         if key not in known:
-            raise UsageError(f"{prefix}{key}", "unknown key", nearest(key, known) or f"known: {', '.join(known)}")
+            raise UsageError(f"{prefix}{key}", "unknown key", did_you_mean(key, known) or f"known: {', '.join(known)}")
 
 
-def nearest(word: str, known: Iterable[str]) -> str:
+def did_you_mean(word: str, known: Iterable[str]) -> str:
     """Return a hint with the known word that is most similar to `word`; empty if none is similar."""
     from difflib import get_close_matches
 
@@ -81,7 +81,7 @@ def nearest(word: str, known: Iterable[str]) -> str:
     return ""
 
 
-def table(raw: object, what: str, _: Path) -> dict[str, object]:
+def require_table(raw: object, what: str, _: Path) -> dict[str, object]:
     """Return the value if it is a TOML table, and raise UsageError otherwise."""
     if not isinstance(raw, dict):
         raise UsageError(what, "not a section", _fix_hint(what))
@@ -137,11 +137,11 @@ def _parse_clusters(raw: object, what: str, path: Path) -> Mapping[str, ClusterE
     if isinstance(raw, str | list):
         raise UsageError(what, "not a section", "did you mean clusters?")
     entries = {}
-    for key, entry in table(raw, what, path).items():
+    for key, entry in require_table(raw, what, path).items():
         where = f"{what}.{key}"
         if not key:
             raise UsageError(what, "a section has no cluster ID or name", _fix_hint(what))
-        entries[key] = ClusterEntry(**_parse_table(table(entry, where, path), CLUSTER_KEYS, where, path))
+        entries[key] = ClusterEntry(**_parse_table(require_table(entry, where, path), CLUSTER_KEYS, where, path))
     return entries
 
 
@@ -149,11 +149,11 @@ def _parse_accounts(raw: object, what: str, path: Path) -> Mapping[str, AccountE
     from hsmctl.base.settings.entries import AccountEntry
 
     entries = {}
-    for account, raw_entry in table(raw, what, path).items():
+    for account, raw_entry in require_table(raw, what, path).items():
         where = f"{what}.{account}"
         if account != EVERY_ACCOUNT:
             _parse_account_id(account, where, path)
-        entry = AccountEntry(**_parse_table(table(raw_entry, where, path), ACCOUNT_KEYS, where, path))
+        entry = AccountEntry(**_parse_table(require_table(raw_entry, where, path), ACCOUNT_KEYS, where, path))
         if why := _access_problem(account, entry):
             raise UsageError(where, why, _fix_hint(where))
         entries[account] = entry
@@ -177,7 +177,7 @@ def _parse_waivers(raw: object, what: str, path: Path) -> tuple[Waiver, ...]:
     from hsmctl.base.waiver import Waiver
 
     named_entries = [(f"{what}[{index}]", entry) for index, entry in enumerate(_require_list(raw, what))]
-    rows = [_parse_table(table(entry, where, path), WAIVER_KEYS, where, path) for where, entry in named_entries]
+    rows = [_parse_table(require_table(entry, where, path), WAIVER_KEYS, where, path) for where, entry in named_entries]
     _refuse_missing(rows, what, "rule", "reason", "until")
     return tuple(Waiver(**row) for row in rows)
 
@@ -188,7 +188,7 @@ def _parse_entries(raw: object, what: str, path: Path, keys: Keys) -> list[dict[
         fix = f"write its heading with two brackets, as in [[{_key_name(what)}]], or run: " + _fix_hint(what)
         raise UsageError(what, "not a list", fix)
     named_entries = [(f"{what}[{index}]", entry) for index, entry in enumerate(_require_list(raw, what))]
-    rows = [_parse_table(table(entry, where, path), keys, where, path) for where, entry in named_entries]
+    rows = [_parse_table(require_table(entry, where, path), keys, where, path) for where, entry in named_entries]
     names = [row["name"] for row in rows if "name" in row]
     if len(set(names)) < len(names):
         raise UsageError(what, "two entries have the same name", "choose different names")
@@ -224,7 +224,7 @@ def _parse_strings(raw: object, what: str, path: Path) -> tuple[str, ...]:
 
 
 def _parse_string_map(raw: object, what: str, path: Path) -> Mapping[str, str]:
-    return {key: _parse_string(value, f"{what}.{key}", path) for key, value in table(raw, what, path).items()}
+    return {key: _parse_string(value, f"{what}.{key}", path) for key, value in require_table(raw, what, path).items()}
 
 
 def _parse_port(raw: object, what: str, _: Path) -> int:
@@ -283,7 +283,7 @@ def _parse_state_url(raw: object, what: str, path: Path) -> StateUrl:
 def _parse_context_kind(raw: object, what: str, path: Path) -> ContextKind:
     word = _parse_string(raw, what, path)
     if word not in list(ContextKind):
-        raise UsageError(what, f"unknown kind {word}", nearest(word, ContextKind) or "aws")
+        raise UsageError(what, f"unknown kind {word}", did_you_mean(word, ContextKind) or "aws")
     return ContextKind(word)
 
 
@@ -292,21 +292,21 @@ def _parse_cli_mode(raw: object, what: str, path: Path) -> CliMode:
 
     word = _parse_string(raw, what, path)
     if word not in list(CliMode):
-        raise UsageError(what, f"{word} is not auto, interactive or single", nearest(word, CliMode))
+        raise UsageError(what, f"{word} is not auto, interactive or single", did_you_mean(word, CliMode))
     return CliMode(word)
 
 
-def _path(raw: object, what: str, path: Path) -> Path:
+def _parse_path(raw: object, what: str, path: Path) -> Path:
     """Return a path; a relative one starts at the folder of the configuration file."""
-    return path.parent / at_home(_parse_string(raw, what, path))
+    return path.parent / expand_home(_parse_string(raw, what, path))
 
 
 def _parse_paths(raw: object, what: str, path: Path) -> tuple[Path, ...]:
-    return tuple(_path(entry, f"{what}[{index}]", path) for index, entry in enumerate(_require_list(raw, what)))
+    return tuple(_parse_path(entry, f"{what}[{index}]", path) for index, entry in enumerate(_require_list(raw, what)))
 
 
 def _parse_path_text(raw: object, what: str, path: Path) -> str:
-    return str(_path(raw, what, path))
+    return str(_parse_path(raw, what, path))
 
 
 def _parse_source(raw: object, what: str, path: Path) -> Source:
@@ -318,7 +318,8 @@ def _parse_source(raw: object, what: str, path: Path) -> Source:
 
 def _parse_sources(raw: object, what: str, path: Path) -> Mapping[str, Source]:
     return {
-        user.lower(): _parse_source(entry, f"{what}.{user}", path) for user, entry in table(raw, what, path).items()
+        user.lower(): _parse_source(entry, f"{what}.{user}", path)
+        for user, entry in require_table(raw, what, path).items()
     }
 
 
@@ -327,13 +328,13 @@ def _parse_key_location(raw: object, what: str, path: Path) -> str:
     text = _parse_string(raw, what, path)
     if text.startswith(URI_PREFIX):
         return text
-    return str(_path(text, what, path))
+    return str(_parse_path(text, what, path))
 
 
 def _parse_key_locations(raw: object, what: str, path: Path) -> Mapping[str, str]:
     return {
         user.lower(): _parse_key_location(entry, f"{what}.{user}", path)
-        for user, entry in table(raw, what, path).items()
+        for user, entry in require_table(raw, what, path).items()
     }
 
 
@@ -344,32 +345,32 @@ def _parse_file_source(raw: object, what: str, path: Path) -> Source:
 _Parser = Callable[[object, str, Path], object]
 """Checks and converts a value; gets the full name of the key, for errors, and the path of the file."""
 
-PARSERS: Mapping[Kind, _Parser] = {
-    Kind.TEXT: _parse_string,
-    Kind.TEXTS: _parse_strings,
-    Kind.TEXT_MAP: _parse_string_map,
-    Kind.FLAG: _parse_flag,
-    Kind.PORT: _parse_port,
-    Kind.SLOT: _parse_slot,
-    Kind.HSM_COUNT: _parse_hsm_count,
-    Kind.PRICE: _parse_price,
-    Kind.DATE: _parse_date,
-    Kind.ACCOUNT_ID: _parse_account_id,
-    Kind.STATE_URL: _parse_state_url,
-    Kind.CONTEXT_KIND: _parse_context_kind,
-    Kind.CLI_MODE: _parse_cli_mode,
-    Kind.PATH: _path,
-    Kind.PATHS: _parse_paths,
-    Kind.LIBRARY: _parse_path_text,
-    Kind.SOURCE: _parse_source,
-    Kind.SOURCES: _parse_sources,
-    Kind.SECRET_FILE: _parse_file_source,
-    Kind.KEY_PLACE: _parse_key_location,
-    Kind.KEY_PLACES: _parse_key_locations,
-    Kind.TOKENS: _parse_tokens,
-    Kind.CLIENTS: _parse_clients,
-    Kind.WAIVERS: _parse_waivers,
-    Kind.CLUSTERS: _parse_clusters,
-    Kind.ACCOUNTS: _parse_accounts,
-    Kind.COMMAND: _parse_strings,
+PARSERS: Mapping[SettingType, _Parser] = {
+    SettingType.TEXT: _parse_string,
+    SettingType.TEXTS: _parse_strings,
+    SettingType.TEXT_MAP: _parse_string_map,
+    SettingType.FLAG: _parse_flag,
+    SettingType.PORT: _parse_port,
+    SettingType.SLOT: _parse_slot,
+    SettingType.HSM_COUNT: _parse_hsm_count,
+    SettingType.PRICE: _parse_price,
+    SettingType.DATE: _parse_date,
+    SettingType.ACCOUNT_ID: _parse_account_id,
+    SettingType.STATE_URL: _parse_state_url,
+    SettingType.CONTEXT_KIND: _parse_context_kind,
+    SettingType.CLI_MODE: _parse_cli_mode,
+    SettingType.PATH: _parse_path,
+    SettingType.PATHS: _parse_paths,
+    SettingType.LIBRARY: _parse_path_text,
+    SettingType.SOURCE: _parse_source,
+    SettingType.SOURCES: _parse_sources,
+    SettingType.SECRET_FILE: _parse_file_source,
+    SettingType.KEY_PLACE: _parse_key_location,
+    SettingType.KEY_PLACES: _parse_key_locations,
+    SettingType.TOKENS: _parse_tokens,
+    SettingType.CLIENTS: _parse_clients,
+    SettingType.WAIVERS: _parse_waivers,
+    SettingType.CLUSTERS: _parse_clusters,
+    SettingType.ACCOUNTS: _parse_accounts,
+    SettingType.COMMAND: _parse_strings,
 }

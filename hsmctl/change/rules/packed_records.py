@@ -43,7 +43,7 @@ class PackedRecords:
         block = base64.b64encode(zlib.compress(json.dumps(newest).encode())).decode()
         return PackedRecords((*self.blocks, block))
 
-    def of_kinds(self, kinds: Collection[str]) -> Iterator[Mapping[str, Any]]:
+    def select_kinds(self, kinds: Collection[str]) -> Iterator[Mapping[str, Any]]:
         """Yield the records of these kinds, oldest first."""
         for block in self.blocks:
             records = json.loads(zlib.decompress(base64.b64decode(block)))

@@ -30,7 +30,7 @@ from typing import Any
 
 from hsmctl.aws.cluster import ClusterState
 from hsmctl.base.evidence import Grade
-from hsmctl.base.text_format import counted
+from hsmctl.base.text_format import pluralize
 from hsmctl.change.rules.interlock import LAST_COPY_WAIVER, UNCHECKED_WAIVER
 from hsmctl.change.rules.new_settings import NewSettings
 from hsmctl.change.rules.precondition import Precondition as Precondition
@@ -126,7 +126,7 @@ class Plan:
             precondition for precondition in (*self.preconditions, *step_preconditions) if not precondition.met
         )
 
-    def waiving(self, reasons: Mapping[str, str]) -> Plan:
+    def with_waivers(self, reasons: Mapping[str, str]) -> Plan:
         """Return the plan with those unmet preconditions waived for which the operator has given a reason.
 
         A reason that accepts unequal or lost keys is also passed to the checks that are repeated before each deletion.
@@ -137,7 +137,7 @@ class Plan:
         unchecked_reason = reasons.get(UNCHECKED_WAIVER) or reasons.get(LAST_COPY_WAIVER, "")
 
         def waive(check: Precondition) -> Precondition:
-            return check.waived_by(reasons.get(check.waiver, check.waived)).accepting_unchecked_keys(unchecked_reason)
+            return check.waived_by(reasons.get(check.waiver, check.waived)).with_unchecked_keys_reason(unchecked_reason)
 
         steps = tuple(replace(step, preconditions=tuple(map(waive, step.preconditions))) for step in self.steps)
         return replace(self, preconditions=tuple(map(waive, self.preconditions)), steps=steps)
@@ -181,7 +181,7 @@ def finality(undo_days: int, undone_by: str | None) -> str:
     if undone_by:
         return f"can be undone only with {undone_by}"
     if undo_days:
-        return f"cannot be undone after {counted(undo_days, 'day')}"
+        return f"cannot be undone after {pluralize(undo_days, 'day')}"
     return "cannot be undone"
 
 

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import replace
 
-from hsmctl.base.text_format import brief, counted
+from hsmctl.base.text_format import pluralize, short_label
 from hsmctl.change.rules.plan import Plan, Precondition, Step
 
 _MOST_LISTED = 10
@@ -47,7 +47,7 @@ def _merge_steps(steps: Sequence[Step]) -> Step:
     first = steps[0]
     if len(steps) == 1:
         return first
-    says = f"{first.group} ({counted(len(steps), 'key')}): {_first_labels([step.key_label for step in steps])}"
+    says = f"{first.group} ({pluralize(len(steps), 'key')}): {_first_labels([step.key_label for step in steps])}"
     return replace(first, says=says, preconditions=tuple(check for step in steps for check in step.preconditions))
 
 
@@ -56,7 +56,7 @@ def _merge_checks(checks: Sequence[Precondition]) -> Precondition:
     first = checks[0]
     if len(checks) == 1:
         return first
-    statement = f"{first.group} ({counted(len(checks), 'key')})"
+    statement = f"{first.group} ({pluralize(len(checks), 'key')})"
     fix = first.fix
     if any(check.fix != fix for check in checks):
         fix = f"for {first.key_label}: " + fix
@@ -65,7 +65,7 @@ def _merge_checks(checks: Sequence[Precondition]) -> Precondition:
 
 
 def _first_labels(labels: Sequence[str]) -> str:
-    named = ", ".join(map(brief, sorted(labels)[:_MOST_NAMED]))
+    named = ", ".join(map(short_label, sorted(labels)[:_MOST_NAMED]))
     if len(labels) > _MOST_NAMED:
         return f"{named} and {len(labels) - _MOST_NAMED:,} more"
     return named

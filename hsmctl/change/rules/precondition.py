@@ -94,7 +94,7 @@ class Precondition:
         if not self.met:
             raise Conflict(self.refusal, self.why, self.fix)
 
-    def accepting_unchecked_keys(self, reason: str) -> Precondition:
+    def with_unchecked_keys_reason(self, reason: str) -> Precondition:
         """Return the precondition with a reason that lets a later deletion go on if keys cannot be checked then.
 
         Only a check that has one of the `REASON_INPUTS` changes, and a reason that it already has stays.

@@ -40,7 +40,7 @@ its announcement after midnight."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Summary:
+class JournalSummary:
     """The part of a journal that commands still need."""
 
     operations: tuple[Operation, ...]
@@ -60,7 +60,7 @@ class Summary:
         """Return all records of these kinds, oldest first; each must be one of `LASTING_KINDS`."""
         if not LASTING_KINDS.issuperset(kinds):
             raise ValueError(f"a summary does not keep all of {kinds}")
-        return self.lasting.of_kinds(kinds)
+        return self.lasting.select_kinds(kinds)
 
 
 class _Topic(NamedTuple):
@@ -104,9 +104,9 @@ class Summarizer:
             else:
                 self._add_standalone_record(record)
 
-    def summary(self) -> Summary:
+    def summary(self) -> JournalSummary:
         """Return the summary of the records so far."""
-        return Summary(
+        return JournalSummary(
             operations=tuple(self._operations.values()),
             records=tuple(self._single_records.values()),
             addresses=tuple(self._addresses),
@@ -115,7 +115,7 @@ class Summarizer:
             lasting=self._lasting,
         )
 
-    def summary_with(self, records: Collection[Record]) -> Summary:
+    def summary_with(self, records: Collection[Record]) -> JournalSummary:
         """Return the summary as if these records, which are not in the journal yet, had been added too."""
         if not records:
             return self.summary()
@@ -237,7 +237,7 @@ class Summarizer:
                 self._single_records[f"drill {self._record_count}"] = {"kind": record["kind"], "result": result}
 
 
-def summarize(records: Iterable[Record]) -> Summary:
+def summarize(records: Iterable[Record]) -> JournalSummary:
     """Return the summary of all records of a journal."""
     summarizer = Summarizer()
     for position, record in enumerate(records):

@@ -17,28 +17,29 @@ import click
 from hsmctl.aws.cluster import Backup, BackupState, Cluster
 from hsmctl.base.errors import ExitCode
 from hsmctl.base.marks import Mark
-from hsmctl.base.text_format import age, counted, instant
+from hsmctl.base.scale import NagiosState
+from hsmctl.base.text_format import age, instant, pluralize
 from hsmctl.cli.change import ChangeOptions, changes, run_change
 from hsmctl.cli.parameters import CLUSTER_NAME
 from hsmctl.cli.session import Session
 from hsmctl.cli.table import Column, details, table
 from hsmctl.cli.time_options import Seconds
 from hsmctl.cli.verb import Noun, verb
-from hsmctl.cli.view import Case, Check, Level, Page, View
+from hsmctl.cli.view import Case, MonitoringResult, Page, View
 from hsmctl.cluster.backups import BackupDetails, Backups
 from hsmctl.cluster.rules.backup import BackupAge, Freshness, new_backup_fix
 from hsmctl.cluster.rules.past_drills import PastDrill, next_drill
 
-_MARK_AND_LEVEL: Mapping[str, tuple[Mark, Level]] = {
-    Freshness.FRESH: (Mark.REPORTED, Level.OK),
-    Freshness.NOT_APPLICABLE: (Mark.UNPROVEN, Level.OK),
-    Freshness.OLD: (Mark.BAD, Level.CRITICAL),
-    Freshness.NONE: (Mark.BAD, Level.CRITICAL),
-    Freshness.AT_RISK: (Mark.BAD, Level.CRITICAL),
-    Freshness.DRILL_FAILED: (Mark.BAD, Level.CRITICAL),
+_MARK_AND_LEVEL: Mapping[str, tuple[Mark, NagiosState]] = {
+    Freshness.FRESH: (Mark.REPORTED, NagiosState.OK),
+    Freshness.NOT_APPLICABLE: (Mark.UNPROVEN, NagiosState.OK),
+    Freshness.OLD: (Mark.BAD, NagiosState.CRITICAL),
+    Freshness.NONE: (Mark.BAD, NagiosState.CRITICAL),
+    Freshness.AT_RISK: (Mark.BAD, NagiosState.CRITICAL),
+    Freshness.DRILL_FAILED: (Mark.BAD, NagiosState.CRITICAL),
 }
 """For each result of `backup check`, its symbol in the table and its Nagios state."""
-STALE = frozenset(freshness for freshness, (_, level) in _MARK_AND_LEVEL.items() if level is Level.CRITICAL)
+STALE = frozenset(freshness for freshness, (_, level) in _MARK_AND_LEVEL.items() if level is NagiosState.CRITICAL)
 """The results for which `backup check` exits with 1."""
 
 
@@ -111,7 +112,7 @@ def backup_row(backup: Backup) -> BackupRow:
     )
 
 
-def inspected_backup(inspection: BackupDetails) -> BackupInspected:
+def inspection_document(inspection: BackupDetails) -> BackupInspected:
     """Return the output of `backup inspect`."""
     backup = inspection.backup
     # AWS restores an hsm1.medium backup to hsm2m.medium in FIPS mode.
@@ -216,17 +217,19 @@ def _check_lines(rows: tuple[FreshnessRow, ...], page: Page) -> list[str]:
     return table(columns, rows, wide=page.wide, width=page.width)
 
 
-def _monitoring_result(rows: tuple[FreshnessRow, ...]) -> Check:
+def _monitoring_result(rows: tuple[FreshnessRow, ...]) -> MonitoringResult:
     """Summarize the rows of `backup check` for monitoring output, such as `-o nagios`."""
-    level = max((_MARK_AND_LEVEL[row.freshness][1] for row in rows), default=Level.OK)
+    level = max((_MARK_AND_LEVEL[row.freshness][1] for row in rows), default=NagiosState.OK)
     stale_clusters = [f"{row.cluster_id} {row.freshness}" for row in rows if row.freshness in STALE]
     oldest_seconds = max((row.age_seconds or 0 for row in rows), default=0)
     cases = [
         Case(labels={"cluster": row.cluster_id}, level=_MARK_AND_LEVEL[row.freshness][1], says=row.freshness)
         for row in rows
     ]
-    says = ", ".join(stale_clusters) or f"backups of {counted(len(rows), 'cluster')} are fresh"
-    return Check(level=level, says=says, figures={"clusters": len(rows), "oldest_seconds": oldest_seconds}, cases=cases)
+    says = ", ".join(stale_clusters) or f"backups of {pluralize(len(rows), 'cluster')} are fresh"
+    return MonitoringResult(
+        level=level, says=says, figures={"clusters": len(rows), "oldest_seconds": oldest_seconds}, cases=cases
+    )
 
 
 LIST: View[tuple[BackupRow, ...]] = View(
@@ -262,7 +265,7 @@ CHECK: View[tuple[FreshnessRow, ...]] = View(
 def list_backups(session: Session, cluster: str | None, *, shared: bool) -> int:
     """List the backups of the region or of one cluster, newest first."""
     backups = session.connection.use(Backups).list(cluster, shared=shared)
-    warnings = session.connection.use(Backups).failures(*backups)
+    warnings = session.connection.use(Backups).failed_drill_warnings(*backups)
     return session.show(
         LIST, tuple(map(backup_row, backups)), region=session.connection.aws.plane.region, warnings=warnings
     )
@@ -277,7 +280,7 @@ def show_backup(session: Session, backup: str) -> int:
     """
     service = session.connection.use(Backups)
     described_backup = service.show(backup)
-    warnings = service.failures(described_backup)
+    warnings = service.failed_drill_warnings(described_backup)
     return session.show(SHOW, backup_row(described_backup), region=service.plane.region, warnings=warnings)
 
 
@@ -287,8 +290,8 @@ def inspect_backup(session: Session, backup: str) -> int:
     """Show a backup, its sharing, and whether it can be deleted."""
     service = session.connection.use(Backups)
     inspection = service.inspect(backup)
-    warnings = service.failures(inspection.backup)
-    return session.show(INSPECT, inspected_backup(inspection), region=service.plane.region, warnings=warnings)
+    warnings = service.failed_drill_warnings(inspection.backup)
+    return session.show(INSPECT, inspection_document(inspection), region=service.plane.region, warnings=warnings)
 
 
 @verb("check", "hsmctl backup check", "hsmctl backup check --max-age 26h -o nagios", checks=True)

@@ -31,7 +31,7 @@ from hsmctl.cluster.commands import hsm_output
 from hsmctl.cluster.io.certificate_rules import CertificateChecker
 from hsmctl.cluster.region_listing import RegionListing, clusters_by_region, region_sources
 from hsmctl.cluster.rules.safety_checks import newest_ready
-from hsmctl.cluster.rules.takeover import risk_of
+from hsmctl.cluster.rules.takeover import takeover_warning
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -123,7 +123,7 @@ def cluster_row(cluster: Cluster, context: str | None = None) -> ClusterRow:
     )
 
 
-def worst_first(rows: Iterable[ClusterRow]) -> tuple[ClusterRow, ...]:
+def sort_worst_first(rows: Iterable[ClusterRow]) -> tuple[ClusterRow, ...]:
     """Sort the rows so that clusters with problems come first."""
     return tuple(sorted(rows, key=lambda row: (list(Mark).index(_mark(row)), row.cluster_id)))
 
@@ -250,7 +250,7 @@ def list_clusters(session: Session, regions: str | None, contexts: str | None) -
     """
     if regions or contexts:
         return list_regions(session, regions, contexts, current_limit().seconds)
-    rows = worst_first(map(cluster_row, session.connection.account.clusters()))
+    rows = sort_worst_first(map(cluster_row, session.connection.account.clusters()))
     view = LIST
     if not rows:
         advice = "To search all regions, add --regions all. To try hsmctl without AWS: hsmctl lab up"
@@ -262,8 +262,8 @@ def list_clusters(session: Session, regions: str | None, contexts: str | None) -
 @click.argument("cluster", type=CLUSTER_NAME, required=False)
 def show_cluster(session: Session, cluster: str | None) -> int:
     """Show a cluster with its HSMs, certificates and backups."""
-    selected = session.connection.account.only(cluster)
-    session.out.risk = risk_of(selected)
+    selected = session.connection.account.cluster_or_only(cluster)
+    session.out.risk = takeover_warning(selected)
     document, warnings = cluster_details(session, selected)
     return session.show(SHOW, document, region=selected.region, warnings=warnings)
 
@@ -379,7 +379,7 @@ def _open_operations(session: Session, cluster: Cluster) -> tuple[str, ...]:
 def list_regions(session: Session, regions: str | None, contexts: str | None, seconds: float) -> int:
     """List all regions in parallel; exit 6 if some failed, with the error's own code if all failed."""
     context_names = split_names(contexts)
-    connections = [session.elsewhere(name) for name in context_names] or [session.connection]
+    connections = [session.connection_to(name) for name in context_names] or [session.connection]
     region_names = split_names(regions)
     sources = [
         source
@@ -408,7 +408,7 @@ def list_regions(session: Session, regions: str | None, contexts: str | None, se
     if successful_sources and not rows:
         locations = session.locations((source.context, source.region) for source in successful_sources)
         view = replace(LIST, nothing=f"no clusters in {locations}")
-    return session.show(view, worst_first(rows), region=listed_regions, warnings=tuple(warnings), code=code)
+    return session.show(view, sort_worst_first(rows), region=listed_regions, warnings=tuple(warnings), code=code)
 
 
 def _explain_disabled_region(error: HsmctlError, *, accepted_elsewhere: bool) -> HsmctlError:

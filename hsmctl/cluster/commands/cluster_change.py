@@ -25,7 +25,7 @@ from hsmctl.cli.change import (
     run_change,
     saves_settings,
     updates_clients,
-    waited,
+    wait_with_progress,
 )
 from hsmctl.cli.parameters import CLUSTER_NAME, Rare, timeout_option
 from hsmctl.cli.session import Session
@@ -34,7 +34,7 @@ from hsmctl.cluster.clusters import Clusters
 from hsmctl.cluster.hsms import Hsms, wanted_counts
 from hsmctl.cluster.rules.cluster_steps import NewCluster
 from hsmctl.cluster.rules.creation_checks import HSM_TYPE, MODES, NETWORK_TYPES
-from hsmctl.cluster.rules.takeover import risk_of
+from hsmctl.cluster.rules.takeover import takeover_warning
 from hsmctl.cluster.safety_checks import Waivers
 from hsmctl.cluster.zones import HsmZones
 
@@ -127,7 +127,9 @@ def delete(session: Session, cluster: str | None, waivers: Waivers, options: Cha
     return run_change(
         session,
         options,
-        lambda: session.connection.use(Clusters).plan_delete(session.connection.account.only(cluster), waivers),
+        lambda: session.connection.use(Clusters).plan_delete(
+            session.connection.account.cluster_or_only(cluster), waivers
+        ),
     )
 
 
@@ -144,16 +146,16 @@ def delete(session: Session, cluster: str | None, waivers: Waivers, options: Cha
 @timeout_option()
 def wait(session: Session, cluster: str | None, state: str) -> int:
     """Wait until a cluster reaches a state. Also waits until no HSM is being added or removed."""
-    selected = session.connection.account.only(cluster)
-    session.out.risk = risk_of(selected)
+    selected = session.connection.account.cluster_or_only(cluster)
+    session.out.risk = takeover_warning(selected)
 
     def has_reached_state(current: Cluster) -> bool:
-        session.out.risk = risk_of(current)  # for a time-out and Ctrl-C too
+        session.out.risk = takeover_warning(current)  # for a time-out and Ctrl-C too
         hsms_are_changing = any(hsm.state.endswith("in_progress") for hsm in current.hsms)
         return current.state == state and not hsms_are_changing
 
     cluster_wait = session.connection.use(Clusters).wait(selected.cluster_id, has_reached_state, seconds_left())
-    waited(session, cluster_wait)
+    wait_with_progress(session, cluster_wait)
     session.out.say_risk()
     session.out.say(f"{selected.cluster_id} is {state}")
     return ExitCode.OK
@@ -173,7 +175,9 @@ def tag(session: Session, cluster: str, tags: tuple[str, ...], options: ChangeOp
     return run_change(
         session,
         options,
-        lambda: session.connection.use(Clusters).plan_tag(session.connection.account.only(cluster), parse_tags(tags)),
+        lambda: session.connection.use(Clusters).plan_tag(
+            session.connection.account.cluster_or_only(cluster), parse_tags(tags)
+        ),
     )
 
 
@@ -186,7 +190,7 @@ def untag(session: Session, cluster: str, names: tuple[str, ...], options: Chang
     return run_change(
         session,
         options,
-        lambda: session.connection.use(Clusters).plan_untag(session.connection.account.only(cluster), names),
+        lambda: session.connection.use(Clusters).plan_untag(session.connection.account.cluster_or_only(cluster), names),
     )
 
 
@@ -213,7 +217,7 @@ def modify(
         raise UsageError("cluster modify", "give either --retention or --type", "--retention 120")
 
     def plan() -> Plan:
-        selected = session.connection.account.only(cluster)
+        selected = session.connection.account.cluster_or_only(cluster)
         if retention is not None:
             return session.connection.use(Clusters).plan_retention(selected, retention)
         return session.connection.use(Clusters).plan_migrate(selected, hsm_type or "", waivers)
@@ -258,7 +262,7 @@ def scale(
     """
 
     def plan() -> Plan:
-        selected = session.connection.account.only(cluster)
+        selected = session.connection.account.cluster_or_only(cluster)
         hsms = session.connection.use(Hsms)
         zones = session.connection.use(HsmZones)
         zones.read_ahead()

@@ -17,7 +17,7 @@ from hsmctl.base.errors import UsageError
 from hsmctl.base.fix import Fix
 from hsmctl.base.time_limit import seconds_left
 from hsmctl.change.rules.plan import Plan, Precondition
-from hsmctl.cli.change import ChangeOptions, changes, override_options, run_change, updates_clients, waited
+from hsmctl.cli.change import ChangeOptions, changes, override_options, run_change, updates_clients, wait_with_progress
 from hsmctl.cli.parameters import CLUSTER_NAME, Completed, Rare, timeout_option
 from hsmctl.cli.session import Session
 from hsmctl.cli.verb import Noun, verb
@@ -79,7 +79,7 @@ def add_hsms(
 
     def plan() -> Plan:
         connection = session.connection
-        selected = connection.account.only(cluster)
+        selected = connection.account.cluster_or_only(cluster)
         hsms = connection.use(Hsms)
         connection.use(HsmZones).read_ahead()
         connection.use(HsmQuota).read_ahead()
@@ -122,7 +122,7 @@ def remove_hsms(
 
     def plan() -> Plan:
         connection = session.connection
-        removal = connection.use(Hsms).plan_remove(connection.account.with_hsm(hsms[0], cluster), hsms, waivers)
+        removal = connection.use(Hsms).plan_remove(connection.account.cluster_of_hsm(hsms[0], cluster), hsms, waivers)
         return session.with_guards(connection, removal, waivers)
 
     return run_change(session, options, plan, reads_ahead=True)
@@ -157,7 +157,7 @@ def replace_hsm(
     """Replace an HSM. The old one is deleted when the new one holds the same number of keys."""
 
     def plan() -> Plan:
-        selected = session.connection.account.with_hsm(hsm, cluster)
+        selected = session.connection.account.cluster_of_hsm(hsm, cluster)
         replacement = session.connection.use(Hsms).plan_replace(selected, hsm, waivers, keep_ip=keep_ip)
         replacement = session.with_guards(session.connection, replacement, waivers)
         old_hsm = find_hsm(selected, hsm)
@@ -216,8 +216,10 @@ def _with_one_fix(plan: Plan, fix: Fix) -> Plan:
 @timeout_option()
 def wait_hsms(session: Session, cluster: str | None) -> int:
     """Wait until every HSM of a cluster is ACTIVE."""
-    cluster_id = session.connection.account.only(cluster).cluster_id
-    settled_cluster = waited(session, session.connection.use(Clusters).wait(cluster_id, _all_active, seconds_left()))
+    cluster_id = session.connection.account.cluster_or_only(cluster).cluster_id
+    settled_cluster = wait_with_progress(
+        session, session.connection.use(Clusters).wait(cluster_id, _all_active, seconds_left())
+    )
     rows, warnings = read_hsm_rows(session, [settled_cluster])
     return session.show(LIST, rows, region=settled_cluster.region, warnings=warnings)
 

@@ -13,7 +13,7 @@ from functools import partial
 
 from hsmctl.aws.cluster import Cluster, HsmState
 from hsmctl.base.errors import HsmctlError
-from hsmctl.base.fanout import within
+from hsmctl.base.fanout import run_within
 from hsmctl.base.marks import Mark
 from hsmctl.base.time_limit import deadline_for_extras
 from hsmctl.cli.output import Format
@@ -54,7 +54,7 @@ def read_hsm_rows(session: Session, clusters: Sequence[Cluster]) -> tuple[tuple[
     clock = session.connection.clock
     read = partial(session.connection.use(AwsMetrics).samples_across, cluster_ids, UNHEALTHY, _HEALTH_SPAN)
     try:
-        samples = within(read, "CloudWatch", clock=clock, deadline=deadline_for_extras(clock))
+        samples = run_within(read, "CloudWatch", clock=clock, deadline=deadline_for_extras(clock))
     except HsmctlError as error:
         return _rows(clusters, {}), (f"the health of the HSMs is unknown: {error}",)
     return _rows(clusters, {hsm_id: not series[-1].value for hsm_id, series in samples.items() if series}), ()

@@ -19,22 +19,22 @@ import click
 
 from hsmctl.aws.iam_policy import (
     PUBLISH_METRICS,
+    IamStatement,
     PolicyRole,
     PolicyScope,
-    Statement,
     account_statements,
     network_statements,
     policy,
     state_statements,
 )
 from hsmctl.aws.partition import partition_of
-from hsmctl.base.alarm import stopped_after
+from hsmctl.base.alarm import stop_after
 from hsmctl.base.errors import HsmctlError, UsageError
 from hsmctl.base.secret import Source, aws_source
 from hsmctl.base.settings.clients import has_client_host
 from hsmctl.base.settings.clusters import PLACEHOLDER
 from hsmctl.base.state_url import state_url
-from hsmctl.base.text_format import some
+from hsmctl.base.text_format import list_names
 from hsmctl.base.time_limit import seconds_left
 from hsmctl.cli.parameters import Rare
 from hsmctl.cli.session import Session
@@ -57,7 +57,7 @@ class Policy:
     """A role's policy."""
 
     role: str
-    statements: tuple[Statement, ...]
+    statements: tuple[IamStatement, ...]
 
 
 @verb(
@@ -125,7 +125,7 @@ def show_policy(
     of the IAM role; for a machine, which has no MFA, name its network with --from.
     """
     role = PolicyRole(policy_name)
-    partition = _choose_partition(partition, within, session.stored.context.region or "", state_key)
+    partition = _choose_partition(partition, within, session.state_connection.context.region or "", state_key)
     scope = PolicyScope(partition=partition, region=within, account=account, cluster=only, tag=tag)
     if role is PolicyRole.NETWORK and cloudwatch:
         raise UsageError("--cloudwatch", "the network policy allows no check", "use the viewer policy")
@@ -133,18 +133,18 @@ def show_policy(
         return session.show_local(POLICY, Policy(role=policy_name, statements=policy(PolicyRole.NETWORK, scope)))
     sink_sources = _aws_sources("--sink", sinks)
     secret_sources = _aws_sources("--secret", secrets)
-    unsure_users = users_of_unknown_role(role, session.stored.context)
+    unsure_users = users_of_unknown_role(role, session.state_connection.context)
     hsm_roles = _hsm_roles(session) if unsure_users else {}
     crypto_users = {user for user in unsure_users if hsm_roles.get(user) == {Role.CRYPTO_USER}}
     password_access = password_statements(
-        role, scope, session.stored.context, sink_sources, crypto_users, secret_sources
+        role, scope, session.state_connection.context, sink_sources, crypto_users, secret_sources
     )
-    other_accounts = session.stored.context.accounts
+    other_accounts = session.state_connection.context.accounts
     role_arns = [entry.role_arn(partition, other) for other, entry in other_accounts.items() if entry.role]
     statements = (*policy(role, scope), *password_access, *account_statements(role, role_arns))
     if cloudwatch:
         statements = (*statements, PUBLISH_METRICS)
-    url = session.stored.context.state
+    url = session.state_connection.context.state
     if state:
         url = state_url(state, "--state")
     if url:
@@ -156,7 +156,7 @@ def show_policy(
     warnings = tuple(policy_warnings(role, scope))
     if unknown_users := sorted(unsure_users - hsm_roles.keys()):
         warnings += (
-            f"the policy leaves out the passwords of {some(unknown_users)}, who may be admins; "
+            f"the policy leaves out the passwords of {list_names(unknown_users)}, who may be admins; "
             "to include those of crypto users, name them in the setting crypto_users",
         )
     return session.show_local(POLICY, Policy(role=policy_name, statements=statements), warnings=warnings)
@@ -182,10 +182,10 @@ def _hsm_roles(session: Session) -> Mapping[str, set[str]]:
     The users are listed through client hosts. The result is empty if there is no client host, or if a listing fails.
     """
     roles: dict[str, set[str]] = {}
-    if not has_client_host(session.stored.context):
+    if not has_client_host(session.state_connection.context):
         return roles
     try:
-        with stopped_after(seconds_left() / 2):
+        with stop_after(seconds_left() / 2):
             for cluster in session.account().clusters():
                 if cluster.state.in_service and session.connection.host_names(cluster):
                     with session.connection.console.open(cluster.cluster_id) as console:
@@ -236,7 +236,7 @@ def _policy_lines(role_policy: Policy, _: Page) -> list[str]:
     return json.dumps({"Version": "2012-10-17", "Statement": statements}, indent=2).splitlines()
 
 
-def _iam_statement(statement: Statement) -> dict[str, object]:
+def _iam_statement(statement: IamStatement) -> dict[str, object]:
     fields: dict[str, object] = {
         "Sid": statement.sid,
         "Effect": statement.effect,

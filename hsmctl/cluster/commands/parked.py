@@ -12,8 +12,9 @@ import click
 
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.marks import Mark
+from hsmctl.base.scale import NagiosState
 from hsmctl.cli.session import Session
-from hsmctl.cli.view import Check, Level, View
+from hsmctl.cli.view import MonitoringResult, View
 from hsmctl.cluster.parked import ParkedClusters
 
 
@@ -41,5 +42,5 @@ PARKED: View[ParkedCluster] = View(
     document=ParkedCluster,
     lines=lambda parked, _: [f"{Mark.UNPROVEN.glyph} {parked.says}"],
     names=lambda _: (),
-    check=lambda parked: Check(level=Level.OK, says=parked.says, figures={}, cases=[]),
+    check=lambda parked: MonitoringResult(level=NagiosState.OK, says=parked.says, figures={}, cases=[]),
 )

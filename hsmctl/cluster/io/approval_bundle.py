@@ -50,5 +50,5 @@ class FileBundles:
         bundle = self.read(path)
         for copy in sorted(original.parent.glob(f"{original.name}?*")):
             with suppress(UsageError, Conflict):
-                bundle = bundle.merged(self.read(str(copy)))
+                bundle = bundle.with_signatures_from(self.read(str(copy)))
         return bundle

@@ -11,9 +11,9 @@ from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from typing import Any
 
-from hsmctl.aws.errors import translated
+from hsmctl.aws.errors import aws_errors
 from hsmctl.base.errors import Conflict
-from hsmctl.cluster.rules.audit_log import AuditEntry, entry
+from hsmctl.cluster.rules.audit_log import AuditEntry, parse_audit_entry
 from hsmctl.cluster.rules.log_search import EVERYTHING, LogSearch
 from hsmctl.connection import Service
 
@@ -54,7 +54,7 @@ class AwsAuditLog(Service):
         oldest = (since - _STREAM_TIME_DELAY).timestamp() * 1000
         request: dict[str, Any] = {"logGroupName": _log_group_name(cluster_id)}
         hsm_ids: list[str] = []
-        with translated("logs:DescribeLogStreams"):
+        with aws_errors("logs:DescribeLogStreams"):
             try:
                 while True:
                     page = self.aws.client("logs").describe_log_streams(**request)
@@ -92,13 +92,13 @@ class AwsAuditLog(Service):
         events: list[Mapping[str, Any]] = []
         cut_at = None
         if until >= _NEWEST_FIRST_SINCE:
-            request = _request(cluster_id, hsm_id, max(since, _NEWEST_FIRST_SINCE), until, search)
+            request = _filter_request(cluster_id, hsm_id, max(since, _NEWEST_FIRST_SINCE), until, search)
             events, has_more = self._events({**request, "startFromHead": False}, most)
             if has_more:
                 cut_at = min(filter(None, map(_event_time, events)), default=until)
         if since < _NEWEST_FIRST_SINCE and not cut_at:
             end = min(until, _NEWEST_FIRST_SINCE - timedelta(milliseconds=1))
-            older, has_more = self._events(_request(cluster_id, hsm_id, since, end, search), most)
+            older, has_more = self._events(_filter_request(cluster_id, hsm_id, since, end, search), most)
             if has_more:  # these came oldest first, so the newest are missing
                 cut_at = end
             else:
@@ -117,7 +117,7 @@ class AwsAuditLog(Service):
 
     def oldest_entry(self, cluster_id: str, hsm_id: str, since: datetime, until: datetime) -> AuditEntry | None:
         """Return the first entry of a period, if it can be parsed; raises as `entries` does."""
-        events, _ = self._events(_request(cluster_id, hsm_id, since, until, EVERYTHING), 1)
+        events, _ = self._events(_filter_request(cluster_id, hsm_id, since, until, EVERYTHING), 1)
         if events:
             return _parse_entry_or_none(events[0]["message"])
         return None
@@ -125,7 +125,7 @@ class AwsAuditLog(Service):
     def _events(self, request: dict[str, Any], most: int) -> tuple[list[Mapping[str, Any]], bool]:
         """Return the first events, and whether more may follow. A page can be empty although more follow."""
         events: list[Mapping[str, Any]] = []
-        with translated("logs:FilterLogEvents"):
+        with aws_errors("logs:FilterLogEvents"):
             while len(events) < most:
                 page = self.aws.client("logs").filter_log_events(**request, limit=most - len(events))
                 events += page["events"]
@@ -135,7 +135,9 @@ class AwsAuditLog(Service):
         return events, True
 
 
-def _request(cluster_id: str, hsm_id: str, since: datetime, until: datetime, search: LogSearch) -> dict[str, Any]:
+def _filter_request(
+    cluster_id: str, hsm_id: str, since: datetime, until: datetime, search: LogSearch
+) -> dict[str, Any]:
     request = {
         "logGroupName": _log_group_name(cluster_id),
         "logStreamNames": [hsm_id],
@@ -163,6 +165,6 @@ def _log_group_name(cluster_id: str) -> str:
 def _parse_entry_or_none(text: str) -> AuditEntry | None:
     """Return the audit entry, or None if the text is not one."""
     try:
-        return entry(text)
+        return parse_audit_entry(text)
     except ValueError:
         return None

@@ -12,7 +12,7 @@ from typing import Any
 from hsmctl.aws import control_plane as answers
 from hsmctl.aws.cluster import Backup
 from hsmctl.aws.control_plane import pages
-from hsmctl.aws.errors import translated
+from hsmctl.aws.errors import aws_errors
 from hsmctl.base.errors import Conflict
 from hsmctl.connection import Service
 
@@ -22,7 +22,7 @@ class AwsBackups(Service):
 
     def copy(self, backup_id: str, region: str) -> None:
         """Start a copy to another region; AWS does not return the id of the copy."""
-        with translated("cloudhsm:CopyBackupToRegion"):
+        with aws_errors("cloudhsm:CopyBackupToRegion"):
             self._client_for_changes.copy_backup_to_region(BackupId=backup_id, DestinationRegion=region)
 
     def copies(self, backup_id: str, region: str) -> tuple[Backup, ...]:
@@ -31,17 +31,17 @@ class AwsBackups(Service):
 
     def delete(self, backup_id: str) -> None:
         """Delete the backup; AWS keeps it for 7 days."""
-        with translated("cloudhsm:DeleteBackup"):
+        with aws_errors("cloudhsm:DeleteBackup"):
             self._client_for_changes.delete_backup(BackupId=backup_id)
 
     def restore(self, backup_id: str) -> None:
         """Cancel a pending deletion."""
-        with translated("cloudhsm:RestoreBackup"):
+        with aws_errors("cloudhsm:RestoreBackup"):
             self._client_for_changes.restore_backup(BackupId=backup_id)
 
     def retain(self, backup_id: str, *, for_ever: bool) -> None:
         """Exempt the backup from the retention policy, or apply the policy again."""
-        with translated("cloudhsm:ModifyBackupAttributes"):
+        with aws_errors("cloudhsm:ModifyBackupAttributes"):
             self._client_for_changes.modify_backup_attributes(BackupId=backup_id, NeverExpires=for_ever)
 
     def policy(self, arn: str) -> str | None:
@@ -50,7 +50,7 @@ class AwsBackups(Service):
         AWS can answer with an error if there is no policy; that also gives None.
         """
         try:
-            with translated("cloudhsm:GetResourcePolicy"):
+            with aws_errors("cloudhsm:GetResourcePolicy"):
                 policy: str | None = self.aws.client("cloudhsmv2").get_resource_policy(ResourceArn=arn).get("Policy")
         except Conflict:
             return None
@@ -59,10 +59,10 @@ class AwsBackups(Service):
     def share(self, arn: str, policy: str | None) -> None:
         """Set the backup's resource policy; None deletes it."""
         if policy is None:
-            with translated("cloudhsm:DeleteResourcePolicy"):
+            with aws_errors("cloudhsm:DeleteResourcePolicy"):
                 self._client_for_changes.delete_resource_policy(ResourceArn=arn)
             return
-        with translated("cloudhsm:PutResourcePolicy"):
+        with aws_errors("cloudhsm:PutResourcePolicy"):
             self._client_for_changes.put_resource_policy(ResourceArn=arn, Policy=policy)
 
     def shared(self) -> tuple[Backup, ...]:
@@ -70,10 +70,10 @@ class AwsBackups(Service):
         return self._describe_backups(self.account.region, Shared=True)
 
     def _describe_backups(self, region: str, **request: object) -> tuple[Backup, ...]:
-        with translated(f"cloudhsm:DescribeBackups in {region}"):
+        with aws_errors(f"cloudhsm:DescribeBackups in {region}"):
             answer_pages = pages(self.aws.client("cloudhsmv2", region).describe_backups, **request)
             return tuple(answers.backup(raw) for page in answer_pages for raw in page["Backups"])
 
     @cached_property
     def _client_for_changes(self) -> Any:  # noqa: ANN401 - one client for all operations
-        return self.aws.changing()
+        return self.aws.cloudhsm_for_changes()

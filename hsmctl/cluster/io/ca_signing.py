@@ -51,9 +51,9 @@ def sign_csr(csr: str, authority: bytes, key: bytes, passphrase: Secret, moment:
         Conflict: the CSR is invalid, or the CA's key does not match its certificate.
         Denied: the passphrase is wrong.
     """
-    request = requested(csr)
+    request = parse_csr(csr)
     issuer = x509.load_pem_x509_certificate(authority)
-    return issued(request, issuer, matching_key(authority, key, passphrase), hashes.SHA384(), moment)
+    return issue_certificate(request, issuer, matching_key(authority, key, passphrase), hashes.SHA384(), moment)
 
 
 def matching_key(authority: bytes, key: bytes, passphrase: Secret) -> _Key:
@@ -70,7 +70,7 @@ def matching_key(authority: bytes, key: bytes, passphrase: Secret) -> _Key:
     return private_key
 
 
-def issued(
+def issue_certificate(
     request: x509.CertificateSigningRequest,
     issuer: x509.Certificate,
     key: CertificateIssuerPrivateKeyTypes,
@@ -89,7 +89,7 @@ def issued(
     return certificate.public_bytes(serialization.Encoding.PEM).decode()
 
 
-def requested(csr: str) -> x509.CertificateSigningRequest:
+def parse_csr(csr: str) -> x509.CertificateSigningRequest:
     """Parse a CSR and check its own signature.
 
     Raises:

@@ -21,7 +21,7 @@ from cryptography.x509.oid import NameOID
 
 from hsmctl.base.certificate_signatures import is_issued_by, weak_hash
 from hsmctl.base.errors import Denied, UsageError
-from hsmctl.state.rules.initialization import Statement
+from hsmctl.state.rules.initialization import HardwareStatement
 
 _HINT = "do not initialize this cluster; contact AWS Support about its HSM"
 _MISSING_ROOT = "get that root certificate from AWS or the manufacturer and give its file"
@@ -81,7 +81,7 @@ def issuing_root(name: str, files: Iterable[bytes], issued: NamedCertificate) ->
     return next((root for root in candidates if _has_valid_signature(issued, root)), candidates[0])
 
 
-def verify_chain(chain: Sequence[NamedCertificate], moment: datetime) -> tuple[Statement, ...]:
+def verify_chain(chain: Sequence[NamedCertificate], moment: datetime) -> tuple[HardwareStatement, ...]:
     """Verify a chain from its self-signed root down; return a statement for each certificate.
 
     An issuer may have expired after it issued: AWS's first root ends in April 2027, and its hardware stays genuine.
@@ -96,16 +96,20 @@ def verify_chain(chain: Sequence[NamedCertificate], moment: datetime) -> tuple[S
     for named in chain[1:-1]:
         _check_not_expired(named, min(moment, last.certificate.not_valid_before_utc))
     _check_issued(root, root)
-    sentences = [Statement(f"the {root.name} is the one {_describe_root_origin(root)}", sha256=root.fingerprint)]
+    sentences = [
+        HardwareStatement(f"the {root.name} is the one {_describe_root_origin(root)}", sha256=root.fingerprint)
+    ]
     sentences += [warning for named in chain[:-1] for warning in _issuer_warnings(named, moment)]
     for issuer, issued in pairwise(chain):
         _check_authority(issuer)
         _check_issued(issued, issuer)
-        sentences.append(Statement(f"the {issued.name} is issued by the {issuer.name}", sha256=issued.fingerprint))
+        sentences.append(
+            HardwareStatement(f"the {issued.name} is issued by the {issuer.name}", sha256=issued.fingerprint)
+        )
     return tuple(sentences)
 
 
-def verify_csr(csr: str | None, owner: NamedCertificate) -> Statement:
+def verify_csr(csr: str | None, owner: NamedCertificate) -> HardwareStatement:
     """Verify that a CSR is signed by its own key and that the certificate `owner` has the same key.
 
     Raises:
@@ -122,7 +126,7 @@ def verify_csr(csr: str | None, owner: NamedCertificate) -> Statement:
     key = request.public_key().public_bytes(Encoding.DER, PublicFormat.SubjectPublicKeyInfo)
     if key != owner.certificate.public_key().public_bytes(Encoding.DER, PublicFormat.SubjectPublicKeyInfo):
         raise _verification_error(f"the key of the certificate signing request does not match the {owner.name}")
-    return Statement(f"the certificate signing request is for the key of the {owner.name} and signed by it")
+    return HardwareStatement(f"the certificate signing request is for the key of the {owner.name} and signed by it")
 
 
 def _parse_certificates(data: bytes) -> list[x509.Certificate]:
@@ -149,16 +153,16 @@ def _describe_root_origin(root: NamedCertificate) -> str:
     return "that AWS publishes" if published else "given"
 
 
-def _issuer_warnings(issuer: NamedCertificate, moment: datetime) -> list[Statement]:
+def _issuer_warnings(issuer: NamedCertificate, moment: datetime) -> list[HardwareStatement]:
     """Report an issuer that has expired or soon will; its signatures on older certificates stay valid."""
     _check_already_valid(issuer, moment)
     end = issuer.certificate.not_valid_after_utc
     if moment > end:
         says = f"the {issuer.name} expired on {end:%Y-%m-%d}; its earlier signatures are accepted"
-        return [Statement(says, is_warning=True)]
+        return [HardwareStatement(says, is_warning=True)]
     if moment > end - EXPIRES_SOON:
         says = f"the {issuer.name} expires on {end:%Y-%m-%d}; new hardware needs its successor"
-        return [Statement(says, is_warning=True)]
+        return [HardwareStatement(says, is_warning=True)]
     return []
 
 

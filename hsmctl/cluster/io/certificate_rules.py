@@ -38,9 +38,9 @@ class CertificateSummary:
     expires: datetime
 
 
-MOST_CERTIFICATES = 4
-MOST_BYTES = 16 * 1024
-MOST_BYTES_OF_ONE = 8 * 1024
+MAX_CHAIN_CERTIFICATES = 4
+MAX_CHAIN_BYTES = 16 * 1024
+MAX_CERTIFICATE_BYTES = 8 * 1024
 KMS_LIMIT = 5000
 _CURVES = ("secp256r1", "secp384r1", "secp521r1")
 _BITS = (2048, 3072, 4096)
@@ -86,7 +86,7 @@ class CertificateChecker:
 
     def weak_hash(self, certificate: str) -> str:
         """Return the weak hash with which a certificate is signed; empty if it is not weak, or the text is empty."""
-        return weak_hash(_chain(certificate)[0]) if certificate else ""
+        return weak_hash(_parse_anchor_chain(certificate)[0]) if certificate else ""
 
     def check_anchor(self, anchor: str, moment: datetime) -> None:
         """Raise Conflict if CloudHSM would refuse this CA as trust anchor."""
@@ -108,12 +108,12 @@ class CertificateChecker:
             raise _refusal("a CSR and a certificate are needed, and one of the files holds something else")
         if _public_key_der(request) != _public_key_der(certificate):
             raise _refusal("the key of the signed certificate does not match the CSR")
-        chain = _chain(anchor)
+        chain = _parse_anchor_chain(anchor)
         _check_chain((certificate, *chain), moment)
         for authority in chain:
             _check_authority(authority)
-        if len(signed) > MOST_BYTES_OF_ONE:
-            raise _refusal(f"the signed certificate is longer than {MOST_BYTES_OF_ONE // 1024} KB")
+        if len(signed) > MAX_CERTIFICATE_BYTES:
+            raise _refusal(f"the signed certificate is longer than {MAX_CERTIFICATE_BYTES // 1024} KB")
         expires = min(_expiry_dates((certificate, *chain)))
         sentences = [
             f"the signed certificate has the CSR's key, SHA-256 {self.fingerprint(signed)}",
@@ -159,7 +159,7 @@ def check_anchor(anchor: str, moment: datetime) -> x509.Certificate:
     Raises:
         Conflict: a rule is broken; the error names the first.
     """
-    chain = _chain(anchor)
+    chain = _parse_anchor_chain(anchor)
     _check_chain(chain, moment)
     for authority in chain:
         _check_authority(authority)
@@ -177,20 +177,20 @@ def _parse_pem(document: str) -> x509.Certificate | x509.CertificateSigningReque
         raise _refusal("a document is neither a PEM certificate nor a CSR") from error
 
 
-def _chain(anchor: str) -> list[x509.Certificate]:
+def _parse_anchor_chain(anchor: str) -> list[x509.Certificate]:
     """Return the trust anchor's certificates, from the signing CA up to the root."""
     from cryptography import x509
 
-    if len(anchor) > MOST_BYTES:
-        raise _refusal(f"the trust anchor is longer than {MOST_BYTES // 1024} KB")
+    if len(anchor) > MAX_CHAIN_BYTES:
+        raise _refusal(f"the trust anchor is longer than {MAX_CHAIN_BYTES // 1024} KB")
     try:
         chain = x509.load_pem_x509_certificates(anchor.encode())
     except ValueError as error:
         raise _refusal("the trust anchor is not PEM") from error
-    if len(chain) == 1 and len(anchor) > MOST_BYTES_OF_ONE:
-        raise _refusal(f"a single root certificate has at most {MOST_BYTES_OF_ONE // 1024} KB")
-    if len(chain) > MOST_CERTIFICATES:
-        raise _refusal(f"the trust anchor has {len(chain)} certificates, {MOST_CERTIFICATES} are allowed")
+    if len(chain) == 1 and len(anchor) > MAX_CERTIFICATE_BYTES:
+        raise _refusal(f"a single root certificate has at most {MAX_CERTIFICATE_BYTES // 1024} KB")
+    if len(chain) > MAX_CHAIN_CERTIFICATES:
+        raise _refusal(f"the trust anchor has {len(chain)} certificates, {MAX_CHAIN_CERTIFICATES} are allowed")
     return chain
 
 

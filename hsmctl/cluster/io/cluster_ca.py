@@ -42,7 +42,7 @@ class CustomerCas:
     def __init__(self, path: Path | None) -> None:
         self._path = path
 
-    def ends(self, certificate: str, cluster: Cluster) -> datetime:
+    def expires_at(self, certificate: str, cluster: Cluster) -> datetime:
         """Return when the CA of a cluster expires.
 
         Raises:
@@ -52,7 +52,7 @@ class CustomerCas:
             certificate, cluster, Command("client install-ca", Blank("HOST"), cluster=SAME_CLUSTER)
         ).not_valid_after_utc
 
-    def own(self, path: str = "") -> str:
+    def read_local_ca(self, path: str = "") -> str:
         """Return the customer CA from a file on this machine, or from the context, in PEM.
 
         Raises:

@@ -13,7 +13,7 @@ from hsmctl.connection import Service
 class FileCustomerCa(Service):
     """Checks the file that the setting `customer_ca` names."""
 
-    def located(self, cluster: Cluster) -> str:
+    def verify_and_describe(self, cluster: Cluster) -> str:
         """Verify the cluster's customer CA, and return its path and fingerprint as a text for people.
 
         Raises Conflict if there is no certificate, or it did not issue the cluster's certificate.
@@ -21,6 +21,6 @@ class FileCustomerCa(Service):
         from hsmctl.cluster.io.cluster_ca import CustomerCas, fingerprint, issuing_ca
 
         path = self.connection.context_of(cluster).customer_ca
-        certificate = CustomerCas(path).own()
+        certificate = CustomerCas(path).read_local_ca()
         issuer = issuing_ca(certificate, cluster, "set customer_ca to the certificate of the CA that did")
         return f"{path}, SHA-256 {fingerprint(issuer)[:16]}…"

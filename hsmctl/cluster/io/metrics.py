@@ -12,7 +12,7 @@ from itertools import islice
 from typing import Any
 
 from hsmctl.aws.control_plane import pages
-from hsmctl.aws.errors import translated
+from hsmctl.aws.errors import aws_errors
 from hsmctl.aws.metrics import Sample, Samples
 from hsmctl.connection import Service
 
@@ -55,7 +55,7 @@ class AwsMetrics(Service):
             "ScanBy": "TimestampAscending",
         }
         samples_by_hsm: dict[str, list[Sample]] = {}
-        with translated("cloudwatch:GetMetricData"):
+        with aws_errors("cloudwatch:GetMetricData"):
             for page in pages(self.aws.client("cloudwatch").get_metric_data, **request):
                 for result in page["MetricDataResults"]:
                     samples_by_hsm.setdefault(hsm_ids_by_query[result["Id"]], []).extend(_samples(result))

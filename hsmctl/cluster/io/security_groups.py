@@ -15,9 +15,9 @@ from typing import Any
 
 from hsmctl.aws.cluster import Cluster
 from hsmctl.aws.control_plane import rows
-from hsmctl.aws.errors import translated
+from hsmctl.aws.errors import aws_errors
 from hsmctl.base.errors import Denied, UsageError
-from hsmctl.cluster.rules.admission import InboundRule, Origin, rule_description
+from hsmctl.cluster.rules.admission import ClientOrigin, InboundRule, rule_description
 from hsmctl.connection import Service
 from hsmctl.host.rules.probe import PORTS
 
@@ -39,7 +39,7 @@ class AwsClusterGroups(Service):
             return tuple(map(_parse_peer, self.addresses(region, source)))
         return (_parse_peer(source),)
 
-    def not_admitted(self, cluster: Cluster, peers: Sequence[str]) -> tuple[str, ...]:
+    def peers_without_rule(self, cluster: Cluster, peers: Sequence[str]) -> tuple[str, ...]:
         """Return those of the peers for which the cluster's group has no rule yet.
 
         Raises UsageError if one is neither a security group nor a prefix, or is the whole internet.
@@ -74,7 +74,7 @@ class AwsClusterGroups(Service):
     def _rules(self, cluster: Cluster) -> list[Mapping[str, Any]]:
         if not cluster.security_group:
             return []
-        with translated("ec2:DescribeSecurityGroups"):
+        with aws_errors("ec2:DescribeSecurityGroups"):
             answer = self.aws.client("ec2", cluster.region).describe_security_groups(GroupIds=[cluster.security_group])
         return [rule for group in answer["SecurityGroups"] for rule in group.get("IpPermissions", ())]
 
@@ -89,17 +89,17 @@ class AwsClusterGroups(Service):
         )
         return tuple(dict.fromkeys(members))
 
-    def origins(self, region: str, source: str) -> tuple[Origin, ...]:
+    def origins(self, region: str, source: str) -> tuple[ClientOrigin, ...]:
         """Return the network interfaces or prefixes behind a source; empty if it is not in this region."""
         if source.startswith("sg-"):
             return self._origins_of_group(region, source)
         if not source.startswith(("i-", "eni-")):
-            return tuple(Origin(prefix=prefix) for prefix in self.prefixes(source, region))
+            return tuple(ClientOrigin(prefix=prefix) for prefix in self.prefixes(source, region))
         filter_name = "attachment.instance-id" if source.startswith("i-") else "network-interface-id"
         interfaces = self._interfaces(region, filter_name, source)
         return tuple(_interface_origin(interface) for interface in interfaces if "PrivateIpAddress" in interface)
 
-    def _origins_of_group(self, region: str, group_id: str) -> tuple[Origin, ...]:
+    def _origins_of_group(self, region: str, group_id: str) -> tuple[ClientOrigin, ...]:
         """Return an origin for each member of a group, with its subnet's prefix instead of its address.
 
         Members come and go, so only the group and the subnets are fit for a lasting rule.
@@ -116,7 +116,7 @@ class AwsClusterGroups(Service):
 
     def _subnet_prefixes(self, region: str, subnet_ids: list[str]) -> dict[str, str]:
         describe = self.aws.client("ec2", region).describe_subnets
-        with translated("ec2:DescribeSubnets"):
+        with aws_errors("ec2:DescribeSubnets"):
             subnets = rows(describe, "Subnets", Filters=[{"Name": "subnet-id", "Values": subnet_ids}])
         return {subnet["SubnetId"]: subnet["CidrBlock"] for subnet in subnets if "CidrBlock" in subnet}
 
@@ -124,7 +124,7 @@ class AwsClusterGroups(Service):
         """Return the ids of the network interfaces in a security group."""
         return tuple(interface["NetworkInterfaceId"] for interface in self._interfaces(region, "group-id", group_id))
 
-    def inbound(self, cluster: Cluster) -> tuple[InboundRule, ...]:
+    def inbound_rules(self, cluster: Cluster) -> tuple[InboundRule, ...]:
         """Return a rule for each prefix and group that is allowed on the port to which clients connect."""
         return tuple(
             InboundRule(peer=entry[key], description=entry.get("Description", ""))
@@ -145,7 +145,7 @@ class AwsClusterGroups(Service):
             if peer in admitted:
                 continue  # CloudTrail would show a failed change of the group
             rule = _ip_permission(peer, rule_description(host))
-            with translated("ec2:AuthorizeSecurityGroupIngress"):
+            with aws_errors("ec2:AuthorizeSecurityGroupIngress"):
                 try:
                     ec2.authorize_security_group_ingress(GroupId=cluster.security_group, IpPermissions=[rule])
                 except ec2.exceptions.ClientError as error:
@@ -156,13 +156,13 @@ class AwsClusterGroups(Service):
         """Take back a rule that `admit` has added."""
         rule = _ip_permission(added.peer, added.description)
         ec2 = self.aws.client("ec2", cluster.region)
-        with translated("ec2:RevokeSecurityGroupIngress"):
+        with aws_errors("ec2:RevokeSecurityGroupIngress"):
             ec2.revoke_security_group_ingress(GroupId=cluster.security_group, IpPermissions=[rule])
 
     def _interfaces(self, region: str, filter_name: str, value: str) -> Sequence[Mapping[str, Any]]:
         describe = self.aws.client("ec2", region).describe_network_interfaces
         filters = [{"Name": filter_name, "Values": [value]}]
-        with translated("ec2:DescribeNetworkInterfaces"):
+        with aws_errors("ec2:DescribeNetworkInterfaces"):
             # In an account with very many interfaces, a request without pages fails.
             return rows(describe, "NetworkInterfaces", Filters=filters, MaxResults=1000)
 
@@ -215,9 +215,9 @@ def _ip_permission(peer: str, description: str) -> dict[str, object]:
     }
 
 
-def _interface_origin(interface: Mapping[str, Any]) -> Origin:
+def _interface_origin(interface: Mapping[str, Any]) -> ClientOrigin:
     groups = interface.get("Groups", ())
-    return Origin(
+    return ClientOrigin(
         prefix=_parse_peer(interface["PrivateIpAddress"]),
         interface_id=interface["NetworkInterfaceId"],
         vpc_id=interface.get("VpcId", ""),

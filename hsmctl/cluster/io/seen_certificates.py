@@ -20,7 +20,7 @@ _PARSE_ERRORS = (KeyError, TypeError, ValueError, x509.InvalidVersion)
 """The exceptions that cryptography raises for a malformed certificate."""
 
 
-def seen_in_pem(text: str, name: str, part: str = "") -> SeenCertificate | None:
+def summarize_pem_chain(text: str, name: str, part: str = "") -> SeenCertificate | None:
     """Summarize the certificate in a PEM text that expires first, because that one ends the chain.
 
     Returns None if the text has no readable certificate.
@@ -32,7 +32,7 @@ def seen_in_pem(text: str, name: str, part: str = "") -> SeenCertificate | None:
         return None
 
 
-def seen_in_der(der: bytes, name: str, part: str = "") -> SeenCertificate | None:
+def summarize_der_certificate(der: bytes, name: str, part: str = "") -> SeenCertificate | None:
     """Summarize a DER certificate; return None if it is damaged."""
     try:
         return _summarize(x509.load_der_x509_certificate(der), name, part)

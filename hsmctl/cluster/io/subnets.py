@@ -10,7 +10,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from hsmctl.aws.control_plane import rows
-from hsmctl.aws.errors import translated
+from hsmctl.aws.errors import aws_errors
 from hsmctl.base.errors import HsmctlError
 from hsmctl.cluster.rules.creation_checks import DOCUMENTED_CLUSTERS, DOCUMENTED_HSMS, ClusterSubnet, Quota
 from hsmctl.connection import Service
@@ -32,14 +32,14 @@ class AwsClusterPlacement(Service):
         """
         # A filter leaves out unknown ids; with SubnetIds the whole request would fail.
         filters = [{"Name": "subnet-id", "Values": list(ids)}]
-        with translated("ec2:DescribeSubnets"):
+        with aws_errors("ec2:DescribeSubnets"):
             subnets = rows(self.aws.client("ec2").describe_subnets, "Subnets", Filters=filters)
-        return tuple(_subnet(subnet) for subnet in subnets)
+        return tuple(_parse_subnet(subnet) for subnet in subnets)
 
     def hsm_zones(self) -> frozenset[str]:
         """Return the zones of CloudHSM's VPC endpoint service, where AWS's samples place HSMs; none if unknown."""
         try:
-            with translated("ec2:DescribeVpcEndpointServices"):
+            with aws_errors("ec2:DescribeVpcEndpointServices"):
                 name = f"com.amazonaws.{self.plane.region}.cloudhsmv2"
                 services = rows(
                     self.aws.client("ec2").describe_vpc_endpoint_services, "ServiceDetails", ServiceNames=[name]
@@ -62,7 +62,7 @@ class AwsClusterPlacement(Service):
         The service code `cloudhsm` is UNCONFIRMED; if it is wrong, the documented default is used.
         """
         try:
-            with translated("servicequotas:ListServiceQuotas"):
+            with aws_errors("servicequotas:ListServiceQuotas"):
                 client = self.aws.client("service-quotas", region)
                 quotas = rows(client.list_service_quotas, "Quotas", ServiceCode="cloudhsm")
         except HsmctlError:
@@ -74,7 +74,7 @@ class AwsClusterPlacement(Service):
         return Quota(default, documented=True)
 
 
-def _subnet(raw: Mapping[str, Any]) -> ClusterSubnet:
+def _parse_subnet(raw: Mapping[str, Any]) -> ClusterSubnet:
     tags = {tag.get("Key"): tag.get("Value", "") for tag in raw.get("Tags", ())}
     return ClusterSubnet(
         subnet_id=raw["SubnetId"],

@@ -30,7 +30,7 @@ class InboundRule:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Origin:
+class ClientOrigin:
     """Where connections of a client host come from: one of its network interfaces, or a prefix."""
 
     prefix: str
@@ -52,7 +52,7 @@ def rule_description(host: str) -> str:
     return f"{_OWN_RULE_DESCRIPTION} for {re.sub('[^A-Za-z0-9._-]', '_', host)}"[:_LONGEST_DESCRIPTION]
 
 
-def covers(peer: str, origin: Origin) -> bool:
+def covers(peer: str, origin: ClientOrigin) -> bool:
     """Return whether a rule for this peer admits the whole origin."""
     if "/" not in peer:
         return peer in origin.groups
@@ -61,7 +61,7 @@ def covers(peer: str, origin: Origin) -> bool:
     return allowed_network.overlaps(origin_network) and allowed_network.prefixlen <= origin_network.prefixlen
 
 
-def is_admitted(origin: Origin, peers: Collection[str]) -> bool:
+def is_admitted(origin: ClientOrigin, peers: Collection[str]) -> bool:
     """Return whether a rule for one of these peers admits the origin."""
     return any(covers(peer, origin) for peer in peers)
 
@@ -71,7 +71,7 @@ def is_single_address(peer: str) -> bool:
     return "/" in peer and ip_network(peer, strict=False).num_addresses == 1
 
 
-def is_for(rule: InboundRule, host: str, origins: Sequence[Origin]) -> bool:
+def is_rule_for_host(rule: InboundRule, host: str, origins: Sequence[ClientOrigin]) -> bool:
     """Return whether a rule admits a host, or was added for it according to its description.
 
     The description matters for a host that has been terminated, and so has no origins.
@@ -79,7 +79,7 @@ def is_for(rule: InboundRule, host: str, origins: Sequence[Origin]) -> bool:
     return rule.description == rule_description(host) or any(covers(rule.peer, origin) for origin in origins)
 
 
-def depends_on(origins: Sequence[Origin], peer: str, remaining_peers: Collection[str]) -> bool:
+def may_need_rule(origins: Sequence[ClientOrigin], peer: str, remaining_peers: Collection[str]) -> bool:
     """Return whether a host could be cut off if the rule for `peer` were revoked.
 
     A host without known origins is assumed to need every rule that is wider than one address.
@@ -92,7 +92,7 @@ def depends_on(origins: Sequence[Origin], peer: str, remaining_peers: Collection
     return any(_overlaps(peer, origin) and not is_admitted(origin, remaining_peers) for origin in origins)
 
 
-def _overlaps(peer: str, origin: Origin) -> bool:
+def _overlaps(peer: str, origin: ClientOrigin) -> bool:
     """Return whether a rule for this peer may admit any part of the origin."""
     if "/" not in peer:
         # The groups of a host that the context names by its address are not known.

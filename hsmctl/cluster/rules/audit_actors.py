@@ -20,7 +20,7 @@ _SESSION_BITS = 12
 _LOGS_OUT = frozenset({"CN_LOGOUT", "CN_APP_FINALIZE"})
 
 
-def application_of(entry: AuditEntry) -> int:
+def application_id(entry: AuditEntry) -> int:
     """Return the upper bits of the entry's session handle, which identify its application."""
     return entry.session >> _SESSION_BITS
 
@@ -28,7 +28,7 @@ def application_of(entry: AuditEntry) -> int:
 def login_searches(entry: AuditEntry) -> tuple[LogSearch, LogSearch]:
     """Return the searches for the logins and logouts of the entry's application, and for those of its own session."""
     return (
-        LogSearch(all_of=("User Name", hex(application_of(entry)))),
+        LogSearch(all_of=("User Name", hex(application_id(entry)))),
         LogSearch(all_of=("User Name", hex(entry.session))),
     )
 
@@ -38,13 +38,13 @@ def with_actors(entries: Iterable[AuditEntry]) -> Iterator[AuditEntry]:
     logins: defaultdict[int, dict[int, str]] = defaultdict(dict)
     users_by_id: defaultdict[str, set[str]] = defaultdict(set)
     for entry in entries:
-        users_by_session = logins[application_of(entry)]
+        users_by_session = logins[application_id(entry)]
         if entry.opcode == LOGIN and entry.code == SUCCESS:
             users_by_session[entry.session] = entry.user
             users_by_id[entry.actor_id].add(entry.user)
         elif entry.opcode in _LOGS_OUT:
             others = {session: user for session, user in users_by_session.items() if entry.user not in ("", user)}
-            logins[application_of(entry)] = others
+            logins[application_id(entry)] = others
         if entry.actor or entry.opcode in SESSIONS or not entry.session:
             yield entry
         elif entry.session in users_by_session:

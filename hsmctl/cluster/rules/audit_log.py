@@ -162,7 +162,7 @@ class MissingEntries:
     """Time of the entry after them."""
 
 
-def entry(text: str) -> AuditEntry:
+def parse_audit_entry(text: str) -> AuditEntry:
     """Parse an entry from CloudWatch Logs: lines of `Name: Value`, split at the first colon.
 
     Raises:
@@ -179,7 +179,7 @@ def entry(text: str) -> AuditEntry:
     if code.strip().isdecimal():
         return_code = int(code)
     opcode = fields["Opcode"].partition(" ")[0]
-    handles = tuple(dict.fromkeys(filter(None, (_number(fields.get(name, "")) for name in _HANDLE_FIELDS))))
+    handles = tuple(dict.fromkeys(filter(None, (_parse_number(fields.get(name, "")) for name in _HANDLE_FIELDS))))
     user = fields.get("User Name", "")
     actor = ""
     if "Target User Name" in fields or (handles and opcode not in _ABOUT_A_USER):
@@ -199,7 +199,7 @@ def entry(text: str) -> AuditEntry:
         user=user,
         user_type=fields.get("Target User Type", fields.get("User Type", "")).partition(" ")[0],
         handles=handles,
-        session=_number(fields.get("Session Handle", "")),
+        session=_parse_number(fields.get("Session Handle", "")),
         actor_id=fields.get("User id", ""),
         actor=actor,
         field_names=_intern_field_names(tuple(filter(None, fields))),
@@ -207,7 +207,7 @@ def entry(text: str) -> AuditEntry:
     )
 
 
-def _number(text: str) -> int:
+def _parse_number(text: str) -> int:
     """Return the value of a decimal number, or of one with 0x; 0 if the text is neither."""
     try:
         return int(text, 16 if text.startswith("0x") else 10)
@@ -240,7 +240,7 @@ def _parse_certificate_entry(text: str) -> AuditEntry:
         raise ValueError("no audit log entry") from error
 
 
-def gaps(entries: Sequence[AuditEntry]) -> Iterator[MissingEntries]:
+def find_missing_entries(entries: Sequence[AuditEntry]) -> Iterator[MissingEntries]:
     """Yield the runs of sequence numbers that are missing between the entries of one HSM.
 
     Numbers before the first entry do not count.
@@ -254,7 +254,7 @@ def gaps(entries: Sequence[AuditEntry]) -> Iterator[MissingEntries]:
 WRITES = frozenset({"CN_CREATE_USER", "CN_CREATE_CO", "CN_DELETE_USER", "CN_CHANGE_PSWD", "CN_SET_M_VALUE"})
 """Opcodes of changes that cloudhsm-cli sends to each HSM itself; CloudHSM does not copy them."""
 
-TOGETHER = timedelta(seconds=30)
+SAME_CHANGE_WITHIN = timedelta(seconds=30)
 """Longest time between two HSMs' entries for one change: the client writes to one HSM after the other."""
 
 
@@ -273,13 +273,15 @@ class MissedChange:
     """Number of HSMs that logged it."""
 
 
-def missed(logs: Mapping[str, Sequence[AuditEntry]]) -> tuple[MissedChange, ...]:
+def find_missed_changes(logs: Mapping[str, Sequence[AuditEntry]]) -> tuple[MissedChange, ...]:
     """Return the changes of users and quorum values that some HSMs did not log, oldest first.
 
     Args:
         logs: By HSM id, the entries of all HSMs for the same period.
     """
-    complete_logs = {hsm_id: entries for hsm_id, entries in logs.items() if entries and not any(gaps(entries))}
+    complete_logs = {
+        hsm_id: entries for hsm_id, entries in logs.items() if entries and not any(find_missing_entries(entries))
+    }
     return tuple(sorted(_compare_complete_logs(complete_logs), key=lambda change: (change.at, change.hsm_id)))
 
 
@@ -320,4 +322,4 @@ def _times_of_writes(entries: Sequence[AuditEntry]) -> Mapping[tuple[str, str], 
 
 def _has_time_near(moment: datetime, times: Sequence[datetime]) -> bool:
     """Return whether one of the sorted times is close enough to `moment` to be of the same change."""
-    return bisect_left(times, moment - TOGETHER) < bisect_right(times, moment + TOGETHER)
+    return bisect_left(times, moment - SAME_CHANGE_WITHIN) < bisect_right(times, moment + SAME_CHANGE_WITHIN)

@@ -22,7 +22,7 @@ from hsmctl.base.fix import Fix
 from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.plan import Precondition
 from hsmctl.cluster.rules.parking import Parking
-from hsmctl.cluster.rules.past_drills import PastDrill, unresolved_failure, without_failed
+from hsmctl.cluster.rules.past_drills import PastDrill, unresolved_failure, without_failed_backups
 from hsmctl.cluster.rules.safety_checks import existing_hsms, newest_ready
 
 
@@ -95,13 +95,13 @@ def can_be_deleted(
     newest = newest_ready(backups, backup.cluster_id)
     if cluster is None or cluster.state is ClusterState.DELETED:
         objection = f"{backup.cluster_id} is deleted: its keys exist only in backups"
-        fix = "hsmctl does not delete it; only to destroy the keys: " + aws_deletion(backup.backup_id, region)
+        fix = "hsmctl does not delete it; only to destroy the keys: " + aws_delete_command(backup.backup_id, region)
     elif not existing_hsms(cluster):
         objection = f"{cluster.cluster_id} has no HSMs: its keys exist only in backups"
         fix = "keep its backups until it has an HSM again, or is deleted"
     elif newest is not None and newest.backup_id == backup.backup_id:
         objection = f"it is the newest READY backup of {backup.cluster_id}"
-    elif newest_ready(without_failed(backups, drills), backup.cluster_id) == backup:
+    elif newest_ready(without_failed_backups(backups, drills), backup.cluster_id) == backup:
         objection = f"every newer backup of {backup.cluster_id} failed a restore test"
     return _deletion_check(backup, objection, "a newer backup is READY", fix)
 
@@ -125,9 +125,11 @@ def copy_can_be_deleted(
         objection = f"it is the only READY backup of {cluster_id or 'its cluster'} in {region}"
     elif not successors:
         objection = f"it is the newest READY backup of {cluster_id} in {region}"
-    elif not without_failed(successors, drills):
+    elif not without_failed_backups(successors, drills):
         objection = f"every newer backup of {cluster_id} in {region} failed a restore test"
-    fix = f"first copy a newer backup to {region}; only to give up this copy: " + aws_deletion(copy.backup_id, region)
+    fix = f"first copy a newer backup to {region}; only to give up this copy: " + aws_delete_command(
+        copy.backup_id, region
+    )
     return _deletion_check(copy, objection, f"{region} keeps a READY backup of {cluster_id} that is no older", fix)
 
 
@@ -144,12 +146,12 @@ def _deletion_check(backup: Backup, objection: str, why_safe: str, fix: str) -> 
     )
 
 
-def aws_deletion(backup_id: str, region: str) -> str:
+def aws_delete_command(backup_id: str, region: str) -> str:
     """Return the AWS CLI's command to delete a backup, which is left to the operator if no HSM has the keys."""
     return AwsCommand(f"cloudhsmv2 delete-backup --backup-id {backup_id}", region=region)
 
 
-def checked(cluster: Cluster, backups: Sequence[Backup], now: datetime, max_age: timedelta) -> BackupAge:
+def check_backup_age(cluster: Cluster, backups: Sequence[Backup], now: datetime, max_age: timedelta) -> BackupAge:
     """Compare the age of a cluster's newest READY backup with `max_age`."""
     newest = newest_ready(backups, cluster.cluster_id)
     age = None

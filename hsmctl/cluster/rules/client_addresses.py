@@ -32,10 +32,10 @@ def address_problems(host: str, hsms: Sequence[Hsm], configured: Collection[str]
     """
     mismatch = address_mismatch([hsm for hsm in hsms if hsm.address or hsm.address6], configured)
     if mismatch:
-        return [refusal(host, mismatch)]
+        return [outdated_addresses_message(host, mismatch)]
     return []
 
 
-def refusal(host: str, mismatch: str) -> str:
+def outdated_addresses_message(host: str, mismatch: str) -> str:
     """Return the sentence that says that no change can be made through a host with this mismatch."""
     return f"the configuration on {host} is outdated, so users and policies cannot be changed through it ({mismatch})"

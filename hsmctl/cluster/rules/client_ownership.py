@@ -54,12 +54,12 @@ class Ownership:
         """
         own_entries = []
         for component in state.components:
-            entry = component.configuration.of(cluster_id) if component.configuration else None
+            entry = component.configuration.entry_for(cluster_id) if component.configuration else None
             if entry and not entry.tunnel and self._owners(entry) == {cluster_id}:
                 own_entries.append(OwnEntry(component, entry))
         return own_entries
 
-    def clusters_of(self, state: ClientState) -> set[str]:
+    def configured_cluster_ids(self, state: ClientState) -> set[str]:
         """Return the ids of all clusters that a host is configured for."""
         configurations = [component.configuration for component in state.components if component.configuration]
         entries = [entry for configuration in configurations for entry in configuration.clusters]
@@ -67,7 +67,7 @@ class Ownership:
 
     def serves_only_others(self, state: ClientState, cluster_id: str) -> bool:
         """Return whether a host is configured for other clusters, and not for this one."""
-        cluster_ids = self.clusters_of(state)
+        cluster_ids = self.configured_cluster_ids(state)
         return bool(cluster_ids) and cluster_id not in cluster_ids
 
     def _owners(self, entry: ConfiguredCluster) -> set[str]:

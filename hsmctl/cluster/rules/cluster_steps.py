@@ -11,15 +11,15 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from datetime import timedelta
 
-from hsmctl.base.text_format import counted
+from hsmctl.base.text_format import pluralize
 from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.plan import Effect, Step
 from hsmctl.cluster.rules.actions import ClusterAction
 
-DESCRIBES = ("cloudhsm:DescribeClusters",)
+DESCRIBE_PERMISSIONS = ("cloudhsm:DescribeClusters",)
 """The IAM permissions of a step that only reads the cluster's state."""
 _TAG_PREFIX = "tag:"
-_CREATES = (
+_CREATE_PERMISSIONS = (
     "cloudhsm:CreateCluster",
     "cloudhsm:TagResource",
     "ec2:CreateSecurityGroup",
@@ -81,7 +81,7 @@ def tag_inputs(tags: Mapping[str, str]) -> dict[str, str]:
     return {f"{_TAG_PREFIX}{name}": value for name, value in tags.items()}
 
 
-def tags_of(step: Step) -> dict[str, str]:
+def step_tags(step: Step) -> dict[str, str]:
     """Return the tags that `tag_inputs` has put into the inputs of a step."""
     return {
         name.removeprefix(_TAG_PREFIX): value for name, value in step.inputs.items() if name.startswith(_TAG_PREFIX)
@@ -100,9 +100,9 @@ def create_cluster_step(new: NewCluster) -> Step:
     )
     return Step(
         action=ClusterAction.CREATE_CLUSTER,
-        says=f"create a cluster ({new.hsm_type}, {new.mode}) in {counted(len(new.subnets), 'subnet')}",
+        says=f"create a cluster ({new.hsm_type}, {new.mode}) in {pluralize(len(new.subnets), 'subnet')}",
         inputs=creation.stored() | tag_inputs(new.tags),
-        permissions=_CREATES,
+        permissions=_CREATE_PERMISSIONS,
     )
 
 
@@ -113,6 +113,6 @@ def wait_cluster_step(*states: str, says: str = "") -> Step:
         says=says or f"wait until the cluster is {states[0].upper()}",
         effect=Effect.WAIT,
         inputs=AwaitedCluster(state=states).stored(),
-        permissions=DESCRIBES,
+        permissions=DESCRIBE_PERMISSIONS,
         usual=timedelta(minutes=4),
     )

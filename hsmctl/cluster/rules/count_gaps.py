@@ -47,7 +47,7 @@ class CountGaps:
         """Whether the gaps appeared in one step, that is, no other gaps were seen just before them."""
         return self.before is None or len(set(self.before.values())) == 1
 
-    def fell(self, hsm_id: str) -> bool:
+    def count_fell(self, hsm_id: str) -> bool:
         """Return whether the HSM's count went down when the gaps appeared."""
         return self.before is not None and self.counts[hsm_id] < self.before[hsm_id]
 
@@ -57,8 +57,8 @@ def count_gaps(minutes: Sequence[Minute]) -> CountGaps | None:
     if not minutes:
         return None
     last_minute, counts = minutes[-1]
-    gaps = behind(counts)
-    run_start = _start_of_last_run([behind(minute_counts) for _, minute_counts in minutes])
+    gaps = gaps_to_highest(counts)
+    run_start = _start_of_last_run([gaps_to_highest(minute_counts) for _, minute_counts in minutes])
     before = None
     if run_start > 0:
         _, before = minutes[run_start - 1]
@@ -74,44 +74,46 @@ def count_gaps(minutes: Sequence[Minute]) -> CountGaps | None:
 
 def gap_series(samples: Samples, hsm_ids: Sequence[str]) -> Mapping[str, tuple[Sample, ...]]:
     """Return by HSM id its gap in every minute for which all HSMs have a value, oldest first."""
-    minutes = [(minute, behind(counts)) for minute, counts in common_minutes(by_minute(samples, hsm_ids))]
+    minutes = [
+        (minute, gaps_to_highest(counts)) for minute, counts in common_minutes(counts_by_minute(samples, hsm_ids))
+    ]
     return {hsm_id: tuple(Sample(minute, gaps[hsm_id]) for minute, gaps in minutes) for hsm_id in hsm_ids}
 
 
-def recent(samples: Samples, now: datetime) -> Samples:
+def select_recent(samples: Samples, now: datetime) -> Samples:
     """Return only the samples of the last 15 minutes."""
     return {hsm_id: [sample for sample in values if now - sample.at <= SETTLED] for hsm_id, values in samples.items()}
 
 
-def latest(samples: Samples) -> Mapping[str, int]:
+def latest_hsm_counts(samples: Samples) -> Mapping[str, int]:
     """Return the latest value of each HSM that has one."""
     return {hsm_id: int(values[-1].value) for hsm_id, values in samples.items() if values}
 
 
-def latest_together(samples: Samples) -> Mapping[str, int]:
+def latest_common_counts(samples: Samples) -> Mapping[str, int]:
     """Return the counts of the last minute that all HSMs with values share.
 
     If they share no minute, return the latest count of each.
     """
-    latest_counts = latest(samples)
-    minutes = common_minutes(by_minute(samples, tuple(latest_counts)))
+    latest_counts = latest_hsm_counts(samples)
+    minutes = common_minutes(counts_by_minute(samples, tuple(latest_counts)))
     if not minutes:
         return latest_counts
     _, counts = minutes[-1]
     return counts
 
 
-def latest_despite_failures(samples: Samples, failed_ids: Collection[str]) -> Mapping[str, int]:
+def latest_counts_despite_failures(samples: Samples, failed_ids: Collection[str]) -> Mapping[str, int]:
     """Return `latest_common_counts`, but without the failed HSMs if they hide a change among the others.
 
     A failed HSM reports nothing, so the last minute that all HSMs share stays the one before its failure.
     """
-    all_counts = latest_together(samples)
-    working_counts = latest_together({hsm_id: samples[hsm_id] for hsm_id in samples if hsm_id not in failed_ids})
+    all_counts = latest_common_counts(samples)
+    working_counts = latest_common_counts({hsm_id: samples[hsm_id] for hsm_id in samples if hsm_id not in failed_ids})
     if not working_counts:
         return all_counts
     counts_before_failure = {hsm_id: all_counts[hsm_id] for hsm_id in working_counts}
-    if behind(working_counts) == behind(counts_before_failure):
+    if gaps_to_highest(working_counts) == gaps_to_highest(counts_before_failure):
         return all_counts
     return working_counts
 
@@ -122,7 +124,7 @@ def is_quiet(counts: Iterable[CountsByMinute]) -> bool:
     return max(changes, default=0) <= _QUIET_CHANGES
 
 
-def odd_ones(counts: Mapping[str, int]) -> str:
+def describe_counts(counts: Mapping[str, int]) -> str:
     """Describe which HSMs have which count, rarest count first: `32 on hsm-1; 5,310 on the 2 others`."""
     holders: dict[int, list[str]] = {}
     for hsm_id, number in sorted(counts.items()):
@@ -137,7 +139,7 @@ def odd_ones(counts: Mapping[str, int]) -> str:
     return "; ".join(parts)
 
 
-def by_minute(samples: Samples, hsm_ids: Sequence[str]) -> Mapping[str, CountsByMinute]:
+def counts_by_minute(samples: Samples, hsm_ids: Sequence[str]) -> Mapping[str, CountsByMinute]:
     """Return the counts of each of these HSMs, keyed by the minute of the sample."""
     return {hsm_id: {_minute_of(sample): int(sample.value) for sample in samples.get(hsm_id, ())} for hsm_id in hsm_ids}
 
@@ -153,7 +155,7 @@ def common_minutes(counts: Mapping[str, CountsByMinute]) -> list[Minute]:
     return [(minute, {hsm_id: values[minute] for hsm_id, values in counts.items()}) for minute in minutes]
 
 
-def behind(counts: Mapping[str, int]) -> Mapping[str, int]:
+def gaps_to_highest(counts: Mapping[str, int]) -> Mapping[str, int]:
     """Return the gap of each HSM: the highest count minus its own."""
     highest = max(counts.values())
     return {hsm_id: highest - count for hsm_id, count in counts.items()}

@@ -13,14 +13,14 @@ from dataclasses import dataclass
 
 from hsmctl.base.command import AwsCommand, OptionAdvice, waive
 from hsmctl.base.errors import UsageError
-from hsmctl.base.text_format import counted
+from hsmctl.base.text_format import pluralize
 from hsmctl.change.rules.plan import Precondition
 
 HSM_TYPE = "hsm2m.medium"
 MODES = ("FIPS", "NON_FIPS")
 NETWORK_TYPES = ("IPV4", "DUALSTACK")
 RETENTION_DAYS = range(7, 380)
-MOST_SUBNETS = 10
+MAX_SUBNETS = 10
 DOCUMENTED_CLUSTERS = 4
 DOCUMENTED_HSMS = 6
 """Default quotas of clusters and HSMs per account and region; they can be raised (user guide, limits)."""
@@ -61,8 +61,8 @@ def check_options(hsm_type: str, mode: str, subnets: Sequence[str], days: int | 
         raise UsageError(hsm_type, "AWS stopped creating clusters of this type in April 2025", f"--type {HSM_TYPE}")
     if mode not in MODES:
         raise UsageError(f"mode {mode}", f"the mode must be {' or '.join(MODES)}", "--mode FIPS")
-    if not 1 <= len(subnets) <= MOST_SUBNETS:
-        raise UsageError(f"{len(subnets)} subnets", f"a cluster needs 1 to {MOST_SUBNETS}", "give one --subnet per AZ")
+    if not 1 <= len(subnets) <= MAX_SUBNETS:
+        raise UsageError(f"{len(subnets)} subnets", f"a cluster needs 1 to {MAX_SUBNETS}", "give one --subnet per AZ")
     if days is not None and days not in RETENTION_DAYS:
         raise UsageError(f"{days} days", "the backup retention must be 7 to 379 days", "--retention 90")
 
@@ -139,7 +139,7 @@ def hsm_quota_check(hsm_count: int, added_hsms: int, quota: Quota, alternative: 
         fix = alternative + ", or " + fix
     origin = "documented default; Service Quotas could not be read" if quota.documented else "Service Quotas"
     return Precondition(
-        what=f"the account's quota allows {counted(added_hsms, 'more HSM')}",
+        what=f"the account's quota allows {pluralize(added_hsms, 'more HSM')}",
         problem="the account's HSM quota is too low",
         holds=hsm_count + added_hsms <= quota.value,
         why=f"{hsm_count} of {quota.value} HSMs are used, and the plan needs {added_hsms} more ({origin})",

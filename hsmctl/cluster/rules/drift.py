@@ -46,7 +46,7 @@ class ManagingTool:
     """The evidence for the tool, such as `tag ManagedBy=terraform`."""
 
 
-def tool_in(text: str) -> str:
+def tool_named_in(text: str) -> str:
     """Return the tool that a tag or a user agent names; empty if it names none."""
     words = set(re.findall(r"[a-z]+", text.lower()))
     for word, tool in _TOOLS.items():
@@ -71,11 +71,11 @@ def tagged_tool(tags: Mapping[str, str]) -> ManagingTool | None:
 def _tool_in_tag(key: str, value: str) -> str:
     """Return the tool of a tag such as Terraform=true or ManagedBy=terraform; empty if it names none."""
     is_switched_off = value.lower() in ("false", "no", "0")
-    tool_in_key = tool_in(key)
+    tool_in_key = tool_named_in(key)
     if tool_in_key and not is_switched_off:
         return tool_in_key
     if _TOOL_TAG_KEY.search(key.lower()):
-        return tool_in(value)
+        return tool_named_in(value)
     return ""
 
 
@@ -101,7 +101,7 @@ def cluster_drift(plan: Plan, tool: ManagingTool) -> Iterator[str]:
             "HSMs to match, or the next update can undo this"
         )
     else:
-        yield reconciliation(tool)
+        yield reconciliation_advice(tool)
 
 
 def managed_warning(resource: str, tool: ManagingTool) -> str:
@@ -109,7 +109,7 @@ def managed_warning(resource: str, tool: ManagingTool) -> str:
     return f"{tool.name} manages {resource} ({tool.sign}), so this change causes drift: hsmctl help terraform"
 
 
-def reconciliation(tool: ManagingTool) -> str:
+def reconciliation_advice(tool: ManagingTool) -> str:
     """Return advice on how to tell the tool of a changed setting or a deletion."""
     if program := _PROGRAMS.get(tool.name):
         return f"the next apply can undo it; make the same change in the configuration, then check: {program} plan"

@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 from datetime import datetime
 
 from hsmctl.base.errors import Denied, HsmctlError, TimedOut
-from hsmctl.base.text_format import counted
+from hsmctl.base.text_format import pluralize
 from hsmctl.cluster.rules.audit_log import AuditEntry
 
 
@@ -34,7 +34,7 @@ class HsmLog:
     error: HsmctlError | None = None
     """What ended the reading early; `entries` are then the newest."""
 
-    def left_out_of(self, opcodes: Iterable[str]) -> dict[str, datetime]:
+    def left_out_opcodes(self, opcodes: Iterable[str]) -> dict[str, datetime]:
         """Return those of the opcodes that were left out, each with the time before which that applies.
 
         Filters match substrings, so leaving out CN_GENERATE_KEY also leaves out CN_GENERATE_KEY_PAIR.
@@ -45,7 +45,7 @@ class HsmLog:
     def format_doubt(self) -> str:
         """A description of the events or fields that could not be parsed; empty if there are none."""
         if self.unreadable:
-            return f"{counted(self.unreadable, 'log event')} could not be parsed"
+            return f"{pluralize(self.unreadable, 'log event')} could not be parsed"
         for entry in self.entries:
             if entry.lacks:
                 return f"entries of {entry.opcode} have no {entry.lacks[0]} in a known field"
@@ -68,7 +68,7 @@ class HsmLog:
         return bool(self.entries) and self.entries[-1].at >= moment
 
 
-def shortcoming(logs: Collection[HsmLog], login_after: datetime | None) -> str:
+def why_logs_are_incomplete(logs: Collection[HsmLog], login_after: datetime | None) -> str:
     """Say why the logs may lack a recent entry, to follow "the audit logs"; empty if they have everything.
 
     `login_after` is a time after which a user is known to have logged in, which every HSM logs.

@@ -18,15 +18,15 @@ from datetime import timedelta
 from hsmctl.aws.cluster import Cluster, ClusterState, Hsm, HsmState, check_may_create_hsm
 from hsmctl.base.command import Command
 from hsmctl.base.errors import Conflict, Partial
-from hsmctl.base.text_format import counted
+from hsmctl.base.text_format import pluralize
 from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.operation import OperationFailed, StepResults
 from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step
 from hsmctl.cluster.rules.actions import ClusterAction
-from hsmctl.cluster.rules.cluster_steps import DESCRIBES
+from hsmctl.cluster.rules.cluster_steps import DESCRIBE_PERMISSIONS
 from hsmctl.cluster.rules.safety_checks import existing_hsms
 
-USUAL_HSM = timedelta(minutes=6)
+USUAL_CREATION_TIME = timedelta(minutes=6)
 """CreateHsm to ACTIVE took about 313 s on a small hsm2m cluster (a third party's measurement)."""
 
 _SIZE = "size"
@@ -90,7 +90,7 @@ def hsm_deletions(steps: Iterable[Step]) -> list[HsmDeletion]:
     return [HsmDeletion.of(step.inputs) for step in deleting if "hsm" in step.inputs]
 
 
-def deletions_from(step: Step, plan: Plan) -> list[HsmDeletion]:
+def remaining_deletions(step: Step, plan: Plan) -> list[HsmDeletion]:
     """Return the deletion of this step and those of later steps; empty for another kind of step."""
     if step.action != ClusterAction.DELETE_HSM:
         return []
@@ -98,7 +98,7 @@ def deletions_from(step: Step, plan: Plan) -> list[HsmDeletion]:
     return deletions[deletions.index(HsmDeletion.of(step.inputs)) :]
 
 
-def ending_with(steps: Sequence[Step], size: FinalSize) -> tuple[Step, ...]:
+def with_final_size(steps: Sequence[Step], size: FinalSize) -> tuple[Step, ...]:
     """Return the steps with the expected cluster size added to the last one that waits for an HSM."""
     changed_steps = list(steps)
     for index, step in reversed(list(enumerate(steps))):
@@ -121,9 +121,9 @@ def unexpected_size(step: Step, cluster: Cluster) -> StepResults:
     if degraded_ids := degraded_hsms(cluster):
         results[_DEGRADED] = " ".join(degraded_ids)
     if len(hsms) != wanted.total:
-        results[_SIZE] = f"{counted(len(hsms), 'HSM')}, not {wanted.total}"
+        results[_SIZE] = f"{pluralize(len(hsms), 'HSM')}, not {wanted.total}"
     elif degraded_ids and not wanted.allow_degraded:
-        results[_SIZE] = f"{counted(len(hsms) - len(degraded_ids), 'working HSM')}, not {wanted.total}"
+        results[_SIZE] = f"{pluralize(len(hsms) - len(degraded_ids), 'working HSM')}, not {wanted.total}"
     return results
 
 
@@ -197,12 +197,12 @@ def wait_step(zone: str, wanted: int, name: str) -> Step:
         says="wait until the HSM is ACTIVE",
         effect=Effect.WAIT,
         inputs=HsmCreation(zone=zone, wanted=wanted, name=name).stored(),
-        permissions=DESCRIBES,
-        usual=USUAL_HSM,
+        permissions=DESCRIBE_PERMISSIONS,
+        usual=USUAL_CREATION_TIME,
     )
 
 
-def asking_for(steps: Sequence[Step], old_addresses: Mapping[str, Sequence[str]]) -> tuple[Step, ...]:
+def with_old_addresses(steps: Sequence[Step], old_addresses: Mapping[str, Sequence[str]]) -> tuple[Step, ...]:
     """Return the steps with each CreateHsm asking for an old address of its zone, while any are left."""
     unused_addresses = {zone: list(addresses) for zone, addresses in old_addresses.items()}
 
@@ -222,7 +222,7 @@ def asking_for(steps: Sequence[Step], old_addresses: Mapping[str, Sequence[str]]
 def check_clients_step() -> Step:
     """Return the step that compares the addresses on the client hosts with those of the HSMs."""
     says = "check which clients need new addresses"
-    return Step(action=ClusterAction.CHECK_ADDRESSES, says=says, effect=Effect.WAIT, permissions=DESCRIBES)
+    return Step(action=ClusterAction.CHECK_ADDRESSES, says=says, effect=Effect.WAIT, permissions=DESCRIBE_PERMISSIONS)
 
 
 def compare_counts_step(cluster: Cluster) -> Step:
@@ -232,7 +232,7 @@ def compare_counts_step(cluster: Cluster) -> Step:
         says="wait until all HSMs hold the same number of token keys",
         effect=Effect.WAIT,
         inputs={"cluster": cluster.cluster_id},
-        permissions=("cloudwatch:GetMetricData", *DESCRIBES),
+        permissions=("cloudwatch:GetMetricData", *DESCRIBE_PERMISSIONS),
         usual=timedelta(minutes=20),
     )
 
@@ -365,6 +365,6 @@ def _wait_gone_step(deletion: HsmDeletion) -> Step:
         says=f"wait until {deletion.hsm} is deleted",
         effect=Effect.WAIT,
         inputs=deletion.stored(),
-        permissions=DESCRIBES,
+        permissions=DESCRIBE_PERMISSIONS,
         usual=timedelta(minutes=5),
     )

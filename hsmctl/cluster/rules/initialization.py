@@ -19,13 +19,13 @@ from enum import StrEnum
 from hsmctl.aws.cluster import Cluster, ClusterState
 from hsmctl.base.command import Command
 from hsmctl.base.errors import Conflict
-from hsmctl.base.text_format import counted
+from hsmctl.base.text_format import pluralize
 from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.operation import OperationFailed
 from hsmctl.change.rules.plan import Effect, Step
 from hsmctl.change.rules.uses import Uses
 from hsmctl.cluster.rules.actions import ClusterAction
-from hsmctl.cluster.rules.cluster_steps import DESCRIBES
+from hsmctl.cluster.rules.cluster_steps import DESCRIBE_PERMISSIONS
 from hsmctl.state.rules.initialization import Initialization
 
 SHORT_ANCHOR = timedelta(days=5 * 365)
@@ -190,7 +190,7 @@ def expiry_warnings(end: datetime, now: datetime) -> tuple[str, ...]:
     """Warn of a trust anchor that ends within years: it stays with the cluster for its whole life."""
     if end - now > SHORT_ANCHOR:
         return ()
-    days = counted((end - now).days, "day")
+    days = pluralize((end - now).days, "day")
     return (f"the trust anchor expires on {end:%Y-%m-%d}, in {days}, and can never be replaced",)
 
 
@@ -198,7 +198,7 @@ def certificate_warnings(end: datetime, anchor_end: datetime, now: datetime) -> 
     """Warn of a cluster certificate that expires within years, and before its trust anchor."""
     if end - now > SHORT_ANCHOR or end >= anchor_end:
         return ()
-    days = counted((end - now).days, "day")
+    days = pluralize((end - now).days, "day")
     warning = f"the cluster's certificate expires on {end:%Y-%m-%d}, in {days}, and can never be replaced"
     return (f"{warning}; AWS's guide signs it for 3652 days",)
 
@@ -220,7 +220,7 @@ def fetch_step() -> Step:
         action=ClusterAction.WAIT_CSR,
         says="fetch the CSR and the certificates",
         effect=Effect.WAIT,
-        permissions=DESCRIBES,
+        permissions=DESCRIBE_PERMISSIONS,
     )
 
 

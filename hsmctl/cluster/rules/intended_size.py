@@ -11,7 +11,7 @@ from dataclasses import dataclass, replace
 
 from hsmctl.aws.cluster import Cluster
 
-REDUNDANT = 2
+REDUNDANT_MINIMUM = 2
 """The fewest HSMs, and AZs, with which a cluster survives one failure."""
 
 
@@ -26,14 +26,14 @@ class IntendedSize:
     def hsms(self) -> int:
         """Return the fewest ACTIVE HSMs that raise no alarm."""
         if self.min_hsms is None:
-            return REDUNDANT
+            return REDUNDANT_MINIMUM
         return self.min_hsms
 
     @property
     def zones(self) -> int:
         """Return the fewest AZs with an ACTIVE HSM that raise no alarm, unless the cluster is parked."""
         if self.min_azs is None:
-            return min(self.hsms, REDUNDANT)
+            return min(self.hsms, REDUNDANT_MINIMUM)
         return self.min_azs
 
     def is_met_by(self, cluster: Cluster) -> bool:

@@ -115,10 +115,10 @@ def gap_trend(counts: Mapping[str, CountsByMinute], now: datetime | None) -> Gap
     return GapTrend(lasting=lasting, smallest=max(comparison.smallest_loss for comparison in comparisons.values()))
 
 
-def _compare(fullest: CountsByMinute, counts: CountsByMinute, growth: _Growth) -> _Comparison | _NeighborComparison:
+def _compare(fullest: CountsByMinute, counts: CountsByMinute, growth: _Growth) -> _GapSeries | _NeighborComparison:
     """Compare two HSMs minute by minute if they report in the same minutes, else by adjacent values."""
     if _share_minutes(fullest, counts):
-        return _Comparison(fullest, counts, growth)
+        return _GapSeries(fullest, counts, growth)
     return _NeighborComparison(fullest, counts)
 
 
@@ -178,7 +178,7 @@ class _Growth:
         self._recent_rate = abs(_mean(recent_changes))
         self._is_regular = _variance(recent_changes) < self._recent_rate / 6
 
-    def explains(self, gap_variance: float) -> float:
+    def explained_gap(self, gap_variance: float) -> float:
         """Return the gap that a healthy HSM has if it is counted, or gets new keys, a little later.
 
         If keys change at random moments, such a delay also makes the gap vary. The ratio of the gap's variance to that
@@ -193,7 +193,7 @@ class _Growth:
         return delay * self._rate
 
 
-class _Comparison:
+class _GapSeries:
     """The gap of one HSM in each minute for which it and the fullest HSM have a value."""
 
     def __init__(self, fullest: CountsByMinute, counts: CountsByMinute, growth: _Growth) -> None:
@@ -207,7 +207,7 @@ class _Comparison:
             _gap_variance(self._gaps, ignored_changes=2),
             _gap_variance(self._gaps[-_VALUES_PER_PERIOD:], ignored_changes=1),
         )
-        by_growth = growth.explains(variance)
+        by_growth = growth.explained_gap(variance)
         margin = _ALARM_DEVIATIONS * sqrt(variance)
         # Where keys are always being copied, one HSM may be the last to get each, and never catch up.
         by_copies = margin if margin >= 1 else 0.0

@@ -43,7 +43,7 @@ FAILURES = LogSearch(none_of=(_SUCCESS,))
 FAILED_LOGINS = LogSearch(all_of=(LOGIN,), none_of=(_SUCCESS,))
 
 
-def searches_for(handles: Iterable[int] = (), users: Iterable[str] = ()) -> tuple[LogSearch, ...]:
+def key_and_user_searches(handles: Iterable[int] = (), users: Iterable[str] = ()) -> tuple[LogSearch, ...]:
     """Return the searches for the entries about these key handles and user names.
 
     Keys and users get separate searches, so that a busy user's logins cannot crowd out a key's entries.

@@ -34,7 +34,7 @@ class LaterOptions(Inputs):
     second_admin: str | None = None
 
 
-def continuation(cluster: Cluster, operations: Iterable[Operation]) -> Command | None:
+def continuation_command(cluster: Cluster, operations: Iterable[Operation]) -> Command | None:
     """Return the command that continues after the cluster's last pause; None if it never paused.
 
     While the cluster is uninitialized, the command has a placeholder for the signed certificate.

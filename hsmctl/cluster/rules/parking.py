@@ -140,7 +140,7 @@ def address_advice(cluster: Cluster, client: ClientState) -> str:
     hsm_addresses = {address for hsm in cluster.active_hsms for address in (hsm.address, hsm.address6) if address}
     host = client.host
     configurations = [component.configuration for component in client.components]
-    entries = [configuration.of(cluster.cluster_id) for configuration in configurations if configuration]
+    entries = [configuration.entry_for(cluster.cluster_id) for configuration in configurations if configuration]
     address_sets = [set(entry.addresses) for entry in entries if entry]
     configure = Command("client configure", host, cluster=cluster.cluster_id)
     if any(addresses.isdisjoint(hsm_addresses) for addresses in address_sets):

@@ -16,7 +16,7 @@ from typing import Any
 from hsmctl.aws.cluster import Backup
 from hsmctl.base.command import Command
 
-RECORD = "backup-drill"
+DRILL_RECORD_KIND = "backup-drill"
 """The kind of a drill's record in the journal."""
 
 
@@ -40,7 +40,7 @@ def past_drills(records: Iterable[Mapping[str, Any]]) -> tuple[PastDrill, ...]:
     """Return the drills that passed or failed, newest first; malformed records are left out."""
     drills = []
     for record in records:
-        if record.get("kind") != RECORD:
+        if record.get("kind") != DRILL_RECORD_KIND:
             continue
         with suppress(KeyError, TypeError, ValueError):
             result = record["result"]
@@ -57,7 +57,7 @@ def past_drills(records: Iterable[Mapping[str, Any]]) -> tuple[PastDrill, ...]:
     return tuple(reversed(drills))  # of two at the same time, the later record is first
 
 
-def failure_of(backup: Backup, drills: Sequence[PastDrill]) -> PastDrill | None:
+def last_drill_if_failed(backup: Backup, drills: Sequence[PastDrill]) -> PastDrill | None:
     """Return the last drill of a backup, or of the one that it is a copy of, if that drill failed."""
     last = next((drill for drill in drills if drill.backup_id in (backup.backup_id, backup.source_backup)), None)
     if last is None or last.passed:
@@ -65,9 +65,9 @@ def failure_of(backup: Backup, drills: Sequence[PastDrill]) -> PastDrill | None:
     return last
 
 
-def without_failed(backups: Iterable[Backup], drills: Sequence[PastDrill]) -> tuple[Backup, ...]:
+def without_failed_backups(backups: Iterable[Backup], drills: Sequence[PastDrill]) -> tuple[Backup, ...]:
     """Return the backups whose last drill did not fail, including those that were never tested."""
-    return tuple(backup for backup in backups if failure_of(backup, drills) is None)
+    return tuple(backup for backup in backups if last_drill_if_failed(backup, drills) is None)
 
 
 def unresolved_failure(cluster_id: str, drills: Sequence[PastDrill]) -> PastDrill | None:

@@ -22,13 +22,19 @@ from hsmctl.base.command import SAME_CLUSTER, Blank, Command, waive
 from hsmctl.base.evidence import Failed, Grade, Outcome
 from hsmctl.base.findings import FindingLevel
 from hsmctl.base.settings.repairs import customer_ca_hint
-from hsmctl.base.text_format import counted
+from hsmctl.base.text_format import pluralize
 from hsmctl.change.rules.client_options import ALLOW_STALE
 from hsmctl.change.rules.interlock import AWAITS_COUNTS, LAST_COPY_WAIVER, SafetyCheck
 from hsmctl.change.rules.plan import Precondition
 from hsmctl.change.rules.precondition import WAITS_FOR
 from hsmctl.change.storage import Hold, HoldsUnread
-from hsmctl.cluster.rules.count_gaps import CountsByMinute, by_minute, latest, latest_together, recent
+from hsmctl.cluster.rules.count_gaps import (
+    CountsByMinute,
+    counts_by_minute,
+    latest_common_counts,
+    latest_hsm_counts,
+    select_recent,
+)
 from hsmctl.cluster.rules.lasting_gaps import present_gap, present_gaps
 from hsmctl.host.rules.client_check import ClientState, judge_release
 
@@ -143,7 +149,7 @@ def enough_left(cluster: Cluster, leaving: Removal) -> Precondition:
     """Check that two ACTIVE HSMs remain."""
     count = sum(leaving.left(cluster).values())
     takes_active = leaving.takes_active(cluster)
-    remaining = counted(count, "ACTIVE HSM")
+    remaining = pluralize(count, "ACTIVE HSM")
     what = "no ACTIVE HSM is removed"
     if takes_active:
         what = f"{remaining} will remain (minimum 2)"
@@ -163,7 +169,7 @@ def zones_left(cluster: Cluster, leaving: Removal) -> Precondition:
     """Check that the remaining HSMs are in two zones, unless the cluster was already in one zone only."""
     zones_before = len(cluster.active_zones)
     zones_after = sum(1 for count in leaving.left(cluster).values() if count)
-    what = f"the cluster will span {counted(zones_after, 'AZ')}"
+    what = f"the cluster will span {pluralize(zones_after, 'AZ')}"
     if zones_after and zones_before > 1:
         what += " (minimum 2)"
     return Precondition(
@@ -362,11 +368,11 @@ def equal_counts(
     if uncounted_ids := {*active_ids} - counts.keys():
         return _unknown_without_count(base, uncounted_ids)
     gaps = present_gaps(counts, now)
-    recent_samples = recent({hsm_id: samples.value[hsm_id] for hsm_id in active_ids}, now)
-    last_counts = latest_together(recent_samples)
+    recent_samples = select_recent({hsm_id: samples.value[hsm_id] for hsm_id in active_ids}, now)
+    last_counts = latest_common_counts(recent_samples)
     if any(gap.size for _, gap in gaps):
         if len({*last_counts.values()}) == 1:  # the gap opened after the last minute that all HSMs share
-            last_counts = latest(recent_samples)
+            last_counts = latest_hsm_counts(recent_samples)
         return replace(base, why=_counts_text(last_counts))
     if any(gap.is_doubtful and (can_wait or gap.smallest == 1) for _, gap in gaps):
         return replace(base, unknown=True, why=f"CloudWatch has too few counts to compare: {_counts_text(last_counts)}")
@@ -394,7 +400,7 @@ def caught_up(new_ids: Sequence[str], old_ids: Sequence[str], samples: Outcome[S
     counts = _current_counts(samples.value, (*new_ids, *old_ids), now)
     if not new_ids or counts.keys() != {*new_ids, *old_ids}:
         return replace(base, unknown=True, why="CloudWatch has no key counts of the new HSM and the others yet")
-    last_counts = latest(samples.value)
+    last_counts = latest_hsm_counts(samples.value)
     for new_id, old_id in product(new_ids, old_ids):
         gap = present_gap(counts[old_id], counts[new_id], now)
         if gap.size or gap.is_doubtful:
@@ -438,11 +444,13 @@ def most_keys_remain(cluster: Cluster, leaving: Removal, samples: Outcome[Sample
     fuller_hsms = []
     smallest_visible_gap = 1
     # An HSM that has stopped reporting is judged by its last counts.
-    for hsm_id, own_counts in by_minute(samples.value, sorted(removed & latest(samples.value).keys())).items():
+    for hsm_id, own_counts in counts_by_minute(
+        samples.value, sorted(removed & latest_hsm_counts(samples.value).keys())
+    ).items():
         gaps = [present_gap(own_counts, counts[other_id], now) for other_id in remaining & counts.keys()]
         smallest_visible_gap = max([smallest_visible_gap, *(gap.smallest for gap in gaps)])
         if lead := min((gap.size for gap in gaps), default=0):
-            count = latest(samples.value)[hsm_id]
+            count = latest_hsm_counts(samples.value)[hsm_id]
             fuller_hsms.append(f"{hsm_id} holds {count}, the others {count - lead}")
         elif gaps and all(gap.size or gap.is_doubtful for gap in gaps):
             uncounted_ids.add(hsm_id)
@@ -499,8 +507,8 @@ def with_old_counts(check: Precondition, hsm_ids: Sequence[str]) -> Precondition
 
 def _current_counts(samples: Samples, hsm_ids: Collection[str], now: datetime) -> Mapping[str, CountsByMinute]:
     """Return the counts of these HSMs by minute. An HSM without a count in the last 15 minutes is left out."""
-    reporting = latest(recent(samples, now))
-    return by_minute(samples, sorted(hsm_id for hsm_id in hsm_ids if hsm_id in reporting))
+    reporting = latest_hsm_counts(select_recent(samples, now))
+    return counts_by_minute(samples, sorted(hsm_id for hsm_id in hsm_ids if hsm_id in reporting))
 
 
 def _counts_text(counts: Mapping[str, int]) -> str:

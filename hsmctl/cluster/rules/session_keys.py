@@ -13,7 +13,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterable
 
-from hsmctl.cluster.rules.audit_actors import application_of
+from hsmctl.cluster.rules.audit_actors import application_id
 from hsmctl.cluster.rules.audit_log import COPIES, CREATES, DESTROY_SESSION_KEY, SUCCESS, TOMBSTONE, AuditEntry
 
 _ENDS_SESSION = frozenset({"CN_CLOSE_SESSION", "CN_SESSION_CLOSE", "CN_APP_FINALIZE"})
@@ -62,9 +62,9 @@ def session_key_entries(entries: Iterable[AuditEntry], *, has_other_hsms: bool) 
         elif entry.handles and entry.handles[0] in uncopied:
             uncopied[entry.handles[0]].append(entry)
     if has_other_hsms:  # keys whose sessions are still open
-        session_key_creators = {(application_of(entry), entry.opcode) for entry in about_session_keys if entry.session}
+        session_key_creators = {(application_id(entry), entry.opcode) for entry in about_session_keys if entry.session}
         for handle, (creation, *uses) in uncopied.items():
-            if handle in session_key_handles or (application_of(creation), creation.opcode) in session_key_creators:
+            if handle in session_key_handles or (application_id(creation), creation.opcode) in session_key_creators:
                 about_session_keys.update((creation, *uses))
     return about_session_keys
 

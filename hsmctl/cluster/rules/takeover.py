@@ -15,14 +15,14 @@ _OPEN_STATES = (ClusterState.INITIALIZE_IN_PROGRESS, ClusterState.INITIALIZED)
 _DANGER = "open to takeover: until it is activated, anyone who reaches its HSM can set the admin's password"
 
 
-def risk_of(cluster: Cluster) -> str:
+def takeover_warning(cluster: Cluster) -> str:
     """Return the warning for a cluster that is open to takeover; empty for any other cluster."""
     if cluster.state in _OPEN_STATES and not cluster.source_backup_id:
         return f"{cluster.cluster_id} is {_DANGER}"
     return ""
 
 
-def leaves_open(operation: Operation) -> bool:
+def leaves_open_to_takeover(operation: Operation) -> bool:
     """Return whether the operation's cluster is, or may be, initialized and not activated."""
     records = {record.step.action: record for record in operation.steps}
     submission = records.get(ClusterAction.INITIALIZE)
@@ -34,12 +34,12 @@ def leaves_open(operation: Operation) -> bool:
     return activation is not None
 
 
-def risk_after(operation: Operation) -> str:
+def takeover_warning_after(operation: Operation) -> str:
     """Return the takeover warning for an operation's cluster; empty if there is no risk.
 
     Only the journal is used, because the operation may have stopped when AWS did not answer.
     """
-    if not leaves_open(operation):
+    if not leaves_open_to_takeover(operation):
         return ""
     deciding_actions = (ClusterAction.INITIALIZE, ClusterAction.ACTIVATE)
     records = (record for record in operation.steps if record.step.action in deciding_actions)

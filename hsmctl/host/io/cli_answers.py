@@ -126,7 +126,7 @@ def answer(what: str, stdout: str, stderr: str = "") -> CliAnswer:
 
 def find_envelope(text: str) -> dict[str, Any] | None:
     """Return the first JSON object with an error_code, even if a log line was printed into the middle of it."""
-    return next(envelopes(text), None) or next(envelopes(re.sub(_MESSAGE, "", cleaned(text))), None)
+    return next(envelopes(text), None) or next(envelopes(re.sub(_MESSAGE, "", strip_terminal_codes(text))), None)
 
 
 def control_sequences(text: str) -> list[str]:
@@ -136,7 +136,7 @@ def control_sequences(text: str) -> list[str]:
 
 def envelopes(text: str) -> Iterator[dict[str, Any]]:
     """Every JSON object with an error_code in a text, in order."""
-    plain = cleaned(text)
+    plain = strip_terminal_codes(text)
     end = 0
     broken = 0
     while broken < _MAX_BROKEN_OBJECTS:
@@ -150,7 +150,7 @@ def envelopes(text: str) -> Iterator[dict[str, Any]]:
             yield document
 
 
-def cleaned(text: str) -> str:
+def strip_terminal_codes(text: str) -> str:
     """Remove terminal control sequences, normalize line ends, and join lines that end with a backslash."""
     return _ESCAPE.sub("", text).replace("\r\n", "\n").replace("\r", "\n").replace("\\\n", "")
 
@@ -181,7 +181,7 @@ def _failure_message(data: object) -> str:
 
 def _error_without_envelope(what: str, stdout: str, stderr: str) -> HsmctlError:
     """The error of a command that printed no JSON. The cause is its configuration, connection or arguments."""
-    text = cleaned(f"{stderr}\n{stdout}")
+    text = strip_terminal_codes(f"{stderr}\n{stdout}")
     lines = [line.strip() for line in (without_log(text).strip() or text).splitlines() if line.strip()]
     early_error = _STARTUP_ERROR.search("\n".join(lines))
     if early_error:

@@ -14,9 +14,9 @@ from typing import Protocol
 
 from hsmctl.base.clock import Clock
 from hsmctl.base.errors import Conflict, Denied, HsmctlError, Unreachable
-from hsmctl.base.progress import awaited
+from hsmctl.base.progress import waiting_on
 from hsmctl.base.settings.entries import CliMode
-from hsmctl.base.time_limit import LONG_SILENCE_SECONDS, patience
+from hsmctl.base.time_limit import LONG_SILENCE_SECONDS, answer_timeout
 from hsmctl.host.client_host import CommandResult
 from hsmctl.host.io import cli_answers as read
 from hsmctl.host.io.cli_answers import CliAnswer, CliListener
@@ -24,7 +24,7 @@ from hsmctl.host.io.cli_modes import ModeChoice
 from hsmctl.host.io.cli_prompt import PASSWORD, CliDialog, Reply, check_line
 from hsmctl.host.io.cli_single import SingleCommands
 from hsmctl.host.io.terminal import Terminal
-from hsmctl.host.rules.cli_messages import known
+from hsmctl.host.rules.cli_messages import find_known_messages
 from hsmctl.host.rules.cli_session_commands import login_line, needs_session, no_session
 from hsmctl.host.rules.user import HsmInfo, Role
 from hsmctl.token.login import Login
@@ -112,7 +112,7 @@ class CliChannel:
         check_line(line)
         if needs_session(line):
             self.require_session([line])
-        with awaited(f"cloudhsm-cli on {self._program.client} ({read.command_name(line)})"):
+        with waiting_on(f"cloudhsm-cli on {self._program.client} ({read.command_name(line)})"):
             self.start()
             if self._dialog:
                 return self._dialog.ask(line, replies)
@@ -131,7 +131,7 @@ class CliChannel:
 
     def log_in(self, login: Login, role: Role, cluster_id: str = "") -> None:
         """Log in with a password; `cluster_id` names a second cluster. A command without a login must come first."""
-        with awaited(f"cloudhsm-cli on {self._program.client} (login)"):
+        with waiting_on(f"cloudhsm-cli on {self._program.client} (login)"):
             self.start()
             if self._dialog:
                 self._dialog.ask(login_line(login.user, role, cluster_id), {PASSWORD: login.password})
@@ -176,13 +176,13 @@ class CliChannel:
     def _try_both_modes(self, line: str) -> CliAnswer:
         """Run a command without login interactively, or else as a single command, and record which worked."""
         deadline = self._deadline()
-        comparison = _Comparison(lambda: self._single.ask_without_login(line, deadline))
+        comparison = _SingleRun(lambda: self._single.ask_without_login(line, deadline))
         try:
             answer = self._ask_new_dialog(line, comparison)
         except (Conflict, Denied):
             raise
         except HsmctlError as error:
-            if known(str(error)) or self._clock.monotonic() >= deadline:  # the mode is not the cause
+            if find_known_messages(str(error)) or self._clock.monotonic() >= deadline:  # the mode is not the cause
                 raise
             answer = comparison.answer()
             _logger.info("using single commands of cloudhsm-cli on %s, after: %s", self._program.client, error)
@@ -191,7 +191,7 @@ class CliChannel:
         self._choice.learn(CliMode.INTERACTIVE)
         return answer
 
-    def _ask_new_dialog(self, line: str, comparison: _Comparison) -> CliAnswer:
+    def _ask_new_dialog(self, line: str, comparison: _SingleRun) -> CliAnswer:
         """Start the interactive mode, and keep it if it answers about as fast as a single command."""
         terminal = _ComparedTerminal(self._program.start_interactive(), comparison, self._clock)
         dialog = self._open_dialog(terminal)
@@ -206,17 +206,17 @@ class CliChannel:
 
     def _open_dialog(self, terminal: Terminal) -> CliDialog:
         try:
-            seconds = patience(LONG_SILENCE_SECONDS)
+            seconds = answer_timeout(LONG_SILENCE_SECONDS)
             return CliDialog(terminal, self._clock, seconds, self._program.client, self._listener)
         except BaseException:
             terminal.close()
             raise
 
     def _deadline(self) -> float:
-        return self._clock.monotonic() + patience(LONG_SILENCE_SECONDS)
+        return self._clock.monotonic() + answer_timeout(LONG_SILENCE_SECONDS)
 
 
-class _Comparison:
+class _SingleRun:
     """A single command that runs at most once: to time the host, and as the fallback answer."""
 
     def __init__(self, ask: Callable[[], CliAnswer]) -> None:
@@ -248,7 +248,7 @@ class _ComparedTerminal:
     time once more.
     """
 
-    def __init__(self, terminal: Terminal, comparison: _Comparison, clock: Clock) -> None:
+    def __init__(self, terminal: Terminal, comparison: _SingleRun, clock: Clock) -> None:
         self.send = terminal.send
         self.close = terminal.close
         self.has_answered = False

@@ -36,7 +36,7 @@ from hsmctl.base.errors import (
 )
 from hsmctl.base.secret import Secret
 from hsmctl.base.settings.entries import ClientEntry, CliMode
-from hsmctl.base.time_limit import LONG_SILENCE_SECONDS, patience
+from hsmctl.base.time_limit import LONG_SILENCE_SECONDS, answer_timeout
 from hsmctl.host.approval import LoginGate, SigningKey
 from hsmctl.host.io import cli_answers as read
 from hsmctl.host.io.cli_answers import CliAnswer, CliListener
@@ -86,7 +86,7 @@ class CliConsoles:
         state_folder: Path | None = None,
     ) -> None:
         """`state_folder` is where the hosts without an interactive mode are remembered."""
-        self._choices = {entry.name: ModeChoice.of_client(entry, clock, state_folder) for entry in entries}
+        self._choices = {entry.name: ModeChoice.for_client(entry, clock, state_folder) for entry in entries}
         self._clients = ContextClients(hosts, entries, clock)
         self._gate = gate
         self._clock = clock
@@ -106,7 +106,7 @@ class CliConsoles:
             Denied: its host key is unknown, changed or revoked, or it refused the login.
             Unreachable: it did not answer.
         """
-        with self._clients.connected(host) as client, ExitStack() as stack:
+        with self._clients.connect(host) as client, ExitStack() as stack:
             trial = current_trial()
             choice = self._choices[host] if trial.mode is None else ModeChoice(trial.mode, self._clock)
             yield CliConsole(
@@ -140,7 +140,7 @@ class _HostProgram:
 
     def start(self, *arguments: str) -> Terminal:
         """Start the program in a terminal."""
-        return self.host.open_terminal((*self._env, self.cli, *arguments), time.monotonic() + patience())
+        return self.host.open_terminal((*self._env, self.cli, *arguments), time.monotonic() + answer_timeout())
 
     def run_single(self, stdin: bytes, deadline: float) -> CommandResult:
         """Run one command through the shell script `LAUNCHER`, which reads it from `stdin`."""
@@ -169,7 +169,7 @@ class CliConsole:
         """Prepare the console without starting anything. Sessions are closed with `stack`."""
         self._client = client
         self._client_host, self._files, entry = client
-        self._has_own_file = bool(config)
+        self._has_custom_config = bool(config)
         self._config = config or f"{entry.config_folder or CLI_FOLDER}/cloudhsm-cli.cfg"
         self._program = _HostProgram(self._client_host, entry.name, entry.cli or CLI, self._config)
         self._default_ca_path = f"{entry.config_folder or CLI_FOLDER}/customerCA.crt"
@@ -199,7 +199,7 @@ class CliConsole:
             Unreachable: the host gives no terminal.
         """
         # A host that is configured for another cluster keeps its first entry when it is switched to this one.
-        entry = self._configuration.of(self._cluster_id) or next(
+        entry = self._configuration.entry_for(self._cluster_id) or next(
             iter(self._configuration.clusters), ConfiguredCluster()
         )
         for path in filter(None, (entry.client_certificate, entry.client_key)):
@@ -209,10 +209,10 @@ class CliConsole:
                     f"{self.host}: {path}", why, "let the login read it, or remove it from the configuration"
                 )
         if not in_terminal:
-            result = self._program.run_single(b"\n--version\n", time.monotonic() + patience())
+            result = self._program.run_single(b"\n--version\n", time.monotonic() + answer_timeout())
             return parse_version(result.stdout + result.stderr, self.host)
         with closing(self._program.start("--version")) as terminal:
-            return read_version(terminal, time.monotonic() + patience(), self.host)
+            return read_version(terminal, time.monotonic() + answer_timeout(), self.host)
 
     def ask(self, line: str) -> CliAnswer:
         """Run a command without a login, as it would be typed. Threads that log in at the same time share a session."""
@@ -256,7 +256,7 @@ class CliConsole:
 
     def trusted_ca(self) -> str:
         """Return the text of the CA file that is configured for the cluster; empty if it cannot be read."""
-        entry = self._configuration.of(self._cluster_id)
+        entry = self._configuration.entry_for(self._cluster_id)
         if entry and entry.ca_file == self._default_ca_path:
             return self._default_ca
         return read_trusted_ca(self._files, self._configuration, self._cluster_id)
@@ -292,7 +292,7 @@ class CliConsole:
         """
         if checks_user:
             self._check_user(login, role, factor)
-        entry = self._configuration.of(self._cluster_id)
+        entry = self._configuration.entry_for(self._cluster_id)
         checks_availability = role is Role.CRYPTO_USER and entry is not None and entry.availability_check
         with closing(self._take_reader()) as channel:
             session = CliSession(channel, self._files, login.user, checks_availability=checks_availability)
@@ -348,7 +348,7 @@ class CliConsole:
         with closing(HostFiles(self._client_host, self._clock)) as files, ExitStack() as stack:
             text = change(self._config, files.read(self._config))
             console = CliConsole(self._client, self._cluster_id, self._dependencies, stack, files.put(text))
-            console._has_own_file = self._has_own_file  # the copy selects its cluster as the original does
+            console._has_custom_config = self._has_custom_config  # the copy selects its cluster as the original does
             yield console
 
     def isolated(self, logins: Sequence[Login]) -> IsolatedCli:
@@ -423,7 +423,7 @@ class CliConsole:
             raise PinRefused(f"user {login.user}", why, fix)
 
     def _login_deadline(self) -> float:
-        return self._clock.monotonic() + patience(LONG_SILENCE_SECONDS)
+        return self._clock.monotonic() + answer_timeout(LONG_SILENCE_SECONDS)
 
     def _take_reader(self) -> CliChannel:
         """Hand over the channel without a login; the next command without a login opens a new one."""
@@ -451,7 +451,7 @@ class CliConsole:
         try:
             text, self._default_ca = self._files.read_with_optional(self._config, self._default_ca_path)
         except Conflict:
-            if not self._has_own_file:
+            if not self._has_custom_config:
                 check_no_sdk3(self._files, self.host, self._config.rpartition("/")[0])
             raise
         return parse_configuration(f"{self.host}: {self._config}", text)
@@ -459,7 +459,7 @@ class CliConsole:
     @property
     def _cluster_option(self) -> tuple[str, ...]:
         """Return the option that selects the cluster, if the host has configurations for several."""
-        needs_cluster_id = len(self._configuration.clusters) > 1 or self._has_own_file
+        needs_cluster_id = len(self._configuration.clusters) > 1 or self._has_custom_config
         if needs_cluster_id:
             return ("--cluster-id", self._cluster_id)
         return ()

@@ -40,7 +40,7 @@ class ModeChoice:
             self.mode = CliMode.SINGLE
 
     @classmethod
-    def of_client(cls, entry: ClientEntry, clock: Clock, state_folder: Path | None) -> ModeChoice:
+    def for_client(cls, entry: ClientEntry, clock: Clock, state_folder: Path | None) -> ModeChoice:
         """Create the choice for a configured client. Entries with the same host and program share one file."""
         if state_folder is None:
             return cls(entry.cli_mode, clock)

@@ -23,10 +23,10 @@ from hsmctl.host.io.cli_answers import (
     CliExchange,
     CliListener,
     answer,
-    cleaned,
     command_name,
     envelopes,
     ignore_exchange,
+    strip_terminal_codes,
     without_log,
     without_password,
 )
@@ -48,7 +48,7 @@ _FORBIDDEN = re.compile(r": Permission denied\s*\Z")
 _SAFE_COMMAND_LINE = re.compile(r'(?:[\w ./:=@+-]|"[^"\\\x00-\x1f\x7f-\x9f]*")+')
 _START = "cloudhsm-cli interactive"
 _MAX_QUESTIONS = 4
-_MOST_BYTES = 64 * 1024 * 1024
+_MAX_OUTPUT_BYTES = 64 * 1024 * 1024
 """The longest output of one command; 16,000 users take 4 MB."""
 _END_BYTES = 4096
 """The part at the end of the output in which a prompt or a question is searched for."""
@@ -146,15 +146,15 @@ class CliDialog:
         """
         while chunk := self._terminal.receive(deadline):
             printed += chunk
-            if len(printed) > _MOST_BYTES:
-                why = f"it printed more than {_MOST_BYTES // 1024**2} MB without a result"
+            if len(printed) > _MAX_OUTPUT_BYTES:
+                why = f"it printed more than {_MAX_OUTPUT_BYTES // 1024**2} MB without a result"
                 raise Unreachable(command, why, "run the command on that host by hand")
             tail = _last_lines(printed)
             if _ends_with_prompt(tail) or _pending_question(_last_line(tail)) or LOG_START.search(tail):
-                text = without_log(cleaned(printed.decode("utf-8", "replace")))
+                text = without_log(strip_terminal_codes(printed.decode("utf-8", "replace")))
                 if _ends_with_prompt(text) or _pending_question(text):
                     return text
-        text = cleaned(printed.decode("utf-8", "replace"))
+        text = strip_terminal_codes(printed.decode("utf-8", "replace"))
         check_program_ran(text, self._client)
         if "Error:" in without_log(text):
             answer(command, text)  # raises the error that the program printed
@@ -182,7 +182,7 @@ def check_line(line: str) -> None:
 
 def check_program_ran(printed: str, client: str) -> None:
     """Raise Conflict if the output is that of a shell which could not start cloudhsm-cli on this client host."""
-    text = without_log(cleaned(printed))
+    text = without_log(strip_terminal_codes(printed))
     if _MISSING.search(text):
         fix = "install it, or give its actual path: " + set_client(client, cli=FILE)
         raise Conflict("no cloudhsm-cli on this host", text.strip(), fix)
@@ -193,7 +193,7 @@ def check_program_ran(printed: str, client: str) -> None:
 
 def _last_lines(printed: bytearray) -> str:
     """Return the end of the output as plain text; cleaning all of it after each chunk would be quadratic."""
-    text = cleaned(printed[-_END_BYTES:].decode("utf-8", "replace"))
+    text = strip_terminal_codes(printed[-_END_BYTES:].decode("utf-8", "replace"))
     if len(printed) > _END_BYTES and "\n" not in text:  # only the end of a long line
         return ""
     return text

@@ -17,7 +17,7 @@ from typing import Any
 from hsmctl.base.clock import SystemClock
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict, Denied, DeviceError, HsmctlError, TimedOut, Unreachable, UsageError
-from hsmctl.base.progress import reported_if_slow, tallied
+from hsmctl.base.progress import report_if_slow, track_listing
 from hsmctl.base.secret import Secret
 from hsmctl.host.approval import Approval, SigningKey
 from hsmctl.host.io import cli_answers as read
@@ -25,7 +25,7 @@ from hsmctl.host.io.cli_answers import CliAnswer
 from hsmctl.host.io.cli_channel import CliChannel
 from hsmctl.host.io.cli_prompt import PASSWORD, PUBLIC_KEY, SIGNED_TOKEN, Reply
 from hsmctl.host.io.host_files import HostFiles
-from hsmctl.host.rules.cli_messages import ALREADY_IN_HSM, known
+from hsmctl.host.rules.cli_messages import ALREADY_IN_HSM, find_known_messages
 from hsmctl.host.rules.cli_session_commands import login_line, token_line
 from hsmctl.host.rules.cli_word import cli_word
 from hsmctl.host.rules.mtls import MtlsEnforcement
@@ -70,7 +70,7 @@ class CliSession:
         if factor is None:
             self._channel.log_in(login, role, cluster_id)
             return
-        token = self._files.fresh()
+        token = self._files.new_temporary_path()
         replies: dict[str, Reply] = {PASSWORD: login.password, SIGNED_TOKEN: lambda: self._sign_file(token, factor)}
         self._channel.ask(login_line(login.user, role, cluster_id, mfa_file=token), replies)
 
@@ -114,7 +114,7 @@ class CliSession:
 
         With `change_quorum` the key also replaces the one with which the user approves.
         """
-        token = self._files.fresh()
+        token = self._files.new_temporary_path()
         key = self._files.put(factor.public_key)
         words = f"user change-mfa token-sign --username {name} --role {role} --token {token}"
         if change_quorum:
@@ -204,7 +204,7 @@ class CliSession:
             verbose: If False, a key has only its reference and label.
         """
         pages = read.KeyPages()
-        with tallied("key", SystemClock()) as tally:
+        with track_listing("key", SystemClock()) as tally:
             line, answer = self._first_page(only or {}, verbose=verbose)
             while (token := pages.take(answer)) is not None:
                 new_entries = list(pages.entries.values())[len(tally.items) :]
@@ -222,7 +222,7 @@ class CliSession:
 
     def reference_pem(self, reference: str, encoding: str = "reference-pem") -> str:
         """Return the file by which OpenSSL's engine and provider find a private key; it holds no secret."""
-        path = self._files.fresh()
+        path = self._files.new_temporary_path()
         self._ask_about_keys(f"key generate-file --encoding {encoding} --path {path} {_key_option(reference)}")
         return self._files.read(path)
 
@@ -303,14 +303,14 @@ class CliSession:
         what = line.partition(" --")[0]
         self.check_two_hsms(what)
         try:
-            with reported_if_slow(waiting_for(f"cloudhsm-cli {what}")):
+            with report_if_slow(waiting_for(f"cloudhsm-cli {what}")):
                 return self._channel.ask(line)
         except TimedOut as error:
             raise with_likely_cause(error) from error
 
     def _generate_token(self, service: str, reference: str = "") -> str:
         """Create a token and return the path of its file."""
-        return read.token_path(self._channel.ask(token_line(service, self._files.fresh(), reference)))
+        return read.token_path(self._channel.ask(token_line(service, self._files.new_temporary_path(), reference)))
 
     def _approval_option(self, approval: Approval | None) -> str:
         """The option that passes an approval."""
@@ -339,7 +339,7 @@ def _may_refuse_page_size(error: HsmctlError) -> bool:
 
     The message for a page that is too large is unknown, so any message without a known cause counts.
     """
-    if known(error.why) or "logged in" in error.why:
+    if find_known_messages(error.why) or "logged in" in error.why:
         return False
     if isinstance(error, Unreachable):
         return _ABOUT_PAGES.search(error.why) is not None

@@ -11,10 +11,10 @@ from collections.abc import Collection
 from dataclasses import dataclass, field
 
 from hsmctl.base.errors import Unreachable, UsageError
-from hsmctl.host.io.cli_answers import CliExchange, cleaned, control_sequences, find_envelope, without_log
+from hsmctl.host.io.cli_answers import CliExchange, control_sequences, find_envelope, strip_terminal_codes, without_log
 from hsmctl.host.io.cli_single import REFUSED_LOGIN
 from hsmctl.host.rules.answer_shapes import Shape, differences
-from hsmctl.host.rules.cli_messages import known
+from hsmctl.host.rules.cli_messages import find_known_messages
 from hsmctl.token.rules.key_availability import KeyUnavailable
 
 START = "cloudhsm-cli interactive"
@@ -46,7 +46,7 @@ class CommandRecord:
             return False
         if REFUSED_LOGIN.search(self.other_output[-1]):  # a single command logs in by itself
             return False
-        messages = known(self.other_output[-1])
+        messages = find_known_messages(self.other_output[-1])
         return not any(issubclass(message.error, _CAUSES_ELSEWHERE) for message in messages)
 
 
@@ -70,7 +70,7 @@ class CliTranscript:
             if envelope is not None and envelope["error_code"] == 0:
                 record.shape.add(envelope)
                 return
-            text = without_log(cleaned(exchange.printed)).strip()
+            text = without_log(strip_terminal_codes(exchange.printed)).strip()
             if text and text not in record.other_output:
                 record.other_output.append(text)
 

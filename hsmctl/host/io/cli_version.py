@@ -11,7 +11,7 @@ import re
 from hsmctl.base.errors import Conflict
 from hsmctl.base.settings.hints import FILE, NAME, set_client
 from hsmctl.base.text_format import printable
-from hsmctl.host.io.cli_answers import cleaned
+from hsmctl.host.io.cli_answers import strip_terminal_codes
 from hsmctl.host.io.terminal import Terminal
 
 _VERSION = re.compile(r"^(?:[\w -]*cloudhsm[\w -]* )?v?(\d+\.\d+\.\d+\S*)(?: .*)?$", re.MULTILINE | re.IGNORECASE)
@@ -32,7 +32,7 @@ def read_version(terminal: Terminal, deadline: float, client: str = NAME) -> str
 
 def parse_version(printed: bytes, client: str) -> str:
     """Return the release in the output of the program on a client host; raises Conflict if there is none."""
-    text = cleaned(printed.decode("utf-8", "replace"))
+    text = strip_terminal_codes(printed.decode("utf-8", "replace"))
     if versions := _VERSION.findall(text):
         return str(versions[-1])
     why = printable(" ".join(text.split())[-300:]) or "it printed nothing"

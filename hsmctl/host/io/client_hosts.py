@@ -18,7 +18,7 @@ from pathlib import Path
 
 from hsmctl.base.child_process import run_limited
 from hsmctl.base.errors import Conflict, Unreachable, UsageError
-from hsmctl.base.progress import awaited
+from hsmctl.base.progress import waiting_on
 from hsmctl.base.settings.hints import HOST, set_client
 from hsmctl.base.time_limit import deadline_for_answer, more_time, timed_out
 from hsmctl.host.client_host import CommandResult
@@ -30,7 +30,7 @@ from hsmctl.host.io.ssh_connection import NeedsOpenSsh, ProxyFailed, SshRoutes
 from hsmctl.host.io.ssh_host import SshHost
 from hsmctl.host.io.ssh_login import LoginRefused
 from hsmctl.host.io.terminal import LocalTerminal
-from hsmctl.host.rules.probe import LOCAL, ConnectionFailure, ProbeAnswer, closed
+from hsmctl.host.rules.probe import LOCAL, ConnectionFailure, ProbeAnswer, failure_from_message
 
 _CHUNK = 64 * 1024
 _VARIABLES_OVERRIDING_PROFILE = (
@@ -109,7 +109,7 @@ class HostConnections:
             raise unknown_client(name, (*self._addresses, *self._commands))
         give_up_at = deadline_for_answer(deadline)
         try:
-            with awaited(f"the connection to {name}"):
+            with waiting_on(f"the connection to {name}"):
                 if name in self._commands:
                     return ExecHost(name, self._commands[name], give_up_at)
                 return self._connect_over_ssh(name, give_up_at, extendable=extendable or give_up_at < deadline)
@@ -193,7 +193,7 @@ class LocalHost:
             return LocalStream(socket.create_connection((address, port), timeout=_time_left(deadline)))
         except OSError as error:
             if error.strerror:
-                return closed(error.strerror)
+                return failure_from_message(error.strerror)
             return ConnectionFailure(ProbeAnswer.TIMED_OUT, "timed out")
 
     def open_terminal(self, command: Sequence[str], deadline: float) -> LocalTerminal:  # noqa: ARG002 - as over SSH

@@ -113,9 +113,9 @@ class HostClients:
         """Return the names of the hosts, in the order of the context."""
         return self._clients.names()
 
-    def look(self, host: str) -> ClientState:
+    def inspect(self, host: str) -> ClientState:
         """Read the host's SDK components, their configurations and CA files, without contacting an HSM."""
-        with self._clients.connected(host) as (_, files, entry):
+        with self._clients.connect(host) as (_, files, entry):
             folder = entry.config_folder or CLI_FOLDER
             sudo = "sudo" if entry.sudo else ""
             run = files.run(_INSPECT_SCRIPT, f"{folder}\n{entry.cli or CLI}\n{sudo}\n".encode())
@@ -165,14 +165,14 @@ class HostClients:
         Args:
             cli: A path to try first.
         """
-        with self._clients.connected(host) as (_, files, _):
+        with self._clients.connect(host) as (_, files, _):
             run = files.run(_LOCATE, f"{cli}\n{CLI}\n{CLI_FOLDER}\n".encode())
         paths = dict(line.partition(" ")[::2] for line in run.stdout.decode(errors="replace").splitlines())
         return paths.get("cli", ""), paths.get("etc", "")
 
     def read(self, host: str, path: str) -> str:
         """Read a file that a configuration names."""
-        with self._clients.connected(host) as (_, files, _):
+        with self._clients.connect(host) as (_, files, _):
             return files.read(path)
 
     def configure(self, host: str, component: str, options: Sequence[str]) -> None:
@@ -186,7 +186,7 @@ class HostClients:
                 raise UsageError(
                     f"'{printable(word)}'", "hsmctl passes on only letters, digits and _./:@+-", "choose another path"
                 )
-        with self._clients.connected(host) as (_, files, entry):
+        with self._clients.connect(host) as (_, files, entry):
             tool = PurePosixPath(entry.cli or CLI).parent / f"configure-{component}"
             run = files.run(_as_root(entry, _CONFIGURE), f"{tool}\n{' '.join(options)}\n".encode())
             if run.status:
@@ -202,7 +202,7 @@ class HostClients:
         Args:
             old_id: If the file lacks `cluster_id`, the entry with this id is converted to it.
         """
-        with self._clients.connected(host) as (_, files, entry):
+        with self._clients.connect(host) as (_, files, entry):
             text = files.read(path)
             configured_ids = [cluster.cluster_id for cluster in parse_configuration(path, text).clusters]
             entry_id = old_id if old_id and cluster_id not in configured_ids else cluster_id
@@ -224,7 +224,7 @@ class HostClients:
             Conflict: it is missing, encrypted or another. With an encrypted key the client waits forever
                 (user guide, getting-started-setup-mtls).
         """
-        with self._clients.connected(host) as (_, files, entry):
+        with self._clients.connect(host) as (_, files, entry):
             status = files.run(_as_root(entry, _CHECK_KEY), f"{path}\n{certificate_path}\n".encode()).status
         if status:
             why = _KEY_PROBLEMS.get(status, "it has a passphrase")
@@ -234,16 +234,16 @@ class HostClients:
                 "the client needs its certificate's key without a passphrase, with file mode 0600",
             )
 
-    def close_file(self, host: str, path: str) -> None:
+    def restrict_write_access(self, host: str, path: str) -> None:
         """Allow only the owner to change a file."""
-        with self._clients.connected(host) as (_, files, entry):
+        with self._clients.connect(host) as (_, files, entry):
             run = files.run(_as_root(entry, _PROTECT), f"{path}\n".encode())
         if run.status:
             raise _command_error(entry, path, run.stderr.decode(errors="replace"))
 
     def install_ca(self, host: str, path: str, certificate: str) -> None:
         """Write a CA certificate, in PEM, to the path that the configurations name, readable by all users."""
-        with self._clients.connected(host) as (_, files, entry):
+        with self._clients.connect(host) as (_, files, entry):
             run = files.run(_as_root(entry, _INSTALL), f"{path}\n{certificate}".encode())
             if run.status:
                 raise _command_error(entry, path, run.stderr.decode(errors="replace"))

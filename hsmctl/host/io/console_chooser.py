@@ -21,7 +21,7 @@ from hsmctl.base.settings.hints import ADD_CLIENT
 from hsmctl.host.host_choice import HostChoice, HostSearch
 from hsmctl.host.io.cli_console import CliConsole, CliConsoles
 from hsmctl.host.io.trusted_ca import check_trusted_ca
-from hsmctl.host.rules.serving import NotServing, SkippedHost, not_served, serving
+from hsmctl.host.rules.serving import NotServing, SkippedHost, judge_serving, not_served_error
 
 
 @dataclass(slots=True)
@@ -93,12 +93,12 @@ class ConsoleChooser:
                 "users, quorum and policies of a cluster can only be read through cloudhsm-cli",
                 ADD_CLIENT,
             )
-        cluster_id = cluster_id or self.account.only(None).cluster_id
-        cluster, clusters = self.account.with_neighbors(cluster_id)
+        cluster_id = cluster_id or self.account.cluster_or_only(None).cluster_id
+        cluster, clusters = self.account.cluster_and_neighbors(cluster_id)
 
         def prepare(name: str, resources: ExitStack) -> Callable[[], CliConsole]:
             console = resources.enter_context(self.consoles.open(name, cluster_id, config))
-            verdict = serving(console.configuration(), cluster, clusters)
+            verdict = judge_serving(console.configuration(), cluster, clusters)
             if not verdict.serves:
                 raise NotServing(name, verdict.why, verdict=verdict)
             check_trusted_ca(name, console.trusted_ca(), cluster)
@@ -115,7 +115,7 @@ class ConsoleChooser:
         with ExitStack() as stack:
             yield self.choice.start(search, stack, skipped)
 
-    def speaker(self, cluster_id: str) -> str:
+    def chosen_host(self, cluster_id: str) -> str:
         """Return the name of the host that `open` chooses, or raise the error of `open`."""
         with self.open(cluster_id) as console:
             return console.host
@@ -123,7 +123,7 @@ class ConsoleChooser:
     def serving_host(self, cluster_id: str) -> str:
         """Return the host that `open` chooses, or else one that serves the cluster but cannot reach its HSMs."""
         try:
-            return self.speaker(cluster_id)
+            return self.chosen_host(cluster_id)
         except Unreachable:
             for host in self.host_names(cluster_id):
                 with suppress(Unreachable, Conflict, Denied), self.open(cluster_id, host):
@@ -139,7 +139,7 @@ def _join_errors(cluster: Cluster, errors: Mapping[str, HsmctlError]) -> HsmctlE
     unread = {name: error for name, error in errors.items() if name not in verdicts}
     if not verdicts:
         return list(unread.values())[-1]
-    refusal = not_served(cluster, list(verdicts.items()))
+    refusal = not_served_error(cluster, list(verdicts.items()))
     if not unread:
         return refusal
     # A host that did not answer may be the one that serves the cluster.

@@ -49,7 +49,7 @@ class ContextClients:
         return tuple(self._entries)
 
     @contextmanager
-    def connected(self, name: str) -> Iterator[ConnectedClient]:
+    def connect(self, name: str) -> Iterator[ConnectedClient]:
         """Connect to a client for the duration of the `with` block. Raises Conflict for an unknown name."""
         if name not in self._entries:
             raise unknown_client(name, self._entries)

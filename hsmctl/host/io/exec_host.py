@@ -21,7 +21,7 @@ from typing import IO
 from hsmctl.base.errors import UsageError
 from hsmctl.host.client_host import CommandResult
 from hsmctl.host.io.framed_shell import PYTHON, RELAY, FramedSession, FramedShells, FramedTerminal
-from hsmctl.host.rules.probe import ConnectionFailure, ProbeAnswer, closed
+from hsmctl.host.rules.probe import ConnectionFailure, ProbeAnswer, failure_from_message
 
 _CHUNK = 64 * 1024
 _END_SECONDS = 1.0
@@ -74,7 +74,7 @@ class ExecHost:
         state, _, detail = first_line.decode(errors="replace").partition(" ")
         if state != "open":
             relay.close()
-            return closed(detail)
+            return failure_from_message(detail)
         return RelayedStream(relay, float(detail))
 
     def open_terminal(self, command: Sequence[str], deadline: float) -> FramedTerminal:

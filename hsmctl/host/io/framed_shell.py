@@ -20,8 +20,8 @@ from hsmctl.base import time_limit
 from hsmctl.base.bytestream import ByteStream
 from hsmctl.base.child_process import LARGEST_OUTPUT
 from hsmctl.base.errors import Unreachable, UsageError
-from hsmctl.base.progress import awaited
-from hsmctl.base.text_format import printable, shortened
+from hsmctl.base.progress import waiting_on
+from hsmctl.base.text_format import printable, shorten
 from hsmctl.base.time_limit import deadline_for_answer
 from hsmctl.host.client_host import CommandResult
 from hsmctl.host.io.terminal import COLUMNS, KIND, ROWS, timed_out
@@ -62,7 +62,7 @@ _LINE_CHARACTERS = 1000
 """The length of the pieces of a long input line; a terminal truncates lines after 4,095 characters."""
 
 
-class Session(ByteStream, Protocol):
+class RemoteStreams(ByteStream, Protocol):
     """The standard input, output and error of a program that runs on a remote host."""
 
     @property
@@ -78,7 +78,7 @@ class Session(ByteStream, Protocol):
 class FramedSession:
     """The streams of a remote program, with a buffer so that output can be read up to a marker."""
 
-    def __init__(self, session: Session, open_sessions: set[FramedSession]) -> None:
+    def __init__(self, session: RemoteStreams, open_sessions: set[FramedSession]) -> None:
         """Wrap the streams, and stay a member of `open_sessions` until closed."""
         self.send = session.send
         self._open_sessions = open_sessions
@@ -128,10 +128,10 @@ class FramedSession:
         """Return the last line that has arrived on standard error."""
         return printable(next(reversed(self._error_lines()), ""))
 
-    def quotation(self) -> str:
+    def output_summary(self) -> str:
         """Return the unread output and standard error as one short line, for an error message."""
         text = " ".join([self._unread[-_KEPT_ERROR_BYTES:].decode(errors="backslashreplace"), *self._error_lines()])
-        return shortened(printable(" ".join(text.split())), _QUOTED_CHARACTERS)
+        return shorten(printable(" ".join(text.split())), _QUOTED_CHARACTERS)
 
     def _error_lines(self) -> list[str]:
         """The last lines on standard error, without kubectl's remark about the exit status."""
@@ -146,7 +146,7 @@ class FramedShells:
     def __init__(
         self,
         host: str,
-        start_shell: Callable[[float], Session],
+        start_shell: Callable[[float], RemoteStreams],
         no_shell_fix: str,
         terminal_fix: str,
         *,
@@ -222,7 +222,7 @@ class FramedShells:
         raise UsageError(f"no terminal on {self._host}", why, "install python3 or util-linux there")
 
     def open_in_terminal(
-        self, start: Callable[[str], Session], command: Sequence[str], deadline: float
+        self, start: Callable[[str], RemoteStreams], command: Sequence[str], deadline: float
     ) -> FramedTerminal:
         """Start a program in a terminal that sshd allocates.
 
@@ -244,7 +244,7 @@ class FramedShells:
         Raises:
             Unreachable: it did not come; the shell is ended.
         """
-        with awaited(f"an answer from {self._host}"):
+        with waiting_on(f"an answer from {self._host}"):
             printed = shell.read_until(end, deadline)
         if printed is not None:
             return printed
@@ -308,7 +308,7 @@ class FramedShells:
             outcome = "timed out"
             fix += f"; or {time_limit.more_time()}"
         session.close()
-        quotation = session.quotation()
+        quotation = session.output_summary()
         if _WINDOWS.search(quotation):
             why = f'hsmctl needs a POSIX shell, and Windows answered "{quotation}"'
             fix = "use a Linux host for cloudhsm-cli; net explain needs only the source of this client"

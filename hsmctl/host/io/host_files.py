@@ -16,7 +16,7 @@ from hsmctl.base.clock import Clock
 from hsmctl.base.documents import json_document, reading_fault
 from hsmctl.base.errors import Conflict, Denied, HsmctlError, Unreachable
 from hsmctl.base.text_format import printable
-from hsmctl.base.time_limit import patience
+from hsmctl.base.time_limit import answer_timeout
 from hsmctl.host.client_host import ClientHost, CommandResult
 from hsmctl.host.rules.client_check import ClientConfiguration, ConfiguredCluster, DamagedConfiguration
 
@@ -65,7 +65,7 @@ class HostFiles:
 
     def put(self, content: str | bytes) -> str:
         """Write a new temporary file, readable only by this user, and return its path."""
-        path = self.fresh()
+        path = self.new_temporary_path()
         self.write(path, content)
         return path
 
@@ -80,7 +80,7 @@ class HostFiles:
         if run.status:
             raise Unreachable(f"{self._host.name}: {path}", _stderr_text(run), _FULL_OR_READ_ONLY)
 
-    def fresh(self) -> str:
+    def new_temporary_path(self) -> str:
         """Return an unused path in the temporary folder; the file itself is not created."""
         if not self._folder:
             run = self.run(_MAKE_FOLDER, b"")
@@ -92,7 +92,7 @@ class HostFiles:
 
     def run(self, command: tuple[str, ...], stdin: bytes) -> CommandResult:
         """Run a constant command."""
-        return self._host.run(command, stdin, self._clock.monotonic() + patience())
+        return self._host.run(command, stdin, self._clock.monotonic() + answer_timeout())
 
     def close(self) -> None:
         """Remove the temporary folder. If the host does not answer, the folder stays, readable only by this user."""

@@ -19,7 +19,7 @@ from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict, Denied, HsmctlError, Unreachable
 from hsmctl.base.settings.entries import CliMode
 from hsmctl.base.settings.hints import allow_sudo
-from hsmctl.base.time_limit import patience
+from hsmctl.base.time_limit import answer_timeout
 from hsmctl.host.client_host import CommandResult
 from hsmctl.host.io import cli_answers as read
 from hsmctl.host.io.cli_answers import CliExchange, CliListener
@@ -88,7 +88,7 @@ class IsolatedCli:
             client=entry.name,
             isolation=(*sudo, *_PROGRAM, *arguments),
             cli=entry.cli or CLI,
-            deadline=min(deadline, now + patience()),  # it may wait for the other HSMs without end (UNCONFIRMED)
+            deadline=min(deadline, now + answer_timeout()),  # it may wait for the other HSMs without end (UNCONFIRMED)
         )
         first_output: list[str] = []
 
@@ -101,7 +101,7 @@ class IsolatedCli:
         try:
             serials = tuple(hsm.serial for hsm in channel.hsms())
         except HsmctlError as error:
-            output = " ".join(read.cleaned("".join(first_output)).split())
+            output = " ".join(read.strip_terminal_codes("".join(first_output)).split())
             if sudo and "sudo:" in output:
                 raise Denied(f"sudo on {entry.name}", output, sudo_fix(output, "python3")) from error
             if isinstance(error, Conflict) and "python3" in output:

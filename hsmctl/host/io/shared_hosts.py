@@ -40,7 +40,7 @@ class SharedHosts:
         """
         with self._lock:
             connection = self._connections.get(name)
-            if connection and (error := connection.recent_silence()):
+            if connection and (error := connection.recent_slow_failure()):
                 raise error
             if connection is None or not connection.add_user():
                 connection = _CountedConnection(name, self._idle_seconds)
@@ -68,7 +68,7 @@ class _CountedConnection:
         self._error: HsmctlError | None = None
         self._dead_until = 0.0
 
-    def recent_silence(self) -> HsmctlError | None:
+    def recent_slow_failure(self) -> HsmctlError | None:
         """Return the error of a connection attempt that has just failed after a long wait, or None."""
         if time.monotonic() < self._dead_until:
             return self._error

@@ -16,8 +16,8 @@ from glob import glob
 from pathlib import Path
 
 from hsmctl.base.errors import UsageError
-from hsmctl.base.home_paths import at_home
-from hsmctl.base.text_file import decoded, read_bytes
+from hsmctl.base.home_paths import expand_home
+from hsmctl.base.text_file import decode_text, read_bytes
 
 _SETTING = re.compile(r"^[ \t]*(host|hostname|include)[ \t=]+([^#\n]*)", re.IGNORECASE | re.MULTILINE)
 _DEEPEST_INCLUDE = 4
@@ -59,7 +59,7 @@ def overlooked_config() -> Path | None:
 def _settings(file: Path, depth: int) -> Iterator[tuple[str, list[str]]]:
     """Yield the keyword and values of each Host and HostName line, following Include up to `depth` levels."""
     try:
-        text = decoded(read_bytes(file), str(file), strict=False)
+        text = decode_text(read_bytes(file), str(file), strict=False)
     except (OSError, UsageError):
         return
     for keyword, value in _SETTING.findall(text):
@@ -68,5 +68,5 @@ def _settings(file: Path, depth: int) -> Iterator[tuple[str, list[str]]]:
             yield keyword.lower(), words
         elif depth:
             for word in words:
-                for included in sorted(glob(str(Path.home() / ".ssh" / at_home(word)))):  # noqa: PTH207 - absolute
+                for included in sorted(glob(str(Path.home() / ".ssh" / expand_home(word)))):  # noqa: PTH207 - absolute
                     yield from _settings(Path(included), depth - 1)

@@ -32,7 +32,7 @@ def type_of(blob: bytes) -> str:
     return blob[4 : 4 + int.from_bytes(blob[:4], "big")].decode("ascii", "replace")
 
 
-def parsed(blob: bytes) -> SSHCertificate | None:
+def parse_certificate(blob: bytes) -> SSHCertificate | None:
     """Parse a certificate; None if the blob is a plain key or cannot be read."""
     if not type_of(blob).endswith(SUFFIX):
         return None
@@ -50,7 +50,7 @@ def plain_key(blob: bytes) -> bytes:
     """Return the public key in a certificate, or a plain key unchanged; empty if it cannot be read."""
     if not type_of(blob).endswith(SUFFIX):
         return blob
-    certificate = parsed(blob)
+    certificate = parse_certificate(blob)
     if certificate:
         return _blob(certificate.public_key())
     return b""
@@ -61,7 +61,7 @@ def authority(certificate: SSHCertificate) -> bytes:
     return _blob(certificate.signature_key())
 
 
-def expired(certificate: SSHCertificate) -> str:
+def validity_problem(certificate: SSHCertificate) -> str:
     """Return why the certificate is not valid now (expired, or not yet valid); empty if it is valid."""
     now = time.time()
     if now >= certificate.valid_before:
@@ -86,7 +86,7 @@ def host_problem(certificate: SSHCertificate, blob: bytes, name: str) -> str:
         return f"is for {', '.join(names)}, not for {name}"
     if certificate.critical_options:
         return "has critical options, which host certificates cannot have"
-    return expired(certificate)
+    return validity_problem(certificate)
 
 
 def _signed_with_sha1(certificate: SSHCertificate, blob: bytes) -> bool:

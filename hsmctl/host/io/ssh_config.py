@@ -24,7 +24,7 @@ from pathlib import Path
 
 from hsmctl.base.errors import Denied, Unreachable, UsageError
 from hsmctl.base.extras import system_install_command
-from hsmctl.base.home_paths import at_home
+from hsmctl.base.home_paths import expand_home
 from hsmctl.base.text_format import shell_word
 
 HINT = "check the SSH configuration: ssh -G HOST"
@@ -51,7 +51,7 @@ def tokens(host: str, hostname: str, port: int, user: str, alias: str, jump_host
     }
 
 
-def expanded(value: str, values: Mapping[str, str]) -> str:
+def expand_tokens(value: str, values: Mapping[str, str]) -> str:
     """Expand the %-tokens in a text."""
     try:
         return re.sub("%(.)", lambda token: values[token[1]], value)
@@ -59,26 +59,26 @@ def expanded(value: str, values: Mapping[str, str]) -> str:
         raise UsageError(value, f"hsmctl does not support %{error.args[0]}", HINT) from None
 
 
-def path(value: str, values: Mapping[str, str]) -> str:
+def expand_path(value: str, values: Mapping[str, str]) -> str:
     """Expand ~, ${variables} and %-tokens in a path."""
     try:
         with_variables = re.sub(r"\$\{(\w+)\}", lambda variable: os.environ[variable[1]], value)
     except KeyError as error:
         raise UsageError(value, f"the variable {error.args[0]} is not set", HINT) from None
     try:
-        return expanded(str(at_home(with_variables)), values)
+        return expand_tokens(str(expand_home(with_variables)), values)
     except (RuntimeError, ValueError):
         raise UsageError(value, "it names the home folder of an unknown user", HINT) from None
 
 
-def checked_name(host: str, name: str) -> str:
+def validate_host_name(host: str, name: str) -> str:
     """Refuse names with characters that a shell interprets, because ProxyCommand may contain them (CVE-2023-51385)."""
     if name.startswith("-") or re.search(r"""['`"$\\;&<>|(){}\s\x00-\x1f]""", name):
         raise _invalid_name_error(host, name)
     return name
 
 
-def checked_user(host: str, user: str) -> str:
+def validate_user_name(host: str, user: str) -> str:
     r"""Refuse the user names that ssh(1) refuses. `DOMAIN\user`, `user@domain` and `HOST$` are allowed."""
     if re.search(r"""^-|['`";&<>|(){}\x00-\x1f\x7f]|\s-|\\$""", user):
         raise _invalid_name_error(host, user)
@@ -176,7 +176,7 @@ class SshConfig:
             raise UsageError(
                 address.host, "hsmctl does not support RevokedHostKeys", "use @revoked lines in known_hosts"
             )
-        return _settings(address, options, self._own_known_hosts)
+        return _build_settings(address, options, self._own_known_hosts)
 
     def _ask_ssh(self, address: SshAddress, deadline: float) -> _Options | None:
         """Run `ssh -G` and parse its output; None if ssh is missing, or refuses a user id that has no name."""
@@ -263,11 +263,11 @@ def _first_value(options: _Options, keyword: str, default: str = "") -> str:
     return options.get(keyword, (default,))[0]
 
 
-def _settings(address: SshAddress, options: _Options, own_known_hosts: Path | None) -> SshSettings:
+def _build_settings(address: SshAddress, options: _Options, own_known_hosts: Path | None) -> SshSettings:
     """The settings from the options, with expanded tokens."""
-    host = checked_name(address.host, address.host)
-    hostname = checked_name(host, _first_value(options, "hostname", host))
-    user = checked_user(host, _first_value(options, "user") or getpass.getuser())
+    host = validate_host_name(address.host, address.host)
+    hostname = validate_host_name(host, _first_value(options, "hostname", host))
+    user = validate_user_name(host, _first_value(options, "user") or getpass.getuser())
     port = _parse_port(host, _first_value(options, "port", "22"))
     jumps = _parse_jump_hosts(_first_value(options, "proxyjump", "none"))
     alias = _first_value(options, "hostkeyalias")
@@ -283,14 +283,14 @@ def _settings(address: SshAddress, options: _Options, own_known_hosts: Path | No
         hostname=hostname,
         port=port,
         user=user,
-        identity_files=_files(options.get("identityfile", ()), values),
-        certificate_files=_files(options.get("certificatefile", ()), values),
+        identity_files=_expand_files(options.get("identityfile", ()), values),
+        certificate_files=_expand_files(options.get("certificatefile", ()), values),
         identities_only=_first_value(options, "identitiesonly") == "yes",
         identity_agent=_agent_socket(_first_value(options, "identityagent", "SSH_AUTH_SOCK"), values),
         known_hosts=user_key_files + _known_hosts_files(_first_value(options, "globalknownhostsfile"), values),
         host_key_alias=alias,
         proxy_jump=jumps,
-        proxy_command=_command(_first_value(options, "proxycommand", "none"), values),
+        proxy_command=_expand_command(_first_value(options, "proxycommand", "none"), values),
         connect_timeout=connect_timeout,
         known_hosts_command=known_hosts_command,
         own_known_hosts=own_known_hosts,
@@ -313,7 +313,7 @@ def _token_values(
 
 def _known_hosts_files(value: str, values: Mapping[str, str]) -> tuple[Path, ...]:
     """Expand a list of known_hosts files, and leave out /dev/null."""
-    return tuple(file for file in _files(_split_paths(value), values) if file != Path(os.devnull))
+    return tuple(file for file in _expand_files(_split_paths(value), values) if file != Path(os.devnull))
 
 
 def _split_paths(value: str) -> list[str]:
@@ -321,8 +321,8 @@ def _split_paths(value: str) -> list[str]:
     return re.split(r" +(?=[/~$%])", value)
 
 
-def _files(names: Iterable[str], values: Mapping[str, str]) -> tuple[Path, ...]:
-    return tuple(Path(path(name, values)) for name in names if name not in ("", "none"))
+def _expand_files(names: Iterable[str], values: Mapping[str, str]) -> tuple[Path, ...]:
+    return tuple(Path(expand_path(name, values)) for name in names if name not in ("", "none"))
 
 
 def _agent_socket(value: str, values: Mapping[str, str]) -> str:
@@ -333,14 +333,14 @@ def _agent_socket(value: str, values: Mapping[str, str]) -> str:
         return os.environ.get(value[1:], "")
     if value == "none":
         return ""
-    return path(value, values)
+    return expand_path(value, values)
 
 
-def _command(value: str, values: Mapping[str, str]) -> str:
+def _expand_command(value: str, values: Mapping[str, str]) -> str:
     """The command with expanded tokens. The shell expands ~ and variables."""
     if value in ("none", "None"):
         return ""
-    return expanded(value, values)
+    return expand_tokens(value, values)
 
 
 def _parse_jump_hosts(value: str) -> tuple[SshAddress, ...]:

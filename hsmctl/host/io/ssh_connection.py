@@ -67,7 +67,7 @@ class ProxyCommand:
                 stderr=self._stderr_file,
                 process_group=0,
             )
-        self.asked = False
+        self.wanted_terminal_input = False
         """Whether it has tried to read from the terminal."""
         threading.Thread(target=self._watch, name=f"watch {self._process.pid}", daemon=True).start()
 
@@ -91,12 +91,14 @@ class ProxyCommand:
         with suppress(OSError):  # it has been reaped, or the socket is closed
             _, status = os.waitpid(self._process.pid, os.WUNTRACED)
             if os.WIFSTOPPED(status) and os.WSTOPSIG(status) in (signal.SIGTTIN, signal.SIGTTOU):
-                self.asked = True
+                self.wanted_terminal_input = True
                 self.socket.shutdown(socket.SHUT_RDWR)
 
     def _reap(self) -> None:
         """Send SIGTERM to the program and its children, and SIGKILL if it does not end in time."""
-        self._signal(signal.SIGKILL if self.asked else signal.SIGTERM)  # a stopped program ignores SIGTERM
+        self._signal(
+            signal.SIGKILL if self.wanted_terminal_input else signal.SIGTERM
+        )  # a stopped program ignores SIGTERM
         try:
             self._process.wait(_GRACE_SECONDS)
         except subprocess.TimeoutExpired:
@@ -298,7 +300,7 @@ def _convert_connection_errors(settings: SshSettings, proxy: ProxyCommand | None
         yield
     except (paramiko.SSHException, OSError) as error:
         what = f"{settings.alias} cannot be reached at {settings}"
-        if proxy and proxy.asked:
+        if proxy and proxy.wanted_terminal_input:
             raise NeedsOpenSsh(what, "its ProxyCommand asks for input at the terminal") from error
         if isinstance(error, IncompatiblePeer):
             raise NeedsOpenSsh(what, reason(error)) from error

@@ -24,8 +24,8 @@ from hsmctl.base.child_process import run_limited
 from hsmctl.base.errors import Denied, Unreachable, UsageError
 from hsmctl.base.text_file import LARGEST_DOCUMENT, read_bytes
 from hsmctl.base.text_format import shell_word
-from hsmctl.host.io.ssh_certificate import authority, host_problem, parsed
-from hsmctl.host.io.ssh_config import SshSettings, expanded
+from hsmctl.host.io.ssh_certificate import authority, host_problem, parse_certificate
+from hsmctl.host.io.ssh_config import SshSettings, expand_tokens
 
 SSH_PORT = 22
 AUTHORITY = "@cert-authority"
@@ -85,7 +85,7 @@ def known_lines(settings: SshSettings) -> tuple[KnownHost, ...]:
         Denied: a file exists and cannot be read.
     """
     files = (*settings.known_hosts, settings.own_known_hosts)
-    return tuple(line for file in files if file for line in _matching(settings, _read_or_empty(file), file))
+    return tuple(line for file in files if file for line in _matching_lines(settings, _read_or_empty(file), file))
 
 
 def command_lines(settings: SshSettings, host_key: HostKey | None, deadline: float) -> tuple[KnownHost, ...]:
@@ -112,7 +112,7 @@ def command_lines(settings: SshSettings, host_key: HostKey | None, deadline: flo
         if last_message:
             why += f": {last_message}"
         raise Denied(what, why, shlex.join(command))
-    return tuple(_matching(settings, run.stdout.decode(errors="replace"), None))
+    return tuple(_matching_lines(settings, run.stdout.decode(errors="replace"), None))
 
 
 def _known_hosts_command(settings: SshSettings, host_key: HostKey | None) -> list[str]:
@@ -126,7 +126,7 @@ def _known_hosts_command(settings: SshSettings, host_key: HostKey | None) -> lis
         raise UsageError(
             "KnownHostsCommand", f"{program} is not an absolute path", f"ssh -G {shell_word(settings.alias)}"
         )
-    return [program, *(expanded(word, tokens) for word in words)]
+    return [program, *(expand_tokens(word, tokens) for word in words)]
 
 
 def _key_tokens(settings: SshSettings, host_key: HostKey | None) -> dict[str, str]:
@@ -155,7 +155,7 @@ def _read_or_empty(file: Path) -> str:
         raise Denied(str(file), error.strerror or str(error), f"ls -l {shell_word(file)}") from error
 
 
-def _matching(settings: SshSettings, text: str, file: Path | None) -> Iterator[KnownHost]:
+def _matching_lines(settings: SshSettings, text: str, file: Path | None) -> Iterator[KnownHost]:
     """The lines that match the host. Lines that are not valid are ignored, as by OpenSSH.
 
     A host on another port may also be known by its name alone (ssh(1) looks that up second).
@@ -209,7 +209,7 @@ def check_host_key(settings: SshSettings, known_hosts: Sequence[KnownHost], host
 
     As in ssh(1), if the host's certificate is not accepted, the plain key in it is checked instead.
     """
-    certificate = parsed(host_key.certificate) if host_key.certificate else None
+    certificate = parse_certificate(host_key.certificate) if host_key.certificate else None
     signer = authority(certificate) if certificate else b""
     what = f"the host key of {settings.alias} is not trusted"
     sent_key = f"it sent {host_key.key_type} {host_key.fingerprint}"

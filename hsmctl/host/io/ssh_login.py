@@ -31,9 +31,9 @@ from paramiko.pkey import PublicBlob
 
 from hsmctl.base.errors import Denied, Unreachable, reason
 from hsmctl.base.secret import is_open_to_others
-from hsmctl.base.text_format import printable, shell_word, shortened
+from hsmctl.base.text_format import printable, shell_word, shorten
 from hsmctl.base.time_limit import deadline_for_answer
-from hsmctl.host.io.ssh_certificate import SUFFIX, expired, parsed, plain_key, type_of
+from hsmctl.host.io.ssh_certificate import SUFFIX, parse_certificate, plain_key, type_of, validity_problem
 from hsmctl.host.io.ssh_config import SshSettings
 from hsmctl.host.io.ssh_transport import SshTransport
 
@@ -110,7 +110,7 @@ def log_in(transport: SshTransport, settings: SshSettings, deadline: float) -> N
     login_deadline = deadline_for_answer(deadline)
     candidates = _KeyCandidates(settings)
     with closing(UserAgent(settings.identity_agent, login_deadline)) as agent:
-        for number, key in enumerate(candidates.in_order(agent)):
+        for number, key in enumerate(candidates.keys_in_order(agent)):
             if number == ATTEMPTS:
                 candidates.left_out.append(
                     f"hsmctl itself tries only {ATTEMPTS}: select one with IdentitiesOnly and IdentityFile"
@@ -126,7 +126,7 @@ def _refusal(transport: SshTransport, settings: SshSettings, why: str) -> LoginR
     """Return the error for a refused login, with the server's message if it has sent one."""
     banner = " ".join((transport.get_banner() or b"").decode(errors="replace").split())
     if banner:
-        why += f'; the host says "{shortened(printable(banner), 300)}"'
+        why += f'; the host says "{shorten(printable(banner), 300)}"'
     return LoginRefused(f"{settings.alias} refused {settings.user}", why)
 
 
@@ -167,7 +167,7 @@ class _KeyCandidates:
     left_out: list[str] = field(default_factory=list)
     """The reason for each key that could not be offered."""
 
-    def in_order(self, agent: UserAgent) -> Iterator[paramiko.PKey]:
+    def keys_in_order(self, agent: UserAgent) -> Iterator[paramiko.PKey]:
         """Yield the configured keys, from the agent if it has them, then the other keys of the agent.
 
         OpenSSH offers the agent's other keys before the files. hsmctl limits the attempts, so it tries the files first.
@@ -252,10 +252,10 @@ class _KeyCandidates:
 
     def _note_expired(self, blob: bytes) -> None:
         """Record a certificate that is not valid now, because the server gives no reason for a refusal."""
-        certificate = parsed(blob)
+        certificate = parse_certificate(blob)
         if certificate is None:
             return
-        why = expired(certificate)
+        why = validity_problem(certificate)
         if why:
             self.left_out.append(f"the certificate {certificate.key_id.decode(errors='replace')} {why}")
 

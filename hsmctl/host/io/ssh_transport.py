@@ -22,10 +22,10 @@ from paramiko.common import cMSG_GLOBAL_REQUEST
 from paramiko.packet import Packetizer
 
 from hsmctl.base.text_format import printable
-from hsmctl.base.time_limit import patience
+from hsmctl.base.time_limit import answer_timeout
 from hsmctl.host.io.ssh_certificate import SUFFIX, plain_key, type_of
 from hsmctl.host.io.ssh_host_key import AUTHORITY, HostKey, KnownHost
-from hsmctl.host.rules.probe import ConnectionFailure, ProbeAnswer, closed
+from hsmctl.host.rules.probe import ConnectionFailure, ProbeAnswer, failure_from_message
 
 _PROHIBITED = 1
 """SSH_OPEN_ADMINISTRATIVELY_PROHIBITED (RFC 4254, 5.1)."""
@@ -112,7 +112,7 @@ class SshTransport(paramiko.Transport):
 
         This detects a dead host even while a program on it is allowed to be silent for longer.
         """
-        self._greeting.set_keepalive(_KEEPALIVE_SECONDS, partial(self._send_keepalive, patience()))
+        self._greeting.set_keepalive(_KEEPALIVE_SECONDS, partial(self._send_keepalive, answer_timeout()))
 
     def _send_keepalive(self, max_silence_seconds: float) -> None:
         """Send a keep-alive that asks for a reply, unlike paramiko's own. This runs on paramiko's thread."""
@@ -198,7 +198,7 @@ def _channel_failure(code: int, server_message: str) -> ConnectionFailure:
         )
     if server_message == "open failed":  # OpenSSH's message if connect(2) fails at once
         return ConnectionFailure(ProbeAnswer.UNREACHABLE, "the host has no route to it")
-    return closed(server_message)
+    return failure_from_message(server_message)
 
 
 def _order_host_key_algorithms(algorithms: Sequence[str], known_hosts: Sequence[KnownHost]) -> Sequence[str]:

@@ -20,7 +20,7 @@ from hsmctl.host.rules.skipped_hosts import WrongCa
 
 def read_trusted_ca(files: HostFiles, configuration: ClientConfiguration, cluster_id: str) -> str:
     """Return the text of the CA file that is configured for a cluster; empty if missing or unreadable."""
-    entry = configuration.of(cluster_id)
+    entry = configuration.entry_for(cluster_id)
     if entry is not None and entry.ca_file:
         with suppress(Conflict, Denied):
             return files.read(entry.ca_file)

@@ -16,10 +16,10 @@ from importlib.util import find_spec
 from pathlib import Path
 
 from hsmctl.base.child_process import run_limited
-from hsmctl.base.errors import Conflict, Unreachable, UsageError, explained, reason
+from hsmctl.base.errors import Conflict, Unreachable, UsageError, file_errors, reason
 from hsmctl.base.secret import redact
 from hsmctl.base.text_format import printable
-from hsmctl.base.time_limit import LONG_SILENCE_SECONDS, patience
+from hsmctl.base.time_limit import LONG_SILENCE_SECONDS, answer_timeout
 from hsmctl.host.rules.wheels import Wheel, WheelSet
 
 
@@ -50,7 +50,7 @@ def download_wheels(wheel_set: WheelSet) -> tuple[bytes, ...]:
             requirements.write_text("".join(lines))
             options = (*wheel_set.pip_options, "--no-input", "--retries=1", f"--dest={folder}")
             run = run_limited(
-                (*pip, "download", *options, f"--requirement={requirements}"), patience(LONG_SILENCE_SECONDS)
+                (*pip, "download", *options, f"--requirement={requirements}"), answer_timeout(LONG_SILENCE_SECONDS)
             )
             if run.returncode:
                 raise Unreachable(what, f"pip failed: {_first_error(run.stderr)}", fix)
@@ -78,7 +78,7 @@ def _first_error(stderr: bytes) -> str:
 def _read_wheel(wheel: Wheel, wheel_set: WheelSet, folder: Path) -> bytes:
     candidates = sorted(folder.glob(wheel.file_pattern))
     for path in filter(Path.is_file, candidates):
-        with explained(path, "read"):
+        with file_errors(path, "read"):
             content = path.read_bytes()
         if hashlib.sha256(content).hexdigest() == wheel.sha256:
             return content

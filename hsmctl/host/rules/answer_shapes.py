@@ -61,7 +61,7 @@ def path_text(path: MemberPath) -> str:
 
 
 @dataclass(frozen=True, slots=True)
-class _Member:
+class _ExpectedMember:
     """What hsmctl expects of one member."""
 
     types: tuple[str, ...]
@@ -70,17 +70,19 @@ class _Member:
     is_optional: bool = False
 
 
-_AN_OBJECT = _Member((OBJECT,))
-_A_LIST = _Member((_LIST,))
-_A_TEXT = _Member((_TEXT,))
-_A_COUNT = _Member((_NUMBER, _TEXT, OBJECT))
-_A_FLAG = _Member((_TEXT, _BOOLEAN), ("true", "false", "inconsistent"))
-_COVERAGE = _Member((_TEXT,), ("full", "inconsistent", "session"))
-_ROLE = _Member((_TEXT,), ("admin", "unactivated-admin", "crypto-user", "internal(appliance_user)", "inconsistent"))
-_CLASS = _Member((_TEXT,), ("secret-key", "private-key", "public-key", "inconsistent"))
+_AN_OBJECT = _ExpectedMember((OBJECT,))
+_A_LIST = _ExpectedMember((_LIST,))
+_A_TEXT = _ExpectedMember((_TEXT,))
+_A_COUNT = _ExpectedMember((_NUMBER, _TEXT, OBJECT))
+_A_FLAG = _ExpectedMember((_TEXT, _BOOLEAN), ("true", "false", "inconsistent"))
+_COVERAGE = _ExpectedMember((_TEXT,), ("full", "inconsistent", "session"))
+_ROLE = _ExpectedMember(
+    (_TEXT,), ("admin", "unactivated-admin", "crypto-user", "internal(appliance_user)", "inconsistent")
+)
+_CLASS = _ExpectedMember((_TEXT,), ("secret-key", "private-key", "public-key", "inconsistent"))
 _KEY = "matched_keys[]"
 
-_EXPECTED: Mapping[str, Mapping[str, _Member]] = {
+_EXPECTED: Mapping[str, Mapping[str, _ExpectedMember]] = {
     "cluster hsm-info": {"hsms": _A_LIST, "hsms[]": _AN_OBJECT, "hsms[].serial-number": _A_TEXT},
     "user list": {
         "users": _A_LIST,
@@ -122,7 +124,7 @@ _EXPECTED: Mapping[str, Mapping[str, _Member]] = {
         f"{_KEY}.key-info.shared-users": _A_LIST,
         f"{_KEY}.key-info.shared-users[]": _AN_OBJECT,
         f"{_KEY}.key-info.shared-users[].username": _A_TEXT,
-        f"{_KEY}.key-info.key-quorum-values": _Member((OBJECT,), is_optional=True),
+        f"{_KEY}.key-info.key-quorum-values": _ExpectedMember((OBJECT,), is_optional=True),
         f"{_KEY}.key-info.key-quorum-values.manage-key-quorum-value": _A_COUNT,
         f"{_KEY}.key-info.key-quorum-values.use-key-quorum-value": _A_COUNT,
         f"{_KEY}.attributes": _AN_OBJECT,
@@ -132,7 +134,7 @@ _EXPECTED: Mapping[str, Mapping[str, _Member]] = {
         f"{_KEY}.attributes.key-type": _A_TEXT,
         f"{_KEY}.attributes.token": _A_FLAG,
         f"{_KEY}.attributes.extractable": _A_FLAG,
-        f"{_KEY}.attributes.check-value": _Member((_TEXT,), is_optional=True),
+        f"{_KEY}.attributes.check-value": _ExpectedMember((_TEXT,), is_optional=True),
     },
 }
 """By command, the members below `data` that hsmctl relies on."""

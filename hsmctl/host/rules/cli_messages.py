@@ -361,7 +361,7 @@ _USAGE_ERRORS: Mapping[str, type[HsmctlError]] = {
 """What cloudhsm-cli prints for a command that it does not know, as an unsupported release may."""
 
 
-def known(text: str) -> tuple[KnownMessage, ...]:
+def find_known_messages(text: str) -> tuple[KnownMessage, ...]:
     """Return the catalogue's entries that match a text."""
     folded = text.casefold()
     return tuple(entry for entry in CATALOGUE if entry.text.casefold() in folded)
@@ -370,7 +370,7 @@ def known(text: str) -> tuple[KnownMessage, ...]:
 def as_error(what: str, text: str) -> HsmctlError:
     """Return a message of cloudhsm-cli as an error. An unknown message becomes a DeviceError with the original text."""
     message = printable(" ".join(text.split()))[:_MAX_MESSAGE_CHARACTERS]
-    entries = known(text)
+    entries = find_known_messages(text)
     if entries:
         entry = entries[0]
         return entry.error(what, f"{message}: {entry.means}", entry.next)

@@ -102,7 +102,7 @@ class ClientConfiguration:
     clusters: tuple[ConfiguredCluster, ...]
     retry_mode: str = ""
 
-    def of(self, cluster_id: str) -> ConfiguredCluster | None:
+    def entry_for(self, cluster_id: str) -> ConfiguredCluster | None:
         """Return the entry with this cluster id, or the only entry if it has no id; otherwise None."""
         for entry in self.clusters:
             if entry.cluster_id == cluster_id:
@@ -113,7 +113,7 @@ class ClientConfiguration:
 
     def certificate_of(self, cluster_id: str) -> str:
         """Return the path of the client certificate for this cluster; empty if none is configured."""
-        entry = self.of(cluster_id)
+        entry = self.entry_for(cluster_id)
         return entry.client_certificate if entry else ""
 
 
@@ -236,7 +236,7 @@ def _check_component(
         fix = component.damage_on(state.host).hint if component.is_damaged else configure
         yield Finding("configuration", FindingLevel.BAD, component.problem, fix)
         return
-    entry = component.configuration.of(expected.cluster_id)
+    entry = component.configuration.entry_for(expected.cluster_id)
     if entry is None:
         yield Finding("cluster", FindingLevel.BAD, f"{expected.cluster_id} is not configured", configure)
         return

@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 
 from hsmctl.aws.key_store import KEY_STORE_ERRORS
-from hsmctl.host.rules.cli_messages import known
+from hsmctl.host.rules.cli_messages import find_known_messages
 from hsmctl.host.rules.java_messages import JAVA_MESSAGES
 from hsmctl.token.rules.return_values import NAMES, VENDOR_DEFINED, meaning
 
@@ -57,7 +57,7 @@ def explain(text: str) -> tuple[Explanation, ...]:
     """Return an explanation for each recognized part of a text, messages first; empty if there is none."""
     messages = tuple(
         Explanation(found=entry.text, source=entry.where, means=entry.means, next=entry.next, page=entry.page)
-        for entry in known(text)
+        for entry in find_known_messages(text)
     )
     return (
         *messages,

@@ -11,7 +11,7 @@ from hsmctl.token.rules.key_name import KeyName
 from hsmctl.token.rules.pkcs11_uri import SCHEME
 
 
-def planned_key(place: str) -> str:
+def normalize_key_place(place: str) -> str:
     """Return the location as a plan stores it: an absolute path, or the unchanged URI.
 
     Raises UsageError if the URI is not valid.

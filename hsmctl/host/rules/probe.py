@@ -70,7 +70,7 @@ class ConnectionFailure:
     """The original message, from the operating system or the SSH server."""
 
 
-_SENTENCES = {
+_ANSWER_BY_MESSAGE = {
     "connection refused": ProbeAnswer.REFUSED,
     "connection timed out": ProbeAnswer.TIMED_OUT,
     "no route to host": ProbeAnswer.UNREACHABLE,
@@ -81,10 +81,10 @@ _SENTENCES = {
 """The messages of connect(2) in the C locale. The last one comes from the client host's own firewall."""
 
 
-def closed(os_message: str) -> ConnectionFailure:
+def failure_from_message(os_message: str) -> ConnectionFailure:
     """Classify the operating system's error message for a connection that could not be opened."""
     message = os_message.strip()
-    return ConnectionFailure(_SENTENCES.get(message.lower(), ProbeAnswer.FAILED), message or "no reason given")
+    return ConnectionFailure(_ANSWER_BY_MESSAGE.get(message.lower(), ProbeAnswer.FAILED), message or "no reason given")
 
 
 @dataclass(frozen=True, slots=True, order=True)

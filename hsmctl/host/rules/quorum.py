@@ -21,7 +21,7 @@ from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.documents import json_document, reading_fault
 from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.base.findings import FindingLevel
-from hsmctl.base.text_format import counted
+from hsmctl.base.text_format import pluralize
 from hsmctl.host.rules.user import HsmUser, Role
 
 OFF = 1
@@ -97,13 +97,13 @@ class ApprovalBundle:
         """
         return token_digest(str(self.token.get("token", "")))
 
-    def signed(self, user: str, role: str, signature: bytes) -> ApprovalBundle:
+    def with_signature(self, user: str, role: str, signature: bytes) -> ApprovalBundle:
         """Return the bundle with one more signature. A user's second signature replaces the first."""
         others = [entry for entry in self.token.get("signatures") or () if entry.get("username") != user]
         new_entry = {"username": user, "role": role, "signature": base64.b64encode(signature).decode()}
         return replace(self, token={**self.token, "signatures": [*others, new_entry]})
 
-    def merged(self, other: ApprovalBundle) -> ApprovalBundle:
+    def with_signatures_from(self, other: ApprovalBundle) -> ApprovalBundle:
         """Return the bundle with the signatures of another copy. A bundle for another token adds nothing."""
         if other.token.get("token") != self.token.get("token"):
             return self
@@ -158,7 +158,7 @@ def parse_bundle(text: str, name: str = "the bundle") -> ApprovalBundle:
     try:
         raw = json_document(text)
         version = int(raw["v"])
-        token = _token(raw["token"])
+        token = _validate_token_file(raw["token"])
         expires = datetime.fromisoformat(raw["expires_at"]).astimezone(UTC)
         text_fields = {name: str(raw[name]) for name in ("cluster_id", "service", "says", "asked_by")}
         fingerprints = {str(name): str(key) for name, key in dict(raw.get("approvers", {})).items()}
@@ -176,7 +176,7 @@ def parse_bundle(text: str, name: str = "the bundle") -> ApprovalBundle:
     return bundle
 
 
-def _token(raw: Any) -> Mapping[str, Any]:  # noqa: ANN401 - anything JSON may hold
+def _validate_token_file(raw: Any) -> Mapping[str, Any]:  # noqa: ANN401 - anything JSON may hold
     """Check the parts of cloudhsm-cli's token file that are used here.
 
     Raises:
@@ -206,14 +206,14 @@ def approvals(value: int) -> int:
     return 0 if value <= OFF else value
 
 
-def largest(values: QuorumValues) -> int:
+def largest_quorum_value(values: QuorumValues) -> int:
     """Return the largest quorum value, ignoring services about which the HSMs disagree."""
     return max((value for value in values.values() if value is not None), default=0)
 
 
 def approvers_level(values: QuorumValues, approvers: int) -> FindingLevel:
     """Rate a number of approvers: OK with a spare or no quorum, WARN with just enough, BAD with too few."""
-    needed = largest(values)
+    needed = largest_quorum_value(values)
     if not needed or approvers > needed:
         return FindingLevel.OK
     if approvers == needed:
@@ -221,7 +221,7 @@ def approvers_level(values: QuorumValues, approvers: int) -> FindingLevel:
     return FindingLevel.BAD
 
 
-def disputed(values: QuorumValues) -> tuple[str, ...]:
+def inconsistent_services(values: QuorumValues) -> tuple[str, ...]:
     """Return the services whose quorum value differs between HSMs."""
     return tuple(service for service, value in values.items() if value is None)
 
@@ -241,7 +241,7 @@ def remaining_approvers(users: Sequence[HsmUser], without: str) -> tuple[str, ..
 
 def spare_warnings(users: Sequence[HsmUser], values: QuorumValues, without: str) -> tuple[str, ...]:
     """Return a warning if losing the approver `without` leaves exactly as many as the quorum needs."""
-    needed = largest(values)
+    needed = largest_quorum_value(values)
     remaining = remaining_approvers(users, without)
     if not needed or without not in approvers(users) or len(remaining) != needed:
         return ()
@@ -256,18 +256,18 @@ def check_enough_left(users: Sequence[HsmUser], values: QuorumValues, without: s
     Raises:
         Conflict: too few would remain, or the quorum value is unknown.
     """
-    if disputed(values) and without in approvers(users):
-        why = f"the quorum value for {', '.join(disputed(values))} differs between HSMs"
+    if inconsistent_services(values) and without in approvers(users):
+        why = f"the quorum value for {', '.join(inconsistent_services(values))} differs between HSMs"
         raise Conflict(
             "this change removes an approver",
             why,
             Command("quorum set", Blank("SERVICE"), Blank("NUMBER"), cluster=SAME_CLUSTER),
         )
-    needed = largest(values)
+    needed = largest_quorum_value(values)
     remaining = remaining_approvers(users, without)
     if without in approvers(users) and len(remaining) < needed:
         raise Conflict(
-            f"this change leaves {counted(len(remaining), 'approver')} for a quorum of {needed}",
+            f"this change leaves {pluralize(len(remaining), 'approver')} for a quorum of {needed}",
             f"without {without}, only these could approve: {', '.join(remaining) or 'nobody'}",
             "first get one more approver: " + next_approver_step(users),
         )
@@ -306,7 +306,7 @@ def check_value(users: Sequence[HsmUser], values: QuorumValues, service: QuorumT
         raise Conflict(f"no quorum service {service}", f"this cluster has: {services}", "choose one of these")
     approver_names = approvers(users)
     other_values = {name: number for name, number in values.items() if name != service}
-    needed = max(value, largest(other_values))
+    needed = max(value, largest_quorum_value(other_values))
     if approvals(value) and len(approver_names) < needed + 1:
         raise Conflict(
             f"a quorum of {value}",

@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from hsmctl.aws.cluster import Cluster, HsmState, usual_address
 from hsmctl.base.command import Command
 from hsmctl.base.errors import Conflict, ExitCode, Unreachable
-from hsmctl.base.text_format import some
+from hsmctl.base.text_format import list_names
 from hsmctl.host.rules.client_check import UNCONFIGURED, ClientConfiguration, ConfiguredCluster
 
 
@@ -65,25 +65,25 @@ class NotServing(Unreachable):
         self.verdict = verdict
 
 
-def serving(configuration: ClientConfiguration, cluster: Cluster, clusters: Iterable[Cluster]) -> Serving:
+def judge_serving(configuration: ClientConfiguration, cluster: Cluster, clusters: Iterable[Cluster]) -> Serving:
     """Judge a configuration: one of its addresses must be an HSM of the cluster, and none an HSM of another.
 
     `clusters` are all known clusters, with or without this one. Addresses that are missing or out of date do no harm,
     because a client learns the other HSMs from the first one that answers.
     """
     others = [other for other in clusters if other.cluster_id != cluster.cluster_id]
-    entry = configuration.of(cluster.cluster_id)
+    entry = configuration.entry_for(cluster.cluster_id)
     if entry is None:
         return _configured_for_others(configuration, others)
-    other_ids = _owners(entry, others)
+    other_ids = _clusters_at_addresses(entry, others)
     has_cluster_address = not hsm_addresses(cluster).isdisjoint(entry.addresses)
     if has_cluster_address and not other_ids:
         return Serving(serves=True)
     if has_cluster_address:
-        why = f"also has addresses of {some(other_ids)}, so either cluster may answer"
+        why = f"also has addresses of {list_names(other_ids)}, so either cluster may answer"
         return Serving(serves=False, other_clusters=other_ids, why=why)
     if other_ids:
-        return Serving(serves=False, other_clusters=other_ids, why=f"serves {some(other_ids)}")
+        return Serving(serves=False, other_clusters=other_ids, why=f"serves {list_names(other_ids)}")
     if entry.tunnel:
         why = f"connects through a tunnel ({entry.tunnel}), so hsmctl cannot tell which cluster answers"
         return Serving(serves=False, why=why, has_tunnel=True)
@@ -94,7 +94,7 @@ def serving(configuration: ClientConfiguration, cluster: Cluster, clusters: Iter
     is_meant_for_cluster = (
         bool(entry.cluster_id) or not clusters_without_hsms
     )  # else its addresses may be those of a cluster without HSMs
-    why = f"is configured for {some(addresses)}, where the cluster has no HSM"
+    why = f"is configured for {list_names(addresses)}, where the cluster has no HSM"
     return Serving(serves=False, why=why, is_stranded=is_meant_for_cluster)
 
 
@@ -106,7 +106,9 @@ def hsm_addresses(cluster: Cluster) -> frozenset[str]:
 
 def addressed_clusters(configuration: ClientConfiguration, clusters: Sequence[Cluster]) -> list[Cluster]:
     """Return the clusters that have an HSM at one of the configured addresses, whatever ids are configured."""
-    owner_ids = {cluster_id for entry in configuration.clusters for cluster_id in _owners(entry, clusters)}
+    owner_ids = {
+        cluster_id for entry in configuration.clusters for cluster_id in _clusters_at_addresses(entry, clusters)
+    }
     return [cluster for cluster in clusters if cluster.cluster_id in owner_ids]
 
 
@@ -120,7 +122,7 @@ def configure_command(cluster_id: str, host: str, *, has_other_hosts: bool) -> C
     return Command("client configure", host, cluster=cluster_id)
 
 
-def not_served(cluster: Cluster, hosts: Sequence[tuple[str, Serving]]) -> NotServed:
+def not_served_error(cluster: Cluster, hosts: Sequence[tuple[str, Serving]]) -> NotServed:
     """Return the error for hosts of which none serves the cluster; `hosts` has their names and verdicts."""
     cluster_id = cluster.cluster_id
     names = [name for name, _ in hosts]
@@ -139,20 +141,20 @@ def not_served(cluster: Cluster, hosts: Sequence[tuple[str, Serving]]) -> NotSer
     else:
         switch = Command("client configure", names[0], cluster=cluster_id)
         hint = "use another client host, or switch this one and its applications to the cluster: " + switch
-    return NotServed(f"cannot read {cluster_id} through {some(names)}", "; ".join(reasons), hint)
+    return NotServed(f"cannot read {cluster_id} through {list_names(names)}", "; ".join(reasons), hint)
 
 
 def _configured_for_others(configuration: ClientConfiguration, others: Sequence[Cluster]) -> Serving:
     """Return the verdict on a configuration that has no entry for the cluster."""
     other_ids: list[str] = []
     for entry in configuration.clusters:
-        other_ids += _owners(entry, others) or [entry.cluster_id]
+        other_ids += _clusters_at_addresses(entry, others) or [entry.cluster_id]
     known_ids = tuple(dict.fromkeys(filter(None, other_ids)))
     if not known_ids:
         return Serving(serves=False, why="has no configuration for it")
-    return Serving(serves=False, other_clusters=known_ids, why=f"is configured for {some(known_ids)}")
+    return Serving(serves=False, other_clusters=known_ids, why=f"is configured for {list_names(known_ids)}")
 
 
-def _owners(entry: ConfiguredCluster, clusters: Sequence[Cluster]) -> tuple[str, ...]:
+def _clusters_at_addresses(entry: ConfiguredCluster, clusters: Sequence[Cluster]) -> tuple[str, ...]:
     """Return the ids of the clusters that have an HSM at one of the entry's addresses."""
     return tuple(cluster.cluster_id for cluster in clusters if not hsm_addresses(cluster).isdisjoint(entry.addresses))

@@ -67,9 +67,9 @@ class HsmUser:
         return not self.troubles
 
     @property
-    def troubles(self) -> tuple[Trouble, ...]:
+    def troubles(self) -> tuple[UserDefect, ...]:
         """The problems of the user, in the order in which they are repaired (user guide, inconsistent values)."""
-        return tuple(trouble for trouble in Trouble if _DEFECT_TESTS[trouble](self))
+        return tuple(trouble for trouble in UserDefect if _DEFECT_TESTS[trouble](self))
 
     @property
     def mark(self) -> Mark:
@@ -92,7 +92,7 @@ class HsmUser:
         return self.role == Role.ADMIN and self.quorum == ENABLED and self.coverage == FULL
 
 
-class Trouble(StrEnum):
+class UserDefect(StrEnum):
     """The ways in which an HSM user can be locked or differ between HSMs; scripts read these words."""
 
     ROLE = "other role on some HSM"
@@ -110,9 +110,9 @@ class Trouble(StrEnum):
 
     def repair(self, name: str) -> Command:
         """Return the command that repairs this defect for the named user. Approvers must register themselves."""
-        if self is Trouble.QUORUM:
+        if self is UserDefect.QUORUM:
             return Command("quorum register", name, cluster=SAME_CLUSTER, options={"--key": Blank("FILE")})
-        if self is Trouble.UNKNOWN:
+        if self is UserDefect.UNKNOWN:
             return Command("user list", cluster=SAME_CLUSTER)
         return Command("user repair", name, cluster=SAME_CLUSTER)
 
@@ -121,26 +121,26 @@ def troubles_mark(troubles: Sequence[str]) -> Mark:
     """Return the symbol for a user with these `UserDefect` values; an unreported state is unknown, not bad."""
     if not troubles:
         return Mark.REPORTED
-    if set(troubles) == {Trouble.UNKNOWN}:
+    if set(troubles) == {UserDefect.UNKNOWN}:
         return Mark.UNREADABLE
     return Mark.BAD
 
 
-_WORDS: Mapping[Trouble, str] = {
-    Trouble.ROLE: "role differs between HSMs",
-    Trouble.COVERAGE: "missing on at least one HSM",
-    Trouble.LOCKED_SOMEWHERE: "locked on at least one HSM",
-    Trouble.MFA: "MFA differs between HSMs",
-    Trouble.UNKNOWN: "state not reported",
+_WORDS: Mapping[UserDefect, str] = {
+    UserDefect.ROLE: "role differs between HSMs",
+    UserDefect.COVERAGE: "missing on at least one HSM",
+    UserDefect.LOCKED_SOMEWHERE: "locked on at least one HSM",
+    UserDefect.MFA: "MFA differs between HSMs",
+    UserDefect.UNKNOWN: "state not reported",
 }
-_DEFECT_TESTS: Mapping[Trouble, Callable[[HsmUser], bool]] = {
-    Trouble.ROLE: lambda user: user.role == INCONSISTENT,
-    Trouble.COVERAGE: lambda user: user.coverage not in (FULL, UNKNOWN),
-    Trouble.LOCKED: lambda user: user.locked == "true" and not user.is_retired,
-    Trouble.LOCKED_SOMEWHERE: lambda user: user.locked not in ("true", "false", UNKNOWN),
-    Trouble.MFA: lambda user: user.mfa not in ("", ENABLED),
-    Trouble.QUORUM: lambda user: user.quorum not in ("", ENABLED),
-    Trouble.UNKNOWN: lambda user: UNKNOWN in (user.role, user.locked, user.coverage),
+_DEFECT_TESTS: Mapping[UserDefect, Callable[[HsmUser], bool]] = {
+    UserDefect.ROLE: lambda user: user.role == INCONSISTENT,
+    UserDefect.COVERAGE: lambda user: user.coverage not in (FULL, UNKNOWN),
+    UserDefect.LOCKED: lambda user: user.locked == "true" and not user.is_retired,
+    UserDefect.LOCKED_SOMEWHERE: lambda user: user.locked not in ("true", "false", UNKNOWN),
+    UserDefect.MFA: lambda user: user.mfa not in ("", ENABLED),
+    UserDefect.QUORUM: lambda user: user.quorum not in ("", ENABLED),
+    UserDefect.UNKNOWN: lambda user: UNKNOWN in (user.role, user.locked, user.coverage),
 }
 
 

@@ -13,7 +13,7 @@ from hsmctl.cli.change import ChangeOptions, changes, run_change
 from hsmctl.cli.parameters import CLUSTER_NAME, Rare
 from hsmctl.cli.session import Session
 from hsmctl.cli.verb import verb
-from hsmctl.cluster.rules.takeover import risk_of
+from hsmctl.cluster.rules.takeover import takeover_warning
 from hsmctl.initialization.activation import Activations
 from hsmctl.password.passwords import SINK_HELP
 
@@ -48,8 +48,8 @@ def activate(session: Session, cluster: str | None, first: str, second: str, nam
     """Activate an initialized cluster. Saves new passwords for two admins, sets them and tests both logins."""
 
     def make_plan() -> Plan:
-        selected_cluster = session.connection.account.only(cluster)
-        session.out.risk = risk_of(selected_cluster)
+        selected_cluster = session.connection.account.cluster_or_only(cluster)
+        session.out.risk = takeover_warning(selected_cluster)
         return session.connection.use(Activations).plan(selected_cluster, first, second, name)
 
     return run_change(session, options, make_plan)

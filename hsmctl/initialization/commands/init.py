@@ -23,23 +23,24 @@ from hsmctl.base.command import SAME_CLUSTER, Command, advice_lines
 from hsmctl.base.errors import Conflict, ExitCode, UsageError
 from hsmctl.base.marks import Mark
 from hsmctl.base.output_files import write_output
+from hsmctl.base.scale import NagiosState
 from hsmctl.base.text_format import instant
 from hsmctl.change.rules.plan import Plan
 from hsmctl.change.rules.uses import absolute
-from hsmctl.cli.change import ChangeOptions, begin, changes, run_change, saves_settings
+from hsmctl.cli.change import ChangeOptions, begin_change, changes, run_change, saves_settings
 from hsmctl.cli.key_tokens import token_or_cluster
 from hsmctl.cli.parameters import CLUSTER_NAME, OutputPath, Rare
 from hsmctl.cli.session import Session
 from hsmctl.cli.table import details
 from hsmctl.cli.verb import Noun, verb
-from hsmctl.cli.view import Check, Level, Page, View
+from hsmctl.cli.view import MonitoringResult, Page, View
 from hsmctl.cluster.output_kinds import CSR_FILE, NEW_CA_KEY
 from hsmctl.cluster.rules.initialization import InitializationStatus, InitializationStep
-from hsmctl.cluster.rules.takeover import risk_of
+from hsmctl.cluster.rules.takeover import takeover_warning
 from hsmctl.initialization.host_proofs import ALLOW_UNREACHABLE
 from hsmctl.initialization.initialization import Initializations
 from hsmctl.initialization.new_cluster_settings import NewClusterSettings
-from hsmctl.state.rules.initialization import Initialization, Statement
+from hsmctl.state.rules.initialization import HardwareStatement, Initialization
 from hsmctl.token.rules.key_name import KeyName
 
 FILE = click.Path(path_type=Path, dir_okay=False)
@@ -209,7 +210,7 @@ class InitializationRow:
     identity: str | None
     """verified, UNVERIFIED, or null if the hardware was not checked yet."""
     unverified_reason: str | None
-    statements: tuple[Statement, ...]
+    statements: tuple[HardwareStatement, ...]
     """What was verified, one sentence each."""
     csr_sha256: str | None
     signed_sha256: str | None
@@ -291,7 +292,9 @@ def run(
         connection = session.connection
         selected = _select_cluster(session, cluster)
         plan = connection.use(Initializations).plan(selected, authority, identity, allow_unreachable)
-        return replace(plan, settings=connection.use(NewClusterSettings).missing(selected, authority=authority))
+        return replace(
+            plan, settings=connection.use(NewClusterSettings).missing_settings(selected, authority=authority)
+        )
 
     return run_change(session, options, make_plan)
 
@@ -303,7 +306,7 @@ def run(
 @click.option("--break-glass", metavar="REASON", default="", help="Reason for changing a protected context (logged).")
 def csr(session: Session, cluster: str | None, out: Path | None, break_glass: str, *, restart: bool) -> int:
     """Save the CSR and certificates of the first HSM, and show the CSR."""
-    begin(session, ChangeOptions(break_glass=break_glass))
+    begin_change(session, ChangeOptions(break_glass=break_glass))
     selected = _select_cluster(session, cluster)
     initialization = session.connection.use(Initializations).fetch(selected, restart=restart)
     text = selected.certificates.csr or ""
@@ -323,10 +326,10 @@ def csr(session: Session, cluster: str | None, out: Path | None, break_glass: st
 @click.option("--break-glass", metavar="REASON", default="", help="Reason for changing a protected context (logged).")
 def verify(session: Session, cluster: str | None, identity: dict[str, str], break_glass: str) -> int:
     """Verify that the first HSM is genuine hardware. Possible only before `submit`."""
-    begin(session, ChangeOptions(break_glass=break_glass))
+    begin_change(session, ChangeOptions(break_glass=break_glass))
     selected = _select_cluster(session, cluster)
     session.connection.use(Initializations).verify(selected, identity, identity.get("skip", ""))
-    return _show(session, selected)
+    return _show_status(session, selected)
 
 
 @verb(
@@ -340,11 +343,11 @@ def verify(session: Session, cluster: str | None, identity: dict[str, str], brea
 @click.option("--break-glass", metavar="REASON", default="", help="Reason for changing a protected context (logged).")
 def sign(session: Session, cluster: str | None, authority: dict[str, str], break_glass: str) -> int:
     """Sign the CSR with your CA. An offline CA's certificate is given with --signed-cert."""
-    begin(session, ChangeOptions(break_glass=break_glass))
+    begin_change(session, ChangeOptions(break_glass=break_glass))
     selected = _select_cluster(session, cluster)
     session.connection.use(Initializations).sign(selected, authority)
-    settings = session.connection.use(NewClusterSettings).missing(selected, authority=authority)
-    return _show(session, selected, (settings.advice,) if settings else ())
+    settings = session.connection.use(NewClusterSettings).missing_settings(selected, authority=authority)
+    return _show_status(session, selected, (settings.advice,) if settings else ())
 
 
 @verb("submit", "hsmctl cluster init submit --confirm 3d4e5f", "hsmctl cluster init submit --dry-run")
@@ -366,7 +369,7 @@ def submit(session: Session, cluster: str | None, allow_unreachable: str, option
 @click.argument("cluster", type=CLUSTER_NAME, required=False)
 def status(session: Session, cluster: str | None) -> int:
     """Show the next step of the initialization. Exit 1 if the cluster is at risk."""
-    return _show(session, _select_cluster(session, cluster))
+    return _show_status(session, _select_cluster(session, cluster))
 
 
 class _Init(Noun):
@@ -387,15 +390,15 @@ verbs = (noun,)
 
 def _select_cluster(session: Session, cluster: str | None) -> Cluster:
     """Return the named cluster, or the only one, and tell the output whether it is at risk."""
-    selected = session.connection.account.only(cluster)
-    session.out.risk = risk_of(selected)
+    selected = session.connection.account.cluster_or_only(cluster)
+    session.out.risk = takeover_warning(selected)
     return selected
 
 
-def _show(session: Session, cluster: Cluster, warnings: tuple[str, ...] = ()) -> int:
+def _show_status(session: Session, cluster: Cluster, warnings: tuple[str, ...] = ()) -> int:
     """Show how far the initialization is; exit 1 if the cluster is at risk."""
     service = session.connection.use(Initializations)
-    progress = service.standing(cluster)
+    progress = service.get_status(cluster)
     initialization = service.connection.initializations.load(cluster.cluster_id)
     row = _initialization_row(
         cluster, initialization, progress, service.connection.initializations.transcript(cluster.cluster_id)
@@ -470,14 +473,14 @@ def _lines(row: InitializationRow, page: Page) -> Iterator[str]:
         yield from ("", *row.transcript)
 
 
-def _monitoring_result(row: InitializationRow) -> Check:
+def _monitoring_result(row: InitializationRow) -> MonitoringResult:
     if row.critical:
-        level = Level.CRITICAL
+        level = NagiosState.CRITICAL
     elif row.stage == InitializationStep.ACTIVE:
-        level = Level.OK
+        level = NagiosState.OK
     else:
-        level = Level.WARNING
-    return Check(level=level, says=f"{row.cluster_id} {row.stage}: {row.critical or row.next}", figures={})
+        level = NagiosState.WARNING
+    return MonitoringResult(level=level, says=f"{row.cluster_id} {row.stage}: {row.critical or row.next}", figures={})
 
 
 CSR: View[CsrRow] = View(

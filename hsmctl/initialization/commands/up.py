@@ -16,7 +16,7 @@ import click
 from hsmctl.base.command import Command
 from hsmctl.base.errors import ExitCode, UsageError
 from hsmctl.base.marks import Mark
-from hsmctl.base.text_format import counted, shell_word
+from hsmctl.base.text_format import pluralize, shell_word
 from hsmctl.change.operations import check_preconditions
 from hsmctl.change.rules.event import Event
 from hsmctl.change.rules.operation import Operation
@@ -24,7 +24,7 @@ from hsmctl.change.rules.plan import Plan
 from hsmctl.change.rules.uses import absolute
 from hsmctl.cli.change import (
     ChangeOptions,
-    begin,
+    begin_change,
     changes,
     confirm,
     override_options,
@@ -40,15 +40,15 @@ from hsmctl.cli.view import Page, View
 from hsmctl.cluster.commands.cluster_change import creation_options
 from hsmctl.cluster.output_kinds import CSR_FILE
 from hsmctl.cluster.rules.cluster_steps import NewCluster
-from hsmctl.cluster.rules.takeover import risk_of
+from hsmctl.cluster.rules.takeover import takeover_warning
 from hsmctl.cluster.safety_checks import Waivers
 from hsmctl.connection import Connection
 from hsmctl.initialization.cluster_up import ClusterUp, UpRequest
 from hsmctl.initialization.commands.init import authority_options, identity_options, unreachable_option
-from hsmctl.initialization.rules.up_steps import NOUN, stages
+from hsmctl.initialization.rules.up_steps import NOUN, group_steps_by_stage
 from hsmctl.initialization.up_hosts import SWITCH_CLIENT
 from hsmctl.initialization.up_playbook import KEYS_UNCHECKED, NOT_SET_UP, PASSWORDS_REFUSED, USERS_ABSENT
-from hsmctl.initialization.up_resumption import UpResumption, asks_the_same
+from hsmctl.initialization.up_resumption import UpResumption, has_same_options
 from hsmctl.password.passwords import SINK_HELP
 from hsmctl.sync.rules.verdict import SyncVerdict
 
@@ -165,15 +165,15 @@ def up(
     request = UpRequest(
         name=name, hsms=hsms, new=new, peers=peers, identity=identity, authority=authority, waivers=waivers, **texts
     )
-    begin(session, options)
+    begin_change(session, options)
     connection = session.connection
     runs_here = not options.dry_run and session.hand_over is None
     service = connection.use(ClusterUp)
     operations = connection.operations
     if existing := service.find_any(name):
-        session.out.risk = risk_of(existing)
+        session.out.risk = takeover_warning(existing)
     if runs_here and (earlier := _resume_or_abandon(connection, request)):
-        session.out.say(f"{earlier.plan.title}: {counted(len(earlier.left), 'step')} left")
+        session.out.say(f"{earlier.plan.title}: {pluralize(len(earlier.left), 'step')} left")
         confirm(earlier.plan.title, name, options.confirm, "it changes the cluster")
         events = operations.resume(earlier.operation_id, session.playbook(connection, NOUN), confirmed=True)
         return _finish(session, earlier.plan, events, None, save=options.save)
@@ -183,7 +183,7 @@ def up(
         warnings = (*plan.warnings, *settle_settings(session, plan, save=options.save))
         return _show_result(session, name, plan.target, None, {}, warnings)
     # The plan has listed the steps, so the progress names only their stages.
-    headings = {numbers[0]: stage for stage, numbers in stages(plan.steps).items()}
+    headings = {numbers[0]: stage for stage, numbers in group_steps_by_stage(plan.steps).items()}
     return run_change(session, options, lambda: plan, partial(_finish, session, headings=headings, save=options.save))
 
 
@@ -197,12 +197,12 @@ def _resume_or_abandon(connection: Connection, request: UpRequest) -> Operation 
     safely take over.
     """
     resumption = connection.use(UpResumption)
-    earlier = resumption.interrupted(request.name)
+    earlier = resumption.find_interrupted(request.name)
     if earlier is None:
         return None
     if resumption.is_overtaken(earlier):
         connection.operations.abandon(earlier.operation_id, "the cluster has changed since; cluster up plans again")
-    elif asks_the_same(earlier, request):
+    elif has_same_options(earlier, request):
         return earlier
     elif resumption.may_replace(earlier):
         connection.operations.abandon(earlier.operation_id, "cluster up continues with other options")
@@ -258,7 +258,7 @@ def _lines(result: UpResult, _: Page) -> Iterator[str]:
         yield f"{Mark.ATTENTION.glyph} {cluster} is waiting for your offline CA to sign {shell_word(result.csr_file)}"
         yield "  Then run the same command again with --signed-cert FILE. The first HSM is billed while you wait."
         return
-    size = f"{counted(result.hsms, 'HSM')} in {counted(result.zones, 'AZ')}"
+    size = f"{pluralize(result.hsms, 'HSM')} in {pluralize(result.zones, 'AZ')}"
     outcome = "nothing to change"
     if result.operation_id and result.sync_check == SyncVerdict.NO_DIFFERENCE_SEEN:
         outcome = "the sync check found no differences"

@@ -38,12 +38,12 @@ class CliActivation(Service):
         with self._console(cluster) as console:
             return session_obstacles(console, ["cluster activate", login_line(admin, Role.ADMIN), creation])
 
-    def activated(self, cluster: Cluster) -> bool:
+    def is_activated(self, cluster: Cluster) -> bool:
         """Return whether the cluster is activated. This needs no login.
 
         It is if `user list` shows a user with the role admin rather than unactivated-admin.
         """
-        return bool(self.admins(cluster))
+        return bool(self.list_admins(cluster))
 
     def login(self, cluster: Cluster, admin: str, password: Secret) -> None:
         """Log the admin in and out once to test its password."""
@@ -57,7 +57,7 @@ class CliActivation(Service):
         with self._console(cluster) as console, console.login(login, Role.ADMIN) as session:
             session.create_user(name, Role.ADMIN, new_password)
 
-    def admins(self, cluster: Cluster) -> tuple[str, ...]:
+    def list_admins(self, cluster: Cluster) -> tuple[str, ...]:
         """Return the names of all admins. This needs no login."""
         with self._console(cluster) as console:
             return tuple(user.name for user in console.users() if user.role == Role.ADMIN)

@@ -35,7 +35,7 @@ _SOFTWARE = ("file", "new")
 _HINT = "--ca-key FILE --ca-cert FILE, --ca-token NAME --ca-key KEY, --ca-key-out FILE, or --signed-cert FILE"
 
 
-def passphrases(ask: Callable[[Prompt], Secret]) -> Callable[[CaChoice], Secret]:
+def make_passphrase_reader(ask: Callable[[Prompt], Secret]) -> Callable[[CaChoice], Secret]:
     """Return a function that reads a software CA's passphrase from its file, or prompts with `ask`.
 
     The passphrase for a key that is yet to be created must be typed twice.
@@ -49,7 +49,7 @@ def passphrases(ask: Callable[[Prompt], Secret]) -> Callable[[CaChoice], Secret]
         if file:
             return read_secret(Source(SourceKind.FILE, (file,)), lambda: ask(prompt))
         passphrase = ask(prompt)
-        if _has_new_key(choice) and ask(prompt.repeated()) != passphrase:
+        if _has_new_key(choice) and ask(prompt.for_confirmation()) != passphrase:
             raise UsageError(prompt, "the two entries do not match", "try again")
         return passphrase
 
@@ -176,7 +176,7 @@ class NamedAuthorities(Service):
             return _read_as_pem(path, _read_chain)
         return None
 
-    def words(self, choice: CaChoice) -> str:
+    def describe(self, choice: CaChoice) -> str:
         """Return a description of the CA for people, such as `software CA /media/ca/ca.key`."""
         descriptions = {
             "context": "the context's CA",
@@ -201,7 +201,7 @@ class NamedAuthorities(Service):
         )
 
     def _passphrase(self, choice: CaChoice) -> Secret:
-        return passphrases(lambda prompt: self.connection.asked(prompt, None))(choice)
+        return make_passphrase_reader(lambda prompt: self.connection.secret_for_change(prompt, None))(choice)
 
     def _check_software_ca_allowed(self, choice: CaChoice) -> None:
         if self.context.protect and not choice.get("accepted"):

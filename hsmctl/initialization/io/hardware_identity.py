@@ -17,7 +17,7 @@ from hsmctl.base.clock import Clock
 from hsmctl.base.errors import UsageError
 from hsmctl.base.text_file import LARGEST, read_bytes
 from hsmctl.connection import Service
-from hsmctl.state.rules.initialization import Statement
+from hsmctl.state.rules.initialization import HardwareStatement
 
 
 class HardwareVerifier:
@@ -34,7 +34,7 @@ class HardwareVerifier:
         for path in (self._aws_root, self._manufacturer_root):
             _read_root_certificates(path)
 
-    def verify(self, certificates: Certificates) -> tuple[Statement, ...]:
+    def verify(self, certificates: Certificates) -> tuple[HardwareStatement, ...]:
         """Verify both certificate chains and that the CSR's key is the HSM's; returns one sentence for each check.
 
         Raises:

@@ -45,7 +45,7 @@ class NewAdmin(AdminLogin):
 
 def activation_steps(sink: str) -> tuple[Step, ...]:
     """Return the steps that set the first admin's password from `sink`, wait for ACTIVE, and test the login."""
-    return _activate_step(sink), wait_cluster_step("active"), proving_step(FIRST_ADMIN, sink)
+    return _activate_step(sink), wait_cluster_step("active"), login_test_step(FIRST_ADMIN, sink)
 
 
 def _activate_step(sink: str) -> Step:
@@ -58,7 +58,7 @@ def _activate_step(sink: str) -> Step:
     )
 
 
-def proving_step(name: str, sink: str) -> Step:
+def login_test_step(name: str, sink: str) -> Step:
     """Return the step that logs an admin in once, with the password in `sink`."""
     return Step(
         action=ClusterAction.PROVE_LOGIN,

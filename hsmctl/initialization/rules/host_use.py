@@ -133,7 +133,7 @@ def former_addresses(operations: Sequence[Operation], cluster: Cluster, others: 
     return addresses.difference(*map(hsm_addresses, others))
 
 
-def is_only_one_it_can_mean(use: OtherUse, cluster: Cluster, others: Sequence[Cluster]) -> bool:
+def addresses_must_be_of_cluster(use: OtherUse, cluster: Cluster, others: Sequence[Cluster]) -> bool:
     """Return whether outdated addresses on a host that trusts the cluster's CA must be this cluster's.
 
     That is so for an ACTIVE cluster that has no HSMs and was not restored, if every other cluster has HSMs and none has

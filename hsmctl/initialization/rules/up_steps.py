@@ -22,7 +22,7 @@ from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.plan import Effect, Step
 from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.cluster.rules.cluster_steps import NewCluster, create_cluster_step, wait_cluster_step
-from hsmctl.cluster.rules.hsm_steps import HsmCreation, asking_for, check_created, create_step, wait_step
+from hsmctl.cluster.rules.hsm_steps import HsmCreation, check_created, create_step, wait_step, with_old_addresses
 from hsmctl.cluster.rules.initialization import (
     Submission,
     check_ca_steps,
@@ -36,7 +36,7 @@ from hsmctl.cluster.rules.safety_checks import existing_hsms
 from hsmctl.cluster.rules.scale import emptiest_zones, hsm_counts
 from hsmctl.host.rules.client_check import ClientState
 from hsmctl.host.rules.user import Role
-from hsmctl.initialization.rules.activation_steps import activation_steps, proving_step
+from hsmctl.initialization.rules.activation_steps import activation_steps, login_test_step
 
 NOUN = "cluster up"
 """The name under which these plans are stored, and by which the code that runs them is found."""
@@ -211,7 +211,7 @@ def _new_hsm_steps(cluster: Cluster, target: UpTarget) -> list[tuple[Step, Step]
         counts[zone] += 1
         creations.append(create_step(cluster, zone, counts[zone], f"hsm_{number}"))
         waits.append(wait_step(zone, counts[zone], f"hsm_{number}"))
-    return list(zip(asking_for(creations, target.old_addresses), waits, strict=True))
+    return list(zip(with_old_addresses(creations, target.old_addresses), waits, strict=True))
 
 
 def new_zones(steps: Iterable[Step]) -> set[str]:
@@ -274,7 +274,7 @@ def _user_steps(target: UpTarget) -> Iterator[Step]:
         role = "a second admin" if user.role is Role.ADMIN else "the crypto user"
         yield Step(action=UpAction.ADD_USER, says=f"create {user.name}, {role}, unless it exists", inputs=inputs)
         if user.role is Role.ADMIN:
-            yield proving_step(user.name, user.sink)
+            yield login_test_step(user.name, user.sink)
 
 
 _STAGES: Mapping[str, str] = {
@@ -293,7 +293,7 @@ _STAGES: Mapping[str, str] = {
 }
 
 
-def stages(steps: tuple[Step, ...]) -> dict[str, list[int]]:
+def group_steps_by_stage(steps: tuple[Step, ...]) -> dict[str, list[int]]:
     """Group the numbers of a plan's steps by their stage, in order, for a display of its progress."""
     numbers_by_stage: dict[str, list[int]] = {}
     stage = "Cluster"
@@ -315,7 +315,7 @@ def has_addresses(state: ClientState, cluster: Cluster) -> bool:
             continue
         if not cluster.hsms or not component.configuration:
             return False
-        entry = component.configuration.of(cluster.cluster_id)
+        entry = component.configuration.entry_for(cluster.cluster_id)
         if not entry:
             return False
         configured = set(entry.addresses)

@@ -16,12 +16,12 @@ import click
 from hsmctl.base.command import advice_lines
 from hsmctl.base.errors import ExitCode
 from hsmctl.base.findings import Finding, FindingLevel
-from hsmctl.base.text_format import counted
+from hsmctl.base.text_format import pluralize
 from hsmctl.base.time_limit import seconds_left
 from hsmctl.cli.parameters import timeout_option
 from hsmctl.cli.session import Session
 from hsmctl.cli.verb import verb
-from hsmctl.cli.view import Case, Check, Page, View
+from hsmctl.cli.view import Case, MonitoringResult, Page, View
 from hsmctl.integration.commands.options import hosts_option
 from hsmctl.integration.rules.finding import summary, worst
 
@@ -88,7 +88,7 @@ def _all_findings(results: Sequence[IntegrationResult]) -> list[Finding]:
     return [finding for result in results for finding in result.findings]
 
 
-def _lines(results: tuple[IntegrationResult, ...], page: Page) -> Iterator[str]:
+def _result_lines(results: tuple[IntegrationResult, ...], page: Page) -> Iterator[str]:
     """Yield a summary of each integration and its findings; those that passed appear only with `-o wide`."""
     for result in results:
         yield (
@@ -111,12 +111,12 @@ def _monitoring_cases(result: IntegrationResult) -> Iterator[Case]:
         )
 
 
-def _monitoring_result(results: tuple[IntegrationResult, ...]) -> Check:
+def _monitoring_result(results: tuple[IntegrationResult, ...]) -> MonitoringResult:
     """Summarize the results for the monitoring formats, such as `-o nagios`."""
     integration_count = sum(result.name is not None for result in results)
-    return Check(
+    return MonitoringResult(
         level=worst(_all_findings(results)).level,
-        says=f"{counted(integration_count, 'integration')}: {summary(_all_findings(results))}",
+        says=f"{pluralize(integration_count, 'integration')}: {summary(_all_findings(results))}",
         figures={
             "integrations": integration_count,
             "failing": sum(result.level is FindingLevel.BAD for result in results),
@@ -128,7 +128,7 @@ def _monitoring_result(results: tuple[IntegrationResult, ...]) -> Check:
 CHECK: View[tuple[IntegrationResult, ...]] = View(
     schema="integration.check@1",
     document=tuple[IntegrationResult, ...],
-    lines=_lines,
+    lines=_result_lines,
     names=lambda results: [result.name for result in results if result.name],
     items=lambda results: results,
     nothing="no integrations to check; to create one, see hsmctl help integrations",

@@ -58,7 +58,7 @@ def guide(
     if key and product == "vault":
         check_form("key label", key)
     session.check_account(cluster)
-    selected_cluster = session.connection.account.only(cluster or None)
+    selected_cluster = session.connection.account.cluster_or_only(cluster or None)
     shown = GuideShown(
         product, *session.connection.use(IntegrationGuides).guide(product, selected_cluster, values, password_file)
     )

@@ -24,7 +24,7 @@ from hsmctl.key.io.certificates import extension
 from hsmctl.key.io.chains import CertificateChain, is_root
 
 
-def read_certificates(pem: str, what: str) -> list[ServiceCertificate]:
+def read_certificates(pem: str, source: str) -> list[ServiceCertificate]:
     """Parse all certificates in PEM text; raise Conflict if there is none or one is damaged.
 
     Args:
@@ -33,10 +33,10 @@ def read_certificates(pem: str, what: str) -> list[ServiceCertificate]:
     try:
         return [_to_service_certificate(certificate) for certificate in x509.load_pem_x509_certificates(pem.encode())]
     except (ValueError, UnsupportedAlgorithm, x509.InvalidVersion) as error:
-        raise Conflict(what, "it holds no valid certificate", "give the certificate with --cert") from error
+        raise Conflict(source, "it holds no valid certificate", "give the certificate with --cert") from error
 
 
-def with_chain(key: ServiceKey, leaf_pem: str, issuers_pem: str, now: datetime) -> ServiceKey:
+def attach_chain(key: ServiceKey, leaf_pem: str, issuers_pem: str, now: datetime) -> ServiceKey:
     """Return the key with its certificate, the ordered chain of issuers, and the root.
 
     Raises Conflict if clients would reject the chain.
@@ -48,7 +48,7 @@ def with_chain(key: ServiceKey, leaf_pem: str, issuers_pem: str, now: datetime) 
     chain = _build_chain(leaf_pem + issuers_pem, now)
     if fault := chain.fault(now):
         raise Conflict(f"the certificate chain of {key.label} is not valid", fault, "ask the CA for its current chain")
-    return replace(key, certificate=_pem(chain.path[0], *chain.sent), root=_root_pem(chain))
+    return replace(key, certificate=_to_pem(chain.path[0], *chain.intermediates), root=_root_pem(chain))
 
 
 def root_of(ca_pem: str, now: datetime) -> str:
@@ -66,27 +66,29 @@ def chain_finding(integration: Integration, key: ServiceKey, sent_pem: str, now:
     check_name = "chain"
     chain_name = f"the chain of {key.label}"
     fix = (
-        integration.command("apply").changed(options={"--cert": Blank("FILE")})
+        integration.command("apply").with_changes(options={"--cert": Blank("FILE")})
         + ", with the certificate and those of all its issuers"
     )
     if fault := chain.fault(now):
         return bad(check_name, f"{chain_name} is not valid: {fault}", fix)
-    if not chain.missing:
+    if not chain.missing_issuer:
         return ok(
             check_name, f"{chain_name} is verified up to its root" if chain.path[1:] else f"{key.label} is self-signed"
         )
     if key.root:
         return warn(
             check_name,
-            f"{chain_name} lacks the intermediate certificate {chain.missing}, and does not reach its root",
+            f"{chain_name} lacks the intermediate certificate {chain.missing_issuer}, and does not reach its root",
             fix,
         )
-    if chain.sent:  # CAs hand out chains without their root
+    if chain.intermediates:  # CAs hand out chains without their root
         return ok(
-            check_name, f"{chain_name} is verified up to its last issuer, {chain.missing}, which clients must have"
+            check_name,
+            f"{chain_name} is verified up to its last issuer, {chain.missing_issuer}, which clients must have",
         )
     message = (
-        f"{chain_name} does not include the issuer {chain.missing}; clients cannot verify it unless that is a root "
+        f"{chain_name} does not include the issuer {chain.missing_issuer}; "
+        "clients cannot verify it unless that is a root "
         "that they trust"
     )
     return warn(check_name, message, fix)
@@ -101,16 +103,16 @@ def _build_chain(pem: str, now: datetime) -> CertificateChain:
 def _root_pem(chain: CertificateChain) -> str:
     """Return the root that the chain reaches, or else a supplied root that it does not reach; empty if none."""
     roots = (certificate for certificate in (chain.path[-1], *chain.unused) if is_root(certificate))
-    return next(map(_pem, roots), "")
+    return next(map(_to_pem, roots), "")
 
 
-def _pem(*certificates: x509.Certificate) -> str:
+def _to_pem(*certificates: x509.Certificate) -> str:
     return "".join(certificate.public_bytes(Encoding.PEM).decode() for certificate in certificates)
 
 
 def _to_service_certificate(certificate: x509.Certificate) -> ServiceCertificate:
     return ServiceCertificate(
-        pem=_pem(certificate),
+        pem=_to_pem(certificate),
         subject=certificate.subject.rfc4514_string(),
         public_key=certificate.public_key().public_bytes(Encoding.PEM, PublicFormat.SubjectPublicKeyInfo).decode(),
         names=tuple(str(name.value) for name in extension(certificate, x509.SubjectAlternativeName) or ()),

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 
 from hsmctl.base.errors import Conflict, Denied
 from hsmctl.base.secret import redact
-from hsmctl.base.text_format import printable, shortened
+from hsmctl.base.text_format import printable, shorten
 from hsmctl.host.client_host import ClientHost
 from hsmctl.host.rules.sudo import sudo_fix
 
@@ -51,4 +51,4 @@ def _error_summary(stderr: bytes) -> str:
     """Return standard error as one short line, without secrets or the notices of Java and HAProxy."""
     lines = redact(stderr.decode(errors="replace")).splitlines()
     words = " ".join(line for line in lines if not line.startswith(("Picked up ", "[NOTICE]"))).split()
-    return shortened(printable(" ".join(words)), 600)
+    return shorten(printable(" ".join(words)), 600)

@@ -28,8 +28,8 @@ from hsmctl.integration.io.shell_files import ServiceFiles
 from hsmctl.integration.rules.host import HostSoftware, ServiceProcess, ServiceState, layout_of
 from hsmctl.integration.rules.host_commands import HostCommand
 from hsmctl.integration.rules.integration import SERVERS, HsmLibrary, Integration
-from hsmctl.integration.rules.listeners import address_of
-from hsmctl.integration.rules.web_servers import plain_name
+from hsmctl.integration.rules.listeners import normalize_address
+from hsmctl.integration.rules.web_servers import concrete_server_name
 
 if TYPE_CHECKING:
     from hsmctl.host.io.context_clients import ContextClients
@@ -174,7 +174,7 @@ class ServiceHost:
             "{ head -c 65536 <&4 >&2; exit 1; }",
         )
 
-    def closed_to(self, user: str, files: Sequence[str], folder: str = "") -> Sequence[str]:
+    def inaccessible_paths(self, user: str, files: Sequence[str], folder: str = "") -> Sequence[str]:
         """Return the files that the user cannot read, and the paths in `folder` that the user cannot read and write."""
         return self._query(
             f"running as {user}", join(_command_as_user(user, "sh", "-c", _INACCESSIBLE_SCRIPT, folder, *files))
@@ -188,7 +188,7 @@ class ServiceHost:
         """
         endpoint = f"{_LOOPBACK_FOR_WILDCARD.get(integration.address, integration.address)}:{integration.port}"
         ciphers = "ECDHE+aRSA ECDHE+aECDSA" if integration.keys[1:] else ""
-        assignments = f"to={quote(endpoint)}; name={quote(plain_name(integration))}; set -- {ciphers}"
+        assignments = f"to={quote(endpoint)}; name={quote(concrete_server_name(integration))}; set -- {ciphers}"
         return self.shell.run(f"the TLS handshake with {endpoint}", assignments, _HANDSHAKES_SCRIPT)
 
     def key_files(self, folders: Sequence[str]) -> Mapping[str, str]:
@@ -224,7 +224,7 @@ class ServiceHosts(Service):
     @contextmanager
     def open(self, name: str) -> Iterator[ServiceHost]:
         """Connect to the named host; raises the errors of `ContextClients.connected`."""
-        with self._clients.connected(name) as (host, _, entry):
+        with self._clients.connect(name) as (host, _, entry):
             yield ServiceHost(HostShell(host, entry.sudo), str(PurePosixPath(entry.cli or CLI).parent.parent))
 
     @cached_property
@@ -238,7 +238,7 @@ def _parse_socket(text: str) -> tuple[str, int]:
     """Parse an address and port from /proc/net/tcp, where the address is hex in little-endian 32-bit words."""
     address, _, port = text.partition(":")
     packed = b"".join(bytes.fromhex(word)[::-1] for word in re.findall(".{8}", address))
-    return address_of(str(ipaddress.ip_address(packed))), int(port, 16)
+    return normalize_address(str(ipaddress.ip_address(packed))), int(port, 16)
 
 
 def _command_as_user(user: str, *words: str) -> tuple[str, ...]:

@@ -20,8 +20,8 @@ from hsmctl.integration.rules.listeners import (
     Directive,
     Listener,
     ReadFiles,
-    endpoint,
-    unreadable,
+    parse_endpoint,
+    unreadable_error,
 )
 
 _BUILT_IN_MODULES = ("core", "so", "http", "watchdog", "log_config", "logio", "version", "unixd", "systemd")
@@ -40,13 +40,13 @@ class ApacheConfiguration:
     _modules: set[str] = field(default_factory=lambda: set(_BUILT_IN_MODULES))
     _macros: dict[str, Directive] = field(default_factory=dict)
 
-    def listeners(self, main: str) -> tuple[list[Listener], list[Listener]]:
+    def listeners(self, main_path: str) -> tuple[list[Listener], list[Listener]]:
         """Return two lists: the addresses of the virtual hosts, and the `Listen` directives.
 
         A `Listen` directive counts as a site if the main server has content or TLS. Raises Conflict if the
         configuration cannot be parsed or an included file is missing.
         """
-        top_level = list(self._expand_directives([Directive(main, 1, "include", [main])], {}, 0))
+        top_level = list(self._expand_directives([Directive(main_path, 1, "include", [main_path])], {}, 0))
         inherited = [
             directive
             for directive in top_level
@@ -80,7 +80,7 @@ class ApacheConfiguration:
                 values=[self._substitute_variables(value, macro_arguments) for value in raw_directive.values],
             )
             if depth > 2 * MAX_DEPTH:
-                raise unreadable(directive.file, "it includes itself")
+                raise unreadable_error(directive.file, "it includes itself")
             if directive.name == "<virtualhost":
                 yield replace(directive, body=list(self._expand_directives(directive.body, macro_arguments, depth + 1)))
             elif not directive.values:
@@ -127,7 +127,7 @@ class ApacheConfiguration:
         """Expand a `Use` directive. The resulting directives get its file and line."""
         macro = self._macros.get(use.values[0].lower())
         if macro is None:
-            raise unreadable(use.file, f"line {use.line} uses a macro that is not defined")
+            raise unreadable_error(use.file, f"line {use.line} uses a macro that is not defined")
         macro_arguments = dict(zip(macro.values[1:], use.values[1:], strict=False))
         return (
             replace(directive, file=use.file, line=use.line)
@@ -138,7 +138,7 @@ class ApacheConfiguration:
         pattern = posixpath.normpath(posixpath.join(self.root, include.values[0]))
         files = self.read(pattern)
         if "${" in pattern or not (files or include.name == "includeoptional"):
-            raise unreadable(include.file, f"it includes {pattern}, which was not found")
+            raise unreadable_error(include.file, f"it includes {pattern}, which was not found")
         return iter(files.items())
 
     def _substitute_variables(self, value: str, macro_arguments: Mapping[str, str]) -> str:
@@ -164,7 +164,7 @@ def _virtual_host_listeners(virtual_host: Directive, inherited: Sequence[Directi
 
 
 def _make_listener(directive: Directive, address_text: str) -> Listener:
-    address, ports = endpoint(address_text, EVERY_PORT)
+    address, ports = parse_endpoint(address_text, EVERY_PORT)
     address = ANY if address == ANY6 else address
     return Listener(
         file=directive.file, line=directive.line, address=address, ports=ports, conditional=directive.conditional
@@ -193,7 +193,7 @@ def _parse_file(file: str, text: str) -> list[Directive]:
         line = re.sub(r"\\\r?\n", "", raw_line).strip()
         if line.startswith("</"):
             if not sections[1:]:
-                raise unreadable(file, f"line {line_number} closes a section that is not open")
+                raise unreadable_error(file, f"line {line_number} closes a section that is not open")
             sections.pop()
         elif line and not line.startswith("#"):
             words = re.findall(r""""[^"]*"|'[^']*'|\S+""", line.removesuffix(">") if line[0] == "<" else line)
@@ -203,5 +203,5 @@ def _parse_file(file: str, text: str) -> list[Directive]:
             sections += [sections[-1][-1].body] if line[0] == "<" else []
         line_number += raw_line.count("\n") + 1
     if sections[1:]:
-        raise unreadable(file, "it ends inside a section")
+        raise unreadable_error(file, "it ends inside a section")
     return sections[0]

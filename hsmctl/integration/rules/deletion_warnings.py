@@ -2,7 +2,7 @@
 
 The services are integrations: servers and programs that hsmctl has set up to use keys on an HSM. They are known from
 the journal, hsmctl's log of operations, so that no client host has to be contacted. The `integration` commands write
-the three kinds of journal record below with `journal_fields`, and `with_service_warnings` reads them.
+the three kinds of journal record below with `journal_fields`, and `add_service_warnings` reads them.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from typing import Any
 
 from hsmctl.access.actions import AccessAction
 from hsmctl.change.rules.plan import Plan, Step
-from hsmctl.change.rules.summary import Summary
+from hsmctl.change.rules.summary import JournalSummary
 from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.cluster.rules.backup import BackupAction
 from hsmctl.integration.rules.integration import Integration, Product
@@ -46,7 +46,7 @@ def journal_fields(integration: Integration) -> dict[str, object]:
     }
 
 
-def with_service_warnings(plan: Plan, read_summary: Callable[[], Summary]) -> Plan:
+def add_service_warnings(plan: Plan, read_summary: Callable[[], JournalSummary]) -> Plan:
     """Return the plan with a warning for each integration that it can break.
 
     Args:

@@ -76,7 +76,10 @@ def lines(*parts: str) -> str:
 
 
 def file_changes(
-    name: str, old_parts: Sequence[FilePart], new_parts: Sequence[FilePart], host_files: Mapping[str, HostFile]
+    integration_name: str,
+    old_parts: Sequence[FilePart],
+    new_parts: Sequence[FilePart],
+    host_files: Mapping[str, HostFile],
 ) -> FileChanges:
     """Return the writes and deletions that turn the old parts on the host into the new ones.
 
@@ -86,10 +89,12 @@ def file_changes(
     changes: dict[str, OwnFile | EditedFile | None] = {}
     for part in (old_part for old_part in old_parts if old_part.path in host_files):
         text = host_files[part.path].content
-        changes[part.path] = _file_without_block(name, part.path, text) if isinstance(part, MarkedBlock) else None
+        changes[part.path] = (
+            _file_without_block(integration_name, part.path, text) if isinstance(part, MarkedBlock) else None
+        )
     for part in new_parts:
         file = host_files.get(part.path)
-        changes[part.path] = part if isinstance(part, OwnFile) else _file_with_block(name, part, file)
+        changes[part.path] = part if isinstance(part, OwnFile) else _file_with_block(integration_name, part, file)
     return {path: change for path, change in changes.items() if not _is_up_to_date(change, host_files.get(path))}
 
 
@@ -110,7 +115,7 @@ def differences(
     }
 
 
-def edits_since(
+def edits_to_preserve(
     integration_name: str,
     new_parts: Sequence[FilePart],
     old_parts: Sequence[FilePart],
@@ -130,22 +135,22 @@ def edits_since(
     for path in (part.path for part in new_parts if isinstance(part, MarkedBlock) and part.path in before_restore):
         text = before_restore[path].content
         try:
-            other_text = without_block(integration_name, path, text)
+            other_text = remove_block(integration_name, path, text)
             if (
                 other_text.strip()
-                == without_block(integration_name, path, restored.get(path, HostFile()).content).strip()
+                == remove_block(integration_name, path, restored.get(path, HostFile()).content).strip()
             ):
                 continue
             blocks = (part for part in old_parts if isinstance(part, MarkedBlock) and part.path == path)
             changes[path] = EditedFile(
-                next((with_block(integration_name, block, text) for block in blocks), other_text)
+                next((insert_block(integration_name, block, text) for block in blocks), other_text)
             )
         except Conflict:
             changes[path] = EditedFile(text)
     return changes
 
 
-def with_block(name: str, block: MarkedBlock, text: str, *, was_empty: bool = False) -> str:
+def insert_block(integration_name: str, block: MarkedBlock, text: str, *, was_empty: bool = False) -> str:
     """Return the text with the block. An existing block of this integration is replaced where it is.
 
     Args:
@@ -153,24 +158,24 @@ def with_block(name: str, block: MarkedBlock, text: str, *, was_empty: bool = Fa
     """
     note = _WAS_EMPTY if was_empty or _WAS_EMPTY in text else ""
     if block.disables:
-        text = re.sub(f"^(?={block.disables})", _disabled_prefix(name), text, flags=re.MULTILINE)
-    position = _find_block(name, block.path, text) or re.search(block.before, text, re.MULTILINE)
+        text = re.sub(f"^(?={block.disables})", _disabled_prefix(integration_name), text, flags=re.MULTILINE)
+    position = _find_block(integration_name, block.path, text) or re.search(block.before, text, re.MULTILINE)
     if position is None:
         raise Conflict(f"cannot edit {block.path}", "hsmctl finds no place for its lines", "check the file's syntax")
     head = text[: position.start()]
-    (begin, end) = _marker_lines(name, block.path)
+    (begin, end) = _marker_lines(integration_name, block.path)
     line_end = "\n" if head and not head.endswith("\n") else ""
     return f"{head}{line_end}{begin}\n{note}{block.content}{end}\n{text[position.end() :]}"
 
 
-def without_block(name: str, path: str, text: str) -> str:
+def remove_block(integration_name: str, path: str, text: str) -> str:
     """Return the text without the integration's block, and with the lines that it disabled enabled again."""
-    block = _find_block(name, path, text)
+    block = _find_block(integration_name, path, text)
     rest = text[: block.start()] + text[block.end() :] if block else text
-    return rest.replace(_disabled_prefix(name), "")
+    return rest.replace(_disabled_prefix(integration_name), "")
 
 
-def with_blank_block(integration_name: str, path: str, text: str) -> str:
+def blank_out_block(integration_name: str, path: str, text: str) -> str:
     """Return the text with empty lines in place of the integration's block, so that line numbers stay the same."""
     block = _find_block(integration_name, path, text)
     if block:
@@ -180,12 +185,12 @@ def with_blank_block(integration_name: str, path: str, text: str) -> str:
 
 def _file_with_block(integration_name: str, block: MarkedBlock, file: HostFile | None) -> EditedFile:
     text = file.content if file else ""
-    return EditedFile(with_block(integration_name, block, text, was_empty=file is not None and not text))
+    return EditedFile(insert_block(integration_name, block, text, was_empty=file is not None and not text))
 
 
 def _file_without_block(integration_name: str, path: str, text: str) -> EditedFile | None:
     """Return the file without the block, or None to delete a file that was created only for the block."""
-    rest = without_block(integration_name, path, text)
+    rest = remove_block(integration_name, path, text)
     if rest or not text or _WAS_EMPTY in text:
         return EditedFile(rest)
     return None

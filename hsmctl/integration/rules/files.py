@@ -22,9 +22,9 @@ from hsmctl.integration.rules.integration import (
     RECORD,
     Integration,
     Product,
-    record_of,
+    format_record,
 )
-from hsmctl.integration.rules.plain_text import assignment
+from hsmctl.integration.rules.plain_text import format_assignment
 from hsmctl.integration.rules.web_servers import server_parts
 from hsmctl.token.rules.pkcs11_uri import uri_of
 
@@ -49,7 +49,7 @@ def parts_of(
     """
     if integration is None:
         return ()
-    record = OwnFile(path=integration.path(RECORD), topic="record", content=record_of(integration), derived=False)
+    record = OwnFile(path=integration.path(RECORD), topic="record", content=format_record(integration), derived=False)
     if integration.product is Product.ORACLE:
         return record, *oracle.oracle_parts(integration)
     token_variables = {name: (values or {}).get(name, HIDDEN) for name in integration.token_variables}
@@ -138,7 +138,7 @@ def _product_variables(integration: Integration, pin: str) -> Mapping[str, str]:
 def _environment_files(integration: Integration, pin: str, variables: Mapping[str, str]) -> Iterator[OwnFile]:
     """Yield the PIN file, the environment files, and the script `run`, which starts a command in that environment."""
     owner = "root" if integration.product in OPENSSL_SERVERS else integration.user
-    content = lines(*(assignment(name, value) for name, value in variables.items()))
+    content = lines(*(format_assignment(name, value) for name, value in variables.items()))
     yield OwnFile(path=integration.path("pin"), topic="PIN", content=pin, mode=0o400, owner=owner)
     yield OwnFile(path=integration.path("environment"), topic="environment", content=content, mode=0o400, owner=owner)
     script = lines("#!/bin/sh", _source_environment_command(integration), 'exec "$@"')

@@ -12,7 +12,7 @@ from dataclasses import dataclass
 
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.findings import Finding, FindingLevel
-from hsmctl.base.text_format import counted
+from hsmctl.base.text_format import pluralize
 from hsmctl.change.rules.plan import Precondition
 from hsmctl.integration.rules.host import ServiceState
 from hsmctl.integration.rules.integration import Integration
@@ -94,5 +94,5 @@ def summary(findings: Iterable[Finding]) -> str:
     """Return the number of findings of each level as text, such as "1 error, 12 passed"."""
     levels = [finding.level for finding in findings]
     errors, unknowns, warnings, passed = map(levels.count, FindingLevel)
-    phrases = (counted(errors, "error"), counted(warnings, "warning"), f"{unknowns} unknown", f"{passed} passed")
+    phrases = (pluralize(errors, "error"), pluralize(warnings, "warning"), f"{unknowns} unknown", f"{passed} passed")
     return ", ".join(phrase for phrase in phrases if not phrase.startswith("0")) or "nothing checked"

@@ -11,7 +11,7 @@ import re
 from collections.abc import Iterator, Mapping, Sequence
 
 from hsmctl.base.findings import Finding
-from hsmctl.base.text_format import counted, shell_word
+from hsmctl.base.text_format import pluralize, shell_word
 from hsmctl.integration.rules.file_parts import FilePart, OwnFile
 from hsmctl.integration.rules.finding import bad, ok, unknown, warn
 from hsmctl.integration.rules.host import HostFile, HostSoftware, ServiceState, main_file
@@ -50,7 +50,7 @@ def file_findings(
     main_text = host_files.get(main_file(integration), HostFile()).content
     if integration.product is Product.HAPROXY and re.search(f"^{CHROOT}", main_text, re.MULTILINE):
         problems.append(bad("chroot", "HAProxy's workers run in a chroot that lacks the library's files", fix))
-    return problems or [ok("files", f"{counted(len(parts), 'file')} with the lines that hsmctl wrote")]
+    return problems or [ok("files", f"{pluralize(len(parts), 'file')} with the lines that hsmctl wrote")]
 
 
 def _describe_difference(part: FilePart, file: HostFile | None) -> str:
@@ -119,7 +119,7 @@ def access_finding(integration: Integration, inaccessible: Sequence[str]) -> Fin
         if written_by_hsmctl
         else f"check the permissions on {integration.host}: namei -l {inaccessible[0]}"
     )
-    more = f" and {counted(len(inaccessible) - 1, 'other file')}" if inaccessible[1:] else ""
+    more = f" and {pluralize(len(inaccessible) - 1, 'other file')}" if inaccessible[1:] else ""
     return bad("access", f"the service's user {integration.user} cannot open {inaccessible[0]}{more}", fix)
 
 
@@ -163,7 +163,7 @@ def limit_findings(state: ServiceState, other_connections: int = 0) -> Iterator[
     fix = "configure fewer worker processes"
     others_note = f", and {other_connections:,} of other integrations" if other_connections else ""
     message = (
-        f"{counted(connections, 'connection')} of running or configured processes{others_note}; "
+        f"{pluralize(connections, 'connection')} of running or configured processes{others_note}; "
         f"the limit is {CONNECTIONS}"
     )
     if connections + other_connections > CONNECTIONS:
@@ -174,7 +174,9 @@ def limit_findings(state: ServiceState, other_connections: int = 0) -> Iterator[
         yield ok("workers", message)
     configured_threads = (state.limits.get(name, 1) for name in ("threadsperchild", "nbthread", "maxthreads"))
     threads = max(*configured_threads, *(process.threads for process in state.processes))
-    message = f"{counted(threads, 'thread')} running or configured in one process, which can have {SESSIONS:,} sessions"
+    message = (
+        f"{pluralize(threads, 'thread')} running or configured in one process, which can have {SESSIONS:,} sessions"
+    )
     yield bad("sessions", message, "configure fewer threads") if threads > SESSIONS else ok("sessions", message)
 
 

@@ -13,7 +13,7 @@ from dataclasses import dataclass
 
 from hsmctl.integration.rules.host import layout_of
 from hsmctl.integration.rules.integration import ENGINES, HsmLibrary, Integration, Product, ServiceKey
-from hsmctl.integration.rules.java import register_key
+from hsmctl.integration.rules.java import register_key_command
 from hsmctl.integration.rules.openssl import key_source
 
 
@@ -43,7 +43,7 @@ def configuration_tests(integration: Integration) -> Iterator[HostCommand]:
             yield HostCommand("keytool -list", words, integration.user)
 
 
-def bare_tests(integration: Integration) -> Iterator[HostCommand]:
+def tests_after_removal(integration: Integration) -> Iterator[HostCommand]:
     """Yield the server's own configuration test, without the environment of the removed integration."""
     if test := layout_of(integration).test:
         yield HostCommand(" ".join(test[:2]), test)
@@ -52,7 +52,7 @@ def bare_tests(integration: Integration) -> Iterator[HostCommand]:
 def key_store_commands(integration: Integration) -> Iterator[HostCommand]:
     """Yield the commands that fill the key store file of AWS's JCE provider; none for other libraries."""
     for key in integration.keys if integration.library is HsmLibrary.CLOUDHSM_JCE else ():
-        yield HostCommand("java Register.java", register_key(integration, key), integration.user)
+        yield HostCommand("java Register.java", register_key_command(integration, key), integration.user)
 
 
 def service_commands(integration: Integration, verb: str) -> Iterator[HostCommand]:

@@ -172,7 +172,7 @@ class Integration:
         return self.listen.rpartition(":")[2]
 
 
-def record_of(integration: Integration) -> str:
+def format_record(integration: Integration) -> str:
     """Return the record as JSON text. The values of a token's variables are left out, as they can be secret."""
     variables = {} if integration.token else integration.variables
     return json.dumps({"format": _FORMAT, **asdict(integration), "variables": variables}, indent=1) + "\n"

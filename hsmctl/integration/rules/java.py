@@ -77,7 +77,7 @@ def java_parts(integration: Integration) -> Iterator[FilePart]:
         yield from _tomcat_blocks(integration)
 
 
-def register_key(integration: Integration, key: ServiceKey) -> tuple[str, ...]:
+def register_key_command(integration: Integration, key: ServiceKey) -> tuple[str, ...]:
     """Return the command that writes the key store file of AWS's JCE provider. The key is not exported.
 
     keytool cannot attach a certificate to a key that it has not generated. That takes `KeyStore.setKeyEntry` with the

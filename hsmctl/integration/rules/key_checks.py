@@ -15,7 +15,7 @@ from hsmctl.aws.cluster import Cluster, ClusterState
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.evidence import Failed, Ok
 from hsmctl.base.findings import Finding
-from hsmctl.base.text_format import counted
+from hsmctl.base.text_format import pluralize
 from hsmctl.cluster.rules.intended_size import IntendedSize
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.integration.rules.finding import bad, ok, unknown, unread, warn
@@ -50,7 +50,7 @@ def cluster_finding(cluster: Cluster, size: IntendedSize) -> Finding:
     if cluster.state is not ClusterState.ACTIVE:
         return warn("cluster", f"{cluster.cluster_id} is {cluster.state}", Command("status", cluster=SAME_CLUSTER))
     zones = len(cluster.active_zones)
-    says = f"{counted(len(cluster.active_hsms), 'ACTIVE HSM')} in {counted(zones, 'Availability Zone')}"
+    says = f"{pluralize(len(cluster.active_hsms), 'ACTIVE HSM')} in {pluralize(zones, 'Availability Zone')}"
     if not zones or (zones == 1 and not size.is_met_by(cluster)):
         return warn("cluster", f"{says}: one failure stops the service", Command("hsm add", cluster=SAME_CLUSTER))
     return ok("cluster", says)

@@ -68,12 +68,12 @@ class Listener:
     def __str__(self) -> str:
         return f"{printable(self.file)}:{self.line}"
 
-    def on(self, port: int) -> bool:
+    def uses_port(self, port: int) -> bool:
         """Return whether the listener is known to use the port."""
         return self.ports is not None and port in self.ports
 
 
-def address_of(text: str) -> str:
+def normalize_address(text: str) -> str:
     """Return an IP address in its shortest form, with wildcards and `localhost` resolved; other names stay."""
     text = text.strip("[]").lower()
     text = {"": ANY, "*": ANY, "_default_": ANY, "localhost": "127.0.0.1"}.get(text, text)
@@ -84,7 +84,7 @@ def address_of(text: str) -> str:
     return str(getattr(address, "ipv4_mapped", None) or address)
 
 
-def ports_of(text: str) -> range | None:
+def parse_ports(text: str) -> range | None:
     """Parse a port or a range of ports, such as 8000-8010; return None for any other text."""
     bounds = text.split("-", 1)
     if all(bound.isascii() and bound.isdigit() and len(bound) < 10 for bound in bounds):
@@ -92,14 +92,14 @@ def ports_of(text: str) -> range | None:
     return None
 
 
-def endpoint(text: str, port: range | None) -> tuple[str, range | None]:
+def parse_endpoint(text: str, default_ports: range | None) -> tuple[str, range | None]:
     """Parse PORT, ADDRESS or ADDRESS:PORT into an address and ports; the ports are None for a variable."""
-    if ports_of(text) or ("$" in text and ":" not in text):
-        return ANY, ports_of(text)
+    if parse_ports(text) or ("$" in text and ":" not in text):
+        return ANY, parse_ports(text)
     if text.endswith("]") or ":" not in text:
-        return address_of(text), port
+        return normalize_address(text), default_ports
     address, _, ports = text.rpartition(":")
-    return address_of(address), EVERY_PORT if ports == "*" else ports_of(ports)
+    return normalize_address(address), EVERY_PORT if ports == "*" else parse_ports(ports)
 
 
 def is_name(address: str) -> bool:
@@ -107,7 +107,7 @@ def is_name(address: str) -> bool:
     return ":" not in address and not address.replace(".", "").isdigit()
 
 
-def overlap(first: str, second: str) -> bool:
+def addresses_overlap(first: str, second: str) -> bool:
     """Return whether sockets on the two addresses could receive the same connection.
 
     The IPv6 wildcard can accept IPv4 too, and a host name could stand for any address.
@@ -117,7 +117,7 @@ def overlap(first: str, second: str) -> bool:
     return ANY in (first, second) and ":" not in first + second
 
 
-def unreadable(file: str, why: str) -> Conflict:
+def unreadable_error(file: str, why: str) -> Conflict:
     """Return the error for a configuration file that cannot be read or parsed."""
     return Conflict(f"cannot read {printable(file)}", printable(why), "correct the file, and try again")
 
@@ -144,8 +144,10 @@ def haproxy_listeners(files: Mapping[str, str], variables: Mapping[str, str]) ->
             for bind_address in re.sub("[\"']", "", addresses).split(","):
                 if not _NOT_TCP.match(bind_address):
                     address, _, ports = bind_address.rpartition("@")[2].rpartition(":")
-                    address = address_of(address or ("::" if "6@" in bind_address else ""))
-                    yield Listener(file=file, line=line_at(text, match.start()), address=address, ports=ports_of(ports))
+                    address = normalize_address(address or ("::" if "6@" in bind_address else ""))
+                    yield Listener(
+                        file=file, line=line_at(text, match.start()), address=address, ports=parse_ports(ports)
+                    )
 
 
 def tomcat_listeners(main_path: str, read: ReadFiles) -> Iterator[Listener]:
@@ -162,7 +164,7 @@ def tomcat_listeners(main_path: str, read: ReadFiles) -> Iterator[Listener]:
         r"""<!ENTITY\s+\S+\s+SYSTEM\s+["'](?:file:(?://)?)?([^"']+)""", _strip_xml_comments(files[main_path])
     ):
         if not (included := read(posixpath.normpath(posixpath.join(home, entity)))):
-            raise unreadable(main_path, f"it includes {entity}, which is missing")
+            raise unreadable_error(main_path, f"it includes {entity}, which is missing")
         files |= included
     for file, raw_text in files.items():
         text = re.sub(
@@ -171,13 +173,15 @@ def tomcat_listeners(main_path: str, read: ReadFiles) -> Iterator[Listener]:
         for element in _ELEMENT.finditer(text):
             attributes = {name: value for name, _, value in re.findall(r"""(\w+)\s*=\s*(["'])(.*?)\2""", element[2])}
             if element[1] == "Server":
-                offset = (ports_of(attributes.get("portOffset", "0")) or range(1)).start
+                offset = (parse_ports(attributes.get("portOffset", "0")) or range(1)).start
             if attributes.get("port", "-1") != "-1":
-                ports = ports_of(attributes["port"])
+                ports = parse_ports(attributes["port"])
                 yield Listener(
                     file=file,
                     line=line_at(text, element.start()),
-                    address=address_of(attributes.get("address", "localhost" if element[1] == "Server" else "::")),
+                    address=normalize_address(
+                        attributes.get("address", "localhost" if element[1] == "Server" else "::")
+                    ),
                     ports=ports and range(ports.start + offset, ports.stop + offset),
                 )
 

@@ -18,9 +18,9 @@ from hsmctl.integration.rules.listeners import (
     Directive,
     Listener,
     ReadFiles,
-    endpoint,
-    ports_of,
-    unreadable,
+    parse_endpoint,
+    parse_ports,
+    unreadable_error,
 )
 
 _WORD = re.compile(r"""\s+|#[^\n]*|[{};]|"(?:\\.|[^"\\])*"|'(?:\\.|[^'\\])*'|(?:\\.|\$\{|[^\s;{])+""", re.DOTALL)
@@ -58,7 +58,7 @@ def _server_listeners(
         address_text, *flags = listen.values
         if address_text.startswith("unix:") or {"udp", "quic"} & set(flags):
             continue
-        address, ports = endpoint(address_text, ports_of("80"))
+        address, ports = parse_endpoint(address_text, parse_ports("80"))
         yield Listener(
             file=listen.file,
             line=listen.line,
@@ -96,9 +96,9 @@ def _expand_includes(body: Sequence[Directive], home: str, read: ReadFiles, dept
         pattern = posixpath.normpath(posixpath.join(home, directive.values[0]))
         files = read(pattern)
         if not files and not re.search(r"[*?[]", pattern):
-            raise unreadable(directive.file, f"it includes {pattern}, which is missing")
+            raise unreadable_error(directive.file, f"it includes {pattern}, which is missing")
         if depth > MAX_DEPTH:
-            raise unreadable(directive.file, "it includes itself")
+            raise unreadable_error(directive.file, "it includes itself")
         for file, text in files.items():
             yield from _expand_includes(_parse_file(file, text), home, read, depth + 1)
 
@@ -115,7 +115,7 @@ def _parse_file(file: str, text: str) -> list[Directive]:
             words = []
         elif word == "}":
             if not blocks[1:]:
-                raise unreadable(file, f"line {line} closes a block that is not open")
+                raise unreadable_error(file, f"line {line} closes a block that is not open")
             blocks.pop()
             words = []
         elif not word.isspace() and not word.startswith("#"):
@@ -123,5 +123,5 @@ def _parse_file(file: str, text: str) -> list[Directive]:
             words.append(re.sub(r"""\\(["'\\])""", r"\1", word[1:-1] if word[0] in "\"'" else word))
         line += word.count("\n")
     if words or blocks[1:]:
-        raise unreadable(file, "it ends inside a directive or a block")
+        raise unreadable_error(file, "it ends inside a directive or a block")
     return blocks[0]

@@ -13,7 +13,7 @@ from dataclasses import dataclass, field
 
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import UsageError
-from hsmctl.base.text_format import brief, printable
+from hsmctl.base.text_format import printable, short_label
 from hsmctl.integration.rules.integration import CERTIFIED, NAME, OPENSSL_SERVERS, SERVERS, HsmLibrary, Product
 
 KEY_TYPES = {
@@ -100,7 +100,9 @@ def check_form(option: str, value: str) -> None:
     pattern, description = _FORMS[option]
     match = re.fullmatch(pattern, value)
     if not match or int(match.groupdict().get("port", 0)) > 65_535:
-        raise UsageError(f"{option} '{brief(printable(value))}'", "this value cannot be used", f"give {description}")
+        raise UsageError(
+            f"{option} '{short_label(printable(value))}'", "this value cannot be used", f"give {description}"
+        )
 
 
 def check_options(options: IntegrationOptions) -> None:

@@ -16,7 +16,7 @@ from pathlib import PurePosixPath
 from hsmctl.aws.cluster import Backup, BackupState
 from hsmctl.base.findings import Finding
 from hsmctl.base.text_format import instant
-from hsmctl.integration.rules.file_parts import FilePart, MarkedBlock, OwnFile, lines, without_block
+from hsmctl.integration.rules.file_parts import FilePart, MarkedBlock, OwnFile, lines, remove_block
 from hsmctl.integration.rules.finding import bad, ok, unknown
 from hsmctl.integration.rules.integration import Integration
 
@@ -47,7 +47,7 @@ def sqlnet_file(integration: Integration) -> str:
     return f"{integration.home}/network/admin/sqlnet.ora"
 
 
-def homes_in(oratab: str) -> list[str]:
+def parse_oracle_homes(oratab: str) -> list[str]:
     """Return the distinct ORACLE_HOME folders in the text of /etc/oratab."""
     return sorted(set(re.findall(r"^\w[^:\n]*:(/[^:\n]+):", oratab, re.MULTILINE)))
 
@@ -86,7 +86,7 @@ def wallet_finding(integration: Integration, sqlnet_text: str) -> Finding:
     """Check that sqlnet.ora names no other key store, since replacing it would cut the database off from its keys."""
     path = sqlnet_file(integration)
     other_settings = re.sub(
-        f"^{_HSM_WALLET}", "", without_block(integration.name, path, sqlnet_text), flags=re.MULTILINE
+        f"^{_HSM_WALLET}", "", remove_block(integration.name, path, sqlnet_text), flags=re.MULTILINE
     )
     if re.search(r"^\s*encryption_wallet_location", other_settings, re.IGNORECASE | re.MULTILINE):
         fix = "if it holds master keys, migrate them as Oracle describes; else delete that entry"

@@ -20,7 +20,15 @@ from hsmctl.base.text_format import printable, shell_word
 from hsmctl.integration.rules.finding import bad, ok, unknown
 from hsmctl.integration.rules.host import main_file
 from hsmctl.integration.rules.integration import Integration, Product
-from hsmctl.integration.rules.listeners import ANY, ANY6, EVERY_PORT, Listener, address_of, is_name, overlap
+from hsmctl.integration.rules.listeners import (
+    ANY,
+    ANY6,
+    EVERY_PORT,
+    Listener,
+    addresses_overlap,
+    is_name,
+    normalize_address,
+)
 from hsmctl.integration.rules.openssl import key_source
 from hsmctl.integration.rules.web_servers import site_path
 
@@ -87,9 +95,11 @@ class OtherSites:
         elif proxied := next((listener for listener in self._sites_on_same_address if listener.proxied), None):
             message = f"{proxied} expects the PROXY protocol on port {port}, which holds for every site of that port"
             yield bad("site", message, self._conflict_fix(proxied))
-        listens = (listener for listener in self.listens if listener.on(port) and not listener.conditional)
+        listens = (listener for listener in self.listens if listener.uses_port(port) and not listener.conditional)
         if not self.has_listen and (
-            other := next((listener for listener in listens if overlap(listener.address, self._address)), None)
+            other := next(
+                (listener for listener in listens if addresses_overlap(listener.address, self._address)), None
+            )
         ):
             address = f"[{other.address}]" if ":" in other.address else other.address
             message = f"{other} opens port {port} only on {address}, and Apache refuses a second Listen for it"
@@ -113,7 +123,7 @@ class OtherSites:
         """Whether Apache already opens the site's address and port without hsmctl's `Listen` directive."""
         covering_addresses = (ANY, self._address, "127.0.0.1" if self._address == ANY else ANY)
         return any(
-            listen.on(self._port) and listen.address in covering_addresses and not listen.conditional
+            listen.uses_port(self._port) and listen.address in covering_addresses and not listen.conditional
             for listen in self.listens
         )
 
@@ -121,7 +131,7 @@ class OtherSites:
     def lacks_listen(self) -> bool:
         """Whether Apache reads the integration's site, but no `Listen` directive can open its port."""
         has_other_listen = any(
-            listen.on(self._port) and overlap(listen.address, self._address) for listen in self.listens
+            listen.uses_port(self._port) and addresses_overlap(listen.address, self._address) for listen in self.listens
         )
         reads_site = any(listener.file == site_path(self.one) for listener in self.listeners)
         return self.one.product is Product.APACHE and reads_site and not (has_other_listen or self.own_listen)
@@ -133,14 +143,16 @@ class OtherSites:
     @property
     def _address(self) -> str:
         """The site's address, with either wildcard replaced by the one that Apache or Tomcat uses."""
-        address = address_of(self.one.address)
+        address = normalize_address(self.one.address)
         wildcard = {Product.APACHE: ANY, Product.TOMCAT: ANY6}.get(self.one.product)
         return wildcard if wildcard and address in (ANY, ANY6) else address
 
     @property
     def _others_on_port(self) -> list[Listener]:
         return [
-            listener for listener in self.listeners if listener.file != site_path(self.one) and listener.on(self._port)
+            listener
+            for listener in self.listeners
+            if listener.file != site_path(self.one) and listener.uses_port(self._port)
         ]
 
     @property
@@ -162,7 +174,7 @@ class OtherSites:
         port = self._port
         name = self.one.name
         for listener in self._others_on_port:
-            if not listener.site and overlap(listener.address, self._address):
+            if not listener.site and addresses_overlap(listener.address, self._address):
                 yield bad(TOPIC, f"{listener} also listens on port {port}", self._conflict_fix(listener))
             elif listener.site and listener not in self._sites_on_same_address and self._shadows(listener):
                 message = f"{name} takes the connections to {self.one.listen} from the site in {listener}"
@@ -170,10 +182,12 @@ class OtherSites:
         yield from self._name_conflicts()
         yield from self._default_conflicts()
         for listener in (
-            listen for listen in self.listens if listen.site and listen.on(port) and not self._sites_on_same_address
+            listen
+            for listen in self.listens
+            if listen.site and listen.uses_port(port) and not self._sites_on_same_address
         ):
             # Packages open port 443 for virtual hosts, so a main server without TLS serves nothing there.
-            if overlap(listener.address, self._address) and (listener.tls or port != 443):
+            if addresses_overlap(listener.address, self._address) and (listener.tls or port != 443):
                 yield bad(
                     TOPIC, f"{name} takes port {port} from the main server ({listener})", self._other_port_fix("")
                 )
@@ -265,9 +279,9 @@ class OtherSites:
         HAProxy would share the port with that program, and the other servers would not start.
         """
         explained = self.wrote or (self.installed and self.installed.port == self.one.port)
-        if explained or self._others_on_port or any(listen.on(self._port) for listen in self.listens):
+        if explained or self._others_on_port or any(listen.uses_port(self._port) for listen in self.listens):
             return False
-        return any(port == self._port and overlap(address, self._address) for address, port in self.sockets)
+        return any(port == self._port and addresses_overlap(address, self._address) for address, port in self.sockets)
 
     def _other_port_fix(self, address_prefix: str) -> str:
         """Return the advice to move the integration's site to the first free port from 8443.
@@ -281,11 +295,11 @@ class OtherSites:
         free_port = next(
             port
             for port in count(8443)
-            if port not in open_ports and not any(listener.on(port) for listener in with_specific_ports)
+            if port not in open_ports and not any(listener.uses_port(port) for listener in with_specific_ports)
         )
         listen = f"{address_prefix}{free_port}"
         if self.installed:
-            return "run " + self.one.command("apply").changed(options={"--listen": listen})
+            return "run " + self.one.command("apply").with_changes(options={"--listen": listen})
         return f"repeat the command with --listen {shell_word(listen)}"
 
     def _conflict_fix(self, other: Listener) -> str:

@@ -10,7 +10,7 @@ import re
 from collections.abc import Mapping
 
 from hsmctl.base.errors import UsageError
-from hsmctl.base.text_format import brief, printable
+from hsmctl.base.text_format import printable, short_label
 from hsmctl.integration.rules.integration import HsmLibrary, Integration
 
 _UNESCAPABLE_CHARACTERS = {HsmLibrary.SUNPKCS11: r'["\\$]', HsmLibrary.CLOUDHSM_JCE: r"[^\w/.+@-]"}
@@ -18,7 +18,7 @@ _UNESCAPABLE_CHARACTERS = {HsmLibrary.SUNPKCS11: r'["\\$]', HsmLibrary.CLOUDHSM_
 _ASSIGNMENT = re.compile(r'^(\w+)="((?:\\.|[^"\\])*)"$', re.MULTILINE)
 
 
-def check_text(integration: Integration, values: Mapping[str, str]) -> None:
+def check_text(integration: Integration, token_variables: Mapping[str, str]) -> None:
     """Raise UsageError if the module's path or one of the token's variables cannot be written as literal text."""
     special = re.search(_UNESCAPABLE_CHARACTERS.get(integration.library, r"\0"), integration.module)
     if special or not integration.module.isprintable():
@@ -26,8 +26,8 @@ def check_text(integration: Integration, values: Mapping[str, str]) -> None:
         raise UsageError(
             f"module '{printable(integration.module)}'", why, "name a link with a plain path: --module PATH"
         )
-    for name, value in values.items():
-        what = f"variable '{brief(printable(name))}' of the token {integration.token}"
+    for name, value in token_variables.items():
+        what = f"variable '{short_label(printable(name))}' of the token {integration.token}"
         hint = "correct its environment"
         if not re.fullmatch(r"[A-Za-z_][A-Za-z0-9_]*", name):
             raise UsageError(what, "a name can have only letters, digits and underscores", hint)
@@ -35,12 +35,12 @@ def check_text(integration: Integration, values: Mapping[str, str]) -> None:
             raise UsageError(what, "its value has a control character", hint)
 
 
-def assignment(name: str, value: str) -> str:
+def format_assignment(name: str, value: str) -> str:
     """Return a line for an environment file, quoted so that the shell and systemd read the same value."""
     return f'{name}="' + re.sub(r'([\\"$`])', r"\\\1", value) + '"'
 
 
-def assigned(text: str) -> dict[str, str]:
+def parse_assignments(text: str) -> dict[str, str]:
     """Parse the variables in an environment file whose lines `format_assignment` wrote."""
     return {name: re.sub(r"\\(.)", r"\1", value) for name, value in _ASSIGNMENT.findall(text)}
 

@@ -11,14 +11,21 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, replace
 from enum import StrEnum
 
-from hsmctl.base.text_format import counted
+from hsmctl.base.text_format import pluralize
 from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.plan import Effect, Step
 from hsmctl.integration.rules.file_parts import FileChanges
 from hsmctl.integration.rules.files import paths_of
 from hsmctl.integration.rules.host import ServiceState
-from hsmctl.integration.rules.host_commands import HostCommand, bare_tests, configuration_tests
-from hsmctl.integration.rules.integration import FOLDER, OPENSSL_SERVERS, SERVERS, Integration, parse_record, record_of
+from hsmctl.integration.rules.host_commands import HostCommand, configuration_tests, tests_after_removal
+from hsmctl.integration.rules.integration import (
+    FOLDER,
+    OPENSSL_SERVERS,
+    SERVERS,
+    Integration,
+    format_record,
+    parse_record,
+)
 
 
 class IntegrationAction(StrEnum):
@@ -72,11 +79,13 @@ class IntegrationChange:
     password_file: str = ""
 
     @classmethod
-    def of(cls, step: Step, found: Mapping[str, str]) -> IntegrationChange:
+    def of(cls, step: Step, earlier_results: Mapping[str, str]) -> IntegrationChange:
         """Rebuild the change from a step's inputs, with the certificates that earlier steps have issued."""
         inputs = _ChangeInputs.of(step.inputs)
         planned = parse_record(inputs.integration)
-        keys = (replace(key, certificate=found.get(f"{key.kind}.crt", key.certificate)) for key in planned.keys)
+        keys = (
+            replace(key, certificate=earlier_results.get(f"{key.kind}.crt", key.certificate)) for key in planned.keys
+        )
         return cls(
             integration=replace(planned, keys=tuple(keys)),
             before=parse_record(inputs.before) if inputs.before else None,
@@ -85,11 +94,11 @@ class IntegrationChange:
             password_file=inputs.password_file,
         )
 
-    def carried_by(self, step: Step) -> Step:
+    def attach_to_step(self, step: Step) -> Step:
         """Return the step with this change added to its inputs, from which `of` reads it back."""
         inputs = _ChangeInputs(
-            integration=record_of(self.integration),
-            before=record_of(self.before) if self.before else "",
+            integration=format_record(self.integration),
+            before=format_record(self.before) if self.before else "",
             removes="yes" if self.removes else "",
             running="yes" if self.running else "",
             password_file=self.password_file,
@@ -114,7 +123,7 @@ class IntegrationChange:
     @property
     def tests(self) -> list[HostCommand]:
         """The commands that test the changed configuration."""
-        return list((bare_tests if self.removes else configuration_tests)(self.integration))
+        return list((tests_after_removal if self.removes else configuration_tests)(self.integration))
 
 
 def host_steps(change: IntegrationChange, files: FileChanges, service: ServiceState) -> Iterator[Step]:
@@ -157,7 +166,7 @@ def _describe_writes(integration: Integration, files: FileChanges) -> str:
         paths = [path for path, change in files.items() if bool(change) is is_write]
         descriptions = [path for path in paths if not path.startswith(f"{integration.path()}/")]
         if count_in_folder := len(paths) - len(descriptions):
-            descriptions.append(f"{counted(count_in_folder, 'file')} in {integration.path()}")
+            descriptions.append(f"{pluralize(count_in_folder, 'file')} in {integration.path()}")
         phrases += [f"{verb} {', '.join(descriptions)}"] if descriptions else []
     return "; ".join(phrases)
 

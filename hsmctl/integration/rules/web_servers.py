@@ -139,7 +139,7 @@ def _apache_site(integration: Integration) -> str:
     )
     return _format_section(
         f"<VirtualHost {integration.address or '*'}:{integration.port}>",
-        f"ServerName {plain_name(integration)}",
+        f"ServerName {concrete_server_name(integration)}",
         f"ServerAlias {' '.join(integration.server_names)}",
         f"Include {integration.path('tls.conf')}",
         *(proxy if integration.upstream else ("Redirect 204 /",)),
@@ -163,6 +163,6 @@ def _haproxy_sections(integration: Integration) -> str:
     )
 
 
-def plain_name(integration: Integration) -> str:
+def concrete_server_name(integration: Integration) -> str:
     """Return the site's first name, with a wildcard replaced by `hsmctl` so that a client can request it."""
     return next(iter(integration.server_names), "localhost").replace("*", "hsmctl")

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 
 import click
 
-from hsmctl.base.text_format import counted
+from hsmctl.base.text_format import pluralize
 from hsmctl.cli.change import confirm
 from hsmctl.cli.session import Session
 from hsmctl.cli.table import Column, table
@@ -123,7 +123,7 @@ def bench_token(
         rows.append(_bench_row(bench, speed))
         session.out.say(f"{bench.name}: {rows[-1].per_second:,.0f} operations per second")
     result = KeyBenched(token=facts.label, processes=processes, threads=threads, rows=tuple(rows))
-    return session.show(BENCHED, result)
+    return session.show(BENCHMARK_VIEW, result)
 
 
 def _bench_row(bench: Bench, speed: Speed) -> BenchRow:
@@ -159,10 +159,10 @@ def _result_lines(result: KeyBenched, page: Page) -> Iterator[str]:
     yield from table(columns, result.rows, wide=page.wide, width=page.width)
     yield ""
     in_processes = f" in each of {result.processes} processes" if result.processes > 1 else ""
-    yield f"{counted(result.threads, 'session')}{in_processes} on {result.token}, with temporary session keys"
+    yield f"{pluralize(result.threads, 'session')}{in_processes} on {result.token}, with temporary session keys"
 
 
-BENCHED: View[KeyBenched] = View(
+BENCHMARK_VIEW: View[KeyBenched] = View(
     schema="key.bench@1",
     document=KeyBenched,
     lines=_result_lines,

@@ -18,7 +18,7 @@ import click
 from hsmctl.base.command import Command
 from hsmctl.base.errors import UsageError
 from hsmctl.base.marks import Mark
-from hsmctl.base.text_format import brief, counted
+from hsmctl.base.text_format import pluralize, short_label
 from hsmctl.cli.parameters import Completed, Rare
 from hsmctl.cli.session import Session
 from hsmctl.cli.table import Column, table
@@ -31,8 +31,8 @@ from hsmctl.key.commands.file_output import out_option, write_or_return, written
 from hsmctl.key.commands.import_export import (
     check_change_allowed,
     imported_view,
-    passphrase_of,
     passphrase_option,
+    passphrase_reader,
     show_imported,
 )
 from hsmctl.key.commands.token_options import TokenChoice, break_glass_option, with_token_options
@@ -41,7 +41,7 @@ from hsmctl.key.io.certificates import validity_warnings
 from hsmctl.key.io.key_files import KeyFormats
 from hsmctl.key.rules.import_templates import ImportOptions
 from hsmctl.token.rules.key import text
-from hsmctl.token.rules.key_data import Imported, Subject
+from hsmctl.token.rules.key_data import CertificateSubject, Imported
 from hsmctl.token.rules.key_name import KeyName
 from hsmctl.token.rules.replica import Replica
 
@@ -86,7 +86,7 @@ def _subject_options(function: Callable[..., int]) -> Callable[..., int]:
         emails: tuple[str, ...],
         **typed: object,
     ) -> int:
-        return function(session, subject=Subject(subject, hosts, uris, emails), **typed)
+        return function(session, subject=CertificateSubject(subject, hosts, uris, emails), **typed)
 
     hashes = ["sha256", "sha384", "sha512"]
     for option in (
@@ -122,7 +122,7 @@ def _subject_options(function: Callable[..., int]) -> Callable[..., int]:
 @_subject_options
 @with_token_options
 def request_certificate(
-    session: Session, choice: TokenChoice, key: str, subject: Subject, digest: str, out: Path | None
+    session: Session, choice: TokenChoice, key: str, subject: CertificateSubject, digest: str, out: Path | None
 ) -> int:
     """Create a certificate signing request for a key in a cluster or token."""
     name = choice.key_name(key)
@@ -151,7 +151,7 @@ def sign_own_certificate(
     session: Session,
     choice: TokenChoice,
     key: str,
-    subject: Subject,
+    subject: CertificateSubject,
     digest: str,
     out: Path | None,
     days: int,
@@ -160,14 +160,14 @@ def sign_own_certificate(
 ) -> int:
     """Create a self-signed certificate for a key in a cluster or token."""
     name = choice.key_name(key)
-    pem = session.connection.use(KeyCertificates).self_signed(
+    pem = session.connection.use(KeyCertificates).create_self_signed(
         choice.single_token(name.uri), name, subject, digest, days, ca=ca, seconds=choice.seconds
     )
     warnings = () if ca else _missing_san_warnings("certificate", subject)
     return session.show(SELFSIGNED, write_or_return(key, "certificate", out, pem), warnings=warnings)
 
 
-def _missing_san_warnings(what: str, subject: Subject) -> tuple[str, ...]:
+def _missing_san_warnings(what: str, subject: CertificateSubject) -> tuple[str, ...]:
     """Return a warning if there is no subject alternative name; `what` is "request" or "certificate"."""
     if subject.hosts or subject.uris or subject.emails:
         return ()
@@ -214,17 +214,17 @@ def import_certificate(
     check_change_allowed(session, choice, break_glass)
     connection = session.connection
     file_certificates = KeyFormats().certificates(
-        read_all(file, "certificate", choice.seconds), passphrase_of(session, file, passphrase_file)
+        read_all(file, "certificate", choice.seconds), passphrase_reader(session, file, passphrase_file)
     )
     name = None
     if key is not None:
         name = choice.key_name(key)
-        choice = choice.of(name.uri)
+        choice = choice.narrow_to_uri(name.uri)
     replicas = choice.single_token()
     key_id = b""
     new_label = (label or "").encode(errors="surrogateescape")
     if name:
-        certified_key, imported = connection.use(KeyCertificates).of_key(
+        certified_key, imported = connection.use(KeyCertificates).match_certificate_to_key(
             replicas, name, file_certificates, seconds=choice.seconds
         )
         key_id = certified_key.identity.key_id
@@ -272,12 +272,12 @@ def _note_skipped_certificates(
     issuer_count = len(in_chain) - 1
     if issuer_count and not chain:
         session.out.say(
-            f"note: left out {counted(issuer_count, 'issuer')} of the certificate; Java and jarsigner need the whole "
+            f"note: left out {pluralize(issuer_count, 'issuer')} of the certificate; Java and jarsigner need the whole "
             "chain. To store it, repeat the command with --chain"
         )
     unrelated_count = len({certificate.template["value"] for certificate in in_file}) - len(in_chain)
     if unrelated_count:
-        session.out.say(f"note: left out {counted(unrelated_count, 'certificate')} outside the key's chain")
+        session.out.say(f"note: left out {pluralize(unrelated_count, 'certificate')} outside the key's chain")
 
 
 def _advise_id(session: Session, replica: Replica, key: KeyName, file: str) -> None:
@@ -342,8 +342,8 @@ _FACTS = ("subject", "issuer", "serial", "not_before", "not_after", "authority",
 
 def _list_lines(listing: CertificateList, page: Page) -> Iterator[str]:
     columns: tuple[Column[TokenCertificateRow], ...] = (
-        Column(title="LABEL", cell=lambda row: brief(row.label) or "–", shrinks=True),
-        Column(title="SUBJECT", cell=lambda row: brief(row.subject), shrinks=True),
+        Column(title="LABEL", cell=lambda row: short_label(row.label) or "–", shrinks=True),
+        Column(title="SUBJECT", cell=lambda row: short_label(row.subject), shrinks=True),
         Column(title="ISSUER", cell=_issuer_cell, shrinks=True),
         Column(title="EXPIRES", cell=_expiry_cell),
         Column(title="KEY", cell=_private_key_cell),
@@ -370,7 +370,7 @@ def _authority_cell(row: TokenCertificateRow) -> str:
 def _issuer_cell(row: TokenCertificateRow) -> str:
     if row.issuer == row.subject:
         return "self-signed"
-    return brief(row.issuer)
+    return short_label(row.issuer)
 
 
 CERTIFICATES: View[CertificateList] = View(

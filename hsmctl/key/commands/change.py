@@ -14,7 +14,7 @@ from pathlib import Path
 
 import click
 
-from hsmctl.aws.cluster import called, is_id
+from hsmctl.aws.cluster import find_cluster, is_id
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import Conflict, ExitCode, UsageError
 from hsmctl.base.output_files import check_outputs
@@ -23,15 +23,15 @@ from hsmctl.change.rules.event import Event
 from hsmctl.change.rules.plan import Plan
 from hsmctl.change.rules.uses import absolute
 from hsmctl.cli.admin_options import AdminOptions, admin_key_option
-from hsmctl.cli.change import ChangeOptions, changes, completed, run_change, run_with_progress
+from hsmctl.cli.change import ChangeOptions, change_result, changes, run_change, run_with_progress
 from hsmctl.cli.change_view import CHANGE
 from hsmctl.cli.key_tokens import token_or_cluster, use_only_host
 from hsmctl.cli.parameters import CLUSTER_NAME, Completed, Rare, crypto_user_option
-from hsmctl.cli.session import Session, named
+from hsmctl.cli.session import Session, replicas_named
 from hsmctl.cli.verb import verb
 from hsmctl.cluster.backups import Backups
 from hsmctl.host.bundle_file import BUNDLE
-from hsmctl.host.rules.key_place import planned_key
+from hsmctl.host.rules.key_place import normalize_key_place
 from hsmctl.host.rules.serving import NotServed
 from hsmctl.host.rules.user import ADMIN_NAME, check_name
 from hsmctl.key.change import ChangeScope, ChooseKeys, KeyChange
@@ -44,7 +44,7 @@ from hsmctl.key.rules.copy_rules import CopyEnd
 from hsmctl.key.rules.share_checks import SharingWanted
 from hsmctl.key.share import KeyShare
 from hsmctl.key.trust import TRUSTED, KeyTrust
-from hsmctl.token.replicas import as_crypto_user
+from hsmctl.token.replicas import with_crypto_user
 from hsmctl.token.rules.key import Key, ObjectClass
 from hsmctl.token.rules.key_name import KeyName, choose
 from hsmctl.token.rules.key_pairs import group_of, other_halves, with_unknown_half
@@ -250,9 +250,9 @@ def set_attributes(
             why = "an admin sets it for one key, and the owner sets all other attributes"
             raise UsageError("trusted cannot be combined with other attributes or --pair", why, "run key set twice")
         admin_options = AdminOptions(
-            cluster=cluster_id, client=None, admin=admin, admin_key=planned_key(admin_key), bundle=""
+            cluster=cluster_id, client=None, admin=admin, admin_key=normalize_key_place(admin_key), bundle=""
         )
-        access = admin_options.access(session, cluster_id, connection.console.speaker(cluster_id))
+        access = admin_options.access(session, cluster_id, connection.console.chosen_host(cluster_id))
         is_trusted = bool(wanted[TRUSTED])
         return connection.use(KeyTrust).plan(
             scope, selection.pick, access, is_trusted=is_trusted, seconds=choice.seconds
@@ -345,7 +345,7 @@ def copy_keys(
     if is_id(source) and all(entry.name != source for entry in session.connection.context.tokens):
         choice = replace(choice, cluster=source, name=None)
     if replicate:
-        with choice.owner_named():
+        with choice.explain_missing_key():
             replicated_keys = None
             if keys or terms:
                 replicated_keys = _choose_keys(choice, keys, terms)
@@ -358,7 +358,7 @@ def copy_keys(
             why = "without --replicate, it works only on the command line and if --from or --to is a cluster"
             raise UsageError("cannot use --client", why, "leave it out")
         use_only_host(session, client, [Replica.implied(cluster_id)], crypto_user)
-    with choice.owner_named():
+    with choice.explain_missing_key():
         selection = _choose_keys(choice, keys, terms)
     _apply_uri_token(choice, selection.names)
 
@@ -374,7 +374,7 @@ def copy_keys(
             session.connection.use(KeyCopy).plan(source_end, target_end, selection.names, selection.pick, account)
         )
 
-    with choice.owner_named(), choice.quorum_explained():
+    with choice.explain_missing_key(), choice.explain_quorum_errors():
         return run_change(session, options, plan)
 
 
@@ -511,7 +511,7 @@ def _change_sharing(
     wanted = replace(
         requested, users=tuple(dict.fromkeys(map(check_name, requested.users))), bundle=_bundle_path(requested.bundle)
     )
-    with choice.owner_named():  # here the choice has the user of --owner
+    with choice.explain_missing_key():  # here the choice has the user of --owner
         selection = _choose_keys(choice, keys, terms, _resolve_to_private_half)
         return run_change(
             session,
@@ -626,7 +626,7 @@ def _resolve_allowing_duplicates(name: KeyName, keys: Sequence[Key]) -> Key:
 def _apply_uri_token(choice: TokenChoice, names: Sequence[KeyName]) -> TokenChoice:
     """Return the choice with the token that URIs name; raises UsageError if they name different ones."""
     for name in names:
-        choice = choice.of(name.uri)
+        choice = choice.narrow_to_uri(name.uri)
     return choice
 
 
@@ -663,7 +663,7 @@ def _change_scope(choice: TokenChoice, names: Sequence[KeyName], bundle: str = "
         account=connection.account.caller().account,
         region=connection.account.region,
         names=names,
-        backups=connection.use(Backups).usable(cluster_id),
+        backups=connection.use(Backups).usable_backups(cluster_id),
         retention_days=cluster.backup_retention_days,
         bundle=_bundle_path(bundle),
     )
@@ -704,7 +704,7 @@ def _replicate(
         return selection.with_warnings(connection.use(KeyReplication).plan(route, selection.pick, selection.names))
 
     def finish(finished_plan: Plan, events: Iterator[Event]) -> int:
-        answer = completed(session, run_with_progress(session, events), finished_plan)
+        answer = change_result(session, run_with_progress(session, events), finished_plan)
         left_out = tuple(warning for warning in finished_plan.warnings if isinstance(warning, KeyLeftOut))
         code = ExitCode.PARTIAL if left_out else ExitCode.OK
         return session.show(CHANGE, answer, region=finished_plan.region, warnings=left_out, code=code)
@@ -727,7 +727,7 @@ def _cluster_of(session: Session, name: str) -> str:
     for cluster in clusters:
         if any(hsm.hsm_id == name for hsm in cluster.hsms):
             return cluster.cluster_id
-    return called(name, clusters).cluster_id
+    return find_cluster(name, clusters).cluster_id
 
 
 def _copy_end(session: Session, name: str, cluster: str | None, crypto_user: str) -> CopyEnd:
@@ -736,7 +736,7 @@ def _copy_end(session: Session, name: str, cluster: str | None, crypto_user: str
     name = token_name(connection.context, name)
     entry = next((entry for entry in connection.context.tokens if entry.name == name), None)
     if entry is not None:
-        (replica,) = named(connection.token_replicas(), [name])
+        (replica,) = replicas_named(connection.token_replicas(), [name])
         if entry.cluster:
             replica = replace(replica, user=crypto_user)
         return CopyEnd(replica=replica, serial=entry.serial, cluster_id=entry.cluster or None)
@@ -749,17 +749,17 @@ def _copy_end(session: Session, name: str, cluster: str | None, crypto_user: str
             + "; for an HSM or a cluster, give its id; for a cloned cluster, add --replicate",
         )
     if is_id(name):
-        owning_cluster = connection.account.only(name)
+        owning_cluster = connection.account.cluster_or_only(name)
         replicas = tuple(
             replica for replica in connection.key_replicas(owning_cluster, crypto_user) if not replica.absent
         )
     else:
-        owning_cluster = connection.account.only(cluster)
-        replicas = named(connection.key_replicas(owning_cluster, crypto_user), [name])
+        owning_cluster = connection.account.cluster_or_only(cluster)
+        replicas = replicas_named(connection.key_replicas(owning_cluster, crypto_user), [name])
     if not replicas:
         raise no_hsm_error()
     return CopyEnd(
-        replica=as_crypto_user(replicas, crypto_user)[0],
+        replica=with_crypto_user(replicas, crypto_user)[0],
         cluster_id=owning_cluster.cluster_id,
         lab=connection.context.environment is ContextKind.LAB,
     )

@@ -31,7 +31,7 @@ from hsmctl.key.io.key_files import KeyFormats
 from hsmctl.key.keys import Keys
 from hsmctl.key.rules.algorithm_options import only_for
 from hsmctl.key.rules.import_templates import ImportOptions
-from hsmctl.sync.key_coverage import Coverage
+from hsmctl.sync.key_coverage import KeyPresence
 from hsmctl.token.rules.algorithms import HASHES
 from hsmctl.token.rules.key import Key, KeyKind
 from hsmctl.token.rules.key_purpose import PURPOSE_WORDS
@@ -58,7 +58,7 @@ class KeyDerived:
     """The HSMs or token that listed the new key."""
     missing_on: tuple[str, ...] = ()
     """HSMs of the cluster that did not list the key in time, or could not be read."""
-    coverage: Coverage | None = None
+    coverage: KeyPresence | None = None
     """For a cluster that PKCS#11 shows as one token: whether every HSM has it."""
 
 
@@ -156,7 +156,7 @@ def derive_secret(
     replicas = choice.single_token(name.uri)
     connection.break_glass = break_glass
     if peer:
-        peer_key = KeyFormats().peer(read_all(peer, "public key", choice.seconds))
+        peer_key = KeyFormats().parse_peer(read_all(peer, "public key", choice.seconds))
         secret = connection.use(KeyDerive).agree(replicas, name, peer_key, seconds=choice.seconds)
     else:
         secret = connection.use(KeyDerive).expand(
@@ -181,7 +181,7 @@ def _derive_key(
         purpose=parse_purpose(new.purpose),
     )
     name = choice.key_name(key)
-    new_key: Key = session.connection.use(KeyDerive).key(
+    new_key: Key = session.connection.use(KeyDerive).derive_key(
         choice.single_token(name.uri),
         name,
         mechanism,

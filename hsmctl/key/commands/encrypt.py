@@ -16,7 +16,7 @@ import click
 from hsmctl.cli.parameters import Completed, Rare
 from hsmctl.cli.session import Session
 from hsmctl.cli.verb import verb
-from hsmctl.key.commands.file_input import read_parts, time_for
+from hsmctl.key.commands.file_input import read_parts, streaming_time_limit
 from hsmctl.key.commands.file_output import NEW_PATH, SECRET_PATH, data_view, parse_hex, write_pieces
 from hsmctl.key.commands.token_options import TokenChoice, with_token_options
 from hsmctl.key.encryption import KeyEncryption
@@ -117,7 +117,7 @@ def encrypt_file(session: Session, choice: TokenChoice, key: str, file: str, out
     """
     name = choice.key_name(key)
     replicas = choice.single_token(name.uri)
-    seconds = time_for(file, choice.seconds)
+    seconds = streaming_time_limit(file, choice.seconds)
     ciphertext = session.connection.use(KeyEncryption).encrypt(
         replicas, name, read_parts(file, seconds), options, seconds=seconds
     )
@@ -144,7 +144,7 @@ def decrypt_file(session: Session, choice: TokenChoice, key: str, file: str, out
     """Decrypt a file. The output file (mode 0600) appears only when decryption is complete."""
     name = choice.key_name(key)
     replicas = choice.single_token(name.uri)
-    seconds = time_for(file, choice.seconds)
+    seconds = streaming_time_limit(file, choice.seconds)
     plaintext = session.connection.use(KeyEncryption).decrypt(
         replicas, name, read_parts(file, seconds), options, seconds=seconds
     )

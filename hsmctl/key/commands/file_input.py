@@ -20,7 +20,7 @@ from hsmctl.base.errors import Conflict, Unreachable, UsageError
 from hsmctl.base.pem import pem_blocks
 from hsmctl.base.time_limit import LONG_SILENCE_SECONDS, current_limit, deadline_for_answer, more_time
 from hsmctl.key.io.file_formats import file_parts
-from hsmctl.token.rules.algorithms import PIECE, at_most
+from hsmctl.token.rules.algorithms import PIECE, read_at_most
 
 _KEY_FILE_LIMIT = 256 * 1024
 """Maximum bytes of a file with keys, certificates, a request or a signature."""
@@ -38,7 +38,7 @@ def read_all(path: str, what: str, seconds: float) -> bytes:
     Args:
         what: The kind of content, such as "certificate", for error messages and the format check.
     """
-    data = at_most(read_parts(path, seconds), _KEY_FILE_LIMIT)
+    data = read_at_most(read_parts(path, seconds), _KEY_FILE_LIMIT)
     if len(data) > _KEY_FILE_LIMIT:
         raise UsageError(
             f"{what} {path}", f"it is longer than {_KEY_FILE_LIMIT:,} bytes", "check that it is the right file"
@@ -78,7 +78,7 @@ def read_parts(path: str, seconds: float) -> Iterator[bytes]:
         raise Conflict(path, error.strerror or str(error), "choose a readable file, or - for standard input") from error
 
 
-def time_for(path: str, seconds: float) -> float:
+def streaming_time_limit(path: str, seconds: float) -> float:
     """Return the time limit for streaming a file: `seconds`, plus one second for each MiB.
 
     Nothing is added if the operator has set the time limit.

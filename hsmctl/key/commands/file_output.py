@@ -16,7 +16,7 @@ import click
 from hsmctl.base.errors import UsageError
 from hsmctl.base.marks import Mark
 from hsmctl.base.output_files import NEW_FILE, NEW_SECRET, output_stream, write_output
-from hsmctl.base.text_format import clipped, some
+from hsmctl.base.text_format import clip_long_words, list_names
 from hsmctl.cli.parameters import OutputPath
 from hsmctl.cli.view import Page, View
 from hsmctl.token.rules.key_name import name_in_result
@@ -77,20 +77,20 @@ def write_file(key: str, encoding: str, out: Path, data: bytes, *, secret: bool 
 
 def written_view(schema: str) -> View[KeyWritten]:
     """Return the view that prints a `KeyWritten`; `schema` names its JSON schema."""
-    return View(schema=schema, document=KeyWritten, lines=_lines, names=_written_names)
+    return View(schema=schema, document=KeyWritten, lines=_written_lines, names=_written_names)
 
 
 def _written_names(written: KeyWritten) -> list[str]:
     return [written.written_to or written.key]
 
 
-def _lines(written: KeyWritten, _: Page) -> Iterator[str]:
+def _written_lines(written: KeyWritten, _: Page) -> Iterator[str]:
     if written.text is not None:
         yield from written.text.splitlines()
     else:
-        content = f"{written.format} of {clipped(name_in_result(written.key))}"
+        content = f"{written.format} of {clip_long_words(name_in_result(written.key))}"
         if written.other_keys:
-            content += f" and {some(written.other_keys)}"
+            content += f" and {list_names(written.other_keys)}"
         yield f"{Mark.REPORTED.glyph} {written.written_to}: {written.bytes:,} bytes, {content}"
 
 

@@ -27,7 +27,7 @@ from hsmctl.key.commands.key_table import KeyRow, KeySharing, key_row, key_table
 from hsmctl.key.commands.token_options import TokenChoice, break_glass_option, client_option
 from hsmctl.key.keys import CreatedKeys, Keys
 from hsmctl.key.rules.key_access import KeyAccess
-from hsmctl.sync.key_coverage import Coverage
+from hsmctl.sync.key_coverage import KeyPresence
 from hsmctl.token.rules.key import SIZES, KeyKind, KeySpec, ObjectClass, check_spec
 from hsmctl.token.rules.key_purpose import (
     PURPOSE_WORDS,
@@ -51,7 +51,7 @@ class KeyMade:
     seen_on: tuple[str, ...]
     missing_on: tuple[str, ...]
     """HSMs that did not list the new objects in time, or could not be read."""
-    coverage: Coverage | None
+    coverage: KeyPresence | None
     """For a cluster that PKCS#11 shows as one token: whether every HSM has it."""
     sharing: KeySharing | None = None
     """Null without --share-with."""
@@ -131,9 +131,9 @@ def generate_key(
     session.connection.check_may_write()
     session.check_account(cluster)
     choice = TokenChoice(session=session, cluster=cluster, name=replica, client=only_host, user=crypto_user)
-    with choice.hints_completed(), choice.token_named():
+    with choice.fill_key_in_hints(), choice.report_used_token():
         replicas = choice.whole_cluster()
-        session.connection.use(CloudHsmLimits).check(replicas, f"create {label}", lambda hsm: hsm.generating(spec))
+        session.connection.use(CloudHsmLimits).check(replicas, f"create {label}", lambda hsm: hsm.generate_limit(spec))
         check_access(choice, access, spec.label, allow_duplicate=allow_duplicate)
         created = session.connection.use(Keys).generate(
             replicas, spec, seconds=choice.seconds, allow_duplicate=allow_duplicate, access=access
@@ -221,7 +221,7 @@ def created_lines(document: KeyMade, page: Page) -> list[str]:
     return [*key_table(document.keys, page), "", present, *coverage, *sharing_lines(document.sharing)]
 
 
-def coverage_lines(missing_on: tuple[str, ...], coverage: Coverage | None) -> list[str]:
+def coverage_lines(missing_on: tuple[str, ...], coverage: KeyPresence | None) -> list[str]:
     """Return lines about the HSMs that did not list new objects in time, and about the cluster as a whole."""
     lines = []
     if missing_on:

@@ -43,7 +43,7 @@ from hsmctl.key.io.key_files import KeyFormats
 from hsmctl.key.keys import Keys
 from hsmctl.key.rules.import_templates import ImportOptions
 from hsmctl.key.rules.key_access import KeyAccess
-from hsmctl.sync.key_coverage import Coverage
+from hsmctl.sync.key_coverage import KeyPresence
 from hsmctl.token.rules.key import Key, ObjectClass
 from hsmctl.token.rules.key_data import Imported
 from hsmctl.token.rules.key_name import KeyName
@@ -75,7 +75,7 @@ class ImportedKey:
     """The HSMs or token that listed the new object."""
     missing_on: tuple[str, ...]
     """HSMs of the cluster that did not list it in time, or could not be read."""
-    coverage: Coverage | None
+    coverage: KeyPresence | None
     """For a cluster that PKCS#11 shows as one token: whether every HSM has it."""
     sharing: KeySharing | None = None
     """Null without --share-with."""
@@ -181,7 +181,7 @@ def import_key(
 
     For a wrapped key use `key unwrap`, for the certificate of an existing key `key cert import`.
     """
-    passphrase = passphrase_of(session, file, passphrase_file)
+    passphrase = passphrase_reader(session, file, passphrase_file)
     imported = KeyFormats().parse(read_all(file, "key", choice.seconds), kind, passphrase, encoding=encoding, kid=kid)
     if imported.purpose and not wanted.purpose and not wanted.attributes:
         wanted = replace(wanted, purpose=imported.purpose)
@@ -242,7 +242,7 @@ def export_key(
         raise UsageError(f"--format {encoding}", "such a file holds one key", "export each key by itself")
     names = [choice.key_name(text) for text in key]
     for name in names:
-        choice = choice.of(name.uri)
+        choice = choice.narrow_to_uri(name.uri)
     replicas = choice.single_token()
     export = session.connection.use(KeyExport)
     warnings: tuple[str, ...] = ()
@@ -255,7 +255,7 @@ def export_key(
         is_set = encoding == "jwks" or len(names) > 1
         data = json.dumps({"keys": web_keys} if is_set else web_keys[0]).encode() + b"\n"
     else:
-        first_key, data, warnings = export.public(replicas, names, encoding, seconds=choice.seconds)
+        first_key, data, warnings = export.export_public(replicas, names, encoding, seconds=choice.seconds)
     uri = uri_of(first_key.identity, fingerprint=names[0].uri.fingerprint)
     if out and encoding == _REFERENCE_PEM:
         written = write_file(uri, encoding, out, data, secret=True)
@@ -272,7 +272,11 @@ def _trailing_cluster(choice: TokenChoice, words: Sequence[str]) -> str | None:
     if choice.cluster is not None or len(words) != 2:
         return None
     first, last = words
-    if last != first and not _CLUSTER_ID.fullmatch(last) and _is_exportable(choice.of(KeyName.parse(first).uri), last):
+    if (
+        last != first
+        and not _CLUSTER_ID.fullmatch(last)
+        and _is_exportable(choice.narrow_to_uri(KeyName.parse(first).uri), last)
+    ):
         return None
     return choice.session.trailing_cluster(words)
 
@@ -282,13 +286,13 @@ def _is_exportable(choice: TokenChoice, text: str) -> bool:
     try:
         name = choice.key_name(text)
         replicas = choice.single_token(name.uri)
-        choice.session.connection.use(KeyExport).public(replicas, [name], "pem", seconds=choice.seconds)
+        choice.session.connection.use(KeyExport).export_public(replicas, [name], "pem", seconds=choice.seconds)
     except (Conflict, UsageError):
         return False
     return True
 
 
-def passphrase_of(session: Session, file: str, passphrase_file: Path | None) -> Callable[[], Secret]:
+def passphrase_reader(session: Session, file: str, passphrase_file: Path | None) -> Callable[[], Secret]:
     """Return a function that reads the passphrase of `file` from `passphrase_file`, or else prompts for it."""
     source = Source(SourceKind.PROMPT)
     if passphrase_file:

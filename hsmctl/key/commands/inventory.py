@@ -14,20 +14,20 @@ from pathlib import Path
 
 import click
 
-from hsmctl.base.command import joined
+from hsmctl.base.command import join_text
 from hsmctl.base.csv_text import csv_text
 from hsmctl.base.errors import ExitCode, UsageError
 from hsmctl.base.extras import install_command
 from hsmctl.base.marks import Mark
 from hsmctl.base.output_files import NEW_FILE, output_stream
-from hsmctl.base.text_format import counted_of, user_names
+from hsmctl.base.text_format import count_of_total, user_names
 from hsmctl.cli.output import Format
 from hsmctl.cli.session import Session
 from hsmctl.cli.table import Column, table
 from hsmctl.cli.verb import verb
 from hsmctl.cli.view import Page, View
 from hsmctl.key.all_keys import AllKeyListings
-from hsmctl.key.cluster_keys import keys_on_some_hsms, uneven_key_warnings
+from hsmctl.key.cluster_keys import keys_on_some_hsms, missing_on_hsm_warnings
 from hsmctl.key.commands.file_output import NEW_PATH
 from hsmctl.key.commands.key_table import KeyRow, key_rows
 from hsmctl.key.commands.token_options import TokenChoice, with_token_options
@@ -84,14 +84,14 @@ def inventory(session: Session, choice: TokenChoice, out: Path | None) -> int:
     )
     says_scope = out is not None or session.out.format in (Format.TABLE, Format.WIDE)
     warnings = _gap_warnings(listing, says_scope=says_scope)
-    warnings += uneven_key_warnings(keys_on_some_hsms(visible.keys, listing.reports), listing.replica.cluster_id)
+    warnings += missing_on_hsm_warnings(keys_on_some_hsms(visible.keys, listing.reports), listing.replica.cluster_id)
     has_failed = visible.unreadable or (listing.scope and listing.scope.has_failed)
     show = partial(
         session.show, view, document, warnings=warnings, code=ExitCode.PARTIAL if has_failed else ExitCode.OK
     )
     if out is None:
         return show()
-    with output_stream(out, NEW_FILE) as stream, session.out.diverted(stream):
+    with output_stream(out, NEW_FILE) as stream, session.out.redirect_to(stream):
         code = show()
     session.out.say(f"{Mark.REPORTED.glyph} {out}: {_scope_line(document)}")
     return code
@@ -108,7 +108,7 @@ def _gap_warnings(listing: AllKeys, *, says_scope: bool) -> tuple[str, ...]:
     if scope and not (why or scope.complete or listing.replica.user):
         why = "; ".join(scope.failures) if says_scope else scope.line_with_failures
     if listing.gap:
-        return (joined("; ", (joined(". ", ("the inventory is incomplete", why)), listing.gap.fix)),)
+        return (join_text("; ", (join_text(". ", ("the inventory is incomplete", why)), listing.gap.fix)),)
     return (why,) if why else ()
 
 
@@ -149,7 +149,7 @@ def _extractable_cell(kind: _TypeCount) -> str:
 
 def _scope_line(document: KeyInventory) -> str:
     """Return the sentence that says how many objects were listed, and as which users."""
-    objects = counted_of(len(document.keys), document.total, "object")
+    objects = count_of_total(len(document.keys), document.total, "object")
     if scope := document.key_scope:
         return f"{objects} visible to {user_names(scope.listed_by)} on {document.replica}. {scope.line}"
     return f"{objects} visible to {user_names([document.user])} on {document.replica}"

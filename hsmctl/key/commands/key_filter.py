@@ -16,8 +16,8 @@ from typing import TYPE_CHECKING
 
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict, HsmctlError, UsageError
-from hsmctl.base.row_filter import Filter, searchable
-from hsmctl.base.text_format import counted, shell_word, some
+from hsmctl.base.row_filter import Filter, searchable_text
+from hsmctl.base.text_format import list_names, pluralize, shell_word
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.key.commands.key_table import COLUMNS, RANDOM_COLUMNS, filter_cells, key_row
 from hsmctl.key.commands.token_options import TokenChoice
@@ -103,7 +103,7 @@ class KeyFilter:
             reported: The reports of cloudhsm-cli, if they were already fetched.
         """
         cells = [filter_cells(key_row(key)) for key in keys]
-        texts = [searchable(row_cells) for row_cells in cells]
+        texts = [searchable_text(row_cells) for row_cells in cells]
         self._check_columns(texts)
         if self._for_change:
             indexes = [index for index, row in enumerate(cells) if self._filter.selects(row, RANDOM_COLUMNS)]
@@ -202,6 +202,6 @@ class KeyFilter:
 
 
 def _left_out_warning(name: str, keys: Sequence[Key]) -> str:
-    labels = some(sorted({str(key.identity) for key in keys}))
+    labels = list_names(sorted({str(key.identity) for key in keys}))
     why = _WHY_UNKNOWN.get(name, "the PKCS#11 library does not report it")
-    return f"{name} is unknown for {counted(len(keys), 'key')}, which the filter leaves out ({why}): {labels}"
+    return f"{name} is unknown for {pluralize(len(keys), 'key')}, which the filter leaves out ({why}): {labels}"

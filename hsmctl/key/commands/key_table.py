@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from functools import lru_cache
 
 from hsmctl.base.marks import Mark
-from hsmctl.base.text_format import brief, printable
+from hsmctl.base.text_format import printable, short_label
 from hsmctl.cli.table import Column, table
 from hsmctl.cli.view import Page
 from hsmctl.host.rules.reported import ReportedKey
@@ -130,7 +130,7 @@ def _sort_attributes(attributes: frozenset[str]) -> tuple[str, ...]:
 def filter_cells(row: KeyRow) -> tuple[str, ...]:
     """Return the values that a filter searches, in the order of `COLUMNS`."""
     names = row.label, row.algorithm, row.object_class, row.key_id.hex()
-    return (*names, fingerprint(row), " ".join(row.attributes))
+    return (*names, fingerprint_cell(row), " ".join(row.attributes))
 
 
 COLUMNS = ("label", "type", "class", "id", "fingerprint", "attributes")
@@ -160,18 +160,18 @@ def key_table(
     if marks := dict.fromkeys(uneven, f"{Mark.BAD.glyph} not on every HSM"):
         sharing_columns["sync"] = Column(title="SYNC", cell=lambda row: marks.get(row.uri, ""))
     columns: tuple[Column[KeyRow], ...] = (
-        Column(title="LABEL", cell=lambda row: brief(row.label) or "–", shrinks=True),
+        Column(title="LABEL", cell=lambda row: short_label(row.label) or "–", shrinks=True),
         Column(title="TYPE", cell=lambda row: row.algorithm or "–"),
         Column(title="CLASS", cell=lambda row: row.object_class),
         Column(title="ID", cell=lambda row: row.key_id.hex() or "–", shrinks=True),
         *sharing_columns.values(),
-        Column(title="FINGERPRINT", cell=fingerprint, wide=True),
+        Column(title="FINGERPRINT", cell=fingerprint_cell, wide=True),
         Column(title="ATTRIBUTES", cell=lambda row: " ".join(row.attributes), wide=True),
     )
     return table(columns, keys, wide=page.wide, width=page.width)
 
 
-def fingerprint(row: KeyRow) -> str:
+def fingerprint_cell(row: KeyRow) -> str:
     """Return the fingerprint's kind and value, or a dash."""
     if row.fingerprint:
         return f"{row.fingerprint_kind} {row.fingerprint.hex()}"

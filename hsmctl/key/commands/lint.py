@@ -18,15 +18,16 @@ import click
 
 from hsmctl.base.command import Advice, change_commands, parts_of
 from hsmctl.base.errors import Conflict, ExitCode, HsmctlError, Unreachable
-from hsmctl.base.findings import Severity
+from hsmctl.base.findings import RuleSeverity
 from hsmctl.base.marks import Mark
-from hsmctl.base.text_format import brief, counted, counted_of, user_names
+from hsmctl.base.scale import NagiosState
+from hsmctl.base.text_format import count_of_total, pluralize, short_label, user_names
 from hsmctl.cli.parameters import Rare
 from hsmctl.cli.session import Session
-from hsmctl.cli.table import wrapped
-from hsmctl.cli.time_limit import ended_after
+from hsmctl.cli.table import wrap_words
+from hsmctl.cli.time_limit import interrupt_after
 from hsmctl.cli.verb import verb
-from hsmctl.cli.view import Case, Check, Level, Page, View
+from hsmctl.cli.view import Case, MonitoringResult, Page, View
 from hsmctl.key.all_keys import AllKeyListings
 from hsmctl.key.commands.key_table import key_row
 from hsmctl.key.commands.token_options import TokenChoice, with_token_options
@@ -169,7 +170,7 @@ def _lint_row(finding: Violation, on: str, listing: AllKeys) -> LintRow:
     if row.owner and row.owner != listing.inventory.user.lower():
         options["--crypto-user"] = row.owner
     if options:
-        fix = change_commands(fix, lambda command: command.changed(options=options))
+        fix = change_commands(fix, lambda command: command.with_changes(options=options))
     return LintRow(
         rule=rule.rule_id,
         severity=rule.severity,
@@ -234,56 +235,56 @@ def _lint_lines(document: KeyLint, page: Page, *, names_rules: bool = False) -> 
             yield from _violation_lines(rule, broken, document.user.lower(), page, explains=explains)
             yield ""
     for unjudged in (row for row in document.unjudged if row.examples):
-        says = f"{unjudged.rule} could not be checked for {counted(unjudged.keys, 'key')}: {unjudged.why}"
-        yield from wrapped(Mark.UNPROVEN.glyph, says.split(), page.width, 2)
+        says = f"{unjudged.rule} could not be checked for {pluralize(unjudged.keys, 'key')}: {unjudged.why}"
+        yield from wrap_words(Mark.UNPROVEN.glyph, says.split(), page.width, 2)
         yield from _step_lines(unjudged.next_step)
         yield ""
     if unlisted := next((row for row in document.unjudged if not row.examples), None):
         says = f"No rule can pass without all keys. {unlisted.why}"
-        yield from wrapped(Mark.UNPROVEN.glyph, says.split(), page.width, 2)
+        yield from wrap_words(Mark.UNPROVEN.glyph, says.split(), page.width, 2)
         if unlisted.next_step:
             yield from _step_lines(unlisted.next_step)
         yield ""
     for row in document.waived:
-        yield from wrapped("–", f"{row.rule} waived ({row.waiver}): {row.says}".split(), page.width, 2)
+        yield from wrap_words("–", f"{row.rule} waived ({row.waiver}): {row.says}".split(), page.width, 2)
     passed = [rule.rule for rule in document.rules if rule.outcome == "kept"]
     if passed and explains:
         yield f"{Mark.REPORTED.glyph} passed: {', '.join(passed)}"
     elif passed:
-        yield f"{Mark.REPORTED.glyph} {counted(len(passed), 'rule')} passed"
+        yield f"{Mark.REPORTED.glyph} {pluralize(len(passed), 'rule')} passed"
     for rule in document.rules:
         if rule.why_not:
-            yield from wrapped("–", f"{rule.rule} does not apply: {rule.why_not}".split(), page.width, 2)
-    yield from wrapped(_summary_mark(document).glyph, _summary(document).split(), page.width, 2)
+            yield from wrap_words("–", f"{rule.rule} does not apply: {rule.why_not}".split(), page.width, 2)
+    yield from wrap_words(_summary_mark(document).glyph, _summary(document).split(), page.width, 2)
     if document.key_scope and not unlisted and (explains or not document.key_scope.complete):
-        yield from wrapped(" ", document.key_scope.line.split(), page.width, 2)
+        yield from wrap_words(" ", document.key_scope.line.split(), page.width, 2)
 
 
 def _violation_lines(
     rule: RuleRow, broken: Sequence[LintRow], user: str, page: Page, *, explains: bool
 ) -> Iterator[str]:
     """Yield one rule with the keys that violate it, grouped by violation and by owners other than `user`."""
-    yield f"{Severity(rule.severity).mark.glyph} {rule.rule} {rule.severity}: {rule.says}"
+    yield f"{RuleSeverity(rule.severity).mark.glyph} {rule.rule} {rule.severity}: {rule.says}"
     rows_by_violation: dict[tuple[str, str], list[LintRow]] = defaultdict(list)
     for row in broken:
         other_owner = row.owner if row.owner and row.owner != user else ""
         rows_by_violation[row.saw, other_owner].append(row)
     for (saw, owner), rows in rows_by_violation.items():
-        yield from wrapped(" ", _violation_words(saw, owner, rows, page), page.width, 2)
+        yield from wrap_words(" ", _violation_words(saw, owner, rows, page), page.width, 2)
     if explains:
-        yield from wrapped("  why", f"{broken[0].why} ({broken[0].basis})".split(), page.width, 8)
+        yield from wrap_words("  why", f"{broken[0].why} ({broken[0].basis})".split(), page.width, 8)
     for step in dict.fromkeys(_common_fix(rule, owner, rows) for (_, owner), rows in rows_by_violation.items()):
         yield from _step_lines(step)
     for stops in dict.fromkeys(row.fix_stops for row in broken):
         if stops:
-            yield from wrapped("  then", stops.split(), page.width, 8)
+            yield from wrap_words("  then", stops.split(), page.width, 8)
 
 
 def _violation_words(violation: str, owner: str, rows: Sequence[LintRow], page: Page) -> list[str]:
     """Return the keys with one violation, as words between which a line may break."""
     names = [row.label or row.key for row in rows]
     if not page.wide:
-        names = [brief(name) for name in names[:_MAX_NAMED_KEYS]]
+        names = [short_label(name) for name in names[:_MAX_NAMED_KEYS]]
     of_owner = f" of {owner}" if owner else ""
     if len(rows) == 1:
         return [names[0] + of_owner, *violation.split()]
@@ -313,19 +314,19 @@ def _common_fix(rule: RuleRow, owner: str, rows: Sequence[LintRow]) -> str:
     steps = {row.fix for row in rows}
     if len(steps) == 1:
         return steps.pop()
-    return change_commands(RULES[rule.rule].fix, lambda command: command.changed(options={"--crypto-user": owner}))
+    return change_commands(RULES[rule.rule].fix, lambda command: command.with_changes(options={"--crypto-user": owner}))
 
 
 def _summary_mark(document: KeyLint) -> Mark:
     if document.findings:
-        return Severity(document.findings[0].severity).mark  # the most severe is first
+        return RuleSeverity(document.findings[0].severity).mark  # the most severe is first
     if document.unjudged:
         return Mark.UNPROVEN
     return Mark.REPORTED
 
 
 def _severity_counts(document: KeyLint) -> dict[str, int]:
-    return {str(severity): sum(row.severity == severity for row in document.findings) for severity in Severity}
+    return {str(severity): sum(row.severity == severity for row in document.findings) for severity in RuleSeverity}
 
 
 def _summary(document: KeyLint) -> str:
@@ -336,23 +337,23 @@ def _summary(document: KeyLint) -> str:
             f"{count:,} {severity}" for severity, count in _severity_counts(document).items() if count
         )
         rules = ", ".join(dict.fromkeys(row.rule for row in document.findings))
-        summary = f"{counted(len(document.findings), 'finding')} ({severities}; {rules})"
+        summary = f"{pluralize(len(document.findings), 'finding')} ({severities}; {rules})"
     if waived := ", ".join(dict.fromkeys(row.rule for row in document.waived)):
         summary += f"; waived: {waived}"
     users = document.key_scope.listed_by if document.key_scope else [document.user]
-    objects = counted_of(document.keys, document.total, "object")
+    objects = count_of_total(document.keys, document.total, "object")
     summary += f". Checked {objects} as {user_names(users)} on {document.replica}"
     if incomplete := ", ".join(dict.fromkeys(row.rule for row in document.unjudged)):
         summary += f"; incomplete: {incomplete}"
     return summary
 
 
-def _monitoring_result(document: KeyLint) -> Check:
+def _monitoring_result(document: KeyLint) -> MonitoringResult:
     """Convert the result for monitoring. It is UNKNOWN if a rule is unjudged and no finding is medium or high."""
     cases = [
         Case(
             labels={"rule": finding.rule, "key": finding.key},
-            level=Severity(finding.severity).level,
+            level=RuleSeverity(finding.severity).level,
             says=finding.saw,
         )
         for finding in document.findings
@@ -362,22 +363,22 @@ def _monitoring_result(document: KeyLint) -> Check:
         doubts[unjudged.rule].append(unjudged)
     for rule, rows in doubts.items():
         says = "\n".join(map(_unjudged_text, rows))
-        cases.append(Case(labels={"rule": rule, "key": ""}, level=Level.UNKNOWN, says=says))
-    level = max((case.level for case in cases if case.level is not Level.UNKNOWN), default=Level.OK)
-    if level is Level.OK and doubts:
-        level = Level.UNKNOWN
+        cases.append(Case(labels={"rule": rule, "key": ""}, level=NagiosState.UNKNOWN, says=says))
+    level = max((case.level for case in cases if case.level is not NagiosState.UNKNOWN), default=NagiosState.OK)
+    if level is NagiosState.OK and doubts:
+        level = NagiosState.UNKNOWN
     figures = _severity_counts(document)
     figures["unjudged"] = sum(unjudged.keys for unjudged in document.unjudged)
     says = _summary(document)
     if document.key_scope and not document.key_scope.complete:
         says += f". {document.key_scope.line}"
-    return Check(level=level, says=says, figures=figures, cases=cases)
+    return MonitoringResult(level=level, says=says, figures=figures, cases=cases)
 
 
 def _unjudged_text(row: UnjudgedRow) -> str:
     if not row.examples:
         return row.why
-    return f"{counted(row.keys, 'key')} could not be checked: {row.why}"
+    return f"{pluralize(row.keys, 'key')} could not be checked: {row.why}"
 
 
 LINT: View[KeyLint] = View(
@@ -459,7 +460,7 @@ def lint_keys(
         _end_if_parked(session, choice)
         raise
     choice.note_answer(listing.replica)
-    with ended_after(choice.seconds):
+    with interrupt_after(choice.seconds):
         verdict = session.connection.use(KeyLinter).judge(listing, replicas, lint_options)
     context = session.connection.context
     token_count = len(context.tokens)
@@ -479,11 +480,11 @@ def _end_if_parked(session: Session, choice: TokenChoice) -> None:
     if choice.name or (session.connection.context.tokens and not choice.cluster):
         return
     with suppress(HsmctlError):  # the listing's own error is then more useful
-        session.end_if_parked(session, session.connection.account.only(choice.cluster))
+        session.end_if_parked(session, session.connection.account.cluster_or_only(choice.cluster))
 
 
 def _exit_code(verdict: LintResult) -> ExitCode:
-    if any(finding.rule.severity is Severity.HIGH for finding in verdict.findings):
+    if any(finding.rule.severity is RuleSeverity.HIGH for finding in verdict.findings):
         return ExitCode.NO
     if verdict.unjudged or any(result.gap for result in verdict.rules):
         return ExitCode.PARTIAL

@@ -16,13 +16,13 @@ from typing import TYPE_CHECKING, NamedTuple
 
 import click
 
-from hsmctl.base.command import SAME_CLUSTER, Command, joined
+from hsmctl.base.command import SAME_CLUSTER, Command, join_text
 from hsmctl.base.errors import Conflict, ExitCode, HsmctlError, TimedOut, Unreachable, UsageError
 from hsmctl.base.marks import Mark
 from hsmctl.base.progress import current_activity
 from hsmctl.base.settings.clusters import ID_PREFIX
 from hsmctl.base.settings.tokens import names_aws
-from hsmctl.base.text_format import counted, printable, shell_word, shortened, some, user_names
+from hsmctl.base.text_format import list_names, pluralize, printable, shell_word, shorten, user_names
 from hsmctl.cli.output import Format
 from hsmctl.cli.parameters import CLUSTER_NAME, Completed, Rare, crypto_user_option, timeout_option
 from hsmctl.cli.session import Session
@@ -30,7 +30,7 @@ from hsmctl.cli.table import details
 from hsmctl.cli.verb import verb
 from hsmctl.cli.view import Page, View
 from hsmctl.host.rules.reported import ReportedKey
-from hsmctl.key.commands.key_table import KeyRow, KeySharing, fingerprint, key_row, key_rows, key_table
+from hsmctl.key.commands.key_table import KeyRow, KeySharing, fingerprint_cell, key_row, key_rows, key_table
 from hsmctl.key.commands.token_options import TokenChoice, client_option, with_token_options
 from hsmctl.key.key_problems import KeyProblems
 from hsmctl.key.keys import Keys
@@ -187,7 +187,7 @@ def list_keys(
     For the details of one key use `key show`, for totals by type `key inventory`.
     """
     choice = TokenChoice(session=session, cluster=cluster, name=on, client=only_host, user=crypto_user)
-    with choice.token_named():
+    with choice.report_used_token():
         try:
             document, warnings, has_failed = _build_list(
                 choice, terms, sort, limit, sharing=sharing, all_users=all_users
@@ -284,7 +284,7 @@ def show_key(session: Session, choice: TokenChoice, key: str) -> int:
     parsed_name = KeyName.parse(key)
     try:
         name = choice.key_name(key)
-        with session.connection.use(Keys).one_console(choice.replicas(name.uri)):
+        with session.connection.use(Keys).share_cli_process(choice.replicas(name.uri)):
             replica, matched, document = _describe_key(choice, name)
     except Conflict as error:
         replicas = choice.replicas(parsed_name.uri)
@@ -300,7 +300,9 @@ def show_key(session: Session, choice: TokenChoice, key: str) -> int:
 
 def _open_problems(session: Session, replica: Replica, label: bytes, reference: str = "") -> tuple[str, ...]:
     """Return the open findings of earlier sync checks about the key with this label or key reference."""
-    return _recall_or_warn(session, lambda problems: problems.sentences(replica.known_cluster_id, label, reference))
+    return _recall_or_warn(
+        session, lambda problems: problems.describe_problems(replica.known_cluster_id, label, reference)
+    )
 
 
 def _recall_or_warn(session: Session, read: Callable[[KeyProblems], tuple[str, ...]]) -> tuple[str, ...]:
@@ -316,7 +318,7 @@ def _describe_key(choice: TokenChoice, name: KeyName) -> tuple[Replica, Key, Key
     """Find the named key, and return the replica that answered, the key, and the output of `key show`."""
 
     def describe_on_token(replica: Replica, token: Token) -> tuple[Replica, Key, KeyShown]:
-        search = KeySearch.on(token)
+        search = KeySearch.for_token(token)
         matched = _find_key_or_pair(search, name, replica.name)
         row = key_row(matched, choice.label(replica), name.uri.fingerprint)
         document = KeyShown(replica=replica.name, key=row, values=token.objects.values(matched))
@@ -324,7 +326,7 @@ def _describe_key(choice: TokenChoice, name: KeyName) -> tuple[Replica, Key, Key
 
     replicas = choice.replicas(name.uri)
     try:
-        replica, matched, document = choice.session.connection.token_opener.look(
+        replica, matched, document = choice.session.connection.token_opener.read(
             replicas, choice.seconds, describe_on_token
         )
     except NoLibrary:
@@ -398,7 +400,7 @@ def _add_sync_and_sharing(
         return answer._replace(document=replace(document, sharing_unknown=reports.why))
     if reports is None or isinstance(reports, Doubt):
         return answer
-    from hsmctl.key.cluster_keys import keys_on_some_hsms, only_match, uneven_key_warnings  # slow to import
+    from hsmctl.key.cluster_keys import keys_on_some_hsms, missing_on_hsm_warnings, only_match  # slow to import
 
     shown_uris = {row.uri for row in document.keys}
     uris = {key: row.uri for key, row in rows if row.uri in shown_uris}
@@ -408,13 +410,13 @@ def _add_sync_and_sharing(
         uri_counts = Counter(row.uri for _, row in rows)  # two owners can have the same key under the same name
         matches = {uri: only_match(key, reports) for key, uri in uris.items() if uri_counts[uri] == 1}
         document = replace(document, sharing={uri: KeySharing.of(report) for uri, report in matches.items() if report})
-    warnings = answer.warnings + uneven_key_warnings(not_on_every_hsm, listed.replica.cluster_id)
+    warnings = answer.warnings + missing_on_hsm_warnings(not_on_every_hsm, listed.replica.cluster_id)
     return answer._replace(document=document, warnings=warnings)
 
 
 def _no_match_message(document: KeyList, terms: str) -> str:
     return (
-        f"none of the {counted(document.seen, 'object')} on {document.replica} matches the filter {shell_word(terms)}"
+        f"none of the {pluralize(document.seen, 'object')} on {document.replica} matches the filter {shell_word(terms)}"
     )
 
 
@@ -434,7 +436,7 @@ def _build_list(
         all_users = all_users or bool(key_filter.owners and not choice.user)
     sharing = sharing or choice.session.out.format is Format.WIDE
     needs_reports = sharing or (key_filter is not None and key_filter.needs_reports)
-    with choice.session.connection.use(Keys).one_console(choice.replicas()):
+    with choice.session.connection.use(Keys).share_cli_process(choice.replicas()):
         listed = _keys_of_all_users(choice, key_filter) if all_users else _keys_of_one_user(choice)
         if needs_reports and listed.replica.cluster_id and listed.reports is None:
             listed = _add_cli_reports(choice, listed)
@@ -476,7 +478,7 @@ def _add_cli_reports(choice: TokenChoice, listed: _UnfilteredListing) -> _Unfilt
     from hsmctl.key.cluster_keys import ClusterKeys  # slow to import; a plain list does not need it
 
     try:
-        reported = choice.session.connection.use(ClusterKeys).listed_with_reports(listed.replica, choice.seconds)
+        reported = choice.session.connection.use(ClusterKeys).list_with_reports(listed.replica, choice.seconds)
     except HsmctlError as error:
         return listed._replace(reports=Doubt(f"{error.what}: {error.why}", error.hint))
     listed = listed._replace(reports=reports_of(report for _, report in reported))
@@ -495,11 +497,15 @@ def _missing_key_warnings(session: Session, listed: _UnfilteredListing) -> tuple
     """
     cluster_id = listed.replica.known_cluster_id
     users = listed.scope.listed_by if listed.scope else (listed.inventory.user,)
-    labels = _recall_or_warn(session, lambda problems: problems.left_out(cluster_id, users, listed.inventory.keys))
+    labels = _recall_or_warn(
+        session, lambda problems: problems.labels_missing_from_listing(cluster_id, users, listed.inventory.keys)
+    )
     if not labels:
         return ()
     check = Command("sync check", cluster=cluster_id)
-    return (f"the list lacks {printable(some(labels))}, which a sync check did not find on every HSM; see " + check,)
+    return (
+        f"the list lacks {printable(list_names(labels))}, which a sync check did not find on every HSM; see " + check,
+    )
 
 
 def _keys_of_one_user(choice: TokenChoice) -> _UnfilteredListing:
@@ -511,7 +517,7 @@ def _keys_of_one_user(choice: TokenChoice) -> _UnfilteredListing:
         from hsmctl.key.key_owners import KeyOwners  # slow to import, and a token of this machine does not need it
 
         connection.login(replicas[0])  # prompt for the password before the other thread can print
-        read_users = connection.use(KeyOwners).users_ahead(replicas[0].cluster_id)
+        read_users = connection.use(KeyOwners).prefetch_users(replicas[0].cluster_id)
     read_counts = None
     if replicas and replicas[0].cluster_id and (replicas[0].is_implied or names_aws(connection.context)):
         from hsmctl.key.count_gap import CountGapWarnings  # slow to import, and a token does not need it
@@ -565,7 +571,7 @@ def _keys_of_all_users(choice: TokenChoice, key_filter: KeyFilter | None) -> _Un
     has_failed = True
     if scope and scope.unlisted and not all_keys.inventory.gap:
         has_failed = scope.has_failed
-    return listed._replace(gap=joined("; ", gap), has_failed=has_failed)
+    return listed._replace(gap=join_text("; ", gap), has_failed=has_failed)
 
 
 def _accept_if_filtered_out(unlisted: UnlistedUser, key_filter: KeyFilter) -> UnlistedUser:
@@ -582,7 +588,7 @@ def _say_listed_by_cli(choice: TokenChoice, why: str) -> None:
 
 
 def _list_lines(document: KeyList, page: Page) -> list[str]:
-    objects = counted(document.seen, "object")
+    objects = pluralize(document.seen, "object")
     if not document.all_users:
         objects += f" visible to {user_names([document.user])}"
     count = f"{objects} on {document.replica}"
@@ -603,7 +609,7 @@ def _shown_lines(document: KeyShown, page: Page) -> list[str]:
         ("type", key.algorithm),
         ("class", key.object_class),
         ("id", key.key_id.hex()),
-        ("fingerprint", fingerprint(key)),
+        ("fingerprint", fingerprint_cell(key)),
         ("attributes", " ".join(key.attributes)),
         ("uri", key.uri),
     ]
@@ -624,7 +630,7 @@ def _shown_lines(document: KeyShown, page: Page) -> list[str]:
 def _shortened_hex(value: bytes, width: int | None) -> str:
     if width is None:
         return value.hex()
-    return shortened(value.hex(), width)
+    return shorten(value.hex(), width)
 
 
 def _labels(keys: Sequence[KeyRow]) -> list[str]:

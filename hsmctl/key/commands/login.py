@@ -41,7 +41,7 @@ class LoginRow:
 @verb("status", "hsmctl login status")
 def status(session: Session) -> int:
     """List the users whose login failed; hsmctl does not retry their passwords."""
-    refused = session.local_state.use(RefusedLogins).refused(session.stored)
+    refused = session.local_state.use(RefusedLogins).list_refused(session.state_connection)
     return session.show_local(STATUS, _login_rows([login for login in refused if not login.is_outdated]))
 
 
@@ -52,7 +52,7 @@ def reset(session: Session, user: str | None) -> int:
 
     Five wrong PINs lock the user on the HSMs. With shared state, the guard is cleared for the whole team.
     """
-    cleared = _login_rows(session.local_state.use(RefusedLogins).reset(session.stored, user))
+    cleared = _login_rows(session.local_state.use(RefusedLogins).reset(session.state_connection, user))
     code = session.show_local(RESET, cleared)
     for cluster_or_token in dict.fromkeys(row.realm for row in cleared):
         if is_id(cluster_or_token):

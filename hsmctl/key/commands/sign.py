@@ -18,15 +18,15 @@ import click
 from hsmctl.base.errors import ExitCode, UsageError
 from hsmctl.base.marks import Mark
 from hsmctl.base.output_files import NEW_FILE, check_outputs, write_output
-from hsmctl.base.text_format import clipped
-from hsmctl.cli.change import waited
+from hsmctl.base.text_format import clip_long_words
+from hsmctl.cli.change import wait_with_progress
 from hsmctl.cli.parameters import Completed, Rare
 from hsmctl.cli.session import Session
 from hsmctl.cli.verb import verb
 from hsmctl.cli.view import Page, View
 from hsmctl.host.bundle_file import BUNDLE
 from hsmctl.key.commands.encrypt import mgf_option
-from hsmctl.key.commands.file_input import read_all, read_parts, time_for
+from hsmctl.key.commands.file_input import read_all, read_parts, streaming_time_limit
 from hsmctl.key.commands.file_output import NEW_PATH
 from hsmctl.key.commands.token_options import TokenChoice, with_token_options
 from hsmctl.key.rules.algorithm_options import SignatureOptions
@@ -167,7 +167,7 @@ def verify_file(
     """Check a signature or MAC with a key in a cluster or token. Exit code 1 if it is not valid."""
     name = choice.key_name(key)
     replicas = choice.single_token(name.uri)
-    seconds = time_for(file, choice.seconds)
+    seconds = streaming_time_limit(file, choice.seconds)
     signature_bytes = read_all(signature, "signature", choice.seconds)
     why = session.connection.use(KeySignatures).why_invalid(
         replicas, name, read_parts(file, seconds), signature_bytes, options, seconds=seconds
@@ -189,13 +189,13 @@ def _sign(
     """Compute a signature or MAC of `file`, write or print it, and return the exit code."""
     name = choice.key_name(key)
     replicas = choice.single_token(name.uri)
-    seconds = time_for(file, choice.seconds)
+    seconds = streaming_time_limit(file, choice.seconds)
     parts = read_parts(file, seconds)
     if bundle:
         from hsmctl.key.approved_signatures import ApprovedSignatures  # slow to import, and rarely needed
 
         signatures = session.connection.use(ApprovedSignatures)
-        signed = waited(session, signatures.sign(replicas, name, parts, options, bundle, seconds=seconds))
+        signed = wait_with_progress(session, signatures.sign(replicas, name, parts, options, bundle, seconds=seconds))
     else:
         signed = session.connection.use(KeySignatures).sign(replicas, name, parts, options, seconds=seconds)
     if out is not None:
@@ -220,7 +220,7 @@ def _sign(
 def _signed_lines(signed: SignatureMade, _: Page) -> Iterator[str]:
     method = f"{signed.algorithm} {signed.hash}".strip()
     if signed.written_to:
-        key = clipped(name_in_result(signed.key))
+        key = clip_long_words(name_in_result(signed.key))
         yield f"{Mark.REPORTED.glyph} {method} by {key} on {signed.replica}: {signed.written_to}"
     else:
         yield base64.b64encode(signed.signature).decode()
@@ -228,9 +228,9 @@ def _signed_lines(signed: SignatureMade, _: Page) -> Iterator[str]:
 
 def _checked_lines(result: SignatureChecked, _: Page) -> Iterator[str]:
     if result.fits:
-        yield f"{Mark.PROVED.glyph} the signature is valid: {clipped(result.key)}"
+        yield f"{Mark.PROVED.glyph} the signature is valid: {clip_long_words(result.key)}"
     else:
-        yield f"{Mark.BAD.glyph} the signature is not valid: {clipped(result.key)}"
+        yield f"{Mark.BAD.glyph} the signature is not valid: {clip_long_words(result.key)}"
     if result.why:
         yield f"  {result.why}"
 

@@ -71,11 +71,11 @@ def ssh_agent(
         raise UsageError(f"cannot run {shell_word(command[0])}", "there is no such program", "check its name and PATH")
     names = [choice.key_name(key) for key in keys]
     for name in names:
-        choice = choice.of(name.uri)
+        choice = choice.narrow_to_uri(name.uri)
     agents = session.connection.use(SshAgents)
     received: list[int] = []
     with (
-        agents.opened(choice.single_token(), names, seconds=choice.seconds) as signer,
+        agents.open_signer(choice.single_token(), names, seconds=choice.seconds) as signer,
         _handle_signals(_ENDING_SIGNALS, received.append),
     ):
         answer = partial(_answer_request, session, choice, signer)
@@ -118,9 +118,11 @@ def _answer_request(session: Session, choice: TokenChoice, signer: SshSigner, me
         if isinstance(request, ListRequest):
             return keys_message([(public_key, offered.name) for public_key, offered in signer.keys.items()])
         if isinstance(request, SignRequest):
-            with choice.hints_completed(), choice.quorum_explained():
+            with choice.fill_key_in_hints(), choice.explain_quorum_errors():
                 offered, signature = signer.sign(request)
-            session.out.say(f"{instant(session.connection.clock.now())} Signed {request.subject()} with {offered.name}")
+            session.out.say(
+                f"{instant(session.connection.clock.now())} Signed {request.describe_data()} with {offered.name}"
+            )
             return signature
     except HsmctlError as error:
         _print_error(session, error)

@@ -113,7 +113,7 @@ def show_token(session: Session, choice: TokenChoice) -> int:
         choice.note_answer(replica)
         return TokenShown(name=replica.name, uri=_token_uri(replica, facts), facts=facts)
 
-    return session.show(SHOWN, session.connection.token_opener.look(choice.replicas(), choice.seconds, describe))
+    return session.show(SHOWN, session.connection.token_opener.read(choice.replicas(), choice.seconds, describe))
 
 
 @verb("doctor", "hsmctl token doctor", "hsmctl token doctor --on alpha -o json")
@@ -142,7 +142,7 @@ def _read_token_row(session: Session, replica: Replica, seconds: float) -> Token
     """Describe a token, or report the error. A refused login stops the list: other tokens may use the same PIN."""
     try:
         opener = session.connection.token_opener
-        facts = opener.look([replica], seconds, lambda _, token: token.objects.describe(only_to_show=True))
+        facts = opener.read([replica], seconds, lambda _, token: token.objects.describe(only_to_show=True))
     except Denied:
         raise
     except HsmctlError as error:

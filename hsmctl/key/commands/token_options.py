@@ -21,12 +21,12 @@ from hsmctl.base.errors import Conflict, DeviceError, HsmctlError, UsageError
 from hsmctl.base.settings import Context
 from hsmctl.base.settings.entries import TokenEntry
 from hsmctl.base.settings.tokens import has_only_tokens, is_cluster_token
-from hsmctl.base.text_format import printable, some
+from hsmctl.base.text_format import list_names, printable
 from hsmctl.base.time_limit import OVERALL_SECONDS, current_limit, seconds_left
 from hsmctl.cli.key_tokens import key_replicas, token_or_cluster, use_only_host
 from hsmctl.cli.parameters import CLUSTER_NAME, Completed, Rare, crypto_user_option, timeout_option
-from hsmctl.cli.session import Session, named
-from hsmctl.token.replicas import as_crypto_user, cluster_tokens, missing_setting
+from hsmctl.cli.session import Session, replicas_named
+from hsmctl.token.replicas import cluster_tokens, missing_setting, with_crypto_user
 from hsmctl.token.rules.cloudhsm import is_cloudhsm
 from hsmctl.token.rules.key_name import KeyName, NoSuchKey
 from hsmctl.token.rules.pkcs11_uri import SCHEME, Uri
@@ -86,7 +86,7 @@ class TokenChoice:
         return name
 
     @contextmanager
-    def quorum_explained(self) -> Iterator[None]:
+    def explain_quorum_errors(self) -> Iterator[None]:
         """If the PKCS#11 library refuses a call in the block, add to the error that a named key has a quorum."""
         try:
             yield
@@ -100,7 +100,7 @@ class TokenChoice:
             raise
 
     @contextmanager
-    def owner_named(self) -> Iterator[None]:
+    def explain_missing_key(self) -> Iterator[None]:
         """If a named key is not found on a cluster, say which other crypto user has it, or may have it."""
         try:
             yield
@@ -127,10 +127,10 @@ class TokenChoice:
             user = connection.login(replicas[0]).user
             why = f"it belongs to {printable(owners[0])}, and is not shared with {user}"
             if len(owners) > 1:
-                why = f"{some(owners)} each have such a key, and none is shared with {user}"
+                why = f"{list_names(owners)} each have such a key, and none is shared with {user}"
             return Conflict(error.what, why, self.advice_to_act_as(owners))
         if not_searched:
-            why = f"{error.why}; the keys of {some(not_searched)} were not searched"
+            why = f"{error.why}; the keys of {list_names(not_searched)} were not searched"
             return Conflict(error.what, why, error.hint + "; or, " + self.advice_to_act_as(not_searched))
         return None
 
@@ -146,7 +146,7 @@ class TokenChoice:
         )
 
     @contextmanager
-    def hints_completed(self) -> Iterator[None]:
+    def fill_key_in_hints(self) -> Iterator[None]:
         """Replace the placeholder KEY in the hint of an error from the block, if the command names one key."""
         try:
             yield
@@ -156,7 +156,7 @@ class TokenChoice:
             raise
 
     @contextmanager
-    def token_named(self) -> Iterator[None]:
+    def report_used_token(self) -> Iterator[None]:
         """After the block, print on standard error which cluster or token was used, if hsmctl chose it."""
         yield
         context = self.session.connection.context
@@ -178,7 +178,7 @@ class TokenChoice:
         if self.used:
             self.used.append(replica)
 
-    def of(self, uri: Uri) -> TokenChoice:
+    def narrow_to_uri(self, uri: Uri) -> TokenChoice:
         """Return the choice with the token that a URI names, if it names one.
 
         Raises:
@@ -210,17 +210,17 @@ class TokenChoice:
         """
         selected_name = self.name
         if uri:
-            selected_name = self.of(uri).name
+            selected_name = self.narrow_to_uri(uri).name
         if selected_name and selected_name.startswith(SCHEME) and self._means_any_cluster(Uri.parse(selected_name)):
             selected_name = None
         if selected_name is not None:
-            return as_crypto_user(self._limit_to_client(self._find_replicas(selected_name)), self.user)
+            return with_crypto_user(self._limit_to_client(self._find_replicas(selected_name)), self.user)
         replicas = self._limit_to_client(
             self._cli_only_replicas() or key_replicas(self.session, self.cluster, self.user)
         )
         if self.cluster is None and not self.used:
             self.used.extend(replicas[:1])
-        return as_crypto_user(replicas, self.user)
+        return with_crypto_user(replicas, self.user)
 
     def _limit_to_client(self, replicas: tuple[Replica, ...]) -> tuple[Replica, ...]:
         """Narrow the replicas to the host of --client."""
@@ -257,7 +257,7 @@ class TokenChoice:
                 self.used.append(token)
             return (token,)
         if entry:
-            return named(session.replicas(self.cluster), [name])
+            return replicas_named(session.replicas(self.cluster), [name])
         name = token_or_cluster(session, name)
         if not is_id(name) and any(client.name == name for client in context.clients):
             raise Conflict(
@@ -265,7 +265,7 @@ class TokenChoice:
             )
         if is_id(name) and self.cluster in (None, name):
             return key_replicas(session, name, self.user)
-        return named(key_replicas(session, self.cluster, self.user), [name])
+        return replicas_named(key_replicas(session, self.cluster, self.user), [name])
 
     def _cli_only_replicas(self) -> tuple[Replica, ...]:
         """Return the cluster as reached through cloudhsm-cli alone, for a command that needs no PKCS#11 token.
@@ -280,7 +280,7 @@ class TokenChoice:
             has_entry = bool(cluster_tokens(context, self.cluster))
         if self.needs_token or ((has_entry or context.conveniences.hsms_are_tokens) and not self.user):
             return ()
-        cluster = connection.account.only(self.cluster)
+        cluster = connection.account.cluster_or_only(self.cluster)
         user = self.user or connection.context_of(cluster).user.lower()
         if not user:
             return ()
@@ -303,7 +303,7 @@ class TokenChoice:
                 missing = missing_setting(connection.context_of(cluster), self.user)
                 if cluster.state.in_service and not missing:
                     implied.append(Replica.implied(cluster.cluster_id))
-        return as_crypto_user(implied, self.user) or replace(self, used=[]).replicas()
+        return with_crypto_user(implied, self.user) or replace(self, used=[]).replicas()
 
     def whole_cluster(self, uri: Uri | None = None) -> tuple[Replica, ...]:
         """Return `single_token` and then the cluster's other HSMs, for changes that every HSM must show.
@@ -317,7 +317,7 @@ class TokenChoice:
         cluster_id = selected[0].cluster_id
         cluster = cluster_id if self.session.connection.context.conveniences.hsms_are_tokens else self.cluster
         cluster_replicas = [replica for replica in self.session.replicas(cluster) if replica.cluster_id == cluster_id]
-        others = [replica for replica in as_crypto_user(cluster_replicas, self.user) if replica not in selected]
+        others = [replica for replica in with_crypto_user(cluster_replicas, self.user) if replica not in selected]
         return (*selected, *others)
 
     def single_token(self, uri: Uri | None = None) -> tuple[Replica, ...]:
@@ -401,7 +401,12 @@ def with_token_options(function: Callable[..., int]) -> Callable[..., int]:
         **typed: object,
     ) -> int:
         choice = TokenChoice(session=session, cluster=cluster, name=on, client=only_host, user=crypto_user)
-        with choice.hints_completed(), choice.owner_named(), choice.quorum_explained(), choice.token_named():
+        with (
+            choice.fill_key_in_hints(),
+            choice.explain_missing_key(),
+            choice.explain_quorum_errors(),
+            choice.report_used_token(),
+        ):
             return function(session, choice=choice, **typed)
 
     for option in (

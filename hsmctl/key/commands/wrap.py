@@ -19,7 +19,7 @@ from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.base.text_format import shell_word
 from hsmctl.cli.parameters import Completed, Rare
 from hsmctl.cli.session import Session
-from hsmctl.cli.verb import typed, verb
+from hsmctl.cli.verb import verb, was_typed
 from hsmctl.cli.view import Page
 from hsmctl.key.commands.access_options import check_access
 from hsmctl.key.commands.creation_outcome import creates_key
@@ -125,7 +125,7 @@ def wrap_key(
         raise UsageError("cannot choose the wrapping key", "exactly one is needed", "give --by KEY or --to FILE")
     name = choice.key_name(key)
     wrapping = choice.key_name(by)
-    replicas = choice.of(wrapping.uri).single_token(name.uri)
+    replicas = choice.narrow_to_uri(wrapping.uri).single_token(name.uri)
     try:
         wrapped = session.connection.use(KeyWrapping).wrap(replicas, name, wrapping, options, seconds=choice.seconds)
     except Conflict as error:
@@ -139,10 +139,10 @@ def _wrap_for_partner(choice: TokenChoice, key: str, file: str, options: WrapOpt
     session = choice.session
     if options.algorithm not in (None, *RSA_WRAPS):
         raise UsageError(f"--algorithm {options.algorithm}", "it needs an AES key, not a public key", "omit it")
-    partner = KeyFormats().recipient(read_all(file, "public key", choice.seconds))
+    partner = KeyFormats().parse_recipient(read_all(file, "public key", choice.seconds))
     name = choice.key_name(key)
     wrapped = session.connection.use(KeyWrapping).wrap_for_partner(
-        choice.single_token(name.uri), name, partner, options, any_hash=not typed("digest"), seconds=choice.seconds
+        choice.single_token(name.uri), name, partner, options, any_hash=not was_typed("digest"), seconds=choice.seconds
     )
     warnings = []
     if wrapped.digest != options.digest:
@@ -198,7 +198,7 @@ def unwrap_key(
     check_change_allowed(session, choice, break_glass)
     data = read_all(file, "wrapped key", choice.seconds)
     unwrapping = choice.key_name(by)
-    choice = choice.of(unwrapping.uri)
+    choice = choice.narrow_to_uri(unwrapping.uri)
     check_access(choice, wanted.access, wanted.label, allow_duplicate=wanted.allow_duplicate)
     unwrapped = session.connection.use(KeyWrapping).unwrap(
         choice.single_token(), data, unwrapping, options, KeyKind(kind), wanted, seconds=choice.seconds

@@ -16,7 +16,7 @@ from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from hsmctl.base.errors import HsmctlError, UsageError, explained
+from hsmctl.base.errors import HsmctlError, UsageError, file_errors
 from hsmctl.key.rules.ssh_agent_messages import FAILURE, LONGEST_MESSAGE, with_length
 
 _MAX_PARENT_PATH_BYTES = 70
@@ -39,7 +39,7 @@ def agent_socket(
     """Listen in a new folder that only this user can enter; it is removed afterwards."""
     parent = _parent_folder(environ)
     with ExitStack() as stack:
-        with explained(parent, "written"):
+        with file_errors(parent, "written"):
             folder = stack.enter_context(tempfile.TemporaryDirectory(prefix="hsmctl-", dir=parent))
             path = Path(folder, "agent")
             listener = stack.enter_context(socket.socket(socket.AF_UNIX))

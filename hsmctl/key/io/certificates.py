@@ -17,13 +17,13 @@ from cryptography.hazmat.primitives.asymmetric.types import CertificatePublicKey
 
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict, UsageError
-from hsmctl.cluster.io.ca_signing import issued, requested
+from hsmctl.cluster.io.ca_signing import issue_certificate, parse_csr
 from hsmctl.cluster.io.certificate_rules import check_anchor
 from hsmctl.key.io.alternative_names import alternative_names
 from hsmctl.key.io.subjects import parse_subject
 from hsmctl.key.io.token_keys import key_on_token, own_signature_hash, signature_hash
 from hsmctl.token.rules.key import ObjectClass
-from hsmctl.token.rules.key_data import CertificateFacts, Imported, Sign, Subject
+from hsmctl.token.rules.key_data import CertificateFacts, CertificateSubject, Imported, Sign
 
 E = TypeVar("E", bound=x509.ExtensionType)
 _CLOCK_SKEW = timedelta(minutes=5)
@@ -128,7 +128,7 @@ def validity_warnings(imported: Imported, now: datetime) -> tuple[str, ...]:
     return tuple(warnings)
 
 
-def signing_request(public: bytes, subject: Subject, sign: Sign, hash_name: str) -> bytes:
+def signing_request(public: bytes, subject: CertificateSubject, sign: Sign, hash_name: str) -> bytes:
     """Create a certificate signing request, and return it as PEM."""
     key = key_on_token(public, sign)
     builder = x509.CertificateSigningRequestBuilder().subject_name(parse_subject(subject.name))
@@ -139,7 +139,7 @@ def signing_request(public: bytes, subject: Subject, sign: Sign, hash_name: str)
 
 
 def self_signed_certificate(
-    public: bytes, subject: Subject, sign: Sign, hash_name: str, now: datetime, days: int, *, ca: bool
+    public: bytes, subject: CertificateSubject, sign: Sign, hash_name: str, now: datetime, days: int, *, ca: bool
 ) -> bytes:
     """Create a self-signed certificate that is valid for `days`, and return it as PEM."""
     key = key_on_token(public, sign)
@@ -162,11 +162,11 @@ def cluster_certificate(public: bytes, csr: str, anchor: str, sign: Sign, now: d
     The key was not used then.
     """
     key = key_on_token(public, sign)
-    issuer = checked_issuer(public, anchor, now)
-    return issued(requested(csr), issuer, key, signature_hash(key), now)
+    issuer = load_cluster_ca(public, anchor, now)
+    return issue_certificate(parse_csr(csr), issuer, key, signature_hash(key), now)
 
 
-def checked_issuer(public: bytes, anchor: str, now: datetime) -> x509.Certificate:
+def load_cluster_ca(public: bytes, anchor: str, now: datetime) -> x509.Certificate:
     """Parse and check the certificate of a cluster's CA, and return it.
 
     Raises Conflict if the certificate breaks a rule of CloudHSM, or belongs to another key.

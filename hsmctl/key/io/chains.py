@@ -45,12 +45,12 @@ class CertificateChain:
         return cls(tuple(path), tuple(unused))
 
     @property
-    def sent(self) -> tuple[x509.Certificate, ...]:
+    def intermediates(self) -> tuple[x509.Certificate, ...]:
         """The issuers that a TLS server sends: all except the root."""
         return tuple(issuer for issuer in self.path[1:] if not is_root(issuer))
 
     @property
-    def missing(self) -> str:
+    def missing_issuer(self) -> str:
         """The name of the missing issuer at which the chain breaks off; empty if it ends in a root."""
         if is_root(self.path[-1]):
             return ""
@@ -64,8 +64,8 @@ class CertificateChain:
                 leaf certificate, 2 if it is about to issue a CA certificate.
         """
         top = self.path[-1]
-        if self.missing and any(certificate.subject == top.issuer for certificate in self.unused):
-            return f"{_name(top)} was not signed by the key of the given {self.missing}"
+        if self.missing_issuer and any(certificate.subject == top.issuer for certificate in self.unused):
+            return f"{_name(top)} was not signed by the key of the given {self.missing_issuer}"
         for index, issuer in enumerate(self.path[1:]):
             constraints = extension(issuer, x509.BasicConstraints)
             usage = extension(issuer, x509.KeyUsage)

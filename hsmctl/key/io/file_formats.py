@@ -21,7 +21,7 @@ from cryptography.hazmat.primitives.serialization import Encoding, pkcs7
 from hsmctl.base.errors import UsageError
 from hsmctl.base.pem import PemBlock, binary_of, pem_blocks, text_of
 from hsmctl.base.text_file import lookalike
-from hsmctl.base.text_format import counted
+from hsmctl.base.text_format import pluralize
 
 
 class Content(StrEnum):
@@ -119,7 +119,7 @@ def wrong_content(what: str, parts: Sequence[FilePart], hint: str) -> UsageError
     """Return the error for a file that does not hold what a command needs; it lists what the file does hold."""
     if not parts:
         return UsageError(what, "the file is not PEM or complete DER", hint)
-    contents = ", ".join(counted(count, kind) for kind, count in Counter(part.content for part in parts).items())
+    contents = ", ".join(pluralize(count, kind) for kind, count in Counter(part.content for part in parts).items())
     return UsageError(what, f"the file holds {contents}", hint)
 
 

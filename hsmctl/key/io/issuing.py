@@ -98,14 +98,14 @@ class CheckedRequest:
         server_chain = [certificate]
         if not is_root(issuer):
             server_chain.append(issuer)
-        server_chain += authorities.sent
+        server_chain += authorities.intermediates
         return IssuedCertificate(
             pem=certificate.public_bytes(Encoding.PEM),
             chain=b"".join(member.public_bytes(Encoding.PEM) for member in server_chain),
             facts=certificate_facts(certificate.public_bytes(Encoding.DER)),
             names=tuple(map(name_text, self._names or ())),
             warnings=tuple(warnings),
-            missing_issuer=authorities.missing,
+            missing_issuer=authorities.missing_issuer,
         )
 
     def _alternative_names(self) -> x509.SubjectAlternativeName | None:

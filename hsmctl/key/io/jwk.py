@@ -169,7 +169,7 @@ def write_jwk(public: PublicKey) -> dict[str, str]:
     }
 
 
-def described_jwk(public: PublicKey, algorithm: str, *, signs: bool) -> dict[str, str]:
+def jwk_with_metadata(public: PublicKey, algorithm: str, *, signs: bool) -> dict[str, str]:
     """Convert a public key to a JSON Web Key with `use`, `alg`, and its thumbprint (RFC 7638) as `kid`.
 
     Raises UsageError if JWK does not define the key's curve, or the algorithm does not fit the key's type.

@@ -24,7 +24,7 @@ from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import UsageError
 from hsmctl.base.pem import PemBlock
 from hsmctl.base.secret import Secret
-from hsmctl.base.text_format import counted
+from hsmctl.base.text_format import pluralize
 from hsmctl.key.io.certificates import certified_key
 from hsmctl.key.io.chains import CertificateChain, chain_of, leaves_of
 from hsmctl.key.io.file_formats import Content, FilePart, file_parts, wrong_content
@@ -83,7 +83,7 @@ class KeyFormats:
             if kind in ("aes", "generic"):
                 return parse_secret(value, kind)
             return parse_raw_private(value, kind)
-        parts = _opened(parts, passphrase)
+        parts = _expand_keystores(parts, passphrase)
         if kind == "auto" and _is_key_with_certificates(parts):
             key = parse_private(_only_part(parts, "private").data, passphrase)
             return _attach_certificates(key, [part.data for part in parts if part.content is Content.CERTIFICATE])
@@ -101,7 +101,7 @@ class KeyFormats:
         """
         parts = file_parts(data)
         if passphrase:
-            parts = _opened(parts, passphrase)
+            parts = _expand_keystores(parts, passphrase)
         certificates = [parse_certificate(part.data) for part in parts if part.content is Content.CERTIFICATE]
         if not certificates:
             raise wrong_content(
@@ -123,7 +123,7 @@ class KeyFormats:
         by_der = {bytes(certificate.template["value"]): certificate for certificate in certificates}
         return [by_der[der] for der in leaves_of(list(by_der))]
 
-    def public(self, key: Key, values: Mapping[str, bytes], encoding: str) -> bytes:
+    def encode_public_object(self, key: Key, values: Mapping[str, bytes], encoding: str) -> bytes:
         """Encode a token's public key or certificate as pem, der or ssh; `values` are its public attributes.
 
         Raises UsageError if the object cannot be written in this format.
@@ -137,7 +137,7 @@ class KeyFormats:
             return PemBlock("PUBLIC KEY", der).pem
         return _encode_key(public_key(key, values), encoding)
 
-    def encoded(self, public: bytes, encoding: str) -> bytes:
+    def encode_public_key(self, public: bytes, encoding: str) -> bytes:
         """Convert a public key from DER to the format pem, der or ssh."""
         return _encode_key(load_public_key(public), encoding)
 
@@ -163,7 +163,7 @@ class KeyFormats:
         half = len(raw) // 2
         return encode_dss_signature(int.from_bytes(raw[:half]), int.from_bytes(raw[half:]))
 
-    def peer(self, data: bytes) -> Peer:
+    def parse_peer(self, data: bytes) -> Peer:
         """Parse the other party's public key for ECDH, and return its point, secret size and curve.
 
         Raises UsageError if the file holds no public key for ECDH.
@@ -178,7 +178,7 @@ class KeyFormats:
         point = public.public_bytes(Encoding.X962, PublicFormat.UncompressedPoint)
         return Peer(point, (public.curve.key_size + 7) // 8, EC_NAMES.get(public.curve.name, public.curve.name))
 
-    def recipient(self, data: bytes) -> Imported:
+    def parse_recipient(self, data: bytes) -> Imported:
         """Parse the RSA public key of a partner for whom a key is to be wrapped.
 
         Raises UsageError if the file holds no single public key, or none that can wrap.
@@ -193,7 +193,7 @@ class KeyFormats:
             raise UsageError(what, "it is too short to protect a key", hint)
         return imported
 
-    def unwrapped(self, key: bytes, wrapped: bytes) -> bytes:
+    def unwrap_locally(self, key: bytes, wrapped: bytes) -> bytes:
         """Undo AES key wrap with padding (RFC 5649)."""
         return keywrap.aes_key_unwrap_with_padding(key, wrapped)
 
@@ -209,7 +209,7 @@ class KeyFormats:
         return public.encrypt(aes_key, oaep), keywrap.aes_key_wrap_with_padding(aes_key, data)
 
 
-def _opened(parts: list[FilePart], passphrase: Callable[[], Secret]) -> list[FilePart]:
+def _expand_keystores(parts: list[FilePart], passphrase: Callable[[], Secret]) -> list[FilePart]:
     """Return the parts, with each PKCS#12 keystore replaced by its key and certificates."""
     contents = []
     for part in parts:
@@ -233,13 +233,13 @@ def _attach_certificates(key: Imported, certificates: list[bytes]) -> Imported:
         certificate for certificate, imported in loaded.items() if imported.public_key == key.public_key
     ]
     if not key_certificates:
-        why = f"the file holds {counted(len(loaded), 'certificate')}, 1 private key; no certificate is for that key"
+        why = f"the file holds {pluralize(len(loaded), 'certificate')}, 1 private key; no certificate is for that key"
         raise UsageError("cannot import the key with its certificate", why, "to import only the key: --kind private")
     latest = max(key_certificates, key=lambda certificate: certificate.not_valid_after_utc)
     chain = CertificateChain.of(latest, list(loaded), latest.not_valid_before_utc)
     warning = ""
     if chain.unused:
-        warning = f"left out {counted(len(chain.unused), 'certificate')} outside the key's chain"
+        warning = f"left out {pluralize(len(chain.unused), 'certificate')} outside the key's chain"
     # Also for RSA: without a public key object, exporting by the label would give the certificate.
     public = import_public(load_public_key(key.public_key))
     path = tuple(loaded[certificate] for certificate in chain.path)

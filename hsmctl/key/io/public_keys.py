@@ -177,7 +177,7 @@ HASH_CLASSES: Mapping[str, Callable[[], hashes.HashAlgorithm]] = {
 }
 
 
-def signed_by(public: object, data: bytes, signature: bytes, hash_name: str) -> bool:
+def is_valid_x509_signature(public: object, data: bytes, signature: bytes, hash_name: str) -> bool:
     """Return whether `signature` over `data` is valid, in the format of X.509 (ECDSA in ASN.1)."""
     try:
         if isinstance(public, rsa.RSAPublicKey):
@@ -193,7 +193,7 @@ def signed_by(public: object, data: bytes, signature: bytes, hash_name: str) -> 
     return True
 
 
-def verified(public_der: bytes, signing: Signing, signed_input: bytes, signature: bytes) -> bool:
+def is_valid_token_signature(public_der: bytes, signing: Signing, signed_input: bytes, signature: bytes) -> bool:
     """Return whether a signature in a token's format (ECDSA as raw r and s) is valid.
 
     Args:
@@ -201,7 +201,7 @@ def verified(public_der: bytes, signing: Signing, signed_input: bytes, signature
     """
     public = load_public_key(public_der)
     if not isinstance(public, rsa.RSAPublicKey | ec.EllipticCurvePublicKey):
-        return signed_by(public, signed_input, signature, "")
+        return is_valid_x509_signature(public, signed_input, signature, "")
     digest = signed_input.removeprefix(signing.prefix)
     prehashed = Prehashed(HASH_CLASSES[signing.hash]())
     half = len(signature) // 2
@@ -216,7 +216,7 @@ def verified(public_der: bytes, signing: Signing, signed_input: bytes, signature
     return True
 
 
-def rsa_encrypted(values: Mapping[str, bytes], mechanism: Mechanism, data: bytes) -> bytes:
+def rsa_encrypt(values: Mapping[str, bytes], mechanism: Mechanism, data: bytes) -> bytes:
     """Encrypt with the public values of an RSA key."""
     numbers = rsa.RSAPublicNumbers(int.from_bytes(values["public_exponent"]), int.from_bytes(values["modulus"]))
     return numbers.public_key().encrypt(data, _padding(mechanism))

@@ -10,7 +10,7 @@ from collections.abc import Sequence
 
 from hsmctl.base.errors import UsageError
 from hsmctl.base.pem import from_base64, from_hex, text_of
-from hsmctl.base.text_file import decoded
+from hsmctl.base.text_file import decode_text
 
 _MIN_ENCODED_KEY_BYTES = 16
 """Text that decodes to at least this many bytes is probably an encoded key, not a word."""
@@ -28,7 +28,7 @@ def secret_bytes(data: bytes, encoding: str, lengths: Sequence[int] = ()) -> byt
     if encoding == "raw":
         return data
     if encoding == "text":
-        return decoded(data, "the key file").rstrip("\n").encode()
+        return decode_text(data, "the key file").rstrip("\n").encode()
     text = text_of(data).strip()
     if encoding == "auto":
         is_text = text.isascii() and "".join(text.split()).isprintable() and len(text) >= 4

@@ -13,7 +13,7 @@ from cryptography.hazmat.primitives.asymmetric import ec, ed25519, padding, rsa
 
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict, UsageError
-from hsmctl.key.io.public_keys import HASH_CLASSES, load_public_key, signed_by
+from hsmctl.key.io.public_keys import HASH_CLASSES, is_valid_x509_signature, load_public_key
 from hsmctl.token.rules.key_data import Sign
 
 
@@ -45,7 +45,7 @@ class _SignOnlyKey:
 
     def _sign(self, data: bytes, algorithm: str, hash_name: str) -> bytes:
         signature = self._sign_on_token(data, algorithm, hash_name)
-        if not signed_by(self._public, data, signature, hash_name):
+        if not is_valid_x509_signature(self._public, data, signature, hash_name):
             why = "the public key or certificate with the private key's id belongs to another key"
             raise Conflict(
                 "the signature is not valid", why, "compare the ids: " + Command("key list", cluster=SAME_CLUSTER)

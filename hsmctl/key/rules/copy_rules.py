@@ -18,7 +18,7 @@ from hsmctl.base.settings.hints import set_token
 from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step
 from hsmctl.key.rules.change_steps import KeyAction, TokenInputs, key_inputs, kind_of
 from hsmctl.key.rules.rights import restrictions_of
-from hsmctl.token.rules.cloudhsm import CloudHsm
+from hsmctl.token.rules.cloudhsm import CloudHsmToken
 from hsmctl.token.rules.key import CLASS_NUMBERS, KEY_TYPES, Key, ObjectClass, Proof, ProofKind
 from hsmctl.token.rules.key_pairs import group_pairs
 from hsmctl.token.rules.key_purpose import POSSIBLE_USES, possible_uses
@@ -256,11 +256,11 @@ def check_copyable(selected: Sequence[Key], keys: Sequence[Key], source: CopyEnd
             yield _not_copyable(key, why, fix)
 
 
-def check_cloudhsm_takes(selected: Sequence[Key], target: CloudHsm | None) -> Iterator[Precondition]:
+def check_cloudhsm_takes(selected: Sequence[Key], target: CloudHsmToken | None) -> Iterator[Precondition]:
     """Yield a failure for each object that CloudHSM cannot store; `target` is None for other tokens."""
     for key in selected:
         if target and (key.key_type in _KEY_TYPE_NUMBERS or key.identity.object_class is ObjectClass.CERTIFICATE):
-            limit = target.storing(copy_template(key, to_cloudhsm=True), key.bits, key.curve)
+            limit = target.import_limit(copy_template(key, to_cloudhsm=True), key.bits, key.curve)
             if limit:
                 yield _not_copyable(key, limit.why, limit.fix)
 

@@ -11,7 +11,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from hsmctl.base.errors import UsageError
-from hsmctl.base.text_format import counted
+from hsmctl.base.text_format import pluralize
 from hsmctl.host.rules.user import check_name
 from hsmctl.key.rules.share_checks import MOST_USERS
 
@@ -46,6 +46,6 @@ def parse_access(names: Sequence[str], use_quorum: int | None, manage_quorum: in
     manage = manage_quorum or use
     highest = max(use, manage)
     if highest > 1 + len(users):
-        why = f"its approvers are its owner and the users it is shared with: {counted(1 + len(users), 'user')}"
+        why = f"its approvers are its owner and the users it is shared with: {pluralize(1 + len(users), 'user')}"
         raise UsageError(f"the key cannot have a quorum of {highest}", why, "add --share-with USER for each approver")
     return KeyAccess(users=users, use_quorum=use, manage_quorum=manage)

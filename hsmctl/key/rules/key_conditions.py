@@ -17,7 +17,7 @@ from typing import NamedTuple
 
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import UsageError
-from hsmctl.base.row_filter import Condition
+from hsmctl.base.row_filter import FilterTerm
 from hsmctl.host.rules.quorum import approvals
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import FULL
@@ -94,7 +94,7 @@ class KeyCondition:
         return result is self.wanted
 
 
-def parse_condition(condition: Condition) -> KeyCondition:
+def parse_condition(condition: FilterTerm) -> KeyCondition:
     """Convert a term of the filter to a condition that can be tested.
 
     Raises UsageError if the value does not fit the property.

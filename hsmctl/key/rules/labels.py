@@ -19,7 +19,7 @@ from hsmctl.token.rules.key import Identity, ObjectClass, text
 from hsmctl.token.rules.key_pairs import HALF_IN_LABEL
 
 
-def labels_of_uneven_keys(
+def missing_key_label_conflicts(
     cluster_id: str, new: Sequence[Identity], reports: Iterable[ReportedKey], own: Collection[str] = ()
 ) -> tuple[Precondition, ...]:
     """Return a failed precondition for each label in `new` that belongs to a key on only some HSMs.
@@ -39,11 +39,13 @@ def labels_of_uneven_keys(
             label = text(holder.label)
             why = f"cloudhsm-cli lists the {holder.object_class} {report.reference}, which is not on every HSM"
             check = Command("sync check", cluster=cluster_id)
-            failures[label] = kept_label(label, why, "choose another label; to repair that key, start with " + check)
+            failures[label] = label_in_use_failure(
+                label, why, "choose another label; to repair that key, start with " + check
+            )
     return tuple(failures.values())
 
 
-def kept_label(label: str, why: str, fix: str) -> Precondition:
+def label_in_use_failure(label: str, why: str, fix: str) -> Precondition:
     """Return the failed precondition for a label that a missing key has."""
     return Precondition(
         what=f"no missing key has the label {label}",

@@ -15,7 +15,7 @@ from fnmatch import fnmatchcase
 from functools import partial
 
 from hsmctl.base.command import SAME_CLUSTER, Command
-from hsmctl.base.text_format import some
+from hsmctl.base.text_format import list_names
 from hsmctl.base.waiver import Waiver
 from hsmctl.key.rules.attribute_checks import RULE_CHECKS, RuleCheck, label_check
 from hsmctl.key.rules.key_age import KeyOrigins, Period, age_check
@@ -101,7 +101,7 @@ class WaivedKeys:
     waiver: Waiver
 
     def __str__(self) -> str:
-        return f"{some(self.names)}: {self.says}" if self.names else self.says
+        return f"{list_names(self.names)}: {self.says}" if self.names else self.says
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -119,12 +119,14 @@ class LintResult:
     """Whose keys were listed; None for a token that is no cluster."""
 
 
-def judge(keys: Sequence[Key], wanted: LintOptions, records: KeyRecords) -> LintResult:
+def judge(keys: Sequence[Key], options: LintOptions, records: KeyRecords) -> LintResult:
     """Check the keys against the selected rules."""
     if not isinstance(records.reports, Doubt):
         keys = [with_reported_attributes(key, records.reports) for key in keys]
-    checks = {rule: check for rule, check in _applicable_checks(keys, wanted, records).items() if rule in wanted.rules}
-    outcomes = list(_run_checks(keys, checks, wanted))
+    checks = {
+        rule: check for rule, check in _applicable_checks(keys, options, records).items() if rule in options.rules
+    }
+    outcomes = list(_run_checks(keys, checks, options))
     findings = _violations(keys, outcomes)
     unjudged = tuple(_unjudged_keys(outcomes))
     class_counts = Counter(key.identity.object_class for key in keys)
@@ -139,7 +141,7 @@ def judge(keys: Sequence[Key], wanted: LintOptions, records: KeyRecords) -> Lint
             beyond=records.beyond.get(rule, ""),
         )
         for rule in RULES
-        if rule in wanted.rules
+        if rule in options.rules
     )
     counted_rules = tuple(with_counts(result, findings, unjudged) for result in rules)
     return LintResult(findings=findings, unjudged=unjudged, rules=counted_rules, scope=records.scope)

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from typing import NamedTuple
 
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command, fill_blank
-from hsmctl.base.findings import Severity
+from hsmctl.base.findings import RuleSeverity
 from hsmctl.key.rules.lost_uses import what_stops
 from hsmctl.token.rules.key import Key
 from hsmctl.token.rules.pkcs11_uri import uri_to_type
@@ -21,7 +21,7 @@ class Rule:
     """One rule."""
 
     rule_id: str
-    severity: Severity
+    severity: RuleSeverity
     says: str
     """The requirement."""
     why: str
@@ -91,7 +91,7 @@ RULES = {
     for rule in (
         Rule(
             rule_id="KY-01",
-            severity=Severity.HIGH,
+            severity=RuleSeverity.HIGH,
             says="private and secret keys should not be extractable",
             why="anyone who can use a wrapping key can export it from the HSM",
             fix=Command("key set", Blank("KEY"), "extractable=false", cluster=SAME_CLUSTER)
@@ -101,7 +101,7 @@ RULES = {
         ),
         Rule(
             rule_id="KY-02",
-            severity=Severity.MEDIUM,
+            severity=RuleSeverity.MEDIUM,
             says="CA keys should be generated on the HSM and never be extractable",
             why="a copy may exist outside the HSM and could sign as the CA",
             fix=Command("key generate", "EC", cluster=SAME_CLUSTER, options={"--for": "ca", "--label": Blank("NEW")})
@@ -110,7 +110,7 @@ RULES = {
         ),
         Rule(
             rule_id="KY-03",
-            severity=Severity.HIGH,
+            severity=RuleSeverity.HIGH,
             says="extractable keys should be wrappable only by trusted keys",
             why="anyone who knows the wrapping key's value can read the key",
             fix=TRUST_WRAPPING_KEY
@@ -122,7 +122,7 @@ RULES = {
         ),
         Rule(
             rule_id="KY-04",
-            severity=Severity.HIGH,
+            severity=RuleSeverity.HIGH,
             says="trusted wrapping keys should not be extractable",
             why="a copy of it can unwrap everything that it wrapped",
             fix="wrap its keys again with a trusted, non-extractable key; "
@@ -132,7 +132,7 @@ RULES = {
         ),
         Rule(
             rule_id="KY-05",
-            severity=Severity.HIGH,
+            severity=RuleSeverity.HIGH,
             says="keys should have a NIST-approved type and length",
             why="it may be too weak, or fail an audit",
             fix=Command(
@@ -145,7 +145,7 @@ RULES = {
         ),
         Rule(
             rule_id="KY-06",
-            severity=Severity.MEDIUM,
+            severity=RuleSeverity.MEDIUM,
             says="each key should have a single purpose",
             why="one operation can expose what the other protects",
             fix=Command("key generate", "AES", cluster=SAME_CLUSTER, options={"--for": "data", "--label": Blank("NEW")})
@@ -155,7 +155,7 @@ RULES = {
         ),
         Rule(
             rule_id="KY-07",
-            severity=Severity.MEDIUM,
+            severity=RuleSeverity.MEDIUM,
             says="keys should be rotated within their cryptoperiod",
             why="the longer a key is used, the more data its compromise exposes",
             fix=Command("key rotate", Blank("KEY"), cluster=SAME_CLUSTER, options={"--label": Blank("NEW")}),
@@ -163,7 +163,7 @@ RULES = {
         ),
         Rule(
             rule_id="KY-08",
-            severity=Severity.LOW,
+            severity=RuleSeverity.LOW,
             says="every key should have a label that is unique in its class",
             why="it is unclear which key a program uses",
             fix=Command("key rename", Blank("KEY"), Blank("NEW"), cluster=SAME_CLUSTER),
@@ -171,7 +171,7 @@ RULES = {
         ),
         Rule(
             rule_id="KY-09",
-            severity=Severity.MEDIUM,
+            severity=RuleSeverity.MEDIUM,
             says="keys should be shared with few users, and CA keys should require a quorum",
             why="every user it is shared with can use it, and one person alone can change it",
             fix="cloudhsm-cli key unshare, for users who do not need it",
@@ -179,7 +179,7 @@ RULES = {
         ),
         Rule(
             rule_id="KY-10",
-            severity=Severity.MEDIUM,
+            severity=RuleSeverity.MEDIUM,
             says="no temporary hsmctl transport keys should remain",
             why="it can still wrap other keys",
             fix="the next key copy or key import to this cluster or token deletes it",

@@ -14,7 +14,7 @@ from dataclasses import dataclass
 from hsmctl.aws.cluster import Cluster, ClusterState, next_command
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.settings.hints import FILE, config_set
-from hsmctl.base.text_format import brief, printable
+from hsmctl.base.text_format import printable, short_label
 from hsmctl.change.rules.plan import Precondition
 from hsmctl.host.rules.reported import ReportedKey, connected_hsms
 from hsmctl.host.rules.user import FULL, INCONSISTENT, HsmUser, Role
@@ -46,7 +46,7 @@ class ClusterContent:
 
 def key_name(key: ReportedKey) -> str:
     """Return the key's label, or else its reference; a public key is marked, as it can share its pair's label."""
-    name = printable(brief(key.label)) or key.reference
+    name = printable(short_label(key.label)) or key.reference
     if _is_public(key):
         return f"{name} (public)"
     return name
@@ -206,7 +206,7 @@ def check_users(needed: Sequence[str], source: ClusterContent, clone: ClusterCon
             fix = create
         else:
             why = "user changes there require quorum approval, which user replicate does not support"
-            fix = create.changed(options={"--bundle": "approve.json"})
+            fix = create.with_changes(options={"--bundle": "approve.json"})
         yield Precondition(
             what=f"users can be replicated to {clone.cluster_id}",
             problem=f"cannot replicate users to {clone.cluster_id}",

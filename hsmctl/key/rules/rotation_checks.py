@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass, replace
 
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command
-from hsmctl.base.text_format import counted, printable
+from hsmctl.base.text_format import pluralize, printable
 from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.plan import Precondition
 from hsmctl.host.rules.quorum import approvals
@@ -97,7 +97,7 @@ def _unmet_for_quorum(old: ReportedKey, name: str) -> Iterator[Precondition]:
             what=f"a new key can have the quorum of {name}",
             problem=f"a new key cannot have the quorum of {name}",
             holds=False,
-            why=f"use {values[0]}, manage {values[1]}, {counted(user_count, 'user')}; each must be 2 to that number",
+            why=f"use {values[0]}, manage {values[1]}, {pluralize(user_count, 'user')}; each must be 2 to that number",
             fix="create the new key with "
             + Command("key generate", Blank("TYPE"), cluster=SAME_CLUSTER, options={"--label": Blank("LABEL")})
             + ", and add --share-with USER and --use-quorum N",

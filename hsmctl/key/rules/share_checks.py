@@ -12,7 +12,7 @@ from dataclasses import dataclass, replace
 
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command, OptionAdvice
 from hsmctl.base.evidence import Grade
-from hsmctl.base.text_format import counted, printable
+from hsmctl.base.text_format import pluralize, printable
 from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.plan import Precondition
 from hsmctl.host.rules.quorum import approvals
@@ -170,7 +170,7 @@ def _quorum_checks(
     highest_quorum = max(needed, approvals(key.use_quorum or 0))
     remaining = [approver for approver in approvers if approver not in wanted.users]
     if len(approvers) >= needed and not wanted.shared and len(remaining) < highest_quorum:
-        why = f"it needs {highest_quorum} approvals, and {counted(len(remaining), 'approver')} would remain"
+        why = f"it needs {highest_quorum} approvals, and {pluralize(len(remaining), 'approver')} would remain"
         yield _failed_precondition(
             f"{name} keeps enough approvers",
             f"{name} would have too few approvers",

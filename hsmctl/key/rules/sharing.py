@@ -25,7 +25,7 @@ FEW = 2
 """Default maximum number of other users that a key may be shared with."""
 _MIN_APPROVALS = 2
 """The smallest quorum that involves more than one person."""
-_NOT_LISTED = Doubt(
+_NOT_LISTED_DOUBT = Doubt(
     "cloudhsm-cli does not list it", Command("sync check", cluster=SAME_CLUSTER, options={"--via": "login"})
 )
 _AMBIGUOUS_NAME_DOUBT = Doubt(
@@ -86,7 +86,7 @@ def sharing_check(reports: Reports | Doubt, share_limit: int, guarded: Sequence[
             return reports
         key_reports = reports_about(key, reports)
         if not key_reports:
-            return _NOT_LISTED
+            return _NOT_LISTED_DOUBT
         if len(key_reports) > 1:
             return _AMBIGUOUS_NAME_DOUBT
         report = key_reports[0]

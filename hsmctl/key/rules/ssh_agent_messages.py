@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from hsmctl.base.errors import UsageError
-from hsmctl.base.text_format import clipped, printable
+from hsmctl.base.text_format import clip_long_words, printable
 
 FAILURE = bytes([5])
 LONGEST_MESSAGE = 256 * 1024
@@ -61,7 +61,7 @@ class SignRequest:
             return "rsa-sha2-256", "sha256"
         raise UsageError("refused a signature", "ssh-rsa uses SHA-1", "use rsa-sha2-256 or rsa-sha2-512")
 
-    def subject(self) -> str:
+    def describe_data(self) -> str:
         """Describe in a few words what is being signed, such as "an SSH login as ann"."""
         try:
             if self.data.startswith(_FILE_SIGNATURE):
@@ -132,7 +132,7 @@ def _split_string(data: bytes) -> tuple[bytes, bytes]:
 
 
 def _printable_text(data: bytes) -> str:
-    return clipped(printable(data.decode(errors="replace")))
+    return clip_long_words(printable(data.decode(errors="replace")))
 
 
 def _malformed_error() -> UsageError:

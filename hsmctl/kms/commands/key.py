@@ -14,7 +14,7 @@ import click
 from hsmctl.base.command import advice_lines
 from hsmctl.base.errors import ExitCode, UsageError
 from hsmctl.base.text_format import instant
-from hsmctl.cli.admin_options import AdminOptions, through
+from hsmctl.cli.admin_options import AdminOptions, admin_options
 from hsmctl.cli.session import Session
 from hsmctl.cli.table import Column, details, table
 from hsmctl.cli.time_limit import time_limited
@@ -31,7 +31,7 @@ from hsmctl.kms.store_checks import StoreChecks
 @verb("list", "hsmctl --lab kms key list", "hsmctl -c prod kms key list orders --compare")
 @store_argument
 @click.option("--compare", is_flag=True, help="Log in as admin, and find missing and orphaned keys in the cluster.")
-@through(approved=False)
+@admin_options(approved=False)
 @time_limited()
 def list_keys(session: Session, store: str | None, reach: AdminOptions, *, compare: bool) -> int:
     """List the KMS keys of one key store, or those of all key stores and the imported ones.
@@ -83,7 +83,7 @@ def _list_lines(key_list: KmsKeyList, page: Page) -> Iterator[str]:
         Column(title="STATE", cell=lambda row: f"{row.mark.glyph} {row.state}"),
         Column(title="STORE", cell=lambda row: row.store or "(imported)", shrinks=True),
         Column(title="IN CLUSTER", cell=lambda row: row.backing or ""),
-        Column(title="DELETION DATE", cell=lambda row: row.ends),
+        Column(title="DELETION DATE", cell=lambda row: row.deletion_date),
         Column(title="ID", cell=lambda row: row.key_id, wide=True),
         Column(title="REFERENCE", cell=lambda row: row.reference or "", wide=True),
         Column(title="TYPE", cell=lambda row: row.key.spec if row.key else "", wide=True),

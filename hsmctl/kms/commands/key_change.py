@@ -110,8 +110,8 @@ def import_key(
         target = None if into is None else use(KmsKeyReader).find(into)
         source = use(KmsImport).source(choice.single_token(name.uri), name, choice.seconds)
         if target:
-            return use(KmsImport).into(source, target, expiry)
-        return use(KmsImport).into_new(source, new, purpose, expiry)
+            return use(KmsImport).plan_import_into(source, target, expiry)
+        return use(KmsImport).plan_import_into_new(source, new, purpose, expiry)
 
     return run_change(session, options, plan)
 

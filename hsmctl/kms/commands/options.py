@@ -51,7 +51,7 @@ def run_waived(
         make_plan: The function that builds the plan.
     """
     by_option = {f"--{name.replace('_', '-')}": reason.strip() for name, reason in reasons.items()}
-    return run_change(session, options, lambda: make_plan().waiving(by_option))
+    return run_change(session, options, lambda: make_plan().with_waivers(by_option))
 
 
 def admin_access(session: Session, admin_options: AdminOptions, cluster_id: str) -> AdminAccess:

@@ -109,7 +109,7 @@ def show(session: Session, store: str | None, client: str | None) -> int:
     """
     checks = session.connection.use(StoreChecks)
     key_store = checks.find(store)
-    rows = tuple(map(_requirement_row, checks.of_store(key_store, client)))
+    rows = tuple(map(_requirement_row, checks.check_existing_store(key_store, client)))
     code = ExitCode.NO if key_store.state == FAILED else _exit_code(rows)
     return session.show(
         SHOW,
@@ -129,7 +129,7 @@ def preflight(session: Session, cluster: str | None, client: str | None, ca: str
 
     Exit 1 if a requirement is not met, 6 if one is unknown.
     """
-    selected_cluster = session.connection.account.only(cluster)
+    selected_cluster = session.connection.account.cluster_or_only(cluster)
     rows = tuple(map(_requirement_row, session.connection.use(StoreChecks).preflight(selected_cluster, client, ca)))
     shown = StorePreflight(cluster_id=selected_cluster.cluster_id, requirements=rows)
     return session.show(PREFLIGHT, shown, region=selected_cluster.region, code=_exit_code(rows))

@@ -12,7 +12,7 @@ import click
 
 from hsmctl.base.errors import UsageError
 from hsmctl.change.rules.plan import Plan
-from hsmctl.cli.admin_options import AdminOptions, through
+from hsmctl.cli.admin_options import AdminOptions, admin_options
 from hsmctl.cli.change import ChangeOptions, changes, run_change
 from hsmctl.cli.parameters import Completed, OrClusterId, Rare
 from hsmctl.cli.session import Session
@@ -34,7 +34,7 @@ _ask_password_option = click.option(
 @click.argument("name")
 @ca_option
 @_ask_password_option
-@through()
+@admin_options()
 @waiver("--allow-failure")
 @changes
 def create(
@@ -46,7 +46,7 @@ def create(
     """
 
     def plan() -> Plan:
-        cluster = session.connection.account.only(reach.cluster)
+        cluster = session.connection.account.cluster_or_only(reach.cluster)
         password = KmsPassword.ASK if ask_password else KmsPassword.NEW
         return session.connection.use(KeyStores).create(
             name, cluster, admin_access(session, reach, cluster.cluster_id), password, ca
@@ -87,7 +87,7 @@ def disconnect(session: Session, store: str | None, options: ChangeOptions, **wh
 )
 @click.option("--new-password", is_flag=True, help="Set a random password for kmsuser, whatever the error is.")
 @_ask_password_option
-@through()
+@admin_options()
 @waiver("--allow-failure")
 @waiver("--allow-outage")
 @waiver("--allow-old-backup")

@@ -1,7 +1,7 @@
 """Wraps the AWS KMS API calls that read and change keys, for the `kms key` commands.
 
-`translated` converts boto3's errors: every method raises Denied if IAM or a key policy refuses, Conflict if the service
-refuses, and Unreachable if no response arrives. Changes go through `changing_client`, which never retries, because a
+`aws_errors` converts boto3's errors: every method raises Denied if IAM or a key policy refuses, Conflict if the service
+refuses, and Unreachable if no response arrives. Changes go through `client_for_changes`, which never retries, because a
 change without a response may still have happened.
 """
 
@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Any, cast
 
-from hsmctl.aws.errors import translated
+from hsmctl.aws.errors import aws_errors
 from hsmctl.connection import Service
 from hsmctl.kms.rules.key import KmsKey, KmsOrigin, NewKmsKey
 from hsmctl.kms.rules.usage import LastUse
@@ -38,18 +38,18 @@ class AwsKmsKeys(Service):
 
     def ids(self) -> Sequence[str]:
         """Return the ids of all keys in the region."""
-        with translated("kms:ListKeys"):
+        with aws_errors("kms:ListKeys"):
             return [row["KeyId"] for row in self._list_all("list_keys", "Keys", Limit=1000)]
 
     def aliases(self) -> Mapping[str, str]:
         """Return the id of the target key of each alias, by alias name."""
-        with translated("kms:ListAliases"):
+        with aws_errors("kms:ListAliases"):
             rows = self._list_all("list_aliases", "Aliases", Limit=100)
         return {row["AliasName"]: row["TargetKeyId"] for row in rows if row.get("TargetKeyId")}
 
     def describe(self, name: str) -> KmsKey | None:
         """Return the key with this id, ARN or alias, or None if it does not exist. Its `aliases` stay empty."""
-        with translated("kms:DescribeKey"):
+        with aws_errors("kms:DescribeKey"):
             try:
                 return _parse_key(self.aws.client("kms").describe_key(KeyId=name)["KeyMetadata"])
             except self.aws.client("kms").exceptions.NotFoundException:
@@ -57,14 +57,14 @@ class AwsKmsKeys(Service):
 
     def tags(self, key_id: str) -> Mapping[str, str]:
         """Return the tags of a key."""
-        with translated("kms:ListResourceTags"):
+        with aws_errors("kms:ListResourceTags"):
             return {
                 row["TagKey"]: row["TagValue"] for row in self._list_all("list_resource_tags", "Tags", KeyId=key_id)
             }
 
     def last_use(self, key_id: str) -> LastUse:
         """Return the last successful cryptographic operation with the key, as KMS has recorded it."""
-        with translated("kms:GetKeyLastUsage"):
+        with aws_errors("kms:GetKeyLastUsage"):
             response = self.aws.client("kms").get_key_last_usage(KeyId=key_id)
         last_usage = response.get("KeyLastUsage", {})
         since = response["TrackingStartDate"].astimezone(UTC)
@@ -74,14 +74,14 @@ class AwsKmsKeys(Service):
 
     def public_key(self, key_id: str) -> bytes:
         """Return the public key of an asymmetric key, as DER."""
-        with translated("kms:GetPublicKey"):
+        with aws_errors("kms:GetPublicKey"):
             return bytes(self.aws.client("kms").get_public_key(KeyId=key_id)["PublicKey"])
 
     def create(self, new: NewKmsKey) -> str:
         """Create a key, but not its alias, and return its id."""
         optional = {"Description": new.description, "Policy": new.policy, "CustomKeyStoreId": new.store_id}
-        with translated("kms:CreateKey"):
-            answer = self.aws.changing_client("kms").create_key(
+        with aws_errors("kms:CreateKey"):
+            answer = self.aws.client_for_changes("kms").create_key(
                 Origin=str(KmsOrigin.KEY_STORE if new.store_id else KmsOrigin.IMPORTED),
                 KeySpec=new.spec,
                 KeyUsage=new.usage,
@@ -92,38 +92,38 @@ class AwsKmsKeys(Service):
 
     def create_alias(self, alias: str, key_id: str) -> None:
         """Add an alias."""
-        with translated("kms:CreateAlias"):
-            self.aws.changing_client("kms").create_alias(AliasName=alias, TargetKeyId=key_id)
+        with aws_errors("kms:CreateAlias"):
+            self.aws.client_for_changes("kms").create_alias(AliasName=alias, TargetKeyId=key_id)
 
     def enable(self, key_id: str) -> None:
         """Enable a key."""
-        with translated("kms:EnableKey"):
-            self.aws.changing_client("kms").enable_key(KeyId=key_id)
+        with aws_errors("kms:EnableKey"):
+            self.aws.client_for_changes("kms").enable_key(KeyId=key_id)
 
     def disable(self, key_id: str) -> None:
         """Disable a key."""
-        with translated("kms:DisableKey"):
-            self.aws.changing_client("kms").disable_key(KeyId=key_id)
+        with aws_errors("kms:DisableKey"):
+            self.aws.client_for_changes("kms").disable_key(KeyId=key_id)
 
     def schedule_deletion(self, key_id: str, days: int) -> datetime | None:
         """Schedule the key's deletion after a waiting period, and return the deletion date if KMS reports one."""
-        with translated("kms:ScheduleKeyDeletion"):
+        with aws_errors("kms:ScheduleKeyDeletion"):
             return _optional_time(
-                self.aws.changing_client("kms").schedule_key_deletion(KeyId=key_id, PendingWindowInDays=days),
+                self.aws.client_for_changes("kms").schedule_key_deletion(KeyId=key_id, PendingWindowInDays=days),
                 "DeletionDate",
             )
 
     def cancel_deletion(self, key_id: str) -> None:
         """Cancel a scheduled deletion; the key is then disabled."""
-        with translated("kms:CancelKeyDeletion"):
-            self.aws.changing_client("kms").cancel_key_deletion(KeyId=key_id)
+        with aws_errors("kms:CancelKeyDeletion"):
+            self.aws.client_for_changes("kms").cancel_key_deletion(KeyId=key_id)
 
     def import_parameters(self, key_id: str, algorithm: str) -> ImportParameters:
         """Request a new wrapping key and import token from KMS for this WrappingAlgorithm."""
         from cryptography.hazmat.primitives.serialization import load_der_public_key
 
-        with translated("kms:GetParametersForImport"):
-            answer = self.aws.changing_client("kms").get_parameters_for_import(
+        with aws_errors("kms:GetParametersForImport"):
+            answer = self.aws.client_for_changes("kms").get_parameters_for_import(
                 KeyId=key_id, WrappingAlgorithm=algorithm, WrappingKeySpec=_WRAPPING_KEY_SPEC
             )
         numbers = cast("RSAPublicKey", load_der_public_key(answer["PublicKey"])).public_numbers()
@@ -132,8 +132,8 @@ class AwsKmsKeys(Service):
 
     def import_material(self, key_id: str, token: bytes, wrapped: bytes, expires: datetime | None) -> None:
         """Import wrapped key material, which never expires if `expires` is None."""
-        with translated("kms:ImportKeyMaterial"):
-            self.aws.changing_client("kms").import_key_material(
+        with aws_errors("kms:ImportKeyMaterial"):
+            self.aws.client_for_changes("kms").import_key_material(
                 KeyId=key_id,
                 ImportToken=token,
                 EncryptedKeyMaterial=wrapped,

@@ -10,7 +10,7 @@ from collections.abc import Collection
 
 from hsmctl.aws.cluster import Cluster
 from hsmctl.aws.control_plane import rows
-from hsmctl.aws.errors import translated
+from hsmctl.aws.errors import aws_errors
 from hsmctl.connection import Service
 from hsmctl.net.rules.json_row import Row
 from hsmctl.net.rules.security_group import SecurityGroup
@@ -25,7 +25,7 @@ class AwsStoreNetwork(Service):
         A subnet without its own route table uses the VPC's main one.
         """
         filters = [{"Name": "vpc-id", "Values": [cluster.vpc_id]}]
-        with translated("ec2:DescribeRouteTables"):
+        with aws_errors("ec2:DescribeRouteTables"):
             tables = rows(self.aws.client("ec2").describe_route_tables, "RouteTables", Filters=filters)
         is_public = {
             "main" if association.get("Main") else association.get("SubnetId"): any(
@@ -39,7 +39,7 @@ class AwsStoreNetwork(Service):
     def group(self, cluster: Cluster) -> SecurityGroup | None:
         """Return the cluster's security group, or None if it was deleted."""
         filters = [{"Name": "group-id", "Values": [cluster.security_group]}]
-        with translated("ec2:DescribeSecurityGroups"):
+        with aws_errors("ec2:DescribeSecurityGroups"):
             groups = rows(self.aws.client("ec2").describe_security_groups, "SecurityGroups", Filters=filters)
         if groups:
             return SecurityGroup.read(Row(groups[0], cluster.security_group), {})

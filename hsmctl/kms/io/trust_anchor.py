@@ -27,7 +27,7 @@ def read_trust_anchor(path: Path | None, cluster: Cluster) -> str:
     """
     if not cluster.certificates.cluster:
         raise Conflict(cluster.cluster_id, "it has no certificate yet", next_command(cluster))
-    text = CustomerCas(path).own()
+    text = CustomerCas(path).read_local_ca()
     issuing_ca(text, cluster, _FIX)
     anchor = "".join(
         certificate.public_bytes(Encoding.PEM).decode() for certificate in load_pem_x509_certificates(text.encode())

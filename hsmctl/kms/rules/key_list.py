@@ -79,7 +79,7 @@ class KmsKeyEntry:
         return Mark.REPORTED if self.key and self.key.state == KmsKeyState.ENABLED else Mark.UNPROVEN
 
     @property
-    def ends(self) -> str:
+    def deletion_date(self) -> str:
         """The day on which KMS deletes the key or its material; empty if none is set."""
         day = self.key and (self.key.deletion or self.key.expires)
         if day:
@@ -134,7 +134,7 @@ def imported_entry(key: KmsKey, imports: Sequence[Mapping[str, Any]], now: datet
     return entry
 
 
-def compared(entry: KmsKeyEntry, references: Mapping[str, str], *, whole: bool) -> KmsKeyEntry:
+def match_backing_key(entry: KmsKeyEntry, references: Mapping[str, str], *, whole: bool) -> KmsKeyEntry:
     """Return the row with the state of its backing key: present, missing or unknown.
 
     Args:

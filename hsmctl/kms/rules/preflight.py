@@ -16,7 +16,7 @@ from hsmctl.aws.cluster import Cluster, ClusterState, next_command
 from hsmctl.aws.key_store import KeyStore
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.evidence import Failed, Grade, Outcome
-from hsmctl.base.text_format import counted
+from hsmctl.base.text_format import pluralize
 from hsmctl.change.rules.plan import Precondition
 from hsmctl.cluster.rules.creation_checks import ClusterSubnet
 from hsmctl.host.rules.user import KMS_USER, HsmUser, Role
@@ -110,7 +110,7 @@ def hsms_in_zones(cluster: Cluster, zones: int) -> Precondition:
     reason = (
         ""
         if zone_count >= zones
-        else f"it has {counted(len(cluster.active_hsms), 'HSM')} in {counted(zone_count, 'AZ')}"
+        else f"it has {pluralize(len(cluster.active_hsms), 'HSM')} in {pluralize(zone_count, 'AZ')}"
     )
     return _requirement(
         what,
@@ -120,7 +120,7 @@ def hsms_in_zones(cluster: Cluster, zones: int) -> Precondition:
     )
 
 
-def user_suits(facts: StoreFacts) -> Precondition:
+def check_user_role_and_mfa(facts: StoreFacts) -> Precondition:
     """Check that kmsuser has neither an admin role nor MFA, which a new password would not repair."""
     fix = Command("user delete", KMS_USER, cluster=SAME_CLUSTER) + "; hsmctl creates it again"
     return _judge_fact(

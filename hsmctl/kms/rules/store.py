@@ -12,9 +12,9 @@ from dataclasses import dataclass
 from enum import StrEnum
 
 from hsmctl.aws.key_store import KEY_STORE_ERRORS, KeyStore
-from hsmctl.base.command import SAME_CLUSTER, Blank, Command, joined
+from hsmctl.base.command import SAME_CLUSTER, Blank, Command, join_text
 from hsmctl.base.errors import Conflict, UsageError
-from hsmctl.base.text_format import counted
+from hsmctl.base.text_format import pluralize
 from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.plan import Precondition
 
@@ -80,9 +80,9 @@ def next_command(store: KeyStore) -> str:
     return ""
 
 
-def after_failure(store: KeyStore) -> str:
+def connection_failure_hint(store: KeyStore) -> str:
     """Return the advice for the operator after an attempt to connect has failed."""
-    return joined(": ", (BY_HAND.get(store.error, ""), store_command("repair", store)))
+    return join_text(": ", (BY_HAND.get(store.error, ""), store_command("repair", store)))
 
 
 def has_state(store: KeyStore, *states: str, fix: str = "") -> Precondition:
@@ -110,7 +110,7 @@ def choose_store(stores: Sequence[KeyStore], name: str | None) -> KeyStore:
         return matches[0]
     if matches:
         raise Conflict(
-            counted(len(matches), "key store"), ", ".join(match.name for match in matches), "give the name of one"
+            pluralize(len(matches), "key store"), ", ".join(match.name for match in matches), "give the name of one"
         )
     why = f"this region has {', '.join(store.name for store in stores) or 'none'}"
     fix = Command("kms store list", cluster=None)

@@ -93,7 +93,7 @@ def callers(arn: str, events: Iterable[CloudTrailEvent]) -> tuple[KeyCaller, ...
     )
 
 
-def unused(key: KmsKey, last_use: Outcome[LastUse], now: datetime) -> Precondition:
+def check_not_recently_used(key: KmsKey, last_use: Outcome[LastUse], now: datetime) -> Precondition:
     """Return the precondition that the key has not been used for 30 days.
 
     It is unknown if the last use could not be read, or if KMS has not tracked the key for that long or since its

@@ -41,19 +41,19 @@ class BusyLog:
         self._since = since
         self._computed = range(max(0, (until - since) * 1000 // _MICROSECONDS_APART))
         self._stored_positions = [
-            position + bisect_right(self._computed, entry.milliseconds, key=self._milliseconds)
+            position + bisect_right(self._computed, entry.milliseconds, key=self._computed_milliseconds)
             for position, entry in enumerate(stored)
         ]
 
     def positions(self, since: int, until: int) -> range:
         """Return the positions of the entries from `since` to `until` (milliseconds, both included)."""
-        first = bisect_left(self._computed, since, key=self._milliseconds)
+        first = bisect_left(self._computed, since, key=self._computed_milliseconds)
         first += bisect_left(self._stored, since, key=_time_of)
-        end = bisect_right(self._computed, until, key=self._milliseconds)
+        end = bisect_right(self._computed, until, key=self._computed_milliseconds)
         end += bisect_right(self._stored, until, key=_time_of)
         return range(first, end)
 
-    def matching(self, positions: range, pattern: TermPattern) -> Iterator[tuple[int, HsmLogEntry]]:
+    def search(self, positions: range, pattern: TermPattern) -> Iterator[tuple[int, HsmLogEntry]]:
         """Yield the position and entry of each match of the pattern, in the order of `positions`."""
         kinds = self._matching_kinds(positions, pattern)
         candidates: Sequence[int] = positions
@@ -65,7 +65,7 @@ class BusyLog:
             if self._stored_positions[stored_before : stored_before + 1] == [position]:
                 entry = self._stored_entry(stored_before, position)
             elif number % len(_ENTRY_TEMPLATES) in kinds:
-                entry = HsmLogEntry(self._milliseconds(number), self._computed_text(number, position))
+                entry = HsmLogEntry(self._computed_milliseconds(number), self._computed_text(number, position))
             else:
                 continue
             if pattern.matches(entry.text):
@@ -78,7 +78,7 @@ class BusyLog:
             return entry
         return HsmLogEntry(entry.milliseconds, _SEQUENCE.sub(f"{position:#x}", entry.text))
 
-    def _milliseconds(self, number: int) -> int:
+    def _computed_milliseconds(self, number: int) -> int:
         return self._computed_microseconds(number) // 1000
 
     def _computed_microseconds(self, number: int) -> int:

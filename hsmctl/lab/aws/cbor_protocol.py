@@ -18,7 +18,7 @@ from io import BytesIO
 import cbor2
 
 from hsmctl.lab.aws.json_model import JsonModel
-from hsmctl.lab.aws.protocol import Answer, AwsError, Call
+from hsmctl.lab.aws.protocol import AwsError, AwsRequest, AwsResponse
 
 _PROTOCOL_HEADER = {"smithy-protocol": "rpc-v2-cbor"}
 """The header that marks a request or an answer as CBOR."""
@@ -42,13 +42,13 @@ class CborProtocol:
     def __init__(self) -> None:
         self._models: dict[str, JsonModel] = {}
 
-    def request(self, call: Call) -> Call:
+    def request(self, call: AwsRequest) -> AwsRequest:
         """Translate a CBOR request to JSON 1.1; raise AwsError if its path or body is invalid."""
         path_match = _PATH.fullmatch(call.path)
         if path_match is None:
             raise AwsError("UnknownOperationException", f"No operation has the path {call.path}", 404)
         try:
-            body = _json(call.body) if call.body else b"{}"
+            body = _cbor_to_json(call.body) if call.body else b"{}"
         except (cbor2.CBORDecodeError, TypeError, ValueError) as error:
             raise AwsError("SerializationException", "The request is not CBOR") from error
         other_headers = {
@@ -61,7 +61,7 @@ class CborProtocol:
         }
         return replace(call, headers={**headers, "content-length": str(len(body))}, body=body, path="/")
 
-    def answer(self, answer: Answer, call: Call | None = None) -> Answer:
+    def answer(self, answer: AwsResponse, call: AwsRequest | None = None) -> AwsResponse:
         """Translate a JSON 1.1 answer to CBOR.
 
         Args:
@@ -72,7 +72,7 @@ class CborProtocol:
         if answer.status >= 400:
             result = {"__type": result.get("__type", ""), "message": result.get("Message", result.get("message", ""))}
         elif call and call.service in _MODELS:
-            result = self._model(call.service).typed(call.operation, result)
+            result = self._model(call.service).to_native_types(call.operation, result)
         headers = {**answer.headers, **_PROTOCOL_HEADER}
         body = cbor2.dumps(result, datetime_as_timestamp=True)
         return replace(answer, body=body, content_type="application/cbor", headers=headers)
@@ -83,7 +83,7 @@ class CborProtocol:
         return self._models[service]
 
 
-def _json(body: bytes) -> bytes:
+def _cbor_to_json(body: bytes) -> bytes:
     """Convert a body that is exactly one CBOR value to JSON."""
     stream = BytesIO(body)
     value = cbor2.load(stream)

@@ -1,8 +1,8 @@
 """The lab's emulation of the AWS CloudHSMv2 API, with every operation of botocore's service model.
 
-`CloudHsm` validates each request and dispatches it to a function in one of the `cloudhsm_*.py` files. Operations run
-one at a time. There are no timers: state changes that have become due are applied before each operation. The state file
-is written before the answer is sent.
+`CloudHsmService` validates each request and dispatches it to a function in one of the `cloudhsm_*.py` files. Operations
+run one at a time. There are no timers: state changes that have become due are applied before each operation. The state
+file is written before the answer is sent.
 """
 
 from __future__ import annotations
@@ -48,15 +48,15 @@ from hsmctl.lab.aws.cloudhsm_request import (
 )
 from hsmctl.lab.aws.cloudhsm_state import ClusterRecord, State
 from hsmctl.lab.aws.cloudhsm_tag import list_tags, tag_resource, untag_resource
-from hsmctl.lab.aws.cloudhsm_transition import apply_cluster_changes, repeat_requests
+from hsmctl.lab.aws.cloudhsm_transition import apply_cluster_changes, resume_process_changes
 from hsmctl.lab.aws.json_model import JsonModel, Members
-from hsmctl.lab.aws.protocol import Answer, AwsError, Call
+from hsmctl.lab.aws.protocol import AwsError, AwsRequest, AwsResponse
 from hsmctl.lab.folder import LabFolder
 
 if TYPE_CHECKING:
     from hsmctl.lab.hsm.fleet import Fleet
 
-__all__ = ["CloudHsm", "LabSubnet", "LabVpc"]
+__all__ = ["CloudHsmService", "LabSubnet", "LabVpc"]
 
 OPERATIONS: Mapping[str, Operation] = {
     "CopyBackupToRegion": copy_backup_to_region,
@@ -80,7 +80,7 @@ OPERATIONS: Mapping[str, Operation] = {
 }
 
 
-class CloudHsm:
+class CloudHsmService:
     """The emulated CloudHSMv2 service; its SigV4 signing name is `cloudhsm`.
 
     Its state is in `aws/cloudhsm.json` of the lab's folder, and its root certificates are `aws-root.pem` and
@@ -111,9 +111,9 @@ class CloudHsm:
         """Called before a cluster is created, without the lock, because EC2 in turn asks for the clusters."""
         context = self._create_context(vpc.region)
         delete_orphaned_contents(context)
-        repeat_requests(context)
+        resume_process_changes(context)
 
-    def answer(self, call: Call) -> Answer:
+    def answer(self, call: AwsRequest) -> AwsResponse:
         """Answer a request.
 
         Raises:

@@ -13,9 +13,9 @@ from collections.abc import Callable, Mapping
 from dataclasses import replace
 
 from hsmctl.aws.cluster import BackupState
-from hsmctl.lab.aws.cloudhsm_request import ServiceContext, invalid, matching, not_found, page
+from hsmctl.lab.aws.cloudhsm_request import ServiceContext, filter_records, invalid, not_found, paginate
 from hsmctl.lab.aws.cloudhsm_state import BackupRecord, ClusterRecord, RegionRecord, new_id
-from hsmctl.lab.aws.cloudhsm_tag import checked_tags, tag_list
+from hsmctl.lab.aws.cloudhsm_tag import parse_tag_list, tag_list
 from hsmctl.lab.aws.json_model import Members, standard_regions
 
 DAY = 86_400.0
@@ -23,7 +23,7 @@ KEPT_DELETED = 3_600.0
 """Seconds for which deleted clusters and backups are still listed; AWS does not document the time."""
 
 _RESTORABLE_SECONDS = 7 * DAY
-_PAGE = 50
+_PAGE_SIZE = 50
 _FILTERS: Mapping[str, Callable[[BackupRecord], str | None]] = {
     "backupIds": lambda backup: backup.backup_id,
     "sourceBackupIds": lambda backup: backup.source_backup,
@@ -80,7 +80,7 @@ def backup_to_restore(context: ServiceContext, cluster: ClusterRecord) -> Backup
 def apply_backup_changes(context: ServiceContext) -> None:
     """Apply all state changes of backups that are due."""
     for backup in list(context.region.backups.values()):
-        if backup.state is BackupState.CREATE_IN_PROGRESS and context.due(backup.since):
+        if backup.state is BackupState.CREATE_IN_PROGRESS and context.is_due(backup.since):
             backup.state = BackupState.READY
             backup.since = context.now
         elif backup.state is BackupState.PENDING_DELETION and (backup.deleted or 0) <= context.now:
@@ -96,7 +96,7 @@ def delete_orphaned_contents(context: ServiceContext) -> None:
     """Delete the folders that no backup uses, left by a crash before the backup's record was saved."""
     folders = context.backups.iterdir() if context.backups.exists() else ()
     for folder in folders:
-        if not context.state.holds(folder.name):
+        if not context.state.is_content_used(folder.name):
             shutil.rmtree(folder)
 
 
@@ -104,12 +104,12 @@ def describe_backups(context: ServiceContext, request: Members) -> Members:
     """Answer DescribeBackups. `Shared` finds nothing, because the lab has only one account."""
     records = [] if request.get("Shared") else list(context.region.backups.values())
     matches = sorted(
-        matching(request, records, _FILTERS),
+        filter_records(request, records, _FILTERS),
         key=lambda item: (item[1].created, item[0]),
         reverse=not request.get("SortAscending"),
     )
-    backups, next_token = page(request, matches, _PAGE)
-    return {"Backups": [_view(context, backup) for backup in backups], "NextToken": next_token}
+    backups, next_token = paginate(request, matches, _PAGE_SIZE)
+    return {"Backups": [_describe_backup(context, backup) for backup in backups], "NextToken": next_token}
 
 
 def copy_backup_to_region(context: ServiceContext, request: Members) -> Members:
@@ -120,7 +120,7 @@ def copy_backup_to_region(context: ServiceContext, request: Members) -> Members:
         raise invalid(f"Backup '{source.backup_id}' is {source.state.upper()}, not READY.")
     if destination == context.region.name or destination not in standard_regions():
         raise invalid(f"A backup of {context.region.name} cannot be copied to {destination}.")
-    tags = checked_tags(request["TagList"]) if "TagList" in request else dict(source.tags)
+    tags = parse_tag_list(request["TagList"]) if "TagList" in request else dict(source.tags)
     copy = _add_copy(context, source, context.state.region(destination), tags)
     return {
         "DestinationBackup": {
@@ -138,7 +138,7 @@ def delete_backup(context: ServiceContext, request: Members) -> Members:
     if backup.state is not BackupState.READY:
         raise invalid(f"Backup '{backup.backup_id}' is {backup.state.upper()}, not READY.")
     _schedule_deletion(context, backup)
-    return {"Backup": _view(context, backup)}
+    return {"Backup": _describe_backup(context, backup)}
 
 
 def restore_backup(context: ServiceContext, request: Members) -> Members:
@@ -149,20 +149,20 @@ def restore_backup(context: ServiceContext, request: Members) -> Members:
     backup.state = BackupState.READY
     backup.since = context.now
     backup.deleted = None
-    return {"Backup": _view(context, backup)}
+    return {"Backup": _describe_backup(context, backup)}
 
 
 def modify_backup_attributes(context: ServiceContext, request: Members) -> Members:
     """Answer ModifyBackupAttributes: exempt a backup from the retention policy, or end the exemption."""
     backup = context.backup(request["BackupId"])
     backup.never_expires = request["NeverExpires"]
-    return {"Backup": _view(context, backup)}
+    return {"Backup": _describe_backup(context, backup)}
 
 
 def _remove_backup(context: ServiceContext, backup: BackupRecord) -> None:
     """Remove a backup, and its contents unless a copy still uses them."""
     del context.region.backups[backup.backup_id]
-    if not context.state.holds(backup.content):
+    if not context.state.is_content_used(backup.content):
         shutil.rmtree(context.backups / backup.content, ignore_errors=True)
 
 
@@ -208,7 +208,7 @@ def _schedule_deletion(context: ServiceContext, backup: BackupRecord) -> None:
     backup.deleted = context.now + _RESTORABLE_SECONDS
 
 
-def _view(context: ServiceContext, backup: BackupRecord) -> Members:
+def _describe_backup(context: ServiceContext, backup: BackupRecord) -> Members:
     """Return a backup in the format of DescribeBackups."""
     return {
         "BackupId": backup.backup_id,

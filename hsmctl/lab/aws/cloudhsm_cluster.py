@@ -14,9 +14,9 @@ from hsmctl.aws.cluster import BackupState, ClusterState, check_may_initialize
 from hsmctl.base.errors import Conflict
 from hsmctl.lab.aws.cloudhsm_backup import take_backup
 from hsmctl.lab.aws.cloudhsm_hsm import hsm_view
-from hsmctl.lab.aws.cloudhsm_request import ServiceContext, invalid, matching, page
+from hsmctl.lab.aws.cloudhsm_request import ServiceContext, filter_records, invalid, paginate
 from hsmctl.lab.aws.cloudhsm_state import ClusterRecord, new_ec2_id, new_id
-from hsmctl.lab.aws.cloudhsm_tag import checked_tags, tag_list
+from hsmctl.lab.aws.cloudhsm_tag import parse_tag_list, tag_list
 from hsmctl.lab.aws.cloudhsm_transition import set_state
 from hsmctl.lab.aws.json_model import Members
 
@@ -55,7 +55,7 @@ def create_cluster(context: ServiceContext, request: Members) -> Members:
         created=context.now,
         state=ClusterState.CREATE_IN_PROGRESS,
         since=context.now,
-        tags=checked_tags(request.get("TagList", ())),
+        tags=parse_tag_list(request.get("TagList", ())),
     )
     if "SourceBackupId" in request:
         _set_source_backup(context, cluster, request["SourceBackupId"])
@@ -65,8 +65,8 @@ def create_cluster(context: ServiceContext, request: Members) -> Members:
 
 def describe_clusters(context: ServiceContext, request: Members) -> Members:
     """Answer DescribeClusters: oldest first, including recently deleted clusters."""
-    matches = matching(request, list(context.region.clusters.values()), _FILTERS)
-    clusters, next_token = page(request, matches, _PAGE_SIZE)
+    matches = filter_records(request, list(context.region.clusters.values()), _FILTERS)
+    clusters, next_token = paginate(request, matches, _PAGE_SIZE)
     return {"Clusters": [_describe_cluster(cluster) for cluster in clusters], "NextToken": next_token}
 
 
@@ -76,7 +76,7 @@ def initialize_cluster(context: ServiceContext, request: Members) -> Members:
 
     cluster = context.cluster(request["ClusterId"])
     try:
-        check_may_initialize(cluster.in_domain(context.region.name))
+        check_may_initialize(cluster.to_cluster(context.region.name))
         csr = cluster.certificates["ClusterCsr"]
         certificate = check_signed_certificate(csr, request["SignedCert"], request["TrustAnchor"], context.moment)
     except Conflict as conflict:

@@ -12,7 +12,7 @@ from hsmctl.base.errors import Conflict
 from hsmctl.lab.aws.cloudhsm_backup import take_backup
 from hsmctl.lab.aws.cloudhsm_request import ServiceContext, invalid, not_found
 from hsmctl.lab.aws.cloudhsm_state import ClusterRecord, HsmRecord, new_ec2_id, new_id
-from hsmctl.lab.aws.cloudhsm_transition import build, clone_source
+from hsmctl.lab.aws.cloudhsm_transition import clone_source, start_hsm_process
 from hsmctl.lab.aws.json_model import Members
 from hsmctl.lab.hsm_processes import ProcessState
 from hsmctl.lab.network.dual_stack import ipv6
@@ -41,7 +41,7 @@ def create_hsm(context: ServiceContext, request: Members) -> Members:
         take_backup(context, cluster)
     cluster.hsms[hsm.hsm_id] = hsm
     context.state.save()
-    build(context, cluster, hsm)
+    start_hsm_process(context, cluster, hsm)
     return {"Hsm": hsm_view(cluster, hsm)}
 
 
@@ -92,7 +92,7 @@ def _check_may_create(context: ServiceContext, cluster: ClusterRecord, zone: str
     if cluster.hsms and cluster.state in (ClusterState.UNINITIALIZED, ClusterState.INITIALIZED):
         raise invalid(f"Cluster '{cluster.cluster_id}' already contains an HSM but has not yet been fully activated")
     try:
-        check_may_create_hsm(cluster.in_domain(context.region.name), zone)
+        check_may_create_hsm(cluster.to_cluster(context.region.name), zone)
     except Conflict as conflict:
         raise invalid(f"{conflict}.") from conflict
     if cluster.state is ClusterState.ACTIVE and cluster.hsms and not cluster.active_hsms:

@@ -102,7 +102,7 @@ class ServiceContext:
         """The addresses of all HSMs in this region."""
         return {hsm.address for cluster in self.region.clusters.values() for hsm in cluster.hsms.values()}
 
-    def due(self, since: float) -> bool:
+    def is_due(self, since: float) -> bool:
         """Return whether a state change that began at `since` has had the time to complete."""
         return since + self.delay <= self.now
 
@@ -139,7 +139,7 @@ def not_found(message: str) -> AwsError:
     return AwsError("CloudHsmResourceNotFoundException", message)
 
 
-def matching(
+def filter_records(
     request: Members, records: Sequence[T], filters: Mapping[str, Callable[[T], str | None]]
 ) -> list[tuple[str, T]]:
     """Return the id and the record of each record that passes all `Filters` of the request.
@@ -161,7 +161,7 @@ def matching(
     ]
 
 
-def page(request: Members, items: Sequence[tuple[str, T]], default_size: int) -> tuple[list[T], str | None]:
+def paginate(request: Members, items: Sequence[tuple[str, T]], default_size: int) -> tuple[list[T], str | None]:
     """Return the requested page of items, and the `NextToken`: the id of its last item, or None on the last page.
 
     Raises AwsError if the request's token is not valid.

@@ -69,7 +69,7 @@ class ClusterRecord:
         """The HSMs that are ACTIVE."""
         return [hsm for hsm in self.hsms.values() if hsm.state is HsmState.ACTIVE]
 
-    def in_domain(self, region: str) -> Cluster:
+    def to_cluster(self, region: str) -> Cluster:
         """Convert the record to hsmctl's own `Cluster`, so that hsmctl's rules can be applied to it."""
         return Cluster(
             cluster_id=self.cluster_id,
@@ -130,7 +130,7 @@ class State:
         if self._saved_text:
             self._regions = {name: _region_from_json(raw) for name, raw in json.loads(self._saved_text).items()}
 
-    def holds(self, content: str) -> bool:
+    def is_content_used(self, content: str) -> bool:
         """Return whether a backup in any region uses the contents folder with this name."""
         backups = (backup for region in self._regions.values() for backup in region.backups.values())
         return any(backup.content == content for backup in backups)

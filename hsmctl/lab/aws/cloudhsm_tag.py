@@ -7,19 +7,19 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 
-from hsmctl.lab.aws.cloudhsm_request import ServiceContext, page
+from hsmctl.lab.aws.cloudhsm_request import ServiceContext, paginate
 from hsmctl.lab.aws.cloudhsm_state import BackupRecord, ClusterRecord
 from hsmctl.lab.aws.json_model import Members
 from hsmctl.lab.aws.protocol import AwsError
 
 _MAX_TAGS = 50
-_PAGE = 100
+_PAGE_SIZE = 100
 
 
 def tag_resource(context: ServiceContext, request: Members) -> Members:
     """Answer TagResource: add tags or change their values."""
     resource = _find_resource(context, request["ResourceId"])
-    tags = resource.tags | checked_tags(request["TagList"])
+    tags = resource.tags | parse_tag_list(request["TagList"])
     if len(tags) > _MAX_TAGS:
         raise AwsError("CloudHsmResourceLimitExceededException", f"A resource has at most {_MAX_TAGS} tags.")
     resource.tags = tags
@@ -36,7 +36,9 @@ def untag_resource(context: ServiceContext, request: Members) -> Members:
 def list_tags(context: ServiceContext, request: Members) -> Members:
     """Answer ListTags, sorted by key."""
     tags = _find_resource(context, request["ResourceId"]).tags
-    tags_on_page, next_token = page(request, [(tag["Key"], tag) for tag in tag_list(dict(sorted(tags.items())))], _PAGE)
+    tags_on_page, next_token = paginate(
+        request, [(tag["Key"], tag) for tag in tag_list(dict(sorted(tags.items())))], _PAGE_SIZE
+    )
     return {"TagList": tags_on_page, "NextToken": next_token}
 
 
@@ -45,7 +47,7 @@ def tag_list(tags: Mapping[str, str]) -> list[Mapping[str, str]]:
     return [{"Key": key, "Value": value} for key, value in tags.items()]
 
 
-def checked_tags(requested_tags: Sequence[Mapping[str, str]]) -> dict[str, str]:
+def parse_tag_list(requested_tags: Sequence[Mapping[str, str]]) -> dict[str, str]:
     """Convert a request's `TagList` to a dict; raise AwsError for a duplicate or reserved key."""
     tags = {tag["Key"]: tag["Value"] for tag in requested_tags}
     if len(tags) < len(requested_tags):

@@ -32,12 +32,12 @@ def set_state(context: ServiceContext, cluster: ClusterRecord, state: ClusterSta
     cluster.message = message
 
 
-def build(context: ServiceContext, cluster: ClusterRecord, hsm: HsmRecord) -> None:
+def start_hsm_process(context: ServiceContext, cluster: ClusterRecord, hsm: HsmRecord) -> None:
     """Start the process of an HSM: as a clone of an ACTIVE HSM, from a backup, or empty."""
-    context.processes.build(placement(cluster, hsm), hsm.replaces or clone_source(context, cluster))
+    context.processes.build(hsm_place(cluster, hsm), hsm.replaces or clone_source(context, cluster))
 
 
-def placement(cluster: ClusterRecord, hsm: HsmRecord) -> HsmPlace:
+def hsm_place(cluster: ClusterRecord, hsm: HsmRecord) -> HsmPlace:
     """Return the cluster, zone, address and type with which an HSM's process is started."""
     return HsmPlace(
         cluster_id=cluster.cluster_id,
@@ -55,7 +55,7 @@ def clone_source(context: ServiceContext, cluster: ClusterRecord) -> str | None:
     return next((hsm.hsm_id for hsm in cluster.active_hsms), backup.content if backup else None)
 
 
-def repeat_requests(context: ServiceContext) -> None:
+def resume_process_changes(context: ServiceContext) -> None:
     """Start or remove the HSM processes that the records call for, in case a crash interrupted that."""
     for cluster in context.region.clusters.values():
         for hsm in cluster.hsms.values():
@@ -63,14 +63,14 @@ def repeat_requests(context: ServiceContext) -> None:
             if hsm.state is HsmState.CREATE_IN_PROGRESS and not has_process:
                 if hsm.replaces and context.processes.state(hsm.replaces) is not ProcessState.GONE:
                     context.processes.remove(hsm.replaces)
-                build(context, cluster, hsm)
+                start_hsm_process(context, cluster, hsm)
             elif hsm.state is HsmState.DELETE_IN_PROGRESS and has_process:
                 context.processes.remove(hsm.hsm_id)
 
 
 def _update_hsm(context: ServiceContext, cluster: ClusterRecord, hsm: HsmRecord) -> None:
     """Apply the state change of an HSM if it is due."""
-    if hsm.state not in (HsmState.CREATE_IN_PROGRESS, HsmState.DELETE_IN_PROGRESS) or not context.due(hsm.since):
+    if hsm.state not in (HsmState.CREATE_IN_PROGRESS, HsmState.DELETE_IN_PROGRESS) or not context.is_due(hsm.since):
         return
     process_state = context.processes.state(hsm.hsm_id)
     if hsm.state is HsmState.DELETE_IN_PROGRESS and process_state is ProcessState.GONE:
@@ -94,7 +94,7 @@ def _update_cluster(context: ServiceContext, cluster: ClusterRecord) -> None:
     """Apply the state change of a cluster if it is due."""
     if cluster.state is ClusterState.DELETED and cluster.since + KEPT_DELETED <= context.now:
         del context.region.clusters[cluster.cluster_id]
-    elif not context.due(cluster.since):
+    elif not context.is_due(cluster.since):
         return
     elif cluster.state is ClusterState.CREATE_IN_PROGRESS:
         set_state(context, cluster, ClusterState.ACTIVE if cluster.source_backup else ClusterState.UNINITIALIZED)

@@ -22,8 +22,8 @@ from typing import Any
 from urllib.parse import parse_qsl
 
 from hsmctl.lab.aws.json_model import JsonModel
-from hsmctl.lab.aws.moto_journal import changes
-from hsmctl.lab.aws.protocol import Answer, AwsError, Call
+from hsmctl.lab.aws.moto_journal import is_write_request
+from hsmctl.lab.aws.protocol import AwsError, AwsRequest, AwsResponse
 
 Record = dict[str, Any]
 """One event in the format of CloudTrail's log files."""
@@ -49,7 +49,7 @@ class EventHistory:
     """The event history of one lab. `caller_arn_of` returns the ARN of the identity that made a request."""
 
     def __init__(
-        self, path: Path, account_id: str, caller_arn_of: Callable[[Call], str], clock: Callable[[], float]
+        self, path: Path, account_id: str, caller_arn_of: Callable[[AwsRequest], str], clock: Callable[[], float]
     ) -> None:
         self._path = path
         self._account_id = account_id
@@ -59,14 +59,14 @@ class EventHistory:
         self._reads: deque[Record] = deque(maxlen=_KEPT_READS)
         self._model = JsonModel("cloudtrail", "2013-11-01", "InvalidParameterCombinationException")
 
-    def add(self, call: Call, outcome: Answer | AwsError) -> None:
+    def add(self, call: AwsRequest, outcome: AwsResponse | AwsError) -> None:
         """Record a request and its result."""
-        if call.service == "cloudhsm" and not changes(call):
+        if call.service == "cloudhsm" and not is_write_request(call):
             error_fields = _result_fields(call, outcome) if isinstance(outcome, AwsError) else {}
             self._reads.append(
                 {**self._request_record(call), "readOnly": True, "responseElements": None, **error_fields}
             )
-        if not changes(call) or call.service == "sts":
+        if not is_write_request(call) or call.service == "sts":
             return
         if call.service == "s3" and "/" in call.path.strip("/"):
             return  # requests for objects are data events, which the event history does not have
@@ -76,7 +76,7 @@ class EventHistory:
         with self._lock:
             self._append([record, *service_events])
 
-    def lookup(self, call: Call) -> Answer:
+    def lookup(self, call: AwsRequest) -> AwsResponse:
         """Answer LookupEvents: newest first, in pages of at most 50."""
         request = self._model.request("LookupEvents", call.body)
         if len(request.get("LookupAttributes", ())) > 1:
@@ -93,7 +93,7 @@ class EventHistory:
         next_token = str(first + page_size) if first + page_size < len(matches) else None
         return self._model.answer("LookupEvents", {"Events": page, "NextToken": next_token})
 
-    def _request_record(self, call: Call) -> Record:
+    def _request_record(self, call: AwsRequest) -> Record:
         """Return a record with the caller and parameters of a request, but without its result."""
         arn = self._caller_arn_of(call)
         name = arn.rpartition("/")[2] or arn
@@ -180,7 +180,7 @@ class EventHistory:
             stream.write(b"".join(json.dumps(record).encode() + b"\n" for record in records))
 
 
-def _result_fields(call: Call, outcome: Answer | AwsError) -> Record:
+def _result_fields(call: AwsRequest, outcome: AwsResponse | AwsError) -> Record:
     """Return the fields of a record that describe the response or the error."""
     if isinstance(outcome, AwsError):
         return {"errorCode": outcome.code, "errorMessage": outcome.message, "responseElements": None}
@@ -191,7 +191,7 @@ def _result_fields(call: Call, outcome: Answer | AwsError) -> Record:
     return {"responseElements": _redact(json.loads(outcome.body or b"{}")) or None}
 
 
-def _request_parameters(call: Call) -> Record:
+def _request_parameters(call: AwsRequest) -> Record:
     """Return a request's parameters, shortened and without secrets.
 
     The result is empty for services other than EC2, IAM, CloudHSM and KMS, whose requests may hold credentials.

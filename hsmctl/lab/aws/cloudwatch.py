@@ -11,14 +11,14 @@ from datetime import UTC, datetime, timedelta
 from typing import Any
 
 from hsmctl.lab.aws.cloudhsm_request import LabVpc
-from hsmctl.lab.aws.metric_sampler import Measurement, MetricSampler
+from hsmctl.lab.aws.metric_sampler import MetricSampler, MinuteSample
 from hsmctl.lab.hsm.audit_log import AuditTrail
 
 NAMESPACE = "AWS/CloudHSM"
 USERS_MAX = 1_024
 """The maximum number of users of an hsm2m.medium (user guide, limits)."""
 
-_KEPT = timedelta(hours=3)
+_METRIC_RETENTION = timedelta(hours=3)
 
 
 class MetricMirror:
@@ -43,7 +43,7 @@ class MetricMirror:
         from moto.cloudwatch.models import cloudwatch_backends
 
         backend = cloudwatch_backends[self._vpc.account_id][region]
-        last_minute = _minute(self._clock())
+        last_minute = _last_full_minute(self._clock())
         measurements = self._sampler.take_arrived()
         if not self._sampler.is_regular:
             minute = last_minute.replace(tzinfo=UTC).timestamp()
@@ -55,13 +55,13 @@ class MetricMirror:
             datum
             for datum in backend.metric_data
             if datum.namespace != NAMESPACE
-            or (datum.timestamp > last_minute - _KEPT and datum.timestamp not in replaced_minutes)
+            or (datum.timestamp > last_minute - _METRIC_RETENTION and datum.timestamp not in replaced_minutes)
         ]
         backend.put_metric_data(
             NAMESPACE, [datum for measurement in measurements for datum in self._metric_data(measurement)]
         )
 
-    def _metric_data(self, measurement: Measurement) -> list[dict[str, Any]]:
+    def _metric_data(self, measurement: MinuteSample) -> list[dict[str, Any]]:
         """Return the data points of one measurement: each metric under each set of dimensions."""
         minute = _to_naive_utc(measurement.minute)
         return [
@@ -90,7 +90,7 @@ def _dimension_sets(region: str, cluster_id: str, hsm_id: str) -> list[list[dict
     return [[cluster, {"Name": "HsmId", "Value": hsm_id}], [cluster], [{"Name": "Region", "Value": region}]]
 
 
-def _minute(now: float) -> datetime:
+def _last_full_minute(now: float) -> datetime:
     """Return the start of the last full minute, so that a query sent up to a minute ago still includes it."""
     return _to_naive_utc(now // 60 * 60 - 60)
 

@@ -98,7 +98,11 @@ def _direct_connect_operation(parameter: str, kind: NetworkKind, key: str, *memb
     def describe(document: Document, request: DescribeRequest) -> Answer:
         requested_value = request.parameters.get(parameter)
         path = member or (parameter,)
-        return {key: [row for row in document[kind] if requested_value is None or requested_value in values(row, path)]}
+        return {
+            key: [
+                row for row in document[kind] if requested_value is None or requested_value in values_at_path(row, path)
+            ]
+        }
 
     return describe
 
@@ -197,15 +201,15 @@ def select_rows(rows: Sequence[Row], request: DescribeRequest) -> list[Row]:
     return selected
 
 
-def values(row: object, path: Sequence[str]) -> Iterator[object]:
+def values_at_path(row: object, path: Sequence[str]) -> Iterator[object]:
     """Yield all values at a path of members. Lists on the path are searched item by item."""
     if isinstance(row, list):
         for item in row:
-            yield from values(item, path)
+            yield from values_at_path(item, path)
     elif not path:
         yield row
     elif isinstance(row, dict) and path[0] in row:
-        yield from values(row[path[0]], path[1:])
+        yield from values_at_path(row[path[0]], path[1:])
 
 
 def member_paths(name: str) -> tuple[tuple[str, ...], ...]:
@@ -227,7 +231,7 @@ def member_paths(name: str) -> tuple[tuple[str, ...], ...]:
 def _matches_filter(row: Row, name: str, patterns: Sequence[str]) -> bool:
     if name.startswith("tag:") or name in ("tag-key", "tag-value"):
         return False  # the document has no tags
-    texts = [_filter_text(value) for path in member_paths(name) for value in values(row, path)]
+    texts = [_filter_text(value) for path in member_paths(name) for value in values_at_path(row, path)]
     return any(_wildcard_regex(pattern).fullmatch(text) for pattern in patterns for text in texts)
 
 

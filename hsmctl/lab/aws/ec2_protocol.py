@@ -20,7 +20,7 @@ from xml.sax.saxutils import escape
 import botocore
 
 from hsmctl.lab.aws.describe import DescribeRequest, member_paths
-from hsmctl.lab.aws.protocol import Answer, AwsError
+from hsmctl.lab.aws.protocol import AwsError, AwsResponse
 
 _VERSION = "2016-11-15"
 NAMESPACE = f"http://ec2.amazonaws.com/doc/{_VERSION}/"
@@ -71,27 +71,27 @@ class Ec2Model:
             if not is_known and not name.startswith("tag"):
                 raise AwsError("InvalidParameterValue", f"The filter '{name}' is invalid")
 
-    def answer(self, operation: str, result: Mapping[str, Any]) -> Answer:
+    def answer(self, operation: str, result: Mapping[str, Any]) -> AwsResponse:
         """Write an operation's result as XML. Raises KeyError for a member that the model lacks."""
         body = "".join(self._members_to_xml(self._output_shape(operation), result))
         head = f'<?xml version="1.0" encoding="UTF-8"?>\n<{operation}Response xmlns="{NAMESPACE}">'
         text = f"{head}<requestId>{uuid.uuid4()}</requestId>{body}</{operation}Response>"
-        return Answer(body=text.encode(), content_type="text/xml")
+        return AwsResponse(body=text.encode(), content_type="text/xml")
 
     @cached_property
-    def _document(self) -> Mapping[str, Any]:
+    def _service_model(self) -> Mapping[str, Any]:
         with gzip.open(_MODEL) as stream:
             document: dict[str, Any] = json.load(stream)
         return document
 
     def _output_shape(self, operation: str) -> Mapping[str, Any]:
-        output = self._document["operations"][operation].get("output")
+        output = self._service_model["operations"][operation].get("output")
         if output is None:
             return {"type": "structure", "members": {}}
         return self._shape_of(output)
 
     def _shape_of(self, member: Mapping[str, Any]) -> Mapping[str, Any]:
-        shape: Mapping[str, Any] = self._document["shapes"][member["shape"]]
+        shape: Mapping[str, Any] = self._service_model["shapes"][member["shape"]]
         return shape
 
     def _has_path(self, shape: Mapping[str, Any], path: tuple[str, ...]) -> bool:

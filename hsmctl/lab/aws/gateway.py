@@ -23,7 +23,15 @@ from werkzeug.serving import BaseWSGIServer, WSGIRequestHandler, make_server
 
 from hsmctl.base.errors import HsmctlError
 from hsmctl.lab.aws.cbor_protocol import CborProtocol, speaks_cbor
-from hsmctl.lab.aws.protocol import Answer, AwsError, Call, error_answer, signed_call, unknown_key, unsigned
+from hsmctl.lab.aws.protocol import (
+    AwsError,
+    AwsRequest,
+    AwsResponse,
+    error_answer,
+    missing_signature_error,
+    parse_signed_call,
+    unknown_access_key_error,
+)
 from hsmctl.lab.aws.router import Router
 
 if TYPE_CHECKING:
@@ -76,7 +84,7 @@ class Gateway:
             answer = self._answer_control(path.removeprefix(CONTROL), headers, body)
         else:
             query = environ.get("QUERY_STRING", "")
-            call = signed_call(headers, body, method=environ["REQUEST_METHOD"], path=path, query=query)
+            call = parse_signed_call(headers, body, method=environ["REQUEST_METHOD"], path=path, query=query)
             answer = self._answer_in_its_protocol(call, headers)
         status = HTTPStatus(answer.status)
         start_response(
@@ -90,33 +98,33 @@ class Gateway:
         )
         return [answer.body]
 
-    def _answer_in_its_protocol(self, call: Call | None, headers: Mapping[str, str]) -> Answer:
+    def _answer_in_its_protocol(self, call: AwsRequest | None, headers: Mapping[str, str]) -> AwsResponse:
         """Answer an AWS request in its own protocol: JSON 1.1, CBOR or XML. An unsigned `call` is None."""
         if not speaks_cbor(headers):
             if call:
                 return self._answer_aws(call)
-            return error_answer(unsigned(headers), headers)
+            return error_answer(missing_signature_error(headers), headers)
         if call is None:
-            return self._cbor.answer(error_answer(unsigned(headers), headers))
+            return self._cbor.answer(error_answer(missing_signature_error(headers), headers))
         try:
             json_call = self._cbor.request(call)
         except AwsError as error:
             return self._cbor.answer(error_answer(error, headers))
         return self._cbor.answer(self._answer_aws(json_call), json_call)
 
-    def _answer_aws(self, call: Call) -> Answer:
+    def _answer_aws(self, call: AwsRequest) -> AwsResponse:
         """Check the access key and route an AWS request. An AwsError is turned into an error answer."""
         try:
             if not _credentials_match(call.access_key_id, self._credentials.access_key_id) and not self._router.issued(
                 call
             ):
-                raise unknown_key(call)
+                raise unknown_access_key_error(call)
             return self._router.answer(call)
         except AwsError as error:
             _log.info("%s refused: %s", call.service, error)
             return error_answer(error, call.headers, call.service)
 
-    def _answer_control(self, name: str, headers: Mapping[str, str], body: bytes) -> Answer:
+    def _answer_control(self, name: str, headers: Mapping[str, str], body: bytes) -> AwsResponse:
         """Answer a control call."""
         if name == "health":
             return _json_answer({"pid": os.getpid()})
@@ -166,6 +174,6 @@ def _credentials_match(presented: str, expected: str) -> bool:
     return hmac.compare_digest(presented.encode(), expected.encode())
 
 
-def _json_answer(answer: Mapping[str, Any], status: int = 200) -> Answer:
+def _json_answer(answer: Mapping[str, Any], status: int = 200) -> AwsResponse:
     """Return the HTTP answer to a control call."""
-    return Answer(body=json.dumps(answer).encode(), content_type="application/json", status=status)
+    return AwsResponse(body=json.dumps(answer).encode(), content_type="application/json", status=status)

@@ -17,7 +17,7 @@ from pathlib import Path
 from xml.etree import ElementTree
 
 from hsmctl.lab.aws.ec2_protocol import Ec2Model, Form, parse_form
-from hsmctl.lab.aws.protocol import Answer, AwsService, Call
+from hsmctl.lab.aws.protocol import AwsRequest, AwsResponse, AwsService
 from hsmctl.lab.aws.router import Gap
 from hsmctl.lab.folder import write_private
 from hsmctl.lab.network.vpc import HSM_PORTS, Document, Row
@@ -88,7 +88,7 @@ class GroupRules:
             write_private(self._revoked_path, json.dumps(revoked).encode())
         return True
 
-    def _handle_change(self, call: Call) -> Answer:
+    def _handle_change(self, call: AwsRequest) -> AwsResponse:
         """Revoke built-in rules, or else let moto make the change and refresh the copy of its rules."""
         form = parse_form(call.body)
         if call.region == self._region and form.get("Action") == _REVOKE and self._revoke_built_in_rules(form):

@@ -13,14 +13,14 @@ from urllib.parse import urlencode
 from xml.etree import ElementTree
 
 from hsmctl.lab.aws.ec2_protocol import Form
-from hsmctl.lab.aws.protocol import AwsError, AwsService, Call
+from hsmctl.lab.aws.protocol import AwsError, AwsRequest, AwsService
 from hsmctl.lab.network.vpc import Document
 
 _TAG = "lab:instance-profile"
 _API_VERSIONS = {"ec2": "2016-11-15", "iam": "2010-05-08"}
 
 
-def associate(moto: AwsService, call: Call, form: Form) -> dict[str, Any]:
+def associate_instance_profile(moto: AwsService, call: AwsRequest, form: Form) -> dict[str, Any]:
     """Answer AssociateIamInstanceProfile; raises AwsError if the profile is missing or the instance has one."""
     instance_id = form["InstanceId"]
     profile_name = form.get("IamInstanceProfile.Name") or form.get("IamInstanceProfile.Arn", "").rpartition("/")[2]
@@ -37,7 +37,7 @@ def associate(moto: AwsService, call: Call, form: Form) -> dict[str, Any]:
     return {"IamInstanceProfileAssociation": association}
 
 
-def with_profiles(moto: AwsService, call: Call, document: Document) -> Document:
+def with_profiles(moto: AwsService, call: AwsRequest, document: Document) -> Document:
     """Return a copy of the network document in which each instance shows its profile, if it has one."""
     profiles = {
         instance: {"IamInstanceProfile": {"Arn": arn}} for instance, arn in _read_profile_arns(moto, call).items()
@@ -45,13 +45,13 @@ def with_profiles(moto: AwsService, call: Call, document: Document) -> Document:
     return {**document, "Instances": [{**row, **profiles.get(row["InstanceId"], {})} for row in document["Instances"]]}
 
 
-def _read_profile_arns(moto: AwsService, call: Call) -> dict[str, str]:
+def _read_profile_arns(moto: AwsService, call: AwsRequest) -> dict[str, str]:
     """Return the ARN of each associated profile, by instance id."""
     tags = _query_moto(moto, call, "ec2", "DescribeTags", {"Filter.1.Name": "key", "Filter.1.Value.1": _TAG})
     return {row.findtext("{*}resourceId", ""): row.findtext("{*}value", "") for row in tags.findall("{*}tagSet/*")}
 
 
-def _query_moto(moto: AwsService, call: Call, service: str, operation: str, form: Form) -> ElementTree.Element:
+def _query_moto(moto: AwsService, call: AwsRequest, service: str, operation: str, form: Form) -> ElementTree.Element:
     """Send another request to moto with the identity of `call`, and return the parsed XML answer."""
     authorization = call.headers.get("authorization", "").replace("/ec2/aws4_request", f"/{service}/aws4_request")
     body = urlencode({"Action": operation, "Version": _API_VERSIONS[service], **form}).encode()

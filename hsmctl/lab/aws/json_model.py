@@ -19,7 +19,7 @@ from typing import Any
 
 import botocore
 
-from hsmctl.lab.aws.protocol import Answer, AwsError, Call
+from hsmctl.lab.aws.protocol import AwsError, AwsRequest, AwsResponse
 
 Members = Mapping[str, Any]
 """The members of a request or answer, by name."""
@@ -47,16 +47,16 @@ class JsonModel:
         self._path = _BOTOCORE_DATA / service / version / "service-2.json.gz"
         self._validation_error_code = validation_error_code
 
-    def operation(self, call: Call) -> str:
+    def operation(self, call: AwsRequest) -> str:
         """Return the operation that a request names; raise AwsError if the service does not have it."""
         prefix, _, name = call.headers.get("x-amz-target", "").partition(".")
-        if prefix != self._document["metadata"]["targetPrefix"] or name not in self._document["operations"]:
+        if prefix != self._service_model["metadata"]["targetPrefix"] or name not in self._service_model["operations"]:
             raise AwsError("UnknownOperationException", f"Unknown operation {name or '(none)'}")
         return name
 
     def request(self, operation: str, body: bytes) -> Members:
         """Parse and check the input of an operation; members that are null are left out."""
-        shape_name = self._document["operations"][operation]["input"]["shape"]
+        shape_name = self._service_model["operations"][operation]["input"]["shape"]
         try:
             members = json.loads(body or b"{}")
         except ValueError as error:
@@ -68,29 +68,29 @@ class JsonModel:
             raise AwsError(self._validation_error_code, text)
         return {name: value for name, value in members.items() if value is not None}
 
-    def answer(self, operation: str, result: Members) -> Answer:
+    def answer(self, operation: str, result: Members) -> AwsResponse:
         """Write the output of an operation without members that are None; raises KeyError for unknown members."""
-        shape = self._document["operations"][operation]["output"]["shape"]
-        return Answer(
+        shape = self._service_model["operations"][operation]["output"]["shape"]
+        return AwsResponse(
             body=json.dumps(self._drop_none_members(shape, result)).encode(), content_type="application/x-amz-json-1.1"
         )
 
-    def typed(self, operation: str, result: Members) -> Any:  # noqa: ANN401 - any value
+    def to_native_types(self, operation: str, result: Members) -> Any:  # noqa: ANN401 - any value
         """Convert the timestamps and base64 blobs in an operation's JSON output to datetimes and bytes."""
-        output = self._document["operations"][operation].get("output")
+        output = self._service_model["operations"][operation].get("output")
         if output:
             return self._convert_value(output["shape"], result)
         return {}
 
     @cached_property
-    def _document(self) -> dict[str, Any]:
+    def _service_model(self) -> dict[str, Any]:
         with gzip.open(self._path) as stream:
             document: dict[str, Any] = json.load(stream)
         return document
 
     def _violations(self, shape_name: str, value: object, path: str) -> Iterator[str]:
         """Yield AWS's message for each constraint that a value violates. `path` locates the value."""
-        shape = self._document["shapes"][shape_name]
+        shape = self._service_model["shapes"][shape_name]
         _check_type(shape, value)
         match value:
             case dict() if shape["type"] == "structure":
@@ -122,7 +122,7 @@ class JsonModel:
 
     def _drop_none_members(self, shape_name: str, value: Any) -> Any:  # noqa: ANN401 - JSON
         """Return a value without its None members; raise KeyError for a member that the shape lacks."""
-        shape = self._document["shapes"][shape_name]
+        shape = self._service_model["shapes"][shape_name]
         if shape["type"] == "structure":
             members = shape["members"]
             return {
@@ -135,7 +135,7 @@ class JsonModel:
         return value
 
     def _convert_value(self, shape_name: str, value: Any) -> Any:  # noqa: ANN401 - any value
-        shape = self._document["shapes"][shape_name]
+        shape = self._service_model["shapes"][shape_name]
         match shape["type"]:
             case "structure":
                 members = shape["members"]

@@ -16,7 +16,7 @@ from pathlib import Path
 from hsmctl.lab.aws import kms_keys, kms_stores
 from hsmctl.lab.aws.json_model import JsonModel, Members
 from hsmctl.lab.aws.kms_state import Entry, KmsState, KmsSurroundings
-from hsmctl.lab.aws.protocol import Answer, AwsError, AwsService, Call, not_implemented
+from hsmctl.lab.aws.protocol import AwsError, AwsRequest, AwsResponse, AwsService, not_implemented
 
 _EMULATED_ORIGINS = ("AWS_CLOUDHSM", "EXTERNAL")
 """The values of `Origin` whose keys the lab keeps itself rather than in moto."""
@@ -33,14 +33,16 @@ class EmulatedKms:
     asked for keys.
     """
 
-    def __init__(self, folder: Path, lab: KmsSurroundings, moto: AwsService, beside: Callable[[], bool]) -> None:
+    def __init__(
+        self, folder: Path, lab: KmsSurroundings, moto: AwsService, moto_has_state: Callable[[], bool]
+    ) -> None:
         self._state = KmsState(folder, lab)
         self._moto = moto
-        self._moto_has_state = beside
+        self._moto_has_state = moto_has_state
         self._model = JsonModel("kms", "2014-11-01", "ValidationException")
         self._one_at_a_time = threading.Lock()
 
-    def answer(self, call: Call) -> Answer:
+    def answer(self, call: AwsRequest) -> AwsResponse:
         """Answer a request.
 
         Raises:
@@ -57,7 +59,7 @@ class EmulatedKms:
             return self._moto.answer(call)
         if not result:
             # The model has no shape for an empty output.
-            return Answer(body=b"{}", content_type="application/x-amz-json-1.1")
+            return AwsResponse(body=b"{}", content_type="application/x-amz-json-1.1")
         return self._model.answer(operation, result)
 
     def connected_stores(self) -> Mapping[str, str]:
@@ -65,7 +67,7 @@ class EmulatedKms:
         connected = (store for store in tuple(self._state.stores) if store["ConnectionState"] == "CONNECTED")
         return {store["CloudHsmClusterId"]: store["CustomKeyStoreId"] for store in connected}
 
-    def _run_in_lab_region(self, call: Call, request: Members) -> Members | None:
+    def _run_in_lab_region(self, call: AwsRequest, request: Members) -> Members | None:
         """Apply the changes that have become due, run the operation, and save the state."""
         with self._one_at_a_time:
             self._state.read_changes()
@@ -76,7 +78,7 @@ class EmulatedKms:
             finally:
                 self._state.save()
 
-    def _dispatch(self, call: Call, request: Members) -> Members | None:
+    def _dispatch(self, call: AwsRequest, request: Members) -> Members | None:
         """Return the result of an operation, or None if moto has to answer."""
         state = self._state
         match call.operation:
@@ -113,7 +115,7 @@ class EmulatedKms:
             raise not_implemented(f"{operation} for a key with origin {key['Origin']}")
         return operations[operation](self._state, key, request)
 
-    def _list_aliases(self, call: Call, key_id: str) -> list[Entry]:
+    def _list_aliases(self, call: AwsRequest, key_id: str) -> list[Entry]:
         """Return the lab's and moto's aliases of one key, or of all keys if `key_id` is empty."""
         lab_aliases = [
             {"AliasName": alias, "AliasArn": self._state.arn(alias), "TargetKeyId": key["KeyId"]}
@@ -124,7 +126,7 @@ class EmulatedKms:
             row for row in lab_aliases + self._list_in_moto(call, "Aliases") if key_id in ("", row.get("TargetKeyId"))
         ]
 
-    def _list_in_moto(self, call: Call, member: str) -> list[Entry]:
+    def _list_in_moto(self, call: AwsRequest, member: str) -> list[Entry]:
         """Send a list request to moto without its parameters, and return this member of the answer."""
         if self._moto_has_state():
             return list(json.loads(self._moto.answer(replace(call, body=b"{}")).body)[member])

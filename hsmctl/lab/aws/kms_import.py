@@ -20,7 +20,7 @@ from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption,
 from hsmctl.lab.aws.json_model import Members
 from hsmctl.lab.aws.kms_keys import SYMMETRIC, check_key_state, forget_material
 from hsmctl.lab.aws.kms_state import DAY, Entry, KeyOperation, KmsState
-from hsmctl.lab.aws.kms_use import blob, oaep, private_key, public_der
+from hsmctl.lab.aws.kms_use import encode_blob, load_private_key_der, oaep_padding, public_der
 from hsmctl.lab.aws.protocol import AwsError, not_implemented
 
 _EXPIRES = "KEY_MATERIAL_EXPIRES"
@@ -43,13 +43,13 @@ def _get_parameters_for_import(state: KmsState, key: Entry, request: Members) ->
         raise AwsError("UnsupportedOperationException", f"{algorithm} is not valid for {key['KeySpec']}.")
     wrapping_key = _wrapping_key(int(bits))
     der = wrapping_key.private_bytes(Encoding.DER, PrivateFormat.PKCS8, NoEncryption())
-    token = blob(secrets.token_bytes(48))
+    token = encode_blob(secrets.token_bytes(48))
     valid_until = state.lab.clock() + DAY
     key.setdefault("tokens", {})[token] = {"key": der.hex(), "algorithm": algorithm, "end": valid_until}
     return {
         "KeyId": key["Arn"],
         "ImportToken": token,
-        "PublicKey": blob(public_der(wrapping_key)),
+        "PublicKey": encode_blob(public_der(wrapping_key)),
         "ParametersValidTo": valid_until,
     }
 
@@ -110,8 +110,8 @@ def _unwrap_material(token: Members, data: bytes) -> bytes:
 
     With RSA_AES, the data is an AES key encrypted with RSA-OAEP, followed by the material wrapped with that AES key.
     """
-    wrapping_key = private_key(bytes.fromhex(token["key"]))
-    padding = oaep(token["algorithm"])
+    wrapping_key = load_private_key_der(bytes.fromhex(token["key"]))
+    padding = oaep_padding(token["algorithm"])
     rsa_block_size = wrapping_key.key_size // 8
     try:
         if token["algorithm"].startswith("RSA_AES"):
@@ -151,7 +151,7 @@ def _fingerprint_material(spec: str, material: bytes) -> str:
 def _spec_and_public_key(material: bytes) -> tuple[str | None, bytes]:
     """Return the key spec and public key of a PKCS#8 private key; the spec is None if KMS has none."""
     try:
-        private = private_key(material)
+        private = load_private_key_der(material)
     except (ValueError, TypeError):
         return None, b""
     if isinstance(private, rsa.RSAPrivateKey):

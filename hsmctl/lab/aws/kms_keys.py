@@ -18,7 +18,7 @@ from typing import Any
 
 from hsmctl.lab.aws.json_model import Members
 from hsmctl.lab.aws.kms_state import DAY, Entry, KeyOperation, KmsState, api_members
-from hsmctl.lab.aws.kms_stores import check_connection, in_cluster, redundant_cluster
+from hsmctl.lab.aws.kms_stores import check_connection, require_redundant_cluster, run_in_cluster
 from hsmctl.lab.aws.protocol import AwsError
 
 SYMMETRIC = "SYMMETRIC_DEFAULT"
@@ -106,9 +106,9 @@ def _generate_in_cluster(state: KmsState, store: Entry, key: Entry) -> None:
     if (key["KeySpec"], key["KeyUsage"], key["MultiRegion"]) != (SYMMETRIC, "ENCRYPT_DECRYPT", False):
         raise AwsError("UnsupportedOperationException", "A key store has only symmetric encryption keys of one region.")
     check_connection(store, "CONNECTED")
-    redundant_cluster(state, store["CloudHsmClusterId"])
+    require_redundant_cluster(state, store["CloudHsmClusterId"])
     key.update(CustomKeyStoreId=store["CustomKeyStoreId"], backing_id=secrets.token_hex(32))
-    key["reference"] = in_cluster(state, store, lambda session: session.generate(key["Arn"], key["backing_id"]))
+    key["reference"] = run_in_cluster(state, store, lambda session: session.generate(key["Arn"], key["backing_id"]))
 
 
 def _delete_key(state: KmsState, key: Entry) -> None:
@@ -116,7 +116,7 @@ def _delete_key(state: KmsState, key: Entry) -> None:
     state.keys.remove(key)
     if key["Origin"] == "AWS_CLOUDHSM":
         with suppress(AwsError):
-            in_cluster(state, state.store(key), lambda session: session.delete(key["reference"]))
+            run_in_cluster(state, state.store(key), lambda session: session.delete(key["reference"]))
 
 
 def _describe_key(state: KmsState, key: Entry, _: Members) -> Members:

@@ -13,11 +13,11 @@ from pathlib import Path
 from hsmctl.host.rules.user import KMS_USER, Role
 from hsmctl.lab.aws.cloudhsm_state import ClusterRecord
 from hsmctl.lab.client.answer import CommandError, SetupError
-from hsmctl.lab.client.configuration_file import ClusterEntry
+from hsmctl.lab.client.configuration_file import SdkClusterEntry
 from hsmctl.lab.client.connection import HsmConnection
 from hsmctl.lab.client.hsm_connections import ClusterConnections
 from hsmctl.lab.client.key_commands import ask_one
-from hsmctl.lab.client.key_generate_commands import description
+from hsmctl.lab.client.key_generate_commands import identity_arguments
 from hsmctl.lab.client.session import CONNECT_SECONDS
 from hsmctl.lab.folder import write_private
 from hsmctl.lab.hsm.object_file import CKO_SECRET_KEY
@@ -36,7 +36,7 @@ class ClusterSession:
     def __init__(self, anchor_file: Path, cluster: ClusterRecord, anchor: str, password: str) -> None:
         """Log in to every HSM that answers; the trust anchor is written to `anchor_file` for TLS."""
         write_private(anchor_file, anchor.encode())
-        entry = ClusterEntry(
+        entry = SdkClusterEntry(
             cluster_id=cluster.cluster_id,
             addresses=tuple((hsm.address, _PORT) for hsm in cluster.active_hsms),
             ca=anchor_file,
@@ -62,7 +62,7 @@ class ClusterSession:
 
     def generate(self, label: str, key_id: str) -> str:
         """Create an AES key that is not extractable; returns its key-reference."""
-        label_and_id = description(label, {"id": key_id, "extractable": "false"})
+        label_and_id = identity_arguments(label, {"id": key_id, "extractable": "false"})
         with _report_refusal_as("INTERNAL_ERROR"):
             answer = ask_one(
                 self._hsms, "key generate", kind="aes", size="256", attributes=_KEY_USAGE_ATTRIBUTES, **label_and_id

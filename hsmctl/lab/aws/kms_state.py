@@ -68,10 +68,10 @@ class KmsState:
                 write_private(path, text.encode())
                 self._saved_texts[path] = text
 
-    def store(self, asked: Members) -> Entry:
+    def store(self, request_or_key: Members) -> Entry:
         """Return the key store whose `CustomKeyStoreId` a request or key has; raise AwsError if there is none."""
         for store in self.stores:
-            if store["CustomKeyStoreId"] == asked.get("CustomKeyStoreId"):
+            if store["CustomKeyStoreId"] == request_or_key.get("CustomKeyStoreId"):
                 return store
         raise AwsError("CustomKeyStoreNotFoundException", "There is no such custom key store.")
 

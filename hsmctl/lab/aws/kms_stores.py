@@ -41,7 +41,7 @@ def finish_connecting(state: KmsState) -> None:
                 store.update(ConnectionState="FAILED", ConnectionErrorCode=str(error))
 
 
-def in_cluster(state: KmsState, store: Entry, work: Callable[[ClusterSession], T]) -> T:
+def run_in_cluster(state: KmsState, store: Entry, work: Callable[[ClusterSession], T]) -> T:
     """Call `work` with a session in the cluster of a connected key store, and return its result.
 
     A lost session is reopened once. If the work still fails, AwsError is raised and, as in AWS, the key store stays
@@ -69,7 +69,7 @@ def check_connection(store: Entry, *allowed: str) -> None:
         raise AwsError("CustomKeyStoreInvalidStateException", message)
 
 
-def redundant_cluster(state: KmsState, cluster_id: str) -> ClusterRecord:
+def require_redundant_cluster(state: KmsState, cluster_id: str) -> ClusterRecord:
     """Return the cluster; raise AwsError unless it is ACTIVE and has ACTIVE HSMs in two zones."""
     cluster = state.cluster(cluster_id)
     if cluster is None:
@@ -105,7 +105,7 @@ def _create_store(state: KmsState, request: Members) -> Members:
 def _add_store(state: KmsState, store: Entry) -> Entry:
     """Validate a new key store against its cluster and the other key stores, give it an id, and add it."""
     _check_name_is_free(state, store["CustomKeyStoreName"])
-    certificate = redundant_cluster(state, store["CloudHsmClusterId"]).certificates["ClusterCertificate"]
+    certificate = require_redundant_cluster(state, store["CloudHsmClusterId"]).certificates["ClusterCertificate"]
     if any(_cluster_certificate(state, other) == certificate for other in state.stores):
         raise AwsError("CloudHsmClusterInUseException", "The cluster, or one related to it, has a custom key store.")
     _check_anchor(store["TrustAnchorCertificate"], certificate)
@@ -139,7 +139,7 @@ def _update_store(state: KmsState, request: Members) -> Members:
     check_connection(store, "DISCONNECTED", *(["CONNECTED"] if is_only_rename else []))
     _check_name_is_free(state, request.get("NewCustomKeyStoreName"))
     if cluster_id := request.get("CloudHsmClusterId"):
-        if redundant_cluster(state, cluster_id).certificates["ClusterCertificate"] != _cluster_certificate(
+        if require_redundant_cluster(state, cluster_id).certificates["ClusterCertificate"] != _cluster_certificate(
             state, store
         ):
             raise AwsError("CloudHsmClusterNotRelatedException", f"{cluster_id} has another cluster certificate.")

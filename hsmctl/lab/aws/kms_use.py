@@ -28,7 +28,7 @@ from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat,
 from hsmctl.lab.aws.json_model import Members
 from hsmctl.lab.aws.kms_keys import SYMMETRIC, check_key_state
 from hsmctl.lab.aws.kms_state import Entry, KeyOperation, KmsState
-from hsmctl.lab.aws.kms_stores import in_cluster
+from hsmctl.lab.aws.kms_stores import run_in_cluster
 from hsmctl.lab.aws.protocol import AwsError
 
 _ID_BYTES = 16
@@ -39,12 +39,12 @@ _ALGORITHM_PREFIXES = {"SYM": SYMMETRIC, "RSA": "RSA", "ECC": "ECDSA", "HMA": "H
 """The name prefix of the algorithms that a key allows, by the first three letters of its key spec."""
 
 
-def blob(data: bytes) -> str:
+def encode_blob(data: bytes) -> str:
     """Encode bytes in base64, as the JSON protocol requires."""
     return b64encode(data).decode()
 
 
-def private_key(der: bytes) -> Any:  # noqa: ANN401 - the key spec says which type
+def load_private_key_der(der: bytes) -> Any:  # noqa: ANN401 - the key spec says which type
     """Load a private key from DER-encoded PKCS#8."""
     return load_der_private_key(der, None, unsafe_skip_rsa_key_validation=True)
 
@@ -54,7 +54,7 @@ def public_der(private: PrivateKeyTypes) -> bytes:
     return private.public_key().public_bytes(Encoding.DER, PublicFormat.SubjectPublicKeyInfo)
 
 
-def oaep(algorithm: str) -> padding.OAEP:
+def oaep_padding(algorithm: str) -> padding.OAEP:
     """Return the padding of an algorithm such as RSAES_OAEP_SHA_256."""
     return padding.OAEP(padding.MGF1(_hash_of_algorithm(algorithm)), _hash_of_algorithm(algorithm), None)
 
@@ -85,30 +85,34 @@ def _encrypt(state: KmsState, key: Entry, request: Members) -> Members:
     data = b64decode(request["Plaintext"])
     if key["KeySpec"] != SYMMETRIC:
         return {
-            "CiphertextBlob": blob(
-                _imported_private_key(key).public_key().encrypt(data, oaep(request["EncryptionAlgorithm"]))
+            "CiphertextBlob": encode_blob(
+                _imported_private_key(key).public_key().encrypt(data, oaep_padding(request["EncryptionAlgorithm"]))
             )
         }
     salt = secrets.token_bytes(_SALT_BYTES)
     encrypted = _derive_message_key(state, key, salt).encrypt(_NONCE, data, _associated_data(key, request))
-    return {"CiphertextBlob": blob(uuid.UUID(key["KeyId"]).bytes + salt + encrypted)}
+    return {"CiphertextBlob": encode_blob(uuid.UUID(key["KeyId"]).bytes + salt + encrypted)}
 
 
 def _decrypt(state: KmsState, key: Entry, request: Members) -> Members:
     data = b64decode(request.get("CiphertextBlob", ""))
     if key["KeySpec"] != SYMMETRIC:
-        return {"Plaintext": blob(_imported_private_key(key).decrypt(data, oaep(request["EncryptionAlgorithm"])))}
+        return {
+            "Plaintext": encode_blob(
+                _imported_private_key(key).decrypt(data, oaep_padding(request["EncryptionAlgorithm"]))
+            )
+        }
     salt = data[_ID_BYTES:][:_SALT_BYTES].ljust(_SALT_BYTES)
     encrypted = data[_ID_BYTES + _SALT_BYTES :]
     return {
-        "Plaintext": blob(
+        "Plaintext": encode_blob(
             _derive_message_key(state, key, salt).decrypt(_NONCE, encrypted, _associated_data(key, request))
         )
     }
 
 
 def _generate_data_key(state: KmsState, key: Entry, request: Members, *, with_plaintext: bool = True) -> Members:
-    plaintext = blob(
+    plaintext = encode_blob(
         secrets.token_bytes(request.get("NumberOfBytes", 16 if request.get("KeySpec") == "AES_128" else 32))
     )
     return {
@@ -124,20 +128,23 @@ def _sign(_: KmsState, key: Entry, request: Members) -> Members:
     hashing = utils.Prehashed(digest) if request.get("MessageType") == "DIGEST" else digest
     rsa_padding = padding.PSS(padding.MGF1(digest), digest.digest_size) if "PSS" in algorithm else padding.PKCS1v15()
     sign_arguments = (ec.ECDSA(hashing),) if algorithm.startswith("ECDSA") else (rsa_padding, hashing)
-    return {"Signature": blob(_imported_private_key(key).sign(data, *sign_arguments)), "SigningAlgorithm": algorithm}
+    return {
+        "Signature": encode_blob(_imported_private_key(key).sign(data, *sign_arguments)),
+        "SigningAlgorithm": algorithm,
+    }
 
 
 def _generate_mac(_: KmsState, key: Entry, request: Members) -> Members:
     algorithm = request["MacAlgorithm"]
     mac = hmac.digest(bytes.fromhex(key["material"]), b64decode(request["Message"]), _hash_of_algorithm(algorithm).name)
-    return {"Mac": blob(mac), "MacAlgorithm": algorithm}
+    return {"Mac": encode_blob(mac), "MacAlgorithm": algorithm}
 
 
 def _get_public_key(state: KmsState, key: Entry, _: Members) -> Members:
     check_key_state(state, key, "Enabled")
     if not key["KeySpec"].startswith(("RSA", "ECC")):
         raise AwsError("UnsupportedOperationException", f"{key['Arn']} has no public key.")
-    public = blob(public_der(_imported_private_key(key)))
+    public = encode_blob(public_der(_imported_private_key(key)))
     return {"KeyId": key["Arn"], "PublicKey": public, "KeySpec": key["KeySpec"], "KeyUsage": key["KeyUsage"]}
 
 
@@ -146,7 +153,7 @@ def _derive_message_key(state: KmsState, key: Entry, salt: bytes) -> AESGCM:
     if key["Origin"] == "EXTERNAL":
         return AESGCM(hmac.digest(bytes.fromhex(key["material"]), salt, "sha256"))
     return AESGCM(
-        in_cluster(state, state.store(key), lambda session: session.derive(key["Arn"], key["backing_id"], salt))
+        run_in_cluster(state, state.store(key), lambda session: session.derive(key["Arn"], key["backing_id"], salt))
     )
 
 
@@ -156,7 +163,7 @@ def _associated_data(key: Entry, request: Members) -> bytes:
 
 
 def _imported_private_key(key: Entry) -> Any:  # noqa: ANN401 - the key spec says which type
-    return private_key(bytes.fromhex(key["material"]))
+    return load_private_key_der(bytes.fromhex(key["material"]))
 
 
 def _hash_of_algorithm(algorithm: str) -> hashes.HashAlgorithm:

@@ -16,8 +16,8 @@ from typing import Any
 from hsmctl.lab.aws.busy_log import BusyLog
 from hsmctl.lab.aws.cloudhsm_request import LabVpc
 from hsmctl.lab.aws.log_patterns import parse_pattern
-from hsmctl.lab.aws.protocol import Answer, AwsError, AwsService, Call
-from hsmctl.lab.hsm.audit_log import HsmLogEntry, in_second_layout
+from hsmctl.lab.aws.protocol import AwsError, AwsRequest, AwsResponse, AwsService
+from hsmctl.lab.hsm.audit_log import HsmLogEntry, convert_to_second_layout
 
 _PAGE_EVENTS = 10_000
 _PAGE_BYTES = 1_048_576
@@ -52,7 +52,7 @@ class FilterLogEvents:
     """Returns the effect of the faults on the stream with this name, which is an HSM's id."""
     clock: Callable[[], float]
 
-    def __call__(self, call: Call) -> Answer:
+    def __call__(self, call: AwsRequest) -> AwsResponse:
         """Answer a request. moto answers those that are not about exactly one stream of a cluster.
 
         Raises:
@@ -69,7 +69,7 @@ class FilterLogEvents:
         distortion = self.distortion_of(streams[0])
         log = self._read_stream(group, streams[0], distortion)
         page = next_page(log, request, has_second_layout=distortion.has_second_layout)
-        return Answer(body=json.dumps(page).encode(), content_type="application/x-amz-json-1.1")
+        return AwsResponse(body=json.dumps(page).encode(), content_type="application/x-amz-json-1.1")
 
     def _read_stream(self, group: str, stream_name: str, distortion: LogDistortion) -> BusyLog:
         """Return what CloudWatch Logs has received of a stream."""
@@ -94,8 +94,8 @@ def next_page(log: BusyLog, request: Mapping[str, Any], *, has_second_layout: bo
     remaining = positions[_SEARCHED_PER_PAGE:]
     events: list[dict[str, object]] = []
     page_bytes = 0
-    for position, entry in log.matching(searched, parse_pattern(request.get("filterPattern", ""))):
-        message = in_second_layout(entry.text) if has_second_layout else entry.text
+    for position, entry in log.search(searched, parse_pattern(request.get("filterPattern", ""))):
+        message = convert_to_second_layout(entry.text) if has_second_layout else entry.text
         page_bytes += len(message) + _EVENT_OVERHEAD
         if page_bytes > _PAGE_BYTES or len(events) == request.get("limit", _PAGE_EVENTS):
             remaining = positions[positions.index(position) :]
@@ -123,7 +123,7 @@ def _positions_to_search(log: BusyLog, request: Mapping[str, Any]) -> range:
     return positions[::-1]
 
 
-def _describe_streams_call(call: Call, group: str) -> Call:
+def _describe_streams_call(call: AwsRequest, group: str) -> AwsRequest:
     """Return a DescribeLogStreams request for the log group, from the same caller."""
     body = json.dumps({"logGroupName": group, "limit": 1}).encode()
     target = call.headers["x-amz-target"].replace("FilterLogEvents", "DescribeLogStreams")

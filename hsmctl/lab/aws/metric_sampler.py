@@ -45,7 +45,7 @@ class _ClusterHsm(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Measurement:
+class MinuteSample:
     """The values of one HSM for one minute."""
 
     cluster_id: str
@@ -87,7 +87,7 @@ class MetricSampler:
         self._is_busy = is_busy
         self._has_history = has_history
         self._lock = threading.Lock()
-        self._in_transit: list[Measurement] = []
+        self._in_transit: list[MinuteSample] = []
         self._last_minutes: dict[str, float] = {}
         """The last minute in which each HSM was due."""
 
@@ -96,7 +96,7 @@ class MetricSampler:
         """Whether the HSMs are measured once a minute."""
         return self._is_busy() or self._distortion(None) != Distortion()
 
-    def measure_all(self, minute: float) -> list[Measurement]:
+    def measure_all(self, minute: float) -> list[MinuteSample]:
         """Measure every HSM now, and label the measurements with `minute`."""
         return self._measure(self._measurable_hsms(), minute)
 
@@ -133,7 +133,7 @@ class MetricSampler:
         with self._lock:
             self._in_transit = [earlier for earlier in self._in_transit if earlier.minute != minute] + repeated
 
-    def take_arrived(self) -> list[Measurement]:
+    def take_arrived(self) -> list[MinuteSample]:
         """Remove and return the measurements that have reached CloudWatch since the last call."""
         now = self._clock()
         with self._lock:
@@ -153,7 +153,7 @@ class MetricSampler:
     def _has_gap(self, hsm_id: str, minute: float) -> bool:
         return self._distortion(hsm_id).has_gaps and _stable_hash(f"{hsm_id} {minute}") % _GAP_ONE_IN == 0
 
-    def _arrival_time(self, measurement: Measurement) -> float:
+    def _arrival_time(self, measurement: MinuteSample) -> float:
         return measurement.taken + self._distortion(measurement.hsm_id).late_seconds
 
     def _measurable_hsms(self) -> list[_ClusterHsm]:
@@ -164,12 +164,12 @@ class MetricSampler:
             if hsm.state in (HsmState.ACTIVE, HsmState.DEGRADED)
         ]
 
-    def _measure(self, members: Sequence[_ClusterHsm], minute: float) -> list[Measurement]:
+    def _measure(self, members: Sequence[_ClusterHsm], minute: float) -> list[MinuteSample]:
         with ThreadPoolExecutor(_PARALLEL_MEASUREMENTS) as pool:
             all_counts = list(pool.map(self._counts, (member.hsm_id for member in members)))
         now = self._clock()
         return [
-            Measurement(cluster_id=member.cluster_id, hsm_id=member.hsm_id, minute=minute, counts=counts, taken=now)
+            MinuteSample(cluster_id=member.cluster_id, hsm_id=member.hsm_id, minute=minute, counts=counts, taken=now)
             for member, counts in zip(members, all_counts, strict=True)
         ]
 

@@ -14,7 +14,7 @@ from collections.abc import Iterator
 from dataclasses import asdict, dataclass
 from pathlib import Path
 
-from hsmctl.lab.aws.protocol import Call
+from hsmctl.lab.aws.protocol import AwsRequest
 
 _READ_PREFIXES = (
     "describe",
@@ -38,11 +38,11 @@ _KEPT_HEADERS = frozenset({"authorization", "content-type", "host"})
 class JournalEntry:
     """One request and the seed for its random numbers."""
 
-    call: Call
+    call: AwsRequest
     seed: int
 
 
-def changes(call: Call) -> bool:
+def is_write_request(call: AwsRequest) -> bool:
     """Return whether a request may change something, judging by its operation's name or its HTTP method."""
     operation = call.operation
     if " " in operation:
@@ -70,7 +70,7 @@ class MotoJournal:
         for line in lines[:-1]:  # text after the last line end is incomplete
             raw = json.loads(line)
             raw["call"]["body"] = b64decode(raw["call"]["body"])
-            yield JournalEntry(Call(**raw["call"]), raw["seed"])
+            yield JournalEntry(AwsRequest(**raw["call"]), raw["seed"])
 
     def add(self, entry: JournalEntry) -> None:
         """Add an entry; returns after it is on disk."""

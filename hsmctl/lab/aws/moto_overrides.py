@@ -13,32 +13,32 @@ from dataclasses import replace
 from datetime import UTC, datetime
 from typing import Any
 
-from hsmctl.lab.aws.protocol import Answer, AwsService, Call
+from hsmctl.lab.aws.protocol import AwsRequest, AwsResponse, AwsService
 from hsmctl.lab.aws.router import Gap
 from hsmctl.lab.aws.sts import Sts
 
 
-def gaps(account_id: str, access_key_id: str, rest: AwsService) -> Mapping[tuple[str, str], Gap]:
+def moto_override_handlers(account_id: str, access_key_id: str, moto: AwsService) -> Mapping[tuple[str, str], Gap]:
     """Return the handlers by service and operation. `access_key_id` is the lab's own access key."""
     sts = Sts(account_id)
 
-    def get_caller_identity(call: Call) -> Answer:
+    def get_caller_identity(call: AwsRequest) -> AwsResponse:
         # moto does not know the lab's own access key, and the answer must not wait for moto's start.
         if call.access_key_id == access_key_id:
             return sts.answer(call)
-        return rest.answer(call)
+        return moto.answer(call)
 
     return {
         ("sts", "GetCallerIdentity"): get_caller_identity,
-        ("iam", "GetAccountSummary"): lambda call: _with_root_mfa(rest.answer(call)),
-        ("iam", "GetCredentialReport"): lambda call: _with_current_time(rest.answer(call)),
-        ("monitoring", "ListMetrics"): lambda call: _remove_duplicate_metrics(rest.answer(call)),
-        ("secretsmanager", "PutSecretValue"): lambda call: _put_keeping_labels(call, rest),
-        ("ssm", "PutParameter"): lambda call: rest.answer(_with_default_key(call)),
+        ("iam", "GetAccountSummary"): lambda call: _with_root_mfa(moto.answer(call)),
+        ("iam", "GetCredentialReport"): lambda call: _with_current_time(moto.answer(call)),
+        ("monitoring", "ListMetrics"): lambda call: _remove_duplicate_metrics(moto.answer(call)),
+        ("secretsmanager", "PutSecretValue"): lambda call: _put_keeping_labels(call, moto),
+        ("ssm", "PutParameter"): lambda call: moto.answer(_with_default_key(call)),
     }
 
 
-def caller_arn(account_id: str, access_key_id: str, rest: AwsService, call: Call) -> str:
+def caller_arn(account_id: str, access_key_id: str, moto: AwsService, call: AwsRequest) -> str:
     """Return the ARN of a request's caller: the lab's default user, or an identity created in moto's IAM."""
     if call.access_key_id == access_key_id:
         return f"arn:aws:iam::{account_id}:user/lab"
@@ -49,13 +49,13 @@ def caller_arn(account_id: str, access_key_id: str, rest: AwsService, call: Call
         "host": "sts.amazonaws.com",
     }
     identity_call = replace(call, service="sts", headers=headers, body=b"Action=GetCallerIdentity&Version=2011-06-15")
-    arn_match = re.search(rb"<Arn>([^<]+)</Arn>", rest.answer(identity_call).body)
+    arn_match = re.search(rb"<Arn>([^<]+)</Arn>", moto.answer(identity_call).body)
     if arn_match:
         return arn_match[1].decode()
     return f"access key {call.access_key_id}"
 
 
-def _with_default_key(call: Call) -> Call:
+def _with_default_key(call: AwsRequest) -> AwsRequest:
     """Name the key aws/ssm in a PutParameter request for a SecureString that has no `KeyId`.
 
     AWS uses that key also when it overwrites a parameter, whereas moto would keep the earlier key.
@@ -66,7 +66,7 @@ def _with_default_key(call: Call) -> Call:
     return _derive_call(call, "PutParameter", {**request, "KeyId": "alias/aws/ssm"})
 
 
-def _put_keeping_labels(call: Call, moto: AwsService) -> Answer:
+def _put_keeping_labels(call: AwsRequest, moto: AwsService) -> AwsResponse:
     """Run PutSecretValue, then restore the staging labels that moto wrongly removed.
 
     AWS moves only the labels that the request names. moto also takes all others off the version that was current.
@@ -86,7 +86,7 @@ def _put_keeping_labels(call: Call, moto: AwsService) -> Answer:
     return answer
 
 
-def _parse_json_request(call: Call) -> dict[str, Any]:
+def _parse_json_request(call: AwsRequest) -> dict[str, Any]:
     """Return the members of a JSON request; empty if it is malformed, which moto will report."""
     try:
         request = json.loads(call.body)
@@ -95,26 +95,26 @@ def _parse_json_request(call: Call) -> dict[str, Any]:
     return request if isinstance(request, dict) else {}
 
 
-def _derive_call(call: Call, operation: str, request: Mapping[str, object]) -> Call:
+def _derive_call(call: AwsRequest, operation: str, request: Mapping[str, object]) -> AwsRequest:
     """Return another JSON request from the same caller to the same service."""
     body = json.dumps(request).encode()
     target = f"{call.headers['x-amz-target'].rpartition('.')[0]}.{operation}"
     return replace(call, body=body, headers={**call.headers, "x-amz-target": target, "content-length": str(len(body))})
 
 
-def _with_root_mfa(answer: Answer) -> Answer:
+def _with_root_mfa(answer: AwsResponse) -> AwsResponse:
     """Make GetAccountSummary report MFA for the root user, which cannot be enabled through moto."""
     disabled_xml, enabled_xml = (b"<key>AccountMFAEnabled</key><value>%d</value>" % value for value in (0, 1))
     return replace(answer, body=re.sub(rb">\s+<", b"><", answer.body).replace(disabled_xml, enabled_xml))
 
 
-def _with_current_time(answer: Answer) -> Answer:
+def _with_current_time(answer: AwsResponse) -> AwsResponse:
     """Date the credential report now. moto generates it for each request, but dates it 2015."""
     now = f"<GeneratedTime>{datetime.now(UTC):%Y-%m-%dT%H:%M:%SZ}".encode()
     return replace(answer, body=re.sub(rb"<GeneratedTime>[^<]*", now, answer.body))
 
 
-def _remove_duplicate_metrics(answer: Answer) -> Answer:
+def _remove_duplicate_metrics(answer: AwsResponse) -> AwsResponse:
     """Remove duplicates from ListMetrics: moto lists a metric with two dimensions once for each value."""
     if answer.status != 200 or not answer.body.startswith(b"{"):  # moto's content type is "text"
         return answer

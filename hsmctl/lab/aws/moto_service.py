@@ -16,8 +16,8 @@ from typing import TYPE_CHECKING, Any
 from wsgiref.util import setup_testing_defaults
 
 from hsmctl.lab.aws.cloudhsm_request import SubnetPlace
-from hsmctl.lab.aws.moto_journal import JournalEntry, MotoJournal, changes
-from hsmctl.lab.aws.protocol import Answer, AwsError, Call, not_implemented
+from hsmctl.lab.aws.moto_journal import JournalEntry, MotoJournal, is_write_request
+from hsmctl.lab.aws.protocol import AwsError, AwsRequest, AwsResponse, not_implemented
 
 if TYPE_CHECKING:
     from _typeshed.wsgi import WSGIEnvironment
@@ -95,7 +95,7 @@ class MotoService:
                 for subnet in named_subnets
             }
 
-    def answer(self, call: Call) -> Answer:
+    def answer(self, call: AwsRequest) -> AwsResponse:
         """Answer a request.
 
         Raises:
@@ -105,7 +105,7 @@ class MotoService:
             self.open_moto()
             entry = JournalEntry(call, secrets.randbits(64))
             answer = self._run(entry)
-            if changes(call) and answer.status < 400:
+            if is_write_request(call) and answer.status < 400:
                 self._journal.add(entry)
             return answer
 
@@ -136,7 +136,7 @@ class MotoService:
         if answer.status >= 400:
             _log.warning("cannot repeat %s of %s: %s", entry.call.operation, entry.call.service, answer.body[:200])
 
-    def _run(self, entry: JournalEntry) -> Answer:
+    def _run(self, entry: JournalEntry) -> AwsResponse:
         """Run a request in moto with the seed of the entry.
 
         Raises:
@@ -150,7 +150,7 @@ class MotoService:
         if not self._has_service(environ):
             raise not_implemented(f"The service {call.service}")
         self._used_services.add(call.service)
-        if changes(call):
+        if is_write_request(call):
             self._prepare_all()
         if preparation := self._preparations.get(call.service):
             preparation(call.region)
@@ -170,7 +170,7 @@ class MotoService:
             pattern.match(f"http://{host}") for _, pattern in self._dispatcher.backend_url_patterns
         )
 
-    def _to_wsgi_environ(self, call: Call) -> WSGIEnvironment:
+    def _to_wsgi_environ(self, call: AwsRequest) -> WSGIEnvironment:
         """Convert a request to a WSGI environment."""
         environ: WSGIEnvironment = {
             "REQUEST_METHOD": call.method,
@@ -189,11 +189,11 @@ class MotoService:
         return environ
 
 
-def _build_answer(body: bytes, status: int, headers: dict[str, str]) -> Answer:
-    """Return moto's response as an `Answer`, without the headers that the lab's HTTP endpoint adds."""
+def _build_answer(body: bytes, status: int, headers: dict[str, str]) -> AwsResponse:
+    """Return moto's response as an `AwsResponse`, without the headers that the lab's HTTP endpoint adds."""
     gateway_headers = ("content-type", "content-length", "x-amzn-requestid")
     other_headers = {name: value for name, value in headers.items() if name.lower() not in gateway_headers}
-    return Answer(body=body, content_type=headers.get("Content-Type", ""), status=status, headers=other_headers)
+    return AwsResponse(body=body, content_type=headers.get("Content-Type", ""), status=status, headers=other_headers)
 
 
 def _create_application(service: Any) -> Any:  # noqa: ANN401 - moto's own types

@@ -18,7 +18,7 @@ from hsmctl.lab.aws.ec2_protocol import Ec2Model, parse_form
 from hsmctl.lab.aws.json_model import JsonModel
 from hsmctl.lab.aws.network_edits import DIRECT_CONNECT_EDITS, EC2_EDITS, Edit, Parameters
 from hsmctl.lab.aws.network_operations import ids_in
-from hsmctl.lab.aws.protocol import Answer, AwsError, AwsService, Call
+from hsmctl.lab.aws.protocol import AwsError, AwsRequest, AwsResponse, AwsService
 from hsmctl.lab.aws.router import Gap
 from hsmctl.lab.folder import write_private
 from hsmctl.lab.network.vpc import Document, Row
@@ -56,7 +56,7 @@ class NetworkChanges:
             with suppress(AwsError):
                 _EDITS[change["operation"]](document, change["parameters"])
 
-    def _change_ec2(self, operation: str, call: Call) -> Answer:
+    def _change_ec2(self, operation: str, call: AwsRequest) -> AwsResponse:
         form = parse_form(call.body)
         id_parameters, _ = EC2_EDITS[operation]
         named_ids = {form.get(name) for name in id_parameters.split()}
@@ -66,7 +66,7 @@ class NetworkChanges:
             raise AwsError("DryRunOperation", "Request would have succeeded, but DryRun flag is set.", 412)
         return self._ec2.answer(operation, self._try_and_store(operation, {**form, "Region": call.region}))
 
-    def _change_direct_connect(self, operation: str, call: Call) -> Answer:
+    def _change_direct_connect(self, operation: str, call: AwsRequest) -> AwsResponse:
         parameters = self._direct_connect.request(operation, call.body)
         return self._direct_connect.answer(operation, self._try_and_store(operation, parameters))
 

@@ -17,16 +17,16 @@ from xml.etree import ElementTree
 
 from hsmctl.lab.aws.describe import DIRECT_CONNECT, EC2, ROWS, DescribeRequest
 from hsmctl.lab.aws.ec2_protocol import NAMESPACE, Ec2Model, parse_form, parse_request
-from hsmctl.lab.aws.instance_profiles import associate, with_profiles
+from hsmctl.lab.aws.instance_profiles import associate_instance_profile, with_profiles
 from hsmctl.lab.aws.json_model import JsonModel
-from hsmctl.lab.aws.protocol import Answer, AwsError, AwsService, Call
+from hsmctl.lab.aws.protocol import AwsError, AwsRequest, AwsResponse, AwsService
 from hsmctl.lab.aws.router import Gap
 from hsmctl.lab.network.vpc import Document
 from hsmctl.net.rules.aws_query import READ_ONE_BY_ONE, NetworkKind
 
 
-def network_gaps(
-    document: Callable[[], Document], region: str, moto: AwsService, *, beside: Callable[[], bool]
+def network_describe_handlers(
+    document: Callable[[], Document], region: str, moto: AwsService, *, moto_has_state: Callable[[], bool]
 ) -> Mapping[tuple[str, str], Gap]:
     """Return the handlers by service and operation.
 
@@ -36,7 +36,7 @@ def network_gaps(
         moto: Answers for other regions, and has the objects that users created.
         moto_has_state: Returns whether users have changed anything in moto. If not, moto need not be loaded.
     """
-    ec2 = _Ec2(document, region, moto, beside)
+    ec2 = _Ec2(document, region, moto, moto_has_state)
     direct_connect = _DirectConnect(document, region)
     return {
         **{("ec2", name): partial(ec2.answer, name) for name in EC2},
@@ -57,7 +57,7 @@ class _Ec2:
         self._moto_has_state = moto_has_state
         self._model = Ec2Model()
 
-    def answer(self, operation: str, call: Call) -> Answer:
+    def answer(self, operation: str, call: AwsRequest) -> AwsResponse:
         """Answer from the document, from moto, or from both, depending on which has the requested objects."""
         if call.region != self._region:
             return self._moto.answer(call)
@@ -84,18 +84,18 @@ class _Ec2:
             return document_answer
         return _merge_answers(document_answer, self._moto.answer(call), document_ids)
 
-    def associate_profile(self, call: Call) -> Answer:
+    def associate_profile(self, call: AwsRequest) -> AwsResponse:
         form = parse_form(call.body)
         if call.region != self._region or form.get("InstanceId") not in ids_in(self._document()):
             return self._moto.answer(call)
-        return self._model.answer("AssociateIamInstanceProfile", associate(self._moto, call, form))
+        return self._model.answer("AssociateIamInstanceProfile", associate_instance_profile(self._moto, call, form))
 
-    def _answer_from_document(self, operation: str, request: DescribeRequest, document: Document) -> Answer:
+    def _answer_from_document(self, operation: str, request: DescribeRequest, document: Document) -> AwsResponse:
         return self._model.answer(operation, EC2[operation](document, request))
 
     def _answer_for_one_object(
-        self, operation: str, call: Call, request: DescribeRequest, document: Document
-    ) -> Answer:
+        self, operation: str, call: AwsRequest, request: DescribeRequest, document: Document
+    ) -> AwsResponse:
         """Answer an operation about a single object, from the document or from moto."""
         try:
             return self._answer_from_document(operation, request, document)
@@ -111,7 +111,7 @@ class _DirectConnect:
         self._region = region
         self._model = JsonModel("directconnect", "2012-10-25", "DirectConnectClientException")
 
-    def answer(self, operation: str, call: Call) -> Answer:
+    def answer(self, operation: str, call: AwsRequest) -> AwsResponse:
         members = self._model.request(operation, call.body)
         request = DescribeRequest(parameters={name: value for name, value in members.items() if isinstance(value, str)})
         document = self._document() if call.region == self._region else _EMPTY_DOCUMENT
@@ -131,7 +131,7 @@ def ids_in(document: Document) -> set[str]:
     return {value for value in first_values if isinstance(value, str)} | set(document[NetworkKind.TRANSIT_ROUTES])
 
 
-def _merge_answers(document_answer: Answer, moto_answer: Answer, document_ids: set[str]) -> Answer:
+def _merge_answers(document_answer: AwsResponse, moto_answer: AwsResponse, document_ids: set[str]) -> AwsResponse:
     """Return the document's answer plus those rows of moto's answer that mention no id of the document."""
     if moto_answer.status != 200:
         return document_answer
@@ -145,11 +145,11 @@ def _merge_answers(document_answer: Answer, moto_answer: Answer, document_ids: s
 
 
 def _apply_user_changes(
-    document_answer: Answer,
-    moto_answer: Answer,
+    document_answer: AwsResponse,
+    moto_answer: AwsResponse,
     id_element: str,
     update_row: Callable[[ElementTree.Element, ElementTree.Element], None],
-) -> Answer:
+) -> AwsResponse:
     """Return the document's answer, with each row updated from its copy in moto, which users may have changed.
 
     Args:
@@ -195,7 +195,7 @@ _CHANGEABLE = {
 """For each operation whose rows users can change in moto, the XML element of the id and the update function."""
 
 
-def _with_xml_body(answer: Answer, root: ElementTree.Element) -> Answer:
+def _with_xml_body(answer: AwsResponse, root: ElementTree.Element) -> AwsResponse:
     """Return the answer with this XML as its body, in EC2's default namespace instead of with prefixes."""
     for element in root.iter():
         element.tag = element.tag.rpartition("}")[2]

@@ -18,7 +18,7 @@ from statistics import fmean
 from typing import Any
 
 from hsmctl.lab.aws.cloudwatch import NAMESPACE, metric_values
-from hsmctl.lab.aws.protocol import Answer, AwsService, Call
+from hsmctl.lab.aws.protocol import AwsRequest, AwsResponse, AwsService
 
 _MINUTE = 60
 _IDLE_SESSIONS = 2
@@ -77,7 +77,7 @@ class PastMetrics:
         self._moto = moto
         self._backdated = backdated
 
-    def __call__(self, call: Call) -> Answer:
+    def __call__(self, call: AwsRequest) -> AwsResponse:
         """Answer as moto does, with the past values before its own."""
         answer = self._moto.answer(call)
         if answer.status >= 400 or "x-amz-target" not in call.headers:  # old clients, which use XML, get no history

@@ -1,8 +1,8 @@
 """The requests, answers and errors that all of the lab's emulated AWS services work with.
 
-The lab's HTTP endpoint parses a request into a `Call`, and a service returns an `Answer` or raises `AwsError`. The
-service and region of a request come from its SigV4 credential scope. Signatures are not verified: a known access key id
-is enough.
+The lab's HTTP endpoint parses a request into an `AwsRequest`, and a service returns an `AwsResponse` or raises
+`AwsError`. The service and region of a request come from its SigV4 credential scope. Signatures are not verified: a
+known access key id is enough.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ _REST_XML = frozenset({"s3", "route53", "cloudfront"})
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Call:
+class AwsRequest:
     """One signed AWS request."""
 
     access_key_id: str
@@ -49,7 +49,7 @@ class Call:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Answer:
+class AwsResponse:
     """The HTTP response to a request."""
 
     body: bytes
@@ -61,7 +61,7 @@ class Answer:
 class AwsService(Protocol):
     """An emulated AWS service."""
 
-    def answer(self, call: Call) -> Answer:
+    def answer(self, call: AwsRequest) -> AwsResponse:
         """Answer a request.
 
         Raises:
@@ -85,15 +85,15 @@ def not_implemented(what: str) -> AwsError:
     return AwsError("NotImplementedInLab", f"{what} is not emulated by the hsmctl lab.", 501)
 
 
-def signed_call(
+def parse_signed_call(
     headers: Mapping[str, str], body: bytes, *, method: str = "POST", path: str = "/", query: str = ""
-) -> Call | None:
+) -> AwsRequest | None:
     """Parse a request; return None if its Authorization header has no SigV4 signature."""
     scope = _SCOPE.match(headers.get("authorization", ""))
     if scope is None:
         return None
     access_key_id, region, service = scope.groups()
-    return Call(
+    return AwsRequest(
         access_key_id=access_key_id,
         region=region,
         service=service,
@@ -105,13 +105,13 @@ def signed_call(
     )
 
 
-def unsigned(headers: Mapping[str, str]) -> AwsError:
+def missing_signature_error(headers: Mapping[str, str]) -> AwsError:
     """Return the error for a request without a signature. Its code depends on the protocol."""
     suffix = "" if _is_query(headers) else "Exception"
     return AwsError(f"MissingAuthenticationToken{suffix}", "Missing Authentication Token", 403)
 
 
-def unknown_key(call: Call) -> AwsError:
+def unknown_access_key_error(call: AwsRequest) -> AwsError:
     """Return the error for an unknown access key. Its code depends on the service."""
     message = "The security token included in the request is invalid."
     if call.service == "ec2":
@@ -121,7 +121,7 @@ def unknown_key(call: Call) -> AwsError:
     return AwsError("UnrecognizedClientException", message, 400)
 
 
-def error_answer(error: AwsError, headers: Mapping[str, str], service: str = "") -> Answer:
+def error_answer(error: AwsError, headers: Mapping[str, str], service: str = "") -> AwsResponse:
     """Write an error as XML or JSON, whichever the request's protocol and service use."""
     if _is_query(headers) or service in _REST_XML:
         text = _error_xml(error, service)
@@ -129,7 +129,7 @@ def error_answer(error: AwsError, headers: Mapping[str, str], service: str = "")
     else:
         text = json.dumps({"__type": error.code, "Message": error.message})
         content_type = "application/x-amz-json-1.1"
-    return Answer(
+    return AwsResponse(
         body=text.encode(),
         content_type=content_type,
         status=error.status,

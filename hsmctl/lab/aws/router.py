@@ -13,9 +13,9 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from typing import Protocol
 
-from hsmctl.lab.aws.protocol import Answer, AwsError, AwsService, Call, not_implemented
+from hsmctl.lab.aws.protocol import AwsError, AwsRequest, AwsResponse, AwsService, not_implemented
 
-Gap = Callable[[Call], Answer]
+Gap = Callable[[AwsRequest], AwsResponse]
 """Answers one operation that moto lacks or answers wrongly; raises AwsError to refuse."""
 
 Before = Callable[[str, str, str], None]
@@ -30,7 +30,7 @@ class Rest(AwsService, Protocol):
         ...
 
 
-After = Callable[[Call, "Answer | AwsError"], None]
+After = Callable[[AwsRequest, "AwsResponse | AwsError"], None]
 """Called with each request and its answer or error."""
 
 
@@ -38,7 +38,7 @@ def accept_all(service: str, operation: str, region: str) -> None:
     """Accept every request."""
 
 
-def record_nothing(call: Call, outcome: Answer | AwsError) -> None:
+def record_nothing(call: AwsRequest, outcome: AwsResponse | AwsError) -> None:
     """Record nothing."""
 
 
@@ -58,11 +58,11 @@ class Router:
     """The number of requests received so far, by `signing name:operation`."""
     _counting: threading.Lock = field(default_factory=threading.Lock, repr=False)
 
-    def issued(self, call: Call) -> bool:
+    def issued(self, call: AwsRequest) -> bool:
         """Return whether the access key of a request was created in the emulated IAM or STS."""
         return self.rest is not None and self.rest.issued(call.access_key_id)
 
-    def answer(self, call: Call) -> Answer:
+    def answer(self, call: AwsRequest) -> AwsResponse:
         """Answer a request.
 
         Raises:
@@ -78,7 +78,7 @@ class Router:
         self.after(call, answer)
         return answer
 
-    def _dispatch(self, call: Call) -> Answer:
+    def _dispatch(self, call: AwsRequest) -> AwsResponse:
         self.before(call.service, call.operation, call.region)
         if service := self.services.get(call.service):
             return service.answer(call)

@@ -15,14 +15,14 @@ from functools import partial
 from pathlib import Path
 from types import MappingProxyType
 
-from hsmctl.lab.aws.cloudhsm import CloudHsm
+from hsmctl.lab.aws.cloudhsm import CloudHsmService
 from hsmctl.lab.aws.cloudhsm_request import LabVpc
 from hsmctl.lab.aws.cloudtrail import EventHistory
 from hsmctl.lab.aws.cloudwatch import AuditMirror, MetricMirror
 from hsmctl.lab.aws.ec2_mirror import NetworkMirror
 from hsmctl.lab.aws.metric_sampler import MetricSampler
 from hsmctl.lab.aws.moto_journal import MotoJournal
-from hsmctl.lab.aws.moto_overrides import caller_arn, gaps
+from hsmctl.lab.aws.moto_overrides import caller_arn, moto_override_handlers
 from hsmctl.lab.aws.moto_service import MotoService
 from hsmctl.lab.aws.protocol import AwsService
 from hsmctl.lab.aws.router import Before, Gap, Router, accept_all
@@ -41,7 +41,7 @@ class LabData:
     """The parts of the lab whose data is copied into moto's EC2, CloudWatch and CloudWatch Logs."""
 
     vpc: LabVpc
-    cloudhsm: CloudHsm
+    cloudhsm: CloudHsmService
     sampler: MetricSampler
     audit: AuditTrail
     client_groups: tuple[str, ...] = ()
@@ -81,7 +81,7 @@ def create_router(
         extra_handlers: Further operations that the lab answers itself, by signing name and operation.
         trail: The CloudTrail event history that records each request; None records nothing.
     """
-    handlers = {**gaps(account_id, access_key_id, moto), **extra_handlers}
+    handlers = {**moto_override_handlers(account_id, access_key_id, moto), **extra_handlers}
     if trail is None:
         return Router(services={"cloudhsm": cloudhsm}, gaps=handlers, rest=moto, before=before)
     handlers["cloudtrail", "LookupEvents"] = trail.lookup

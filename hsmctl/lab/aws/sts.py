@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import uuid
 
-from hsmctl.lab.aws.protocol import Answer, Call
+from hsmctl.lab.aws.protocol import AwsRequest, AwsResponse
 
 _IDENTITY_XML = """\
 <GetCallerIdentityResponse xmlns="https://sts.amazonaws.com/doc/2011-06-15/">
@@ -28,9 +28,9 @@ class Sts:
     def __init__(self, account_id: str) -> None:
         self._account_id = account_id
 
-    def answer(self, call: Call) -> Answer:
+    def answer(self, call: AwsRequest) -> AwsResponse:
         """Return the identity of the IAM user `lab`."""
         body = _IDENTITY_XML.format(
             account_id=self._account_id, user_id=f"AIDA{call.access_key_id[4:]}", request_id=uuid.uuid4()
         )
-        return Answer(body=body.encode(), content_type="text/xml")
+        return AwsResponse(body=body.encode(), content_type="text/xml")

@@ -33,7 +33,7 @@ from hsmctl.lab.client.command_table import WRAPPINGS
 from hsmctl.lab.client.configuration_file import Installation, read
 from hsmctl.lab.client.connection import HsmConnection
 from hsmctl.lab.client.hsm_connections import Dial
-from hsmctl.lab.client.prompt import Prompt, standard
+from hsmctl.lab.client.prompt import CliPrompter, standard_prompter
 from hsmctl.lab.client.release import as_printed_by
 from hsmctl.lab.client.session import ToolSession
 from hsmctl.lab.folder import keep_new_files_private
@@ -102,7 +102,7 @@ class Tool:
         self,
         installation: Installation,
         environ: Mapping[str, str],
-        prompt: Prompt,
+        prompt: CliPrompter,
         complaints: TextIO,
         dial: Dial = HsmConnection,
     ) -> None:
@@ -211,7 +211,7 @@ class Tool:
         try:
             data = HANDLERS[command](session, parsed)
         finally:
-            seconds = cli_command_seconds(command, data, verbose=parsed.typed("verbose"))
+            seconds = cli_command_seconds(command, data, verbose=parsed.has_option("verbose"))
             self._profile.wait(seconds + LOGIN_SECONDS * (session.logins - logins_before), since=began)
         return data
 
@@ -271,7 +271,7 @@ def main(words: list[str]) -> int:
     installation = Installation(Path(words[0]))
     _start_log(installation)
     try:
-        return Tool(installation, os.environ, standard(), sys.stderr).run(words[1:])
+        return Tool(installation, os.environ, standard_prompter(), sys.stderr).run(words[1:])
     except BrokenPipeError:  # the reader has closed the pipe
         os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
         return 1

@@ -10,7 +10,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from itertools import takewhile
 from typing import NamedTuple
 
-from hsmctl.lab.client.command_table import COMMANDS, Command, Option, Takes
+from hsmctl.lab.client.command_table import COMMANDS, CliCommandSpec, CliOptionSpec, Takes
 
 Values = Mapping[str, str | list[str] | bool]
 
@@ -22,7 +22,7 @@ class UsageMessage(Exception):
 class ParsedCommand(NamedTuple):
     """A parsed command."""
 
-    command: Command
+    command: CliCommandSpec
     values: Values
 
     def text(self, name: str) -> str:
@@ -35,7 +35,7 @@ class ParsedCommand(NamedTuple):
         value = self.values.get(name)
         return value if isinstance(value, list) else []
 
-    def typed(self, name: str) -> bool:
+    def has_option(self, name: str) -> bool:
         """Whether the option was given."""
         return name in self.values
 
@@ -76,7 +76,7 @@ def _unknown_command_message(path: tuple[str, ...]) -> str:
 _HELP_HINT = "\nFor more information, try '--help'."
 
 
-def _parse_options(command: Command, words: Sequence[str]) -> Values:
+def _parse_options(command: CliCommandSpec, words: Sequence[str]) -> Values:
     """Parse the options of a command."""
     options_by_name = {option.name: option for option in command.options}
     rest = list(words)
@@ -101,7 +101,9 @@ def _parse_options(command: Command, words: Sequence[str]) -> Values:
     return values
 
 
-def _find_option(command: Command, options_by_name: Mapping[str, Option], word: str) -> tuple[Option, str | None]:
+def _find_option(
+    command: CliCommandSpec, options_by_name: Mapping[str, CliOptionSpec], word: str
+) -> tuple[CliOptionSpec, str | None]:
     """The option that a word names, and its value if given as `--option=value`."""
     name, equals, inline = word.removeprefix("--").partition("=")
     name = {"-v": "verbose"}.get(word, name)
@@ -112,12 +114,12 @@ def _find_option(command: Command, options_by_name: Mapping[str, Option], word: 
     return option, inline if equals else None
 
 
-def _earlier_values(values: Mapping[str, object], option: Option) -> list[str]:
+def _earlier_values(values: Mapping[str, object], option: CliOptionSpec) -> list[str]:
     before = values.get(option.name)
     return before if isinstance(before, list) else []
 
 
-def _take_value(option: Option, inline: str | None, rest: list[str]) -> str:
+def _take_value(option: CliOptionSpec, inline: str | None, rest: list[str]) -> str:
     """Return an option's value: the one after `=`, or else the next word, which is removed from `rest`."""
     if inline is not None:
         value = inline
@@ -133,7 +135,7 @@ def _take_value(option: Option, inline: str | None, rest: list[str]) -> str:
     return value
 
 
-def _check_required_options(command: Command, values: Values) -> None:
+def _check_required_options(command: CliCommandSpec, values: Values) -> None:
     missing = [option.shown for option in command.options if option.required and option.name not in values]
     if missing:
         lines = "\n".join(f"  {option_text}" for option_text in missing)

@@ -22,7 +22,7 @@ class Takes(StrEnum):
     """No value, and no dashes before the name: a sub-command after options."""
 
 
-class Option(NamedTuple):
+class CliOptionSpec(NamedTuple):
     """One option of a command."""
 
     name: str
@@ -42,14 +42,14 @@ class Option(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True)
-class Command:
+class CliCommandSpec:
     """One command."""
 
     path: tuple[str, ...]
     """The words that name the command, such as `("user", "list")`."""
     about: str
     """The one-line description in the help."""
-    options: tuple[Option, ...] = ()
+    options: tuple[CliOptionSpec, ...] = ()
 
     @property
     def usage(self) -> str:
@@ -64,29 +64,32 @@ class Command:
         return "\n".join([*lines, "  -h, --help", "          Print help", ""])
 
 
-def needed(name: str, *choices: str) -> Option:
+def required_option(name: str, *choices: str) -> CliOptionSpec:
     """Declare a required option, optionally limited to these choices."""
-    return Option(name, required=True, choices=choices)
+    return CliOptionSpec(name, required=True, choices=choices)
 
 
-WRAPPINGS: dict[str, tuple[Option, ...]] = {
+WRAPPINGS: dict[str, tuple[CliOptionSpec, ...]] = {
     "aes-no-pad": (),
     "aes-zero-pad": (),
     "aes-pkcs5-pad": (),
-    "cloudhsm-aes-gcm": (needed("tag-length-bits", "64", "96", "104", "112", "120", "128"), Option("aad")),
+    "cloudhsm-aes-gcm": (
+        required_option("tag-length-bits", "64", "96", "104", "112", "120", "128"),
+        CliOptionSpec("aad"),
+    ),
 }
 """The emulated wrapping mechanisms, with their own options."""
-_CLUSTER = Option("cluster-id")
+_CLUSTER = CliOptionSpec("cluster-id")
 _ROLES = ("crypto-user", "admin")
-_USER = (needed("username"), needed("role", *_ROLES))
-_PASSWORD = Option("password")
-_APPROVAL = Option("approval")
-_FILTER = Option("filter", Takes.MANY)
-_SOURCE_AND_DESTINATION = (needed("source-cluster-id"), needed("destination-cluster-id"))
+_USER = (required_option("username"), required_option("role", *_ROLES))
+_PASSWORD = CliOptionSpec("password")
+_APPROVAL = CliOptionSpec("approval")
+_FILTER = CliOptionSpec("filter", Takes.MANY)
+_SOURCE_AND_DESTINATION = (required_option("source-cluster-id"), required_option("destination-cluster-id"))
 
 
-def _command(path: str, about: str, *options: Option) -> Command:
-    return Command(tuple(path.split()), about, (_CLUSTER, *options))
+def _command(path: str, about: str, *options: CliOptionSpec) -> CliCommandSpec:
+    return CliCommandSpec(tuple(path.split()), about, (_CLUSTER, *options))
 
 
 _USER_COMMANDS = (
@@ -95,13 +98,13 @@ _USER_COMMANDS = (
     _command(
         "cluster mtls register-trust-anchor",
         "Register a trust anchor for mtls",
-        Option("path", Takes.MANY, required=True),
+        CliOptionSpec("path", Takes.MANY, required=True),
         _APPROVAL,
     ),
     _command(
         "cluster mtls deregister-trust-anchor",
         "Deregister a trust anchor for mtls",
-        Option("certificate-reference", Takes.MANY, required=True),
+        CliOptionSpec("certificate-reference", Takes.MANY, required=True),
         _APPROVAL,
     ),
     _command("cluster mtls list-trust-anchors", "List all trust anchors for mtls"),
@@ -109,11 +112,16 @@ _USER_COMMANDS = (
     _command(
         "cluster mtls set-enforcement",
         "Set mtls enforcement policy in the cluster",
-        needed("level", "none", "cluster"),
+        required_option("level", "none", "cluster"),
         _APPROVAL,
     ),
     _command(
-        "login", "Login to your cluster", *_USER, _PASSWORD, Option("mfa-token-sign", Takes.WORD), Option("token")
+        "login",
+        "Login to your cluster",
+        *_USER,
+        _PASSWORD,
+        CliOptionSpec("mfa-token-sign", Takes.WORD),
+        CliOptionSpec("token"),
     ),
     _command("logout", "Logout of your cluster"),
     _command("user list", "List the users in your cluster"),
@@ -125,24 +133,24 @@ _USER_COMMANDS = (
         *_USER,
         _PASSWORD,
         _APPROVAL,
-        Option("deregister-mfa", Takes.NOTHING),
-        Option("deregister-quorum", Takes.NOTHING),
+        CliOptionSpec("deregister-mfa", Takes.NOTHING),
+        CliOptionSpec("deregister-quorum", Takes.NOTHING),
     ),
     _command(
         "user change-mfa token-sign",
         "Register or Deregister a public key using token-sign mfa strategy",
         *_USER,
-        Option("change-password"),
-        Option("token"),
+        CliOptionSpec("change-password"),
+        CliOptionSpec("token"),
         _APPROVAL,
-        Option("deregister", Takes.NOTHING),
-        Option("change-quorum", Takes.NOTHING),
+        CliOptionSpec("deregister", Takes.NOTHING),
+        CliOptionSpec("change-quorum", Takes.NOTHING),
     ),
     _command(
         "user change-quorum token-sign register",
         "Register a user for quorum authentication with a public key",
-        needed("public-key"),
-        needed("signed-token"),
+        required_option("public-key"),
+        required_option("signed-token"),
     ),
     _command(
         "user replicate", "Replicate a user from a source to a destination cluster", *_USER, *_SOURCE_AND_DESTINATION
@@ -152,8 +160,8 @@ _QUORUM_COMMANDS = (
     _command(
         "quorum token-sign generate",
         "Generate a token",
-        needed("service", "user", "quorum", "cluster", "registration", "key-usage", "key-management"),
-        needed("token"),
+        required_option("service", "user", "quorum", "cluster", "registration", "key-usage", "key-management"),
+        required_option("token"),
         _FILTER,
     ),
     _command("quorum token-sign list", "List the token-sign tokens in your cluster"),
@@ -161,75 +169,87 @@ _QUORUM_COMMANDS = (
     _command(
         "quorum token-sign set-quorum-value",
         "Set a quorum value",
-        needed("service", "user", "quorum", "cluster"),
-        needed("value"),
+        required_option("service", "user", "quorum", "cluster"),
+        required_option("value"),
         _APPROVAL,
     ),
-    _command("quorum token-sign delete", "Delete one or more tokens", needed("scope", "user", "all")),
+    _command("quorum token-sign delete", "Delete one or more tokens", required_option("scope", "user", "all")),
     _command("quorum token-sign list-timeouts", "Get token timeouts in seconds for all token types"),
-    _command("quorum token-sign set-timeout", "Set timeout for a token type", Option("generated"), Option("approved")),
+    _command(
+        "quorum token-sign set-timeout",
+        "Set timeout for a token type",
+        CliOptionSpec("generated"),
+        CliOptionSpec("approved"),
+    ),
 )
 
-_SHARED = Option("share-crypto-users", Takes.MANY)
-_SESSION = Option("session", Takes.NOTHING)
-_QUORUM = (Option("manage-key-quorum-value"), Option("use-key-quorum-value"))
+_SHARED = CliOptionSpec("share-crypto-users", Takes.MANY)
+_SESSION = CliOptionSpec("session", Takes.NOTHING)
+_QUORUM = (CliOptionSpec("manage-key-quorum-value"), CliOptionSpec("use-key-quorum-value"))
 _PAIR = (
-    needed("public-label"),
-    needed("private-label"),
+    required_option("public-label"),
+    required_option("private-label"),
     _SESSION,
-    Option("public-attributes", Takes.MANY),
-    Option("private-attributes", Takes.MANY),
+    CliOptionSpec("public-attributes", Takes.MANY),
+    CliOptionSpec("private-attributes", Takes.MANY),
     _SHARED,
-    Option("manage-private-key-quorum-value"),
-    Option("use-private-key-quorum-value"),
+    CliOptionSpec("manage-private-key-quorum-value"),
+    CliOptionSpec("use-private-key-quorum-value"),
 )
 _SECRET = (
-    needed("label"),
-    needed("key-length-bytes"),
+    required_option("label"),
+    required_option("key-length-bytes"),
     _SESSION,
-    Option("attributes", Takes.MANY),
+    CliOptionSpec("attributes", Takes.MANY),
     _SHARED,
     *_QUORUM,
 )
-_REQUIRED_FILTER = Option("filter", Takes.MANY, required=True)
-_SHARE = (_REQUIRED_FILTER, needed("username"), needed("role", "crypto-user"), _APPROVAL)
+_REQUIRED_FILTER = CliOptionSpec("filter", Takes.MANY, required=True)
+_SHARE = (_REQUIRED_FILTER, required_option("username"), required_option("role", "crypto-user"), _APPROVAL)
 _KEY_COMMANDS = (
     _command(
         "key list",
         "List keys the current user owns, shared, and all public keys in the HSM",
         _FILTER,
-        Option("max-items"),
-        Option("starting-token"),
-        Option("verbose", Takes.NOTHING),
+        CliOptionSpec("max-items"),
+        CliOptionSpec("starting-token"),
+        CliOptionSpec("verbose", Takes.NOTHING),
     ),
     _command("key generate-symmetric aes", "Generate an AES key", *_SECRET),
     _command("key generate-symmetric generic-secret", "Generate a generic secret key", *_SECRET),
     _command(
         "key generate-asymmetric-pair rsa",
         "Generate an RSA key pair",
-        needed("public-exponent"),
-        needed("modulus-size-bits"),
+        required_option("public-exponent"),
+        required_option("modulus-size-bits"),
         *_PAIR,
     ),
-    _command("key generate-asymmetric-pair ec", "Generate an Elliptic-Curve key pair", needed("curve"), *_PAIR),
+    _command(
+        "key generate-asymmetric-pair ec", "Generate an Elliptic-Curve key pair", required_option("curve"), *_PAIR
+    ),
     _command(
         "key import pem",
         "Import a key from a PEM file",
-        needed("path"),
-        needed("label"),
-        needed("key-type-class", "ec-public", "rsa-public"),
-        Option("attributes", Takes.MANY),
+        required_option("path"),
+        required_option("label"),
+        required_option("key-type-class", "ec-public", "rsa-public"),
+        CliOptionSpec("attributes", Takes.MANY),
     ),
     _command(
         "key generate-file",
         "Generate a key file from a key in the HSM",
-        needed("encoding"),
-        needed("path"),
+        required_option("encoding"),
+        required_option("path"),
         _REQUIRED_FILTER,
     ),
     _command("key delete", "Delete a key from the HSM cluster", _REQUIRED_FILTER),
     _command(
-        "key set-attribute", "Set key attribute of a key", _REQUIRED_FILTER, needed("name"), needed("value"), _APPROVAL
+        "key set-attribute",
+        "Set key attribute of a key",
+        _REQUIRED_FILTER,
+        required_option("name"),
+        required_option("value"),
+        _APPROVAL,
     ),
     _command("key share", "Share a key in the HSM cluster with another user", *_SHARE),
     _command("key unshare", "Unshare a key in the HSM cluster with another user", *_SHARE),
@@ -241,34 +261,34 @@ _KEY_COMMANDS = (
     ),
 )
 _WRAP = (
-    Option("payload-filter", Takes.MANY, required=True),
-    Option("wrapping-filter", Takes.MANY, required=True),
-    Option("path"),
-    Option("wrapping-approval"),
-    Option("payload-approval"),
+    CliOptionSpec("payload-filter", Takes.MANY, required=True),
+    CliOptionSpec("wrapping-filter", Takes.MANY, required=True),
+    CliOptionSpec("path"),
+    CliOptionSpec("wrapping-approval"),
+    CliOptionSpec("payload-approval"),
 )
 _UNWRAP = (
     _REQUIRED_FILTER,
-    needed("key-type-class"),
-    needed("label"),
-    Option("data"),
-    Option("data-path"),
-    Option("attributes", Takes.MANY),
+    required_option("key-type-class"),
+    required_option("label"),
+    CliOptionSpec("data"),
+    CliOptionSpec("data-path"),
+    CliOptionSpec("attributes", Takes.MANY),
     _SHARED,
     *_QUORUM,
     _SESSION,
     _APPROVAL,
 )
 _SIGN = (
-    Option("key-filter", Takes.MANY, required=True),
-    needed("hash-function", "sha1", "sha224", "sha256", "sha384", "sha512"),
-    Option("data"),
-    Option("data-path"),
-    Option("data-type", choices=("raw", "digest")),
+    CliOptionSpec("key-filter", Takes.MANY, required=True),
+    required_option("hash-function", "sha1", "sha224", "sha256", "sha384", "sha512"),
+    CliOptionSpec("data"),
+    CliOptionSpec("data-path"),
+    CliOptionSpec("data-type", choices=("raw", "digest")),
     _APPROVAL,
 )
-_PSS = (Option("mgf"), Option("salt-length"))
-_VERIFY = (*_SIGN, Option("signature"), Option("signature-path"))
+_PSS = (CliOptionSpec("mgf"), CliOptionSpec("salt-length"))
+_VERIFY = (*_SIGN, CliOptionSpec("signature"), CliOptionSpec("signature-path"))
 _SIGNING = {"rsa-pkcs": (), "rsa-pkcs-pss": _PSS, "ecdsa": ()}
 _CRYPTO_COMMANDS = (
     *(
@@ -289,7 +309,7 @@ _CRYPTO_COMMANDS = (
     ),
 )
 
-COMMANDS: dict[tuple[str, ...], Command] = {
+COMMANDS: dict[tuple[str, ...], CliCommandSpec] = {
     command.path: command for command in (*_USER_COMMANDS, *_QUORUM_COMMANDS, *_KEY_COMMANDS, *_CRYPTO_COMMANDS)
 }
 """All commands, by the words that name them."""

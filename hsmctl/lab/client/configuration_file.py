@@ -34,7 +34,7 @@ class Installation:
     root: Path
 
     @classmethod
-    def below(cls, host: Path) -> Installation:
+    def in_host_folder(cls, host: Path) -> Installation:
         """Return the installation inside the folder of an emulated client host."""
         return cls(host / "opt" / "cloudhsm")
 
@@ -73,7 +73,7 @@ class Installation:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class ClusterEntry:
+class SdkClusterEntry:
     """One configured cluster."""
 
     cluster_id: str | None
@@ -140,7 +140,7 @@ def server_entries(addresses: Sequence[str]) -> list[dict[str, Any]]:
     return [{"hostname": address, "port": PORT, "enable": True} for address in addresses]
 
 
-def select_cluster(document: Mapping[str, Any], cluster_id: str) -> ClusterEntry:
+def select_cluster(document: Mapping[str, Any], cluster_id: str) -> SdkClusterEntry:
     """Return the configured cluster with this id, or the only one if the id is empty.
 
     Raises SetupError if it is missing, ambiguous or not validly configured.
@@ -152,16 +152,16 @@ def select_cluster(document: Mapping[str, Any], cluster_id: str) -> ClusterEntry
             raise SetupError(f"Cluster {cluster_id} is not in the configuration file")
     elif len(entries) > 1:
         raise SetupError("multiple clusters provided in configuration file. Please specify `cluster-id`")
-    return _cluster(entries[0])
+    return _parse_cluster(entries[0])
 
 
-def _cluster(entry: Mapping[str, Any]) -> ClusterEntry:
+def _parse_cluster(entry: Mapping[str, Any]) -> SdkClusterEntry:
     enabled = [server_entry for server_entry in entry.get("servers", ()) if server_entry.get("enable", True)]
     for server in enabled:
         if server["hostname"] == UNCONFIGURED:
             raise SetupError(f"Config key hostname has invalid value {UNCONFIGURED}")
     options = entry.get("options", {})
-    return ClusterEntry(
+    return SdkClusterEntry(
         cluster_id=entry.get("cluster_id"),
         addresses=tuple((server_entry["hostname"], int(server_entry.get("port", PORT))) for server_entry in enabled),
         ca=_referenced_file(entry, "hsm_ca_file") or Path("/opt/cloudhsm/etc/customerCA.crt"),

@@ -15,14 +15,14 @@ from typing import Any
 from hsmctl import __version__
 from hsmctl.agent.frame import LIMIT, PROTOCOL, Malformed, read_frame, write_frame
 from hsmctl.agent.nested_tls import Stream, connect
-from hsmctl.lab.client.configuration_file import ClusterEntry
+from hsmctl.lab.client.configuration_file import SdkClusterEntry
 
 _ANSWER_SECONDS = 60.0
 
 _log = logging.getLogger(__name__)
 
 
-class Refusal(Exception):
+class HsmRefusal(Exception):
     """The HSM refused an operation. `sentence` is the message; `code` names the reason, or is empty."""
 
     def __init__(self, code: str, sentence: str) -> None:
@@ -38,10 +38,10 @@ class Disconnected(Exception):
 class HsmConnection:
     """The connection to one HSM."""
 
-    def __init__(self, host: str, port: int, cluster: ClusterEntry, seconds: float) -> None:
+    def __init__(self, host: str, port: int, cluster: SdkClusterEntry, seconds: float) -> None:
         """Connect and greet the HSM within `seconds`. Raises Disconnected if that fails."""
         self.host = host
-        self._number = 0
+        self._last_request_id = 0
         outer = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         outer.check_hostname = False
         outer.verify_mode = ssl.CERT_NONE  # it is self-signed; the inner layer authenticates the HSM
@@ -69,8 +69,8 @@ class HsmConnection:
 
     def replies(self, op: str, args: Mapping[str, object], seconds: float) -> Iterator[dict[str, Any]]:
         """Run an operation and yield the frames of its answer."""
-        self._number += 1
-        request = {"id": self._number, "op": op, "args": args, "deadline_ms": int(seconds * 1000)}
+        self._last_request_id += 1
+        request = {"id": self._last_request_id, "op": op, "args": args, "deadline_ms": int(seconds * 1000)}
         try:
             self._stream.deadline = time.monotonic() + seconds
             write_frame(self._stream.write, request)
@@ -79,7 +79,7 @@ class HsmConnection:
                 if reply is None:
                     raise ConnectionResetError("closed by the HSM")
                 if "error" in reply:
-                    raise Refusal(reply["error"]["ckr"], reply["error"]["what"])
+                    raise HsmRefusal(reply["error"]["ckr"], reply["error"]["what"])
                 yield reply
                 if not reply.get("more"):
                     return
@@ -93,7 +93,7 @@ class HsmConnection:
         self._stream.close()
 
 
-def _inner_tls_context(cluster: ClusterEntry) -> ssl.SSLContext:
+def _inner_tls_context(cluster: SdkClusterEntry) -> ssl.SSLContext:
     """Build the inner TLS context, which trusts only the customer CA and has any client certificate."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname = False

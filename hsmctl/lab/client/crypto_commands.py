@@ -50,7 +50,7 @@ def wrap(session: ToolSession, asked: ParsedCommand) -> Data:
         **session.approval(asked),
     )
     data = {"payload_key_reference": payload, "wrapping_key_reference": wrapping}
-    if asked.typed("path"):  # UNCONFIRMED: whether the data is printed, too
+    if asked.has_option("path"):  # UNCONFIRMED: whether the data is printed, too
         session.write_file(asked.text("path"), base64.b64decode(answer["result"]))
     return {**data, "wrapped_key_data": answer["result"]}
 
@@ -64,13 +64,16 @@ def unwrap(session: ToolSession, asked: ParsedCommand) -> Data:
     reference = key_commands.select_key(session, cluster, asked.many("filter"))
     request = {**_wrapping_arguments(asked), "data": _option_or_file(session, asked, "data"), **session.approval(asked)}
     value = key_commands.ask_one(cluster, "key use", action="unwrap", reference=reference, **request)["result"]
-    given_attributes = key_generate_commands.attributes(asked.many("attributes"))
+    given_attributes = key_generate_commands.parse_attributes(asked.many("attributes"))
     object_class = "private-key" if kind.endswith("-private") else "secret-key"
-    all_attributes = {**key_generate_commands.UNWRAPPED, **key_generate_commands.changeable(given_attributes)}
+    all_attributes = {
+        **key_generate_commands.UNWRAPPED,
+        **key_generate_commands.attributes_set_after_creation(given_attributes),
+    }
     key_request = {
         **_unwrapped_key_request(kind, value),
         **key_generate_commands.quorum_values(asked),
-        **key_generate_commands.description(asked.text("label"), given_attributes),
+        **key_generate_commands.identity_arguments(asked.text("label"), given_attributes),
         "attributes": {object_class: all_attributes},
     }
     created = key_generate_commands.create_keys(session, cluster, key_request, asked.many("share-crypto-users"))
@@ -80,7 +83,7 @@ def unwrap(session: ToolSession, asked: ParsedCommand) -> Data:
 def _unwrapped_key_request(kind: str, value: str) -> dict[str, object]:
     """Build the request that stores an unwrapped value, which is a secret or PKCS#8 in base64."""
     if kind.endswith("-private"):
-        return key_generate_commands.existing_private_key(base64.b64decode(value), kind)
+        return key_generate_commands.private_key_request(base64.b64decode(value), kind)
     size = 8 * len(base64.b64decode(value)) if kind == "aes" else 256
     return {"kind": kind, "size": str(size), "value": value}
 
@@ -103,8 +106,8 @@ def _signature_arguments(session: ToolSession, asked: ParsedCommand) -> dict[str
 
 def _option_or_file(session: ToolSession, asked: ParsedCommand, name: str) -> str:
     """Return the base64 data of `--NAME`, or of the file in `--NAME-path`; exactly one must be given."""
-    if asked.typed(name) == asked.typed(f"{name}-path"):
+    if asked.has_option(name) == asked.has_option(f"{name}-path"):
         raise CommandError(f"Either --{name} or --{name}-path must be provided")
-    if asked.typed(name):
+    if asked.has_option(name):
         return asked.text(name)
     return base64.b64encode(session.read_file(asked.text(f"{name}-path"))).decode()

@@ -70,7 +70,7 @@ class EmulatedHost:
         """The CloudHSM client software on the host."""
         return Installation(self.folder / "opt" / "cloudhsm")
 
-    def described(self) -> Mapping[str, object]:
+    def status_entry(self) -> Mapping[str, object]:
         """Return the host's entry for `hsmctl lab status`."""
         return {
             "name": self.name,
@@ -144,9 +144,9 @@ class EmulatedHost:
         file = self.folder / "port"
         previous_port = int(file.read_text()) if file.exists() else 0
         try:
-            port = reserved_port(previous_port)
+            port = reserve_port(previous_port)
         except OSError:
-            port = reserved_port()
+            port = reserve_port()
         write_private(file, str(port).encode())
         return port
 
@@ -206,7 +206,7 @@ class EmulatedHost:
         return False
 
 
-def reserved_port(port: int = 0) -> int:
+def reserve_port(port: int = 0) -> int:
     """Reserve this port, or any if it is 0, for an sshd that is about to start, and return it.
 
     This opens and closes a connection, which leaves the port in TIME_WAIT for a minute. Meanwhile only a server that

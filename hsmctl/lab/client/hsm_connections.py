@@ -17,14 +17,14 @@ from ipaddress import IPv6Address
 from typing import Any, NamedTuple
 
 from hsmctl.lab.client.answer import CommandError, SetupError
-from hsmctl.lab.client.configuration_file import PORT, ClusterEntry
-from hsmctl.lab.client.connection import Disconnected, HsmConnection, Refusal
+from hsmctl.lab.client.configuration_file import PORT, SdkClusterEntry
+from hsmctl.lab.client.connection import Disconnected, HsmConnection, HsmRefusal
 
 FULL = "full"
 INCONSISTENT = "inconsistent"
 
 
-Dial = Callable[[str, int, ClusterEntry, float], HsmConnection]
+Dial = Callable[[str, int, SdkClusterEntry, float], HsmConnection]
 """Connects to host and port within a time limit in seconds, or raises Disconnected."""
 Arguments = Callable[[HsmConnection], Mapping[str, object]]
 """Returns the arguments of a request for one HSM."""
@@ -52,7 +52,7 @@ class Challenge(NamedTuple):
 class ClusterConnections:
     """The connected HSMs of one cluster."""
 
-    def __init__(self, cluster: ClusterEntry, dial: Dial, seconds: float) -> None:
+    def __init__(self, cluster: SdkClusterEntry, dial: Dial, seconds: float) -> None:
         """Connect to all configured addresses in parallel, then to the other HSMs of their cluster.
 
         Raises:
@@ -97,13 +97,13 @@ class ClusterConnections:
         with ThreadPoolExecutor(max(1, len(self.hsms))) as pool:
             try:
                 answers = list(pool.map(ask, self.hsms))
-            except Refusal as refusal:
+            except HsmRefusal as refusal:
                 raise CommandError(refusal.sentence) from refusal
         self.hsms = [hsm for hsm, answer in zip(self.hsms, answers, strict=True) if answer is not None]
         self._check_any_connected()
         return [answer for answer in answers if answer is not None]
 
-    def grouped(self, op: str, **args: object) -> dict[str, list[HsmConnection]]:
+    def group_by_answer(self, op: str, **args: object) -> dict[str, list[HsmConnection]]:
         """Run an operation on every HSM, and group the HSMs by the text of their answer.
 
         Raises CommandError if an HSM refuses, and SetupError if all HSMs are disconnected.
@@ -118,7 +118,7 @@ class ClusterConnections:
         """Run an operation on one HSM and yield the parts of its answer."""
         try:
             yield from hsm.stream(op, **args)
-        except Refusal as refusal:
+        except HsmRefusal as refusal:
             raise CommandError(refusal.sentence) from refusal
         except Disconnected as error:
             self.hsms.remove(hsm)
@@ -140,7 +140,7 @@ class ClusterConnections:
         for hsm in tuple(self.hsms):
             try:
                 hsm.ask(op, **(args(hsm) if callable(args) else args))
-            except Refusal as refusal:
+            except HsmRefusal as refusal:
                 if settled and refusal.code == settled:
                     settled_hosts.append(hsm.host)
                     settled_message = refusal.sentence
@@ -156,7 +156,7 @@ class ClusterConnections:
             raise CommandError(f"Operation failed on {lost} of {connected_before} connections")
         return settled_hosts
 
-    def login(self, who: ToolCredentials) -> None:
+    def login(self, credentials: ToolCredentials) -> None:
         """Log in to a randomly chosen HSM first, then to the others.
 
         So a wrong password counts as a failed attempt on one HSM only. If a later HSM refuses, it stays without a
@@ -169,8 +169,8 @@ class ClusterConnections:
         start = random.randrange(len(self.hsms))  # noqa: S311 - it balances load
         for position, hsm in enumerate((*self.hsms[start:], *self.hsms[:start])):
             try:
-                _log_in(hsm, who, self.challenges.get(hsm.host))
-            except Refusal as refusal:
+                _log_in(hsm, credentials, self.challenges.get(hsm.host))
+            except HsmRefusal as refusal:
                 if position == 0:
                     raise CommandError(refusal.sentence) from refusal
             except Disconnected:
@@ -187,7 +187,7 @@ class ClusterConnections:
         self.challenges = {hsm.host: answer["number"] for hsm, answer in zip(self.hsms, answers, strict=True)}
         return [Challenge(answer["data"], answer["number"]) for answer in answers]
 
-    def signed(self, tokens: Iterable[Mapping[str, str]]) -> Arguments:
+    def signed_token_arguments(self, tokens: Iterable[Mapping[str, str]]) -> Arguments:
         """Return request arguments that give each HSM its own entries of a signed token file."""
         entries = list(tokens)
         return lambda hsm: {"tokens": _entries_for(entries, self.challenges.get(hsm.host))}
@@ -224,19 +224,19 @@ def _ipv4(host: str) -> str:
 def _discover_addresses(hsms: Sequence[HsmConnection]) -> list[tuple[str, int]]:
     """Return the addresses of the cluster's HSMs, from the first HSM that answers."""
     for hsm in hsms:
-        with suppress(Refusal, Disconnected):
+        with suppress(HsmRefusal, Disconnected):
             return [(host, PORT) for host in hsm.ask("members")["addresses"]]
     return []
 
 
 def _connect_all(
-    dial: Dial, addresses: Sequence[tuple[str, int]], cluster: ClusterEntry, seconds: float
+    dial: Dial, addresses: Sequence[tuple[str, int]], cluster: SdkClusterEntry, seconds: float
 ) -> list[HsmConnection]:
     with ThreadPoolExecutor(max(1, len(addresses))) as pool:
         return [hsm for hsm in pool.map(lambda address: _connect(dial, address, cluster, seconds), addresses) if hsm]
 
 
-def _connect(dial: Dial, address: tuple[str, int], cluster: ClusterEntry, seconds: float) -> HsmConnection | None:
+def _connect(dial: Dial, address: tuple[str, int], cluster: SdkClusterEntry, seconds: float) -> HsmConnection | None:
     try:
         return dial(*address, cluster, seconds)
     except Disconnected:

@@ -33,9 +33,9 @@ _NAMED_UNAVAILABLE = (
     "The key must be available on at least 2 HSMs before being used"
 )
 _HEX = re.compile("0x([0-9a-f]{2})+")
-Said = list[Mapping[str, Any]]
+KeyEntries = list[Mapping[str, Any]]
 """The entries for one key, from each HSM that has it."""
-Found = dict[str, Said]
+EntriesByReference = dict[str, KeyEntries]
 Groups = Mapping[str, Sequence[HsmConnection]]
 """The HSMs by the digest of their keys."""
 
@@ -52,7 +52,7 @@ def list_keys(session: ToolSession, asked: ParsedCommand) -> Data:
     if is_search:
         cluster.ask_all("ping")  # drops an HSM that has gone away
     else:
-        groups = cluster.grouped("key digest", continued=start > 0)
+        groups = cluster.group_by_answer("key digest", continued=start > 0)
     if not start or cluster.last_listing[0] != (groups, filters, credentials):
         cluster.last_listing = (groups, filters, credentials), find_keys(cluster, filters, groups)
     matching_keys = cluster.last_listing[1]
@@ -61,7 +61,7 @@ def list_keys(session: ToolSession, asked: ParsedCommand) -> Data:
             message = _NAMED_UNAVAILABLE.format(int(reference, 16)) if session.strict_list == "named" else UNAVAILABLE
             check_availability(session, cluster, entries, message)
     page_references = list(matching_keys)[start : start + _integer_option(asked, "max-items", PAGE)]
-    verbose = asked.typed("verbose") and credentials is not None and credentials.role != "admin"
+    verbose = asked.has_option("verbose") and credentials is not None and credentials.role != "admin"
     page_entries = matching_keys
     if verbose and page_references and not is_search:
         page_entries = collect_keys(cluster, groups, full=True, references=page_references)
@@ -145,7 +145,7 @@ def replicate(session: ToolSession, asked: ParsedCommand) -> Data:
     }
 
 
-def find_keys(cluster: ClusterConnections, filters: Sequence[str], groups: Groups | None = None) -> Found:
+def find_keys(cluster: ClusterConnections, filters: Sequence[str], groups: Groups | None = None) -> EntriesByReference:
     """Return the keys that match all filters, sorted by reference. Raises CommandError for a bad filter.
 
     Args:
@@ -167,17 +167,17 @@ def find_keys(cluster: ClusterConnections, filters: Sequence[str], groups: Group
 
 def collect_keys(
     cluster: ClusterConnections, groups: Groups | None = None, *, full: bool, references: Sequence[str] | None = None
-) -> Found:
+) -> EntriesByReference:
     """Collect every HSM's entries for all keys, or for these references. HSMs with the same keys are asked once."""
-    entries_by_reference: Found = {}
-    for hsm, *others in (groups or cluster.grouped("key digest")).values():
+    entries_by_reference: EntriesByReference = {}
+    for hsm, *others in (groups or cluster.group_by_answer("key digest")).values():
         for batch in cluster.stream_from(hsm, "key list", full=full, references=references):
             for key in batch["keys"]:
                 entries_by_reference.setdefault(key["reference"], []).extend([key] * (1 + len(others)))
     return entries_by_reference
 
 
-def only_key(matching_keys: Found) -> tuple[str, Said]:
+def only_key(matching_keys: EntriesByReference) -> tuple[str, KeyEntries]:
     """Return the reference and entries of the only matching key; raises CommandError for none or several."""
     if len(matching_keys) != 1:
         message = f"Key selection criteria matched {len(matching_keys)} keys"
@@ -185,7 +185,7 @@ def only_key(matching_keys: Found) -> tuple[str, Said]:
     return next(iter(matching_keys.items()))
 
 
-def key_entry(reference: str, entries: Said, hsm_count: int, *, full: bool) -> dict[str, object]:
+def key_entry(reference: str, entries: KeyEntries, hsm_count: int, *, full: bool) -> dict[str, object]:
     """Merge the HSMs' entries for a key into the printed format; without `full`, only the label is shown."""
     attributes = _common_attributes(entries)
     if not full:
@@ -194,7 +194,7 @@ def key_entry(reference: str, entries: Said, hsm_count: int, *, full: bool) -> d
 
 
 def check_availability(
-    session: ToolSession, cluster: ClusterConnections, entries: Said | None = None, message: str = UNAVAILABLE
+    session: ToolSession, cluster: ClusterConnections, entries: KeyEntries | None = None, message: str = UNAVAILABLE
 ) -> None:
     """Raise CommandError, after the client's delay, if a key is on fewer than two HSMs.
 
@@ -260,7 +260,7 @@ def _indexed_filters(filters: Sequence[str]) -> dict[str, Any]:
     return having
 
 
-def _search(cluster: ClusterConnections, having: Mapping[str, Any]) -> Found:
+def _search(cluster: ClusterConnections, having: Mapping[str, Any]) -> EntriesByReference:
     """Collect every HSM's whole entries for the keys that match on any HSM."""
 
     def entries(criteria: Mapping[str, Any]) -> list[Mapping[str, Any]]:
@@ -268,7 +268,7 @@ def _search(cluster: ClusterConnections, having: Mapping[str, Any]) -> Found:
         batches = (batch for hsm in hsms for batch in cluster.stream_from(hsm, "key list", full=True, having=criteria))
         return [key for batch in batches for key in batch["keys"]]
 
-    entries_by_reference: Found = {}
+    entries_by_reference: EntriesByReference = {}
     for key in entries({"references": sorted({key["reference"] for key in entries(having)})}):
         entries_by_reference.setdefault(key["reference"], []).append(key)
     return entries_by_reference
@@ -290,7 +290,7 @@ def _matches(reference: str, attributes: Mapping[str, Any], name: str, value: st
     return (str(actual_value).lower() if isinstance(actual_value, bool) else str(actual_value)) == value
 
 
-def _common_attributes(entries: Said) -> Mapping[str, object]:
+def _common_attributes(entries: KeyEntries) -> Mapping[str, object]:
     """Merge the HSMs' attributes of a key; one whose values differ becomes `inconsistent`."""
     variants: list[Mapping[str, object]] = list({id(entry): entry["attributes"] for entry in entries}.values())
     if len(variants) == 1:
@@ -299,7 +299,7 @@ def _common_attributes(entries: Said) -> Mapping[str, object]:
     return {name: common_value([attributes.get(name) for attributes in variants]) for name in names}
 
 
-def _key_info(entries: Said, hsm_count: int) -> dict[str, object]:
+def _key_info(entries: KeyEntries, hsm_count: int) -> dict[str, object]:
     manage, use = entries[0].get("quorum", (0, 0))
     sharers = dict.fromkeys(user for entry in entries for user in entry["shared"])
     return {

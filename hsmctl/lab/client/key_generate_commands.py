@@ -69,11 +69,15 @@ def generate_ec(session: ToolSession, asked: ParsedCommand) -> Data:
 def import_pem(session: ToolSession, asked: ParsedCommand) -> Data:
     """Import a public key."""
     cluster = _connect(session, asked)
-    given_attributes = attributes(asked.many("attributes"))
-    all_attributes = {**dict.fromkeys(_USES, "false"), "local": "false", **changeable(given_attributes)}
+    given_attributes = parse_attributes(asked.many("attributes"))
+    all_attributes = {
+        **dict.fromkeys(_USES, "false"),
+        "local": "false",
+        **attributes_set_after_creation(given_attributes),
+    }
     key_request = {
         **_public_key_request(session.read_file(asked.text("path")), asked.text("key-type-class")),
-        **description(asked.text("label"), given_attributes),
+        **identity_arguments(asked.text("label"), given_attributes),
         "attributes": {"public-key": all_attributes},
     }
     return {"key": create_keys(session, cluster, key_request, ())["public-key"], "message": "Successfully imported key"}
@@ -102,7 +106,7 @@ def create_keys(
     }
 
 
-def attributes(pairs: Iterable[str]) -> dict[str, str]:
+def parse_attributes(pairs: Iterable[str]) -> dict[str, str]:
     """Parse attributes given as name=value."""
     parsed: dict[str, str] = {}
     for pair in pairs:
@@ -117,7 +121,7 @@ def attributes(pairs: Iterable[str]) -> dict[str, str]:
     return parsed
 
 
-def description(label: str, given_attributes: Mapping[str, str]) -> dict[str, object]:
+def identity_arguments(label: str, given_attributes: Mapping[str, str]) -> dict[str, object]:
     """Return the label, id and extractable flag for a key request; keys are extractable by default."""
     return {
         "label": label.encode().hex(),
@@ -130,17 +134,17 @@ def _create_secret_key(
     session: ToolSession, asked: ParsedCommand, key_request: Mapping[str, object], default_attributes: Mapping[str, str]
 ) -> Data:
     cluster = _connect(session, asked)
-    given_attributes = attributes(asked.many("attributes"))
+    given_attributes = parse_attributes(asked.many("attributes"))
     all_attributes = {
         **dict.fromkeys(_USES, "false"),
         **_SENSITIVE,
         **default_attributes,
-        **changeable(given_attributes),
+        **attributes_set_after_creation(given_attributes),
     }
     key_request = {
         **key_request,
         **quorum_values(asked),
-        **description(asked.text("label"), given_attributes),
+        **identity_arguments(asked.text("label"), given_attributes),
         "attributes": {"secret-key": all_attributes},
     }
     return {"key": create_keys(session, cluster, key_request, asked.many("share-crypto-users"))["secret-key"]}
@@ -148,15 +152,15 @@ def _create_secret_key(
 
 def _create_pair(session: ToolSession, asked: ParsedCommand, key_request: Mapping[str, object]) -> Data:
     cluster = _connect(session, asked)
-    public, private = (attributes(asked.many(f"{half}-attributes")) for half in ("public", "private"))
+    public, private = (parse_attributes(asked.many(f"{half}-attributes")) for half in ("public", "private"))
     attributes_by_class = {
         "public-key": {**dict.fromkeys(_USES, "false"), "label": asked.text("public-label"), **public},
-        "private-key": {**dict.fromkeys(_USES, "false"), **_SENSITIVE, **changeable(private)},
+        "private-key": {**dict.fromkeys(_USES, "false"), **_SENSITIVE, **attributes_set_after_creation(private)},
     }
     key_request = {
         **key_request,
         **quorum_values(asked),
-        **description(asked.text("private-label"), private),
+        **identity_arguments(asked.text("private-label"), private),
         "attributes": attributes_by_class,
     }
     new_keys = create_keys(session, cluster, key_request, asked.many("share-crypto-users"))
@@ -179,18 +183,18 @@ def quorum_values(asked: ParsedCommand) -> dict[str, list[int]]:
     return {"quorum": values}
 
 
-def changeable(given_attributes: Mapping[str, str]) -> dict[str, str]:
+def attributes_set_after_creation(given_attributes: Mapping[str, str]) -> dict[str, str]:
     """Return the attributes without `id` and `extractable`, which are set when the key is created."""
     return {name: value for name, value in given_attributes.items() if name not in ("id", "extractable")}
 
 
 def _connect(session: ToolSession, asked: ParsedCommand) -> ClusterConnections:
-    if asked.typed("session"):
+    if asked.has_option("session"):
         raise CommandError("Session keys are not emulated")
     return session.connect_logged_in(asked)
 
 
-def existing_private_key(pkcs8: bytes, kind: str) -> dict[str, object]:
+def private_key_request(pkcs8: bytes, kind: str) -> dict[str, object]:
     """Build the request that stores an unwrapped private key; `kind` is rsa-private or ec-private."""
     from cryptography.hazmat.primitives.asymmetric import ec, rsa
     from cryptography.hazmat.primitives.serialization import load_der_private_key

@@ -26,7 +26,7 @@ from hsmctl.agent.module_start import private_configuration, reserve_output
 from hsmctl.agent.remote import limit_lifetime, live_until_deadline
 from hsmctl.lab.client.answer import SetupError
 from hsmctl.lab.client.configuration_file import Installation, read, select_cluster
-from hsmctl.lab.client.connection import Disconnected, HsmConnection, Refusal
+from hsmctl.lab.client.connection import Disconnected, HsmConnection, HsmRefusal
 from hsmctl.lab.client.hsm_connections import ClusterConnections
 from hsmctl.lab.slow_profile import SlowProfile, library_call_seconds, library_reply_seconds
 
@@ -93,7 +93,7 @@ class _Library:
                 for reply in self._hsm.replies(request["op"], request["args"], request["deadline_ms"] / 1000 + 1):
                     reply["ok"].pop("total", None)
                     yield reply
-        except Refusal as refusal:
+        except HsmRefusal as refusal:
             raise Refused(refusal.code, refusal.sentence) from refusal
         except Disconnected as error:
             raise Refused("CKR_DEVICE_ERROR", "HSM is disconnected") from error
@@ -125,7 +125,7 @@ class _Library:
         first_hsm, *other_hsms = self._slots[slots[0]].hsms
         token = first_hsm.ask("login", user=user, password=password)
         for hsm in other_hsms:
-            with suppress(Refusal, Disconnected):
+            with suppress(HsmRefusal, Disconnected):
                 hsm.ask("login", user=user, password=password)
         self._hsm = first_hsm
         return token

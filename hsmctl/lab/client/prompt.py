@@ -21,7 +21,7 @@ _LFLAG = 3
 
 
 @dataclass(frozen=True, slots=True)
-class Prompt:
+class CliPrompter:
     """Asks questions on standard output and reads answers from standard input."""
 
     typed: TextIO
@@ -80,6 +80,6 @@ def _no_echo(stream: TextIO) -> Iterator[None]:
         termios.tcsetattr(stream.fileno(), termios.TCSANOW, original_settings)
 
 
-def standard() -> Prompt:
+def standard_prompter() -> CliPrompter:
     """Return a prompter that uses standard input and output."""
-    return Prompt(sys.stdin, sys.stdout)
+    return CliPrompter(sys.stdin, sys.stdout)

@@ -101,7 +101,7 @@ def show_timeouts(session: ToolSession, asked: ParsedCommand) -> Data:
 def set_timeout(session: ToolSession, asked: ParsedCommand) -> Data:
     """Set the timeouts of tokens; only in the guide of 2023."""
     session.connect_logged_in(asked).change(
-        "timeouts", {name: asked.text(name) for name in ("generated", "approved") if asked.typed(name)}
+        "timeouts", {name: asked.text(name) for name in ("generated", "approved") if asked.has_option(name)}
     )
     return "Set token timeout successful"
 

@@ -23,7 +23,7 @@ from hsmctl.lab.client.command_parser import ParsedCommand
 from hsmctl.lab.client.configuration_file import Installation, read, select_cluster
 from hsmctl.lab.client.connection import HsmConnection
 from hsmctl.lab.client.hsm_connections import Challenge, ClusterConnections, Dial, ToolCredentials
-from hsmctl.lab.client.prompt import Prompt
+from hsmctl.lab.client.prompt import CliPrompter
 from hsmctl.lab.client.release import NEWEST, Release
 
 CONNECT_SECONDS = 5.0
@@ -38,7 +38,7 @@ class ToolSession:
 
     installation: Installation
     environ: Mapping[str, str]
-    prompt: Prompt
+    prompt: CliPrompter
     cluster_id: str = ""
     """The cluster id with which an interactive session was started."""
     interactive: bool = False
@@ -49,13 +49,13 @@ class ToolSession:
     _who: dict[str, ToolCredentials] = field(default_factory=dict)
     """The credentials of the current logins, by cluster id."""
 
-    def cluster(self, asked: ParsedCommand) -> ClusterConnections:
+    def cluster(self, parsed: ParsedCommand) -> ClusterConnections:
         """Connect to the cluster that a command names.
 
         Raises:
             SetupError: it is not configured, or none of its HSMs can be reached.
         """
-        return self.connect(asked.text("cluster-id"))
+        return self.connect(parsed.text("cluster-id"))
 
     def connect(self, cluster_id: str) -> ClusterConnections:
         """Connect to the cluster with this id or, without an id, to the only configured one.
@@ -134,15 +134,15 @@ class ToolSession:
         for name in tuple(self._connected):
             self.forget(name)
 
-    def approval(self, asked: ParsedCommand) -> dict[str, object]:
+    def approval(self, parsed: ParsedCommand) -> dict[str, object]:
         """Return the signed quorum token in the file of `--approval`, as arguments for HSMs; empty without this option.
 
         Raises:
             CommandError: the file cannot be read.
         """
-        if not asked.typed("approval"):
+        if not parsed.has_option("approval"):
             return {}
-        token_document = self.read_json(asked.text("approval"))
+        token_document = self.read_json(parsed.text("approval"))
         approval = {"data": token_document.get("approval_data"), "signatures": token_document.get("signatures")}
         return {"approval": approval}
 

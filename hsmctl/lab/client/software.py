@@ -38,7 +38,7 @@ _PUBLIC_MODE = 0o644
 
 def install(folder: Path) -> Installation:
     """Install the tools below the client host's folder; launcher scripts are always replaced."""
-    installation = Installation.below(folder)
+    installation = Installation.in_host_folder(folder)
     for subfolder in (installation.bin, installation.etc, installation.run):
         subfolder.mkdir(mode=0o700, parents=True, exist_ok=True)
     root = str(installation.root)
@@ -49,7 +49,7 @@ def install(folder: Path) -> Installation:
             installation.bin / f"configure-{component}", role_exports, "hsmctl.lab.client.configure", root, component
         )
         if not installation.configuration(component).exists():
-            write(installation.configuration(component), unconfigured(installation, component))
+            write(installation.configuration(component), initial_configuration(installation, component))
     _install_library(installation, folder / PYTHON_FOLDER)
     return installation
 
@@ -110,7 +110,7 @@ def _role_exports(folder: Path) -> str:
     return f"export {' '.join(files)}\n"
 
 
-def unconfigured(installation: Installation, component: str) -> dict[str, object]:
+def initial_configuration(installation: Installation, component: str) -> dict[str, object]:
     """Return the initial configuration of a component, as after its installation."""
     return {
         "clusters": [

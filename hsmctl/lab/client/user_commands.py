@@ -41,7 +41,7 @@ def login(session: ToolSession, asked: ParsedCommand) -> Data:
     username = asked.text("username").lower()
     role = asked.text("role")
     password = asked.text("password") or session.prompt.password()
-    tokens = _prompt_for_signed_tokens(session, cluster, asked) if asked.typed("mfa-token-sign") else []
+    tokens = _prompt_for_signed_tokens(session, cluster, asked) if asked.has_option("mfa-token-sign") else []
     session.log_in(cluster, ToolCredentials(username, role, password, tokens))
     return {"username": username, "role": role}
 
@@ -91,8 +91,8 @@ def change_password(session: ToolSession, asked: ParsedCommand) -> Data:
     args = {
         **_user_arguments(asked),
         "password": password,
-        "deregister_mfa": asked.typed("deregister-mfa"),
-        "deregister_quorum": asked.typed("deregister-quorum"),
+        "deregister_mfa": asked.has_option("deregister-mfa"),
+        "deregister_quorum": asked.has_option("deregister-quorum"),
         **session.approval(asked),
     }
     cluster.change("user password", args)
@@ -101,16 +101,16 @@ def change_password(session: ToolSession, asked: ParsedCommand) -> Data:
 
 def change_mfa(session: ToolSession, asked: ParsedCommand) -> Data:
     """Register or remove the key for the second factor; this also sets the password."""
-    if asked.typed("token") == asked.typed("deregister"):
+    if asked.has_option("token") == asked.has_option("deregister"):
         raise CommandError("Either --token or --deregister must be provided")
     cluster = session.connect_logged_in(asked)
     password = asked.text("change-password") or session.prompt.new_password()
-    args = {**_user_arguments(asked), "password": password, "change_quorum": asked.typed("change-quorum")}
+    args = {**_user_arguments(asked), "password": password, "change_quorum": asked.has_option("change-quorum")}
     args |= session.approval(asked)
-    if asked.typed("deregister"):
+    if asked.has_option("deregister"):
         cluster.change("user mfa", args)
         return _user_arguments(asked)
-    tokens = cluster.signed(_prompt_for_signed_tokens(session, cluster, asked))
+    tokens = cluster.signed_token_arguments(_prompt_for_signed_tokens(session, cluster, asked))
     key = session.read_file(session.prompt.path(KEY_PATH)).decode(errors="replace")
     cluster.change("user mfa", lambda hsm: {**args, "public_key": key, **tokens(hsm)})
     return _user_arguments(asked)
@@ -123,7 +123,7 @@ def register_quorum(session: ToolSession, asked: ParsedCommand) -> Data:
     if credentials is None:
         raise CommandError("You must be logged in to run this command")
     key = session.read_file(asked.text("public-key")).decode(errors="replace")
-    tokens = cluster.signed(session.read_json(asked.text("signed-token")).get("tokens") or ())
+    tokens = cluster.signed_token_arguments(session.read_json(asked.text("signed-token")).get("tokens") or ())
     cluster.change("user quorum", lambda hsm: {"public_key": key, **tokens(hsm)})
     return {"username": credentials.username, "role": credentials.role}
 

@@ -17,7 +17,7 @@ from hsmctl.lab.aws.cloudhsm_backup import take_backup
 from hsmctl.lab.aws.cloudhsm_request import ServiceContext
 from hsmctl.lab.aws.json_model import Members
 from hsmctl.lab.faults.fault import ActiveFaults, Fault
-from hsmctl.lab.faults.key import labelled
+from hsmctl.lab.faults.key import objects_with_label
 from hsmctl.lab.faults.service import Run
 from hsmctl.lab.folder import LabFolder
 from hsmctl.lab.hsm.object_file import parse_complete
@@ -63,7 +63,7 @@ class BackupFaults:
         folder = self.lab.node(content)
         names = [f"{token.name}/{name}" for token in folder.tokens.iterdir() for name in object_files(token)]
         objects_by_name = {name: parse_complete((folder.tokens / name).read_bytes()) for name in names}
-        matches = labelled(objects_by_name, label, bytes.fromhex(NodeRecord.read(folder).token_key))
+        matches = objects_with_label(objects_by_name, label, bytes.fromhex(NodeRecord.read(folder).token_key))
         if not matches:
             raise Conflict(f"no key {label} in {content}", "no object has this label", "inject backup-taken first")
         return sorted(matches)

@@ -15,7 +15,7 @@ from dataclasses import replace
 
 from hsmctl.lab.aws.log_search import LogDistortion
 from hsmctl.lab.aws.metric_sampler import Distortion
-from hsmctl.lab.aws.protocol import Answer, AwsError, AwsService, Call
+from hsmctl.lab.aws.protocol import AwsError, AwsRequest, AwsResponse, AwsService
 from hsmctl.lab.faults.fault import ActiveFaults, Family
 
 _THROTTLING_CODES: Mapping[str, str] = {"ec2": "RequestLimitExceeded"}
@@ -71,7 +71,7 @@ class TamperedService:
         self._active = active
         self._sleep = sleep
 
-    def answer(self, call: Call) -> Answer:
+    def answer(self, call: AwsRequest) -> AwsResponse:
         """Pass a request on, then swap the CSR in the answer or delay the answer if a fault says so.
 
         Raises AwsError if the request is refused.

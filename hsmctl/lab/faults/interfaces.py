@@ -10,7 +10,7 @@ from dataclasses import replace
 from urllib.parse import urlencode
 
 from hsmctl.lab.aws.ec2_protocol import Ec2Model, parse_form, parse_request
-from hsmctl.lab.aws.protocol import Answer, AwsError, Call
+from hsmctl.lab.aws.protocol import AwsError, AwsRequest, AwsResponse
 from hsmctl.lab.aws.router import Gap
 from hsmctl.lab.faults.fault import ActiveFaults
 
@@ -36,7 +36,7 @@ class ManyInterfaces:
         self._active = active
         self._model = Ec2Model()
 
-    def answer(self, call: Call) -> Answer:
+    def answer(self, call: AwsRequest) -> AwsResponse:
         """Answer a request. Under the fault, one without an indexed filter gets an empty first page.
 
         Raises AwsError if such a request has no page size. AWS's error code is UNCONFIRMED.

@@ -19,13 +19,13 @@ from pathlib import Path
 from hsmctl.base.errors import Conflict, Unreachable
 from hsmctl.lab.faults.fault import ActiveFaults, Family, Fault
 from hsmctl.lab.folder import LabFolder, NodeFolder, write_private
-from hsmctl.lab.hsm.key_value import decrypted, new_values, stored_values
+from hsmctl.lab.hsm.key_value import decrypt_attribute, new_values, stored_values
 from hsmctl.lab.hsm.object_file import (
     CKA_EXTRACTABLE,
     CKA_LABEL,
     Attribute,
+    AttributeEncoding,
     IncompleteObject,
-    Kind,
     StoredObject,
     parse_complete,
 )
@@ -40,7 +40,7 @@ _TRUE = b"\xff"
 _FALSE = b"\0"
 
 
-def edits(name: str, objects: Mapping[str, StoredObject], token_key: bytes) -> dict[str, Edit]:
+def compute_key_edits(name: str, objects: Mapping[str, StoredObject], token_key: bytes) -> dict[str, Edit]:
     """Return the changes that the fault `name` makes to the objects of a key, by object name.
 
     Raises Conflict if the fault does not apply to this type of object.
@@ -55,25 +55,27 @@ def edits(name: str, objects: Mapping[str, StoredObject], token_key: bytes) -> d
         for object_name, stored in objects.items():
             if (extractable := stored.boolean(CKA_EXTRACTABLE)) is not None:
                 edits_by_object[object_name] = {
-                    CKA_EXTRACTABLE: Attribute(Kind.BOOLEAN, _FALSE if extractable else _TRUE)
+                    CKA_EXTRACTABLE: Attribute(AttributeEncoding.BOOLEAN, _FALSE if extractable else _TRUE)
                 }
     if not edits_by_object:
         raise Conflict(f"cannot inject {name}", "it does not apply to this type of object", "choose another key")
     return edits_by_object
 
 
-def edited(stored: StoredObject | None, edit: Edit) -> StoredObject | None:
+def apply_object_edit(stored: StoredObject | None, edit: Edit) -> StoredObject | None:
     """Apply a change to an object; None stands for a deleted object."""
     if stored is None or edit is None:
         return None
     return StoredObject(stored.generation, {**stored.attributes, **edit})
 
 
-def labelled(objects: Mapping[str, StoredObject], label: str, token_key: bytes) -> dict[str, StoredObject]:
+def objects_with_label(objects: Mapping[str, StoredObject], label: str, token_key: bytes) -> dict[str, StoredObject]:
     """Return the objects whose CKA_LABEL is `label`."""
     encoded_label = label.encode(errors="surrogateescape")
     return {
-        name: stored for name, stored in objects.items() if decrypted(stored, CKA_LABEL, token_key) == encoded_label
+        name: stored
+        for name, stored in objects.items()
+        if decrypt_attribute(stored, CKA_LABEL, token_key) == encoded_label
     }
 
 
@@ -96,7 +98,9 @@ class KeyFaults:
             raise Conflict(f"no key {key} on {hsm}", "no object has this label", "hsmctl --lab key list")
         targets = self.siblings(hsm) if fault.name == "key-sole" else [hsm]
         holders = [target for target in targets if self._find_original_objects(target, key)[0]]
-        edits_by_hsm = {holder: edits(fault.name, *self._find_original_objects(holder, key)) for holder in holders}
+        edits_by_hsm = {
+            holder: compute_key_edits(fault.name, *self._find_original_objects(holder, key)) for holder in holders
+        }
         if not edits_by_hsm:
             raise Conflict(
                 f"{hsm} already has the only copy", "no other HSM has one", "hsmctl --lab sync check --via lab-node"
@@ -109,10 +113,10 @@ class KeyFaults:
         Raises Unreachable if a frozen HSM has its folder locked.
         """
         for hsm in fault.detail["edits"]:
-            self.replicator.in_order(partial(self._rebuild_objects, hsm)).result()
+            self.replicator.run_in_order(partial(self._rebuild_objects, hsm)).result()
 
     def inherit(self, origin: str, clone: str) -> None:
-        """Give a new HSM the key faults of the HSM it was cloned from. Must run inside `Replicator.in_order`."""
+        """Give a new HSM the key faults of the HSM it was cloned from. Must run inside `Replicator.run_in_order`."""
         for fault in self.active.family(Family.KEYS):
             edits_by_hsm = fault.detail["edits"]
             if origin in edits_by_hsm:
@@ -123,7 +127,7 @@ class KeyFaults:
         """Return the objects with this label on an HSM, as they are without faults, and the HSM's token key."""
         folder = self.lab.node(hsm)
         token_key = bytes.fromhex(NodeRecord.read(folder).token_key)
-        return labelled(dict(_read_original_objects(folder)), label, token_key), token_key
+        return objects_with_label(dict(_read_original_objects(folder)), label, token_key), token_key
 
     def _rebuild_objects(self, hsm: str) -> None:
         """Rewrite each affected object of an HSM from its original, with the active faults' edits.
@@ -142,7 +146,7 @@ class KeyFaults:
                 )
             stored = _read_complete_object(original_path)
             for edit in edits_by_path.get(path, ()):
-                stored = edited(stored, edit)
+                stored = apply_object_edit(stored, edit)
             _write_or_remove_object(token, original_path.name, stored)
             if path not in edits_by_path:
                 original_path.unlink()
@@ -202,4 +206,7 @@ def _from_json(stored_edits: Mapping[str, Mapping[str, tuple[int, str]] | None])
 
 
 def _edit_from_json(stored_edit: Mapping[str, tuple[int, str]]) -> dict[int, Attribute]:
-    return {int(number): Attribute(Kind(kind), bytes.fromhex(value)) for number, (kind, value) in stored_edit.items()}
+    return {
+        int(number): Attribute(AttributeEncoding(kind), bytes.fromhex(value))
+        for number, (kind, value) in stored_edit.items()
+    }

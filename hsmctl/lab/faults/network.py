@@ -136,7 +136,7 @@ def _take_bgp_down(document: Document, plan: NetworkPlan, _: tuple[str, ...]) ->
 def _narrow_prefixes(document: Document, plan: NetworkPlan, _: tuple[str, ...]) -> None:
     """Allow only the first subnet's prefix on Direct Connect, so that the VPC is no longer advertised."""
     for association in document["DxAssociations"]:
-        association["allowedPrefixesToDirectConnectGateway"] = [{"cidr": plan.within("1.0/24")}]
+        association["allowedPrefixesToDirectConnectGateway"] = [{"cidr": plan.in_lab_network("1.0/24")}]
     for interface_id, routes in document["VifRoutes"].items():
         document["VifRoutes"][interface_id] = [route for route in routes if route["routeDirection"] == "accepted"]
 

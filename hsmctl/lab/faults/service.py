@@ -14,7 +14,7 @@ from hsmctl.aws.cluster import ClusterState, HsmState
 from hsmctl.base.errors import Conflict
 from hsmctl.lab.aws.cloudhsm_request import Operation, ServiceContext
 from hsmctl.lab.aws.cloudhsm_state import ClusterRecord, HsmRecord, new_ec2_id, new_id
-from hsmctl.lab.aws.cloudhsm_transition import placement
+from hsmctl.lab.aws.cloudhsm_transition import hsm_place
 from hsmctl.lab.aws.json_model import Members
 from hsmctl.lab.faults.fault import ActiveFaults, Fault
 from hsmctl.lab.hsm_processes import HsmPlace
@@ -76,7 +76,7 @@ class ServiceFaults:
         del cluster.hsms[old_hsm.hsm_id]
         cluster.hsms[new_hsm.hsm_id] = new_hsm
         context.state.save()
-        self.replace_hsm(old_hsm.hsm_id, placement(cluster, new_hsm))
+        self.replace_hsm(old_hsm.hsm_id, hsm_place(cluster, new_hsm))
         return {}
 
 

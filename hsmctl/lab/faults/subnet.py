@@ -28,7 +28,7 @@ class SubnetFaults:
             return {self.subnet_id: 0}
         return {}
 
-    def shown_in(self, document: Document) -> Document:
+    def apply_to_document(self, document: Document) -> Document:
         """Return a copy of the lab's network description in which the subnet is full or missing, if faulty."""
         free_by_subnet = self.free_addresses()
         count_member = "AvailableIpAddressCount"

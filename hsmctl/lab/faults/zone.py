@@ -10,7 +10,7 @@ import json
 
 from hsmctl.lab.aws.cloudhsm_request import invalid
 from hsmctl.lab.aws.ec2_protocol import Ec2Model, parse_form
-from hsmctl.lab.aws.protocol import Answer, AwsService, Call
+from hsmctl.lab.aws.protocol import AwsRequest, AwsResponse, AwsService
 from hsmctl.lab.faults.fault import ActiveFaults
 
 _ZONE_LETTERS = "abcdef"
@@ -25,7 +25,7 @@ class ZonedService:
         self._moto = moto
         self._model = Ec2Model()
 
-    def answer(self, call: Call) -> Answer:
+    def answer(self, call: AwsRequest) -> AwsResponse:
         """Pass a request on to CloudHSM, unless it creates an HSM in the unsupported zone.
 
         Raises AwsError if the request is refused. AWS's own code and text for such a zone are UNCONFIRMED.
@@ -35,7 +35,7 @@ class ZonedService:
             raise invalid(f"CloudHSM is not available in {zone}.")
         return self._service.answer(call)
 
-    def describe_endpoint_services(self, call: Call) -> Answer:
+    def describe_endpoint_services(self, call: AwsRequest) -> AwsResponse:
         """Answer EC2's DescribeVpcEndpointServices for CloudHSM, and leave other services to moto."""
         name = f"com.amazonaws.{call.region}.cloudhsmv2"
         if name not in parse_form(call.body).values():
@@ -44,6 +44,6 @@ class ZonedService:
         details = [{"ServiceName": name, "AvailabilityZones": zones}]
         return self._model.answer(call.operation, {"ServiceNames": [name], "ServiceDetails": details})
 
-    def _unsupported_zone(self, call: Call) -> str:
+    def _unsupported_zone(self, call: AwsRequest) -> str:
         """Return the zone without CloudHSM in the request's region; empty if the fault is not active."""
         return call.region + _ZONE_LETTERS[1] if self._active.of("zone-unsupported") else ""

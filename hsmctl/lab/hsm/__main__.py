@@ -21,7 +21,7 @@ from typing import Any, BinaryIO
 
 from hsmctl.lab.folder import NodeFolder
 from hsmctl.lab.hsm.administration import Administration
-from hsmctl.lab.hsm.listener import Listener
+from hsmctl.lab.hsm.listener import HsmListener
 from hsmctl.lab.hsm.node import Node
 from hsmctl.lab.hsm.policy import policies_from
 from hsmctl.lab.hsm.user import user_from
@@ -44,7 +44,7 @@ class Pipe:
             except BrokenPipeError:
                 return
 
-    def commands(self) -> Iterator[dict[str, Any]]:
+    def read_commands(self) -> Iterator[dict[str, Any]]:
         """Yield the supervisor's commands until it closes the connection."""
         for line in self._commands:
             yield json.loads(line)
@@ -70,13 +70,13 @@ def main() -> None:
 def _serve(node: Node, pipe: Pipe) -> None:
     """Run the supervisor's commands until `quit` or the end of the input."""
     hsm = Administration(node)
-    listener = Listener(hsm)
+    listener = HsmListener(hsm)
     listener.start()
     pipe.send_event({"event": "ready"})
-    for command in pipe.commands():
+    for command in pipe.read_commands():
         match command["command"]:
             case "replicated":
-                node.replicated(command["number"], settled=command["settled"])
+                node.acknowledge_replication(command["number"], settled=command["settled"])
             case "delay":
                 node.delay = command["seconds"]
             case "quit":
@@ -86,7 +86,7 @@ def _serve(node: Node, pipe: Pipe) -> None:
 
 
 def _run_command(
-    hsm: Administration, listener: Listener, name: str, command: Mapping[str, Any]
+    hsm: Administration, listener: HsmListener, name: str, command: Mapping[str, Any]
 ) -> Mapping[str, object]:
     """Run a command that expects an answer, and return `{"ok": result}` or `{"error": message}`."""
     node = hsm.node

@@ -19,7 +19,7 @@ from hsmctl.lab.hsm.limits import check_user_fits
 from hsmctl.lab.hsm.node import Node
 from hsmctl.lab.hsm.policy import Policies, ProtectedService
 from hsmctl.lab.hsm.quorum import Quorum, check_challenge
-from hsmctl.lab.hsm.user import User, UserRole, Verdict
+from hsmctl.lab.hsm.user import LoginResult, User, UserRole
 
 _BUSY_SECONDS = 10.0
 """How long the creation of a crypto user waits for running requests to finish."""
@@ -85,10 +85,10 @@ class Administration:
         user = self.users.get(name)
         role = user.role if user else UserRole.CRYPTO_USER
         self.node.send_event({"event": "login", "user": name.lower(), "role": role, "response": login_result})
-        if login_result is Verdict.LOCKED:
+        if login_result is LoginResult.LOCKED:
             raise Refused(login_result, f"{name} is locked on {self.node.record.place.hsm_id}")
-        if login_result is not Verdict.OK or user is None:
-            raise Refused(Verdict.INCORRECT, LOGIN_FAILED)
+        if login_result is not LoginResult.OK or user is None:
+            raise Refused(LoginResult.INCORRECT, LOGIN_FAILED)
         if user.mfa:
             check_challenge(user.public_key, client.challenges.pop(user.name, None), tokens)
         return user
@@ -101,7 +101,7 @@ class Administration:
         """
         user = self.authenticate_client(client, name, password, tokens)
         if user.role is not UserRole.CRYPTO_USER:
-            raise Refused(Verdict.INCORRECT, LOGIN_FAILED)
+            raise Refused(LoginResult.INCORRECT, LOGIN_FAILED)
         client.user = user.name
         client.role = user.role
         return self.node.open_token(user.name)
@@ -113,7 +113,7 @@ class Administration:
             Refused: approvals are missing or not valid.
         """
         if self.quorum.approve(client.user, service, args.get("approval"), self.users):
-            self.log_user_change("approve token", self.users.named(client.user))
+            self.log_user_change("approve token", self.users.require(client.user))
 
     def activate(self, password: str) -> None:
         """Activate the HSM by setting the first password of `admin`.

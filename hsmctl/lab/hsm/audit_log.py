@@ -107,30 +107,30 @@ class AuditTrail:
             lines = self._path(cluster_id, hsm_id).read_text().splitlines()
         return [HsmLogEntry(**json.loads(line)) for line in lines]
 
-    def initialized(self, place: HsmPlace) -> None:
+    def log_initialization(self, place: HsmPlace) -> None:
         """Log the initialization of a cluster's first HSM."""
         self._append(place, _OPCODES["init"])
         self._append(place, _OPCODES["password key"])
         self._append(place, _OPCODES["appliance user"], _user_details("app_user", _APPLIANCE))
         self._append(place, _OPCODES["init done"])
 
-    def activated(self, place: HsmPlace, users: tuple[str, ...]) -> None:
+    def log_activation(self, place: HsmPlace, users: tuple[str, ...]) -> None:
         """Log the activation of an HSM and the creation of crypto users."""
         self._append(place, _OPCODES["change password"], _user_details("admin", _UNACTIVATED))
         self._append(place, _OPCODES["login"], _user_details("admin", _ADMIN), by="admin")
         for user in users:
             self._append(place, _OPCODES["create user"], _user_details(user, _CRYPTO_USER), by="admin")
 
-    def backed_up(self, place: HsmPlace) -> None:
+    def log_backup(self, place: HsmPlace) -> None:
         """Log a backup of the HSM."""
         self._append(place, _OPCODES["begin backup"])
         self._append(place, _OPCODES["end backup"])
 
-    def seeded(self, place: HsmPlace, names: Sequence[str]) -> None:
+    def log_seed_key(self, place: HsmPlace, names: Sequence[str]) -> None:
         """Log one of the lab's initial keys as generated a day ago; `names` are its object files."""
         self._append(place, _generation_opcode(names), _key_details(names), dated_back=True)
 
-    def extracted(self, place: HsmPlace, event: Mapping[str, Any]) -> None:
+    def log_extraction(self, place: HsmPlace, event: Mapping[str, Any]) -> None:
         """Log the export of a new token key for replication to the other HSMs.
 
         The receiving HSMs log nothing, as if AWS had copied the key.
@@ -166,7 +166,7 @@ class AuditTrail:
                     self._append(place, _OPCODES["wrapping key"], _key_details(event["names"][-1:]), by=actor)
                 self._append(place, _OPCODES[event["what"]], _key_details(event["names"]), by=actor)
             case "activated":
-                self.activated(place, ())
+                self.log_activation(place, ())
             case "created":
                 self._append(place, _generation_opcode(event["names"]), _key_details(event["names"]), by=actor)
             case "destroyed":
@@ -233,7 +233,7 @@ def session_key_request(user: str) -> tuple[str, ...]:
     return tuple(_entry_header(_THIS_BOOT, _OPCODES[step], _SUCCESS) + details for step, details in steps.items())
 
 
-def in_second_layout(text: str) -> str:
+def convert_to_second_layout(text: str) -> str:
     """Convert an entry from the user guide's layout to the other one that AWS's own parser accepts.
 
     UNCONFIRMED: which opcodes have `Key Handle`. Here it is every entry about one key that does not create the key.

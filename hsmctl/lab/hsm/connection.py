@@ -43,13 +43,13 @@ class ClientConnection(Conversation):
     def answer(self, request: Mapping[str, Any]) -> Iterator[dict[str, object]]:
         """Answer one request; a locked token or a full disk fails the request, not the connection."""
         try:
-            yield from self._answered(request)
+            yield from self._dispatch(request)
         except OSError as error:
             yield Refused("CKR_DEVICE_ERROR", f"The HSM cannot read or write its keys: {error}").reply(
                 request.get("id")
             )
 
-    def _answered(self, request: Mapping[str, Any]) -> Iterator[dict[str, object]]:
+    def _dispatch(self, request: Mapping[str, Any]) -> Iterator[dict[str, object]]:
         """Pass a request to a handler for cloudhsm-cli, or else to the base class as a PKCS#11 request."""
         op, args = request.get("op"), request.get("args")
         if self._greeted and isinstance(args, dict):

@@ -12,14 +12,14 @@ from collections.abc import Iterable, Iterator
 from io import FileIO
 from pathlib import Path
 
-from hsmctl.lab.hsm.key_value import public_keys_alone
+from hsmctl.lab.hsm.key_value import find_orphaned_public_keys
 from hsmctl.lab.hsm.softhsm import (
     TOKEN_OBJECT,
     file_names,
     increase_counter,
     is_complete,
     lock_file,
-    locked,
+    lock_token,
     object_files,
     read_object,
 )
@@ -38,7 +38,7 @@ def repair_tokens(tokens: Path, backups: Path, quarantine: Path) -> tuple[str, .
     """
     log_lines: list[str] = []
     for token in sorted(path for path in tokens.iterdir() if path.is_dir()):
-        with locked(token) as counter:
+        with lock_token(token) as counter:
             log_lines += _repair_counter(token, counter)
             log_lines += _repair_token(token, backups / f"{token.name}.object")
             log_lines += _quarantine_incomplete(token, quarantine / token.name)
@@ -50,7 +50,7 @@ def repair_tokens(tokens: Path, backups: Path, quarantine: Path) -> tuple[str, .
 def quarantine_incomplete_pairs(token: Path, names: Iterable[str], token_key: bytes, quarantine: Path) -> Iterator[str]:
     """Move public keys without their private keys to quarantine, after an interrupted call; yields log lines."""
     objects = {name: read_object(token, name) for name in names}
-    for name in public_keys_alone(objects, token_key):
+    for name in find_orphaned_public_keys(objects, token_key):
         _quarantine(token, name, quarantine)
         yield f"{token.name}: {name} is a public key without its private key; moved to quarantine"
 

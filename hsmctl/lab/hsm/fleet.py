@@ -123,7 +123,7 @@ class Fleet:
 
     def back_up(self, hsm_id: str, backup_id: str) -> bool:
         """Write an HSM's contents to the backup with this id. Return False if the HSM cannot be read."""
-        return self.replicator.in_order(partial(self._contents.back_up, hsm_id, backup_id)).result()
+        return self.replicator.run_in_order(partial(self._contents.back_up, hsm_id, backup_id)).result()
 
     def counts(self, hsm_id: str) -> Mapping[str, Any] | None:
         """Return an HSM's `users` and its numbers of `objects`, `session_keys` and `sessions`.
@@ -185,7 +185,7 @@ class Fleet:
             with hsm.lock, hsm.reporting(ProcessState.RUNNING):
                 hsm.stop()
                 provision.activate(hsm.folder, admin, users)
-                self._audit.activated(hsm.place, tuple(users))
+                self._audit.log_activation(hsm.place, tuple(users))
                 self._start_process(hsm)
 
     def repair(self) -> None:
@@ -193,7 +193,7 @@ class Fleet:
         for hsm in self.hsms():
             if hsm.folder.removing.exists():
                 continue
-            if hsm.observed() is ProcessState.UNRESPONSIVE:
+            if hsm.probe_state() is ProcessState.UNRESPONSIVE:
                 hsm.resume(self._effects.behavior(hsm.place.hsm_id))
             if hsm.state is ProcessState.DEAD:
                 self.start_later(hsm)
@@ -262,9 +262,9 @@ class Fleet:
         record = NodeRecord.read(hsm.folder)
         if record.clone_of is None:
             provision.build_empty(hsm.folder, record)
-            self._audit.initialized(hsm.place)
+            self._audit.log_initialization(hsm.place)
         else:
-            self.replicator.in_order(partial(self._clone, hsm, record, record.clone_of)).result()
+            self.replicator.run_in_order(partial(self._clone, hsm, record, record.clone_of)).result()
 
     def _clone(self, hsm: ManagedHsm, record: NodeRecord, origin: str) -> None:
         self._contents.clone(hsm.folder, record, origin)
@@ -291,7 +291,7 @@ class Fleet:
         with hsm.lock:
             if self._hsms.get(hsm.place.hsm_id) is hsm:
                 hsm.stop()
-                self.replicator.in_order(partial(self._move_folder, hsm)).result()
+                self.replicator.run_in_order(partial(self._move_folder, hsm)).result()
         # Outside the replication thread: this calls the CloudHSM API, which may be waiting there for a backup.
         self.on_change(None)
 

@@ -16,7 +16,7 @@ STRICT_HASH_FILE = "strict-hash"
 
 def checks_hash_strength(folder: NodeFolder, record: NodeRecord) -> bool:
     """Return whether the check applies to the keys of this HSM."""
-    fault_file = Installation.below(LabFolder(folder.path.parent.parent).client).etc / STRICT_HASH_FILE
+    fault_file = Installation.in_host_folder(LabFolder(folder.path.parent.parent).client).etc / STRICT_HASH_FILE
     return record.place.mode == "FIPS" and fault_file.exists() and bool(fault_file.read_text())
 
 

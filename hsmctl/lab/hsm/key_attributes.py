@@ -13,7 +13,7 @@ from collections.abc import Mapping
 from hsmctl.lab.hsm.key_quorum import CKA_QUORUM, KeyQuorum
 from hsmctl.lab.hsm.key_value import (
     curve_name,
-    decrypted,
+    decrypt_attribute,
     public_check_value,
     public_part,
     raw_point,
@@ -79,7 +79,7 @@ def reference(name: str) -> str:
 
 def quorum(stored: StoredObject, token_key: bytes) -> KeyQuorum:
     """Return how many approvals managing and using the key require."""
-    return KeyQuorum.of(decrypted(stored, CKA_QUORUM, token_key))
+    return KeyQuorum.from_attribute(decrypt_attribute(stored, CKA_QUORUM, token_key))
 
 
 def is_key(stored: StoredObject) -> bool:
@@ -89,7 +89,7 @@ def is_key(stored: StoredObject) -> bool:
 
 def label(stored: StoredObject, token_key: bytes) -> str:
     """The label of a key as text."""
-    return decrypted(stored, CKA_LABEL, token_key).decode("utf-8", "backslashreplace")
+    return decrypt_attribute(stored, CKA_LABEL, token_key).decode("utf-8", "backslashreplace")
 
 
 def attributes(stored: StoredObject, token_key: bytes) -> Attributes:
@@ -101,7 +101,7 @@ def attributes(stored: StoredObject, token_key: bytes) -> Attributes:
         if is_asymmetric:
             material = public_part(stored, token_key)
         else:
-            material = decrypted(stored, CKA_VALUE, token_key)
+            material = decrypt_attribute(stored, CKA_VALUE, token_key)
     else:
         material = b""
     if is_supported:
@@ -114,7 +114,7 @@ def attributes(stored: StoredObject, token_key: bytes) -> Attributes:
     return {
         "key-type": key_type,
         "label": label(stored, token_key),
-        "id": f"0x{decrypted(stored, CKA_ID, token_key).hex()}",
+        "id": f"0x{decrypt_attribute(stored, CKA_ID, token_key).hex()}",
         **({"check-value": f"0x{check_value.hex()}"} if check_value else {}),
         "class": CLASSES[stored.number(CKA_CLASS) or 0],
         **{name: bool(stored.boolean(number)) for name, number in FLAGS.items()},
@@ -137,7 +137,7 @@ def _type_specific_attributes(
         # The length of the HSM's internal encoding; AWS's example has 512 and 1217 to 1219 for RSA-2048.
         return {
             "key-length-bytes": 2 * len(material) if is_public else 4 * len(material) + 193,
-            "public-exponent": f"0x{decrypted(stored, CKA_PUBLIC_EXPONENT, token_key).hex()}",
+            "public-exponent": f"0x{decrypt_attribute(stored, CKA_PUBLIC_EXPONENT, token_key).hex()}",
             "modulus": f"0x{material.hex()}",
             "modulus-size-bits": 8 * len(material),
         }

@@ -51,7 +51,7 @@ class HsmKeyIndex:
         """Return the keys that a crypto user can see, by key reference; all keys if `user` is None."""
         self._forget_if_changed()
         if None not in self._keys:
-            self._keys[None] = {key.reference: key for key in self._keyring.visible(None)}
+            self._keys[None] = {key.reference: key for key in self._keyring.visible_keys(None)}
         if user not in self._keys:
             self._keys[user] = {
                 reference: key for reference, key in self._keys[None].items() if key.is_visible_to(user)

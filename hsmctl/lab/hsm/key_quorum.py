@@ -21,7 +21,7 @@ class KeyQuorum(NamedTuple):
     use: int = 0
 
     @classmethod
-    def of(cls, stored: bytes | None) -> KeyQuorum:
+    def from_attribute(cls, stored: bytes | None) -> KeyQuorum:
         """Decode the value of CKA_QUORUM. A missing value or a real date means that no approval is needed."""
         if stored and stored.startswith(b"quorum"):
             return cls(*stored[-2:])

@@ -145,7 +145,7 @@ def _generate(hsm: Administration, client: ClientLogin, args: Arguments) -> Answ
 
     def set_attributes(names: tuple[str, ...]) -> None:
         for name in names:
-            key = keyring.named(client.user, name)
+            key = keyring.read_key(client.user, name)
             if args.get("value"):
                 keyring.import_secret(key, str(args["kind"]), base64.b64decode(args["value"]))
             if args.get("public") and not key.public:
@@ -163,17 +163,17 @@ def _generate(hsm: Administration, client: ClientLogin, args: Arguments) -> Answ
                 keyring.set_quorum(key, KeyQuorum(*args["quorum"]))
 
     names = hsm.node.make(client.user, args, set_attributes)
-    new_keys = [keyring.named(client.user, name) for name in names]
+    new_keys = [keyring.read_key(client.user, name) for name in names]
     return {"references": {key.kind: key.reference for key in new_keys}}
 
 
 def _delete(hsm: Administration, client: ClientLogin, args: Arguments) -> Answer:
     with hsm.node.lock:
-        key = hsm.node.keyring.owned(str(args["reference"]), client.user)
+        key = hsm.node.keyring.find_owned(str(args["reference"]), client.user)
         if not key.stored.boolean(key_attributes.FLAGS["destroyable"]):
             raise Refused("", "The key is not destroyable")
         hsm.node.keyring.destroy(key)
-        hsm.node.lock.look_again()
+        hsm.node.lock.force_rescan()
     for user in (key.owner, *key.sharers):
         hsm.node.send_event({"event": "destroyed", "user": user, "by": client.user, "names": [key.name], "number": 0})
     return {}
@@ -186,7 +186,7 @@ def _set_attribute(hsm: Administration, client: ClientLogin, args: Arguments) ->
         if name == "trusted":
             key = hsm.node.keyring.find(str(args["reference"]), None)
         else:
-            key = hsm.node.keyring.owned(str(args["reference"]), client.user)
+            key = hsm.node.keyring.find_owned(str(args["reference"]), client.user)
         if (name == "trusted") != (client.role is UserRole.ADMIN):
             raise Refused("", "Only an admin can set trusted, and nothing else")
         if name in _READ_ONLY_ATTRIBUTES or _ONE_WAY.get(name) == value:
@@ -195,7 +195,7 @@ def _set_attribute(hsm: Administration, client: ClientLogin, args: Arguments) ->
             raise Refused("", "The key is not modifiable")
         _check_approvals(hsm, client, key, MANAGEMENT, args)
         hsm.node.keyring.set_attributes(key, {name: value})
-        hsm.node.lock.look_again()
+        hsm.node.lock.force_rescan()
     hsm.log_key_change(client, "modify", key.name)
     return {}
 
@@ -203,7 +203,7 @@ def _set_attribute(hsm: Administration, client: ClientLogin, args: Arguments) ->
 def _share(hsm: Administration, client: ClientLogin, args: Arguments) -> Answer:
     user = _require_crypto_user(hsm, args["username"])
     with hsm.node.lock:
-        key = hsm.node.keyring.owned(str(args["reference"]), client.user)
+        key = hsm.node.keyring.find_owned(str(args["reference"]), client.user)
         _check_can_be_shared(key)
         if len({*key.sharers, user}) > _MAX_SHARED_USERS:
             raise Refused("", "The key is shared with the maximum number of users")  # UNCONFIRMED wording
@@ -211,19 +211,19 @@ def _share(hsm: Administration, client: ClientLogin, args: Arguments) -> Answer:
             _check_approvals(hsm, client, key, MANAGEMENT, args)
         for half in hsm.node.keyring.with_public_keys(key):
             hsm.node.keyring.share(half, user)
-        hsm.node.lock.look_again()
+        hsm.node.lock.force_rescan()
     hsm.log_key_change(client, "share", key.name)
     return {}
 
 
 def _unshare(hsm: Administration, client: ClientLogin, args: Arguments) -> Answer:
     with hsm.node.lock:
-        key = hsm.node.keyring.owned(str(args["reference"]), client.user)
+        key = hsm.node.keyring.find_owned(str(args["reference"]), client.user)
         _check_can_be_shared(key)
         _check_approvals(hsm, client, key, MANAGEMENT, args)
         for half in hsm.node.keyring.with_public_keys(key):
             hsm.node.keyring.unshare(half, str(args["username"]).lower())
-        hsm.node.lock.look_again()
+        hsm.node.lock.force_rescan()
     hsm.log_key_change(client, "share", key.name)
     return {}
 
@@ -245,7 +245,7 @@ def _use(hsm: Administration, client: ClientLogin, args: Arguments) -> Answer:
     with hsm.node.lock:
         keyring = hsm.node.keyring
         key = keyring.find(str(args["reference"]), client.user)
-        payload = keyring.owned(str(args["payload"]), client.user) if args.get("payload") else None
+        payload = keyring.find_owned(str(args["payload"]), client.user) if args.get("payload") else None
     if args["action"] in ("sign", "wrap", "unwrap"):
         for used_key in filter(None, (key, payload)):
             _check_approvals(hsm, client, used_key, USAGE if args["action"] == "sign" else MANAGEMENT, args)
@@ -261,7 +261,11 @@ def _read(hsm: Administration, client: ClientLogin, args: Arguments) -> Answer:
     with hsm.node.lock:
         keyring = hsm.node.keyring
         reference = str(args["reference"])
-        key = keyring.find(reference, None) if client.role is UserRole.ADMIN else keyring.owned(reference, client.user)
+        key = (
+            keyring.find(reference, None)
+            if client.role is UserRole.ADMIN
+            else keyring.find_owned(reference, client.user)
+        )
         file = base64.b64encode(serialize(key.stored)).decode()
     return {"name": key.name, "file": file, "owner": key.owner, "shared": key.sharers, "family": _clone_family_id(hsm)}
 
@@ -288,7 +292,7 @@ def _write(hsm: Administration, client: ClientLogin, args: Arguments) -> Answer:
         write_object(hsm.node.folder.tokens / key.owner, key.name, stored)
         for name in key.sharers:
             keyring.share(key, name)
-        hsm.node.lock.look_again()
+        hsm.node.lock.force_rescan()
     return {"reference": key.reference}
 
 

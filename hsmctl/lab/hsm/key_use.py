@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any
 from hsmctl.agent.inventory import Refused
 from hsmctl.lab.hsm.hash_strength import why_too_weak
 from hsmctl.lab.hsm.key_attributes import FLAGS
-from hsmctl.lab.hsm.key_value import decrypted, private_key, public_key
+from hsmctl.lab.hsm.key_value import decrypt_attribute, private_key, public_key
 from hsmctl.lab.hsm.object_file import CKA_CLASS, CKA_VALUE, CKO_SECRET_KEY, StoredObject
 
 if TYPE_CHECKING:
@@ -52,7 +52,7 @@ def _sign(key: StoredObject, _: StoredObject | None, args: Arguments, token_key:
     algorithm = str(args["algorithm"])
     data = _signed_data(args)
     signer = private_key(key, token_key)
-    hash_algorithm = _digest(args)
+    hash_algorithm = _hash_algorithm(args)
     if algorithm == "ecdsa" and isinstance(signer, ec.EllipticCurvePrivateKey):
         weakness = why_too_weak(hash_algorithm.digest_size, signer.curve.key_size)
         if weakness and (hash_algorithm.name == "sha1" or args.get("checks_hash")):
@@ -100,7 +100,7 @@ def _wrap(key: StoredObject, payload: StoredObject | None, args: Arguments, toke
     if payload.number(CKA_CLASS) != CKO_SECRET_KEY:
         raise Refused("", "Wrapping private keys is not emulated")
     secret = _wrapping_key_value(key, args, token_key)
-    value = decrypted(payload, CKA_VALUE, token_key)
+    value = decrypt_attribute(payload, CKA_VALUE, token_key)
     if args["algorithm"] == "aes-zero-pad":
         return aes_key_wrap_with_padding(secret, value)
     if args["algorithm"] == "cloudhsm-aes-gcm":
@@ -160,7 +160,7 @@ def _aad(args: Arguments) -> bytes:
 def _wrapping_key_value(key: StoredObject, args: Arguments, token_key: bytes) -> bytes:
     if args["algorithm"] not in _WRAPPINGS or key.number(CKA_CLASS) != CKO_SECRET_KEY:
         raise Refused("", f"Wrapping with {args['algorithm']} is not emulated")
-    return decrypted(key, CKA_VALUE, token_key)
+    return decrypt_attribute(key, CKA_VALUE, token_key)
 
 
 def _public_key_pem(key: StoredObject, token_key: bytes) -> bytes:
@@ -169,7 +169,7 @@ def _public_key_pem(key: StoredObject, token_key: bytes) -> bytes:
     return public_key(key, token_key).public_bytes(Encoding.PEM, PublicFormat.SubjectPublicKeyInfo)
 
 
-def _digest(args: Arguments) -> HashAlgorithm:
+def _hash_algorithm(args: Arguments) -> HashAlgorithm:
     from cryptography.hazmat.primitives import hashes
 
     name = str(args["hash"]).upper()
@@ -189,7 +189,7 @@ def _signed_data(args: Arguments) -> bytes:
     data = base64.b64decode(args["data"])
     if not args.get("is_digest"):
         return data
-    hash_algorithm = _digest(args)
+    hash_algorithm = _hash_algorithm(args)
     digest = data[-hash_algorithm.digest_size :]
     expected = digest
     if args["algorithm"] == "rsa-pkcs":
@@ -203,7 +203,7 @@ def _hash_or_prehashed(args: Arguments) -> HashAlgorithm | Prehashed:
     """Return the hash argument for `cryptography`, which is `Prehashed` if the data is already a digest."""
     from cryptography.hazmat.primitives.asymmetric.utils import Prehashed
 
-    digest = _digest(args)
+    digest = _hash_algorithm(args)
     if not args.get("is_digest"):
         return digest
     return Prehashed(digest)
@@ -214,7 +214,7 @@ def _padding(args: Arguments) -> paddings.AsymmetricPadding:
 
     if args["algorithm"] == "rsa-pkcs":
         return padding.PKCS1v15()
-    digest = _digest(args)
+    digest = _hash_algorithm(args)
     return padding.PSS(mgf=padding.MGF1(digest), salt_length=int(args.get("salt") or digest.digest_size))
 
 

@@ -32,7 +32,7 @@ from hsmctl.lab.hsm.object_file import (
     CKO_PUBLIC_KEY,
     CKO_SECRET_KEY,
     Attribute,
-    Kind,
+    AttributeEncoding,
     StoredObject,
 )
 
@@ -59,7 +59,7 @@ _CURVES = {
 """The curve's class name in `cryptography`, by CKA_EC_PARAMS."""
 
 
-def decrypted(stored: StoredObject, attribute: int, token_key: bytes) -> bytes:
+def decrypt_attribute(stored: StoredObject, attribute: int, token_key: bytes) -> bytes:
     """Return the plain value of an attribute, or empty bytes if the object does not have it."""
     value = stored.attributes[attribute].value if attribute in stored.attributes else b""
     # SoftHSM does not encrypt empty values; an encrypted value has at least an initialization vector and one block.
@@ -78,7 +78,7 @@ def stored_values(stored: StoredObject, values: Values, token_key: bytes) -> dic
     """Convert plain values to attributes of the object `stored`, encrypting them if it is private."""
     private = bool(stored.boolean(CKA_PRIVATE))
     encoded = {number: _encrypt(value, token_key) if private else value for number, value in values.items()}
-    return {number: Attribute(Kind.BYTES, value) for number, value in encoded.items()}
+    return {number: Attribute(AttributeEncoding.BYTES, value) for number, value in encoded.items()}
 
 
 def new_values(objects: Mapping[str, StoredObject], token_key: bytes) -> dict[str, Values]:
@@ -156,14 +156,14 @@ def raw_point(octets: bytes) -> bytes:
 
 def curve_name(stored: StoredObject, token_key: bytes) -> str:
     """The class name of a key's curve in `cryptography`; empty if the lab does not support it."""
-    return _CURVES.get(decrypted(stored, CKA_EC_PARAMS, token_key), "")
+    return _CURVES.get(decrypt_attribute(stored, CKA_EC_PARAMS, token_key), "")
 
 
 def _integer_attribute(stored: StoredObject, attribute: int, token_key: bytes) -> int:
-    return int.from_bytes(decrypted(stored, attribute, token_key))
+    return int.from_bytes(decrypt_attribute(stored, attribute, token_key))
 
 
-def public_keys_alone(objects: Mapping[str, StoredObject], token_key: bytes) -> tuple[str, ...]:
+def find_orphaned_public_keys(objects: Mapping[str, StoredObject], token_key: bytes) -> tuple[str, ...]:
     """Return the file names of public keys that have no private key with the same CKA_ID and label."""
     public, private = (
         {
@@ -177,7 +177,7 @@ def public_keys_alone(objects: Mapping[str, StoredObject], token_key: bytes) -> 
 
 
 def _id_and_label(stored: StoredObject, token_key: bytes) -> tuple[bytes, bytes]:
-    return decrypted(stored, CKA_ID, token_key), decrypted(stored, CKA_LABEL, token_key)
+    return decrypt_attribute(stored, CKA_ID, token_key), decrypt_attribute(stored, CKA_LABEL, token_key)
 
 
 def _encrypt(value: bytes, token_key: bytes) -> bytes:
@@ -192,8 +192,8 @@ def _encrypt(value: bytes, token_key: bytes) -> bytes:
 
 def _new_secret(stored: StoredObject, token_key: bytes) -> Values:
     """Return a new secret of the same length, with a check value if the old key has one."""
-    secret = secrets.token_bytes(len(decrypted(stored, CKA_VALUE, token_key)))
-    if not decrypted(stored, CKA_CHECK_VALUE, token_key):
+    secret = secrets.token_bytes(len(decrypt_attribute(stored, CKA_VALUE, token_key)))
+    if not decrypt_attribute(stored, CKA_CHECK_VALUE, token_key):
         return {CKA_VALUE: secret}
     aes = stored.number(CKA_KEY_TYPE) == _CKK_AES
     check = _encrypted_zeros(secret) if aes else hashlib.sha1(secret, usedforsecurity=False).digest()
@@ -209,24 +209,26 @@ def _encrypted_zeros(key: bytes) -> bytes:
 def public_part(stored: StoredObject, token_key: bytes) -> bytes:
     """Return the RSA modulus or EC point, which is the same for both keys of a pair."""
     if stored.number(CKA_KEY_TYPE) == CKK_RSA:
-        return decrypted(stored, CKA_MODULUS, token_key)
+        return decrypt_attribute(stored, CKA_MODULUS, token_key)
     if stored.number(CKA_CLASS) == CKO_PUBLIC_KEY:
-        return decrypted(stored, CKA_EC_POINT, token_key)
-    return point_of(decrypted(stored, CKA_EC_PARAMS, token_key), decrypted(stored, CKA_VALUE, token_key))
+        return decrypt_attribute(stored, CKA_EC_POINT, token_key)
+    return point_of(
+        decrypt_attribute(stored, CKA_EC_PARAMS, token_key), decrypt_attribute(stored, CKA_VALUE, token_key)
+    )
 
 
 def point_of(parameters: bytes, secret: bytes) -> bytes:
     """The CKA_EC_POINT of a private key; raises Conflict if the lab does not support its curve."""
     from cryptography.hazmat.primitives.asymmetric import ec
 
-    return _point(ec.derive_private_key(int.from_bytes(secret), _named_curve(parameters)))
+    return _ec_point(ec.derive_private_key(int.from_bytes(secret), _named_curve(parameters)))
 
 
 def _new_pair(stored: StoredObject, token_key: bytes) -> tuple[Values, Values]:
     """The public and private values of a new key pair of the same type and size."""
     if stored.number(CKA_KEY_TYPE) == CKK_RSA:
         return new_rsa_pair(_integer_attribute(stored, CKA_MODULUS, token_key).bit_length())
-    return new_ec_pair(decrypted(stored, CKA_EC_PARAMS, token_key))
+    return new_ec_pair(decrypt_attribute(stored, CKA_EC_PARAMS, token_key))
 
 
 def new_ec_pair(parameters: bytes) -> tuple[Values, Values]:
@@ -235,7 +237,7 @@ def new_ec_pair(parameters: bytes) -> tuple[Values, Values]:
 
     key = ec.generate_private_key(_named_curve(parameters))
     curve = {CKA_EC_PARAMS: parameters}
-    return {**curve, CKA_EC_POINT: _point(key)}, {
+    return {**curve, CKA_EC_POINT: _ec_point(key)}, {
         **curve,
         CKA_VALUE: _integer_bytes(key.private_numbers().private_value),
     }
@@ -272,7 +274,7 @@ def _rsa_pair_values(key: rsa.RSAPrivateNumbers) -> tuple[Values, Values]:
 
 
 def _curve(stored: StoredObject, token_key: bytes) -> ec.EllipticCurve:
-    return _named_curve(decrypted(stored, CKA_EC_PARAMS, token_key))
+    return _named_curve(decrypt_attribute(stored, CKA_EC_PARAMS, token_key))
 
 
 def _named_curve(parameters: bytes) -> ec.EllipticCurve:
@@ -286,7 +288,7 @@ def _named_curve(parameters: bytes) -> ec.EllipticCurve:
     return curve
 
 
-def _point(key: ec.EllipticCurvePrivateKey) -> bytes:
+def _ec_point(key: ec.EllipticCurvePrivateKey) -> bytes:
     """The CKA_EC_POINT of a key: the uncompressed point as a DER octet string."""
     from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 

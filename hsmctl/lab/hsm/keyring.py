@@ -31,8 +31,8 @@ from hsmctl.lab.hsm.object_file import (
     CKO_PRIVATE_KEY,
     CKO_PUBLIC_KEY,
     Attribute,
+    AttributeEncoding,
     IncompleteObject,
-    Kind,
     StoredObject,
     boolean_attribute,
     number_attribute,
@@ -111,20 +111,20 @@ class Keyring:
         """The crypto user whose token is in this slot."""
         return next((user for user, access in self._record().tokens.items() if access.slot == slot), None)
 
-    def visible(self, user: str | None) -> Iterator[HsmKey]:
+    def visible_keys(self, user: str | None) -> Iterator[HsmKey]:
         """Yield the keys that a crypto user can see: owned, shared and public ones. None yields all keys."""
         return (key for key in self._all_keys() if key.is_visible_to(user))
 
     def find(self, reference: str, user: str | None) -> HsmKey:
         """Return the key with this reference. Raises Refused unless the user can see it; None sees all keys."""
-        for key in self.visible(user):
+        for key in self.visible_keys(user):
             if key.reference == reference:
                 return key
         raise Refused(
             MISSING, "Key selection criteria matched 0 keys. Refine selection criteria to select a single key."
         )
 
-    def owned(self, reference: str, user: str) -> HsmKey:
+    def find_owned(self, reference: str, user: str) -> HsmKey:
         """Return the key with this reference. Raises Refused unless the user owns it."""
         key = self.find(reference, user)
         if key.owner != user:
@@ -199,7 +199,7 @@ class Keyring:
         """Share a key with a user, who gets a copy."""
         if user == key.owner:
             raise Refused("", "A key can not be shared with its owner")  # UNCONFIRMED wording
-        sharing_attributes = {_OWNER: Attribute(Kind.BYTES, key.owner.encode())}
+        sharing_attributes = {_OWNER: Attribute(AttributeEncoding.BYTES, key.owner.encode())}
         sharing_attributes |= stored_values(key.stored, {CKA_SHARED: SHARED}, self.token_key)
         copy = StoredObject(key.stored.generation, {**key.stored.attributes, **sharing_attributes})
         write_object(self._tokens / user, key.name, copy)
@@ -209,7 +209,7 @@ class Keyring:
         if user in key.sharers:
             remove_object(self._tokens / user, key.name)
 
-    def named(self, user: str, name: str) -> HsmKey:
+    def read_key(self, user: str, name: str) -> HsmKey:
         """Read the key in the object file `name` of its owner's token, without looking for shared copies.
 
         Raises FileNotFoundError if the file does not exist.

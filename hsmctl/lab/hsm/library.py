@@ -33,20 +33,20 @@ from hsmctl.lab.hsm.library_calls import (
     NO,
     UNAVAILABLE,
     YES,
+    CallFailed,
     Cka,
-    Ckr,
-    Failed,
-    Mechanism,
+    EmulatedCkr,
+    RawMechanism,
     SoftHsm,
     data_at,
     deliver,
-    packed,
+    pack_ulongs,
     template_at,
     words,
 )
 from hsmctl.lab.hsm.library_pairs import ADDED, PairValues
 from hsmctl.lab.hsm.library_search import LibrarySearch
-from hsmctl.lab.hsm.library_templates import CERTIFICATE, PRIVATE, PUBLIC, SECRET, Call, Form
+from hsmctl.lab.hsm.library_templates import CERTIFICATE, PRIVATE, PUBLIC, SECRET, ClassAndKeyType, TemplateUse
 from hsmctl.lab.hsm.object_names import ObjectNames
 from hsmctl.lab.hsm.record import NodeRecord
 from hsmctl.token.rules.algorithms import ORDER_BYTES
@@ -80,7 +80,7 @@ class _Operation:
     """Bytes of input so far."""
 
 
-class _Cluster:
+class _ClusterFacts:
     """The client's settings and the number of HSMs; read at most once for a request."""
 
     def __init__(self, folder: NodeFolder, record: NodeRecord) -> None:
@@ -89,7 +89,7 @@ class _Cluster:
 
     @cached_property
     def settings(self) -> LibrarySettings:
-        client = Installation.below(LabFolder(self._folder.path.parent.parent).client)
+        client = Installation.in_host_folder(LabFolder(self._folder.path.parent.parent).client)
         return library_settings(client, self._record.place.cluster_id)
 
     @cached_property
@@ -101,7 +101,7 @@ class _Cluster:
         return max(1, sum(1 for _ in self._record.members(self._folder)))
 
 
-class Library:
+class EmulatedLibrary:
     """The emulated library of one HSM's process."""
 
     def __init__(
@@ -126,13 +126,13 @@ class Library:
         self.changed_certificate = False
         """Set when certificate storage changes something; no HSM logs that."""
         self._fips = record.place.mode == "FIPS"
-        self._cluster = _Cluster(folder, record)
+        self._cluster = _ClusterFacts(folder, record)
         self._keyring = keyring
         self._names = names
         self._pairs = PairValues(keyring, names)
         self._bypassed = False
         self._slots: dict[int, int] = {}
-        self._forms: dict[int, Form] = {}
+        self._forms: dict[int, ClassAndKeyType] = {}
         self._quorums: dict[int, KeyQuorum] = {}
         self._search_results: dict[int, list[int]] = {}
         self._foreign_public_keys: dict[int, set[int]] = {}
@@ -159,7 +159,7 @@ class Library:
 
     def begin_request(self) -> None:
         """Drop the cached settings, HSM count and key values, so that a new request reads them again."""
-        self._cluster = _Cluster(self._folder, self._record)
+        self._cluster = _ClusterFacts(self._folder, self._record)
         self._pairs.forget()
 
     @contextmanager
@@ -205,11 +205,11 @@ class Library:
         """
         try:
             return (original if self._bypassed else function)(*arguments) or 0
-        except Failed as failed:
+        except CallFailed as failed:
             return failed.value
         except (LookupError, OSError, Refused, TypeError, ValueError):
             print_exc()
-            return Ckr.GENERAL_ERROR
+            return EmulatedCkr.GENERAL_ERROR
 
     def _initialize(self, arguments: int) -> None:
         for cache in (
@@ -235,7 +235,7 @@ class Library:
 
     def _open(self, slot: int, flags: int, application: int, notify: int, session: int) -> None:
         if not flags & _CKF_RW_SESSION:
-            raise Failed(Ckr.FUNCTION_FAILED)
+            raise CallFailed(EmulatedCkr.FUNCTION_FAILED)
         self._softhsm.call("C_OpenSession", slot, flags, application, notify, session)
         self._slots[words(session)[0]] = slot
 
@@ -250,22 +250,22 @@ class Library:
     def _create(self, session: int, address: int, count: int, made: int) -> None:
         """Emulate C_CreateObject; the new handle is written to the address `made`."""
         template = template_at(address, count)
-        if Form.of(template).object_class == CERTIFICATE:
+        if ClassAndKeyType.from_template(template).object_class == CERTIFICATE:
             self._check_certificate(session, template)
             self._softhsm.call("C_CreateObject", session, template, made)
             self._log_certificate("CreateObject", words(made)[0])
         else:
-            template = self._complete_template(Call.CREATE, Form.of(template), template)
+            template = self._complete_template(TemplateUse.CREATE, ClassAndKeyType.from_template(template), template)
             self._softhsm.call("C_CreateObject", session, template, made)
 
     def _destroy(self, session: int, handle: int) -> None:
         if handle in self._foreign_public_keys.get(self._slots.get(session, 0), ()):
-            raise Failed(Ckr.ACTION_PROHIBITED)  # UNCONFIRMED: the return value
+            raise CallFailed(EmulatedCkr.ACTION_PROHIBITED)  # UNCONFIRMED: the return value
         is_certificate = self._class_and_key_type(session, handle).object_class == CERTIFICATE
         if is_certificate:
-            self._apply_rate_limit(_WRITES_PER_SECOND, Ckr.FUNCTION_FAILED)
+            self._apply_rate_limit(_WRITES_PER_SECOND, EmulatedCkr.FUNCTION_FAILED)
         elif self._softhsm.read(session, handle, CKA_SHARED) == SHARED:
-            raise Failed(Ckr.ACTION_PROHIBITED)
+            raise CallFailed(EmulatedCkr.ACTION_PROHIBITED)
         self._softhsm.call("C_DestroyObject", session, handle)
         if is_certificate:
             self._log_certificate("DestroyObject", handle)
@@ -280,7 +280,7 @@ class Library:
         """
         form = self._class_and_key_type(session, handle)
         if form.object_class == CERTIFICATE:
-            self._apply_rate_limit(_READS_PER_SECOND, Ckr.DEVICE_ERROR)
+            self._apply_rate_limit(_READS_PER_SECOND, EmulatedCkr.DEVICE_ERROR)
         slot = self._slots.get(session, 0)
         if handle not in self._foreign_public_keys.get(slot, ()):
             self._objects.remember(slot, handle)
@@ -288,21 +288,21 @@ class Library:
         requested = tuple(fields[::3])
         buffer_sizes = {position: fields[3 * position + 2] for position in _added_positions(form, requested)}
         return_value = self._read_attributes(session, handle, address, count)
-        if buffer_sizes and (added := self._pairs.of(self._softhsm, session, handle, form)):
+        if buffer_sizes and (added := self._pairs.added_attributes(self._softhsm, session, handle, form)):
             for position, buffer_size in buffer_sizes.items():
                 data = added[requested[position]]
                 buffer = fields[3 * position + 1]
                 if buffer and buffer_size < len(data):
                     fields[3 * position + 2] = UNAVAILABLE
-                    return_value = Ckr.BUFFER_TOO_SMALL
+                    return_value = EmulatedCkr.BUFFER_TOO_SMALL
                 else:
                     ctypes.memmove(buffer, data, len(data) if buffer else 0)
                     fields[3 * position + 2] = len(data)
-            if return_value == Ckr.ATTRIBUTE_TYPE_INVALID and UNAVAILABLE not in fields[2::3]:
+            if return_value == EmulatedCkr.ATTRIBUTE_TYPE_INVALID and UNAVAILABLE not in fields[2::3]:
                 return_value = 0
         for position in _unsupported_positions(form, requested):
             fields[3 * position + 2] = UNAVAILABLE
-            return_value = return_value or Ckr.ATTRIBUTE_TYPE_INVALID
+            return_value = return_value or EmulatedCkr.ATTRIBUTE_TYPE_INVALID
         if form.key_type == templates.EDWARDS and Cka.KEY_TYPE in requested:
             _, buffer, length = fields[3 * requested.index(Cka.KEY_TYPE) :][:3]
             if buffer and length != UNAVAILABLE:
@@ -311,8 +311,8 @@ class Library:
 
     def _set_attributes(self, session: int, handle: int, address: int, count: int) -> None:
         if self._class_and_key_type(session, handle).object_class != CERTIFICATE:
-            raise Failed(Ckr.FUNCTION_NOT_SUPPORTED)
-        self._apply_rate_limit(_WRITES_PER_SECOND, Ckr.FUNCTION_FAILED)
+            raise CallFailed(EmulatedCkr.FUNCTION_NOT_SUPPORTED)
+        self._apply_rate_limit(_WRITES_PER_SECOND, EmulatedCkr.FUNCTION_FAILED)
         self._softhsm.call("C_SetAttributeValue", session, handle, address, count)
         attributes = ["Label"] if Cka.LABEL in template_at(address, count) else None  # the guide names no other
         self._log_certificate("SetAttributeValues", handle, attributes=attributes)
@@ -321,10 +321,10 @@ class Library:
         """Emulate C_FindObjectsInit. As on CloudHSM, the results include the public keys of other users."""
         template = template_at(address, count)
         if b"" in (template.get(Cka.LABEL), template.get(Cka.ID)):  # UNCONFIRMED: reported for a label, with SDK 2
-            raise Failed(Ckr.TEMPLATE_INCONSISTENT)
+            raise CallFailed(EmulatedCkr.TEMPLATE_INCONSISTENT)
         self._search_results[session] = self._find(session, template)
-        if Form.of(template).object_class in (None, PUBLIC) and template.get(Cka.TOKEN) != NO:
-            foreign = self._public_keys_of_others(session, {**template, Cka.CLASS: packed(PUBLIC), Cka.TOKEN: YES})
+        if ClassAndKeyType.from_template(template).object_class in (None, PUBLIC) and template.get(Cka.TOKEN) != NO:
+            foreign = self._public_keys_of_others(session, {**template, Cka.CLASS: pack_ulongs(PUBLIC), Cka.TOKEN: YES})
             self._foreign_public_keys.setdefault(self._slots[session], set()).update(foreign)
             self._search_results[session] += foreign
 
@@ -332,7 +332,7 @@ class Library:
         def check_value_of(handle: int) -> bytes | None:
             form = self._class_and_key_type(session, handle)
             if form in ADDED:
-                return self._pairs.of(self._softhsm, session, handle, form).get(Cka.CHECK_VALUE)
+                return self._pairs.added_attributes(self._softhsm, session, handle, form).get(Cka.CHECK_VALUE)
             return self._softhsm.read(session, handle, Cka.CHECK_VALUE)
 
         return self._objects.find(self._slots.get(session, -1), session, template, check_value_of)
@@ -370,8 +370,8 @@ class Library:
 
     def _generate(self, session: int, mechanism: int, address: int, count: int, made: int) -> None:
         """Emulate C_GenerateKey; the new handle is written to the address `made`."""
-        form = Form(SECRET, _generated_type(mechanism))
-        template = self._complete_template(Call.GENERATE, form, template_at(address, count))
+        form = ClassAndKeyType(SECRET, _generated_type(mechanism))
+        template = self._complete_template(TemplateUse.GENERATE, form, template_at(address, count))
         self._softhsm.call("C_GenerateKey", session, mechanism, template, made)
         self._count_generated(session, template, made)
 
@@ -397,13 +397,15 @@ class Library:
             other: The address for the private key's handle.
         """
         key_type = _generated_type(mechanism)
-        raw_mechanism = Mechanism.at(mechanism)
-        public_template = self._complete_template(Call.GENERATE, Form(PUBLIC, key_type), template_at(public, publics))
+        raw_mechanism = RawMechanism.from_address(mechanism)
+        public_template = self._complete_template(
+            TemplateUse.GENERATE, ClassAndKeyType(PUBLIC, key_type), template_at(public, publics)
+        )
         private_template = self._complete_template(
-            Call.GENERATE, Form(PRIVATE, key_type), template_at(private, privates)
+            TemplateUse.GENERATE, ClassAndKeyType(PRIVATE, key_type), template_at(private, privates)
         )
         if public_template.get(Cka.EC_PARAMS) == templates.ED25519:
-            raw_mechanism = Mechanism(mechanisms.EDWARDS_PAIR)
+            raw_mechanism = RawMechanism(mechanisms.EDWARDS_PAIR)
             for template in (public_template, private_template):
                 template.pop(Cka.KEY_TYPE, None)
         self._softhsm.call(
@@ -427,7 +429,7 @@ class Library:
         """Emulate C_WrapKey: wrap `key` with the key `by`, into the buffer at `address`."""
         self._check_available(session, by)
         self._check_no_quorum(session, MANAGEMENT, by, key)
-        raw_mechanism = Mechanism.at(mechanism)
+        raw_mechanism = RawMechanism.from_address(mechanism)
         if not address:  # a call that only asks for the length must not use up the IV
             words(length)[0] = 8192
             return
@@ -448,32 +450,34 @@ class Library:
         self._check_available(session, by)
         self._check_no_quorum(session, MANAGEMENT, by)
         template = template_at(address, count)
-        template = self._complete_template(Call.UNWRAP, Form.of(template), template)
+        template = self._complete_template(TemplateUse.UNWRAP, ClassAndKeyType.from_template(template), template)
         mechanisms.KeyWraps(self._softhsm, session).unwrap(
-            Mechanism.at(mechanism), by, data_at(data, length), template, made
+            RawMechanism.from_address(mechanism), by, data_at(data, length), template, made
         )
 
     def _derive(self, session: int, mechanism: int, by: int, address: int, count: int, made: int) -> None:
         """Emulate C_DeriveKey with the base key `by`; the new handle is written to the address `made`."""
-        if Mechanism.at(mechanism).number != mechanisms.ECDH:
-            raise Failed(Ckr.MECHANISM_INVALID)
+        if RawMechanism.from_address(mechanism).number != mechanisms.ECDH:
+            raise CallFailed(EmulatedCkr.MECHANISM_INVALID)
         if not self._cluster.settings.ecdh_without_kdf:
-            raise Failed(Ckr.MECHANISM_PARAM_INVALID)  # UNCONFIRMED: the return value
+            raise CallFailed(EmulatedCkr.MECHANISM_PARAM_INVALID)  # UNCONFIRMED: the return value
         self._check_available(session, by)
         template = template_at(address, count)
         if Cka.VALUE_LEN not in template:
-            raise Failed(Ckr.ATTRIBUTE_VALUE_INVALID)
-        template = self._complete_template(Call.DERIVE, Form(SECRET, Form.of(template).key_type), template)
+            raise CallFailed(EmulatedCkr.ATTRIBUTE_VALUE_INVALID)
+        template = self._complete_template(
+            TemplateUse.DERIVE, ClassAndKeyType(SECRET, ClassAndKeyType.from_template(template).key_type), template
+        )
         self._softhsm.call("C_DeriveKey", session, mechanism, by, template, made)
 
     def _begin(self, use: str, session: int, mechanism: int, key: int) -> None:
         """Emulate C_EncryptInit, C_DecryptInit, C_SignInit or C_VerifyInit; `use` is the verb in that name."""
-        raw_mechanism = Mechanism.at(mechanism)
-        native = mechanisms.for_softhsm(raw_mechanism, signs=use in ("Sign", "Verify"))
+        raw_mechanism = RawMechanism.from_address(mechanism)
+        native = mechanisms.to_softhsm_mechanism(raw_mechanism, signs=use in ("Sign", "Verify"))
         self._check_available(session, key)
         self._check_no_quorum(session, USAGE, key)
         if self._fips and (use, raw_mechanism.number) == ("Sign", mechanisms.ECDSA_SHA1):
-            raise Failed(Ckr.FUNCTION_FAILED)
+            raise CallFailed(EmulatedCkr.FUNCTION_FAILED)
         if (use, raw_mechanism.number) == ("Encrypt", mechanisms.GCM):
             mechanisms.generate_iv(raw_mechanism)
         oaep_hash = mechanisms.oaep_hash(raw_mechanism) if raw_mechanism.number == mechanisms.OAEP else ""
@@ -495,7 +499,7 @@ class Library:
         if address and (use, operation.mechanism) == ("Sign", mechanisms.ECDSA) and self._cluster.checks_hashes:
             curve = CURVES[(self._softhsm.read(session, operation.key, Cka.EC_PARAMS) or b"").hex()]
             if why_too_weak(size, 8 * ORDER_BYTES[curve]):
-                raise Failed(Ckr.FUNCTION_FAILED)
+                raise CallFailed(EmulatedCkr.FUNCTION_FAILED)
 
     def _oaep(self, use: str, session: int, operation: _Operation, data: bytes) -> bytes:
         """Encrypt or decrypt with OAEP, for which SoftHSM has begun a raw RSA operation.
@@ -504,9 +508,9 @@ class Library:
         """
         if use == "Decrypt":
             block = self._softhsm.output("C_Decrypt", session, data, len(data))
-            return mechanisms.oaep_decoded(block, operation.oaep_hash)
+            return mechanisms.oaep_decode(block, operation.oaep_hash)
         self._softhsm.output("C_Encrypt", session, YES, 1)
-        return mechanisms.KeyWraps(self._softhsm, session).oaep_encrypted(operation.key, operation.oaep_hash, data)
+        return mechanisms.KeyWraps(self._softhsm, session).oaep_encrypt(operation.key, operation.oaep_hash, data)
 
     def _update(self, use: str, session: int, data: int, size: int) -> None:
         self._softhsm.call(f"C_{use}Update", session, data, size)
@@ -520,15 +524,17 @@ class Library:
     def _check_result(self, use: str, operation: _Operation) -> None:
         """Fail an operation that CloudHSM refuses: too much input, or PKCS#1 v1.5 decryption in FIPS mode."""
         if operation.length > mechanisms.LONGEST_INPUT.get(operation.mechanism, operation.length):
-            raise Failed(Ckr.DATA_LEN_RANGE)  # UNCONFIRMED: the return value
+            raise CallFailed(EmulatedCkr.DATA_LEN_RANGE)  # UNCONFIRMED: the return value
         if self._fips and (use, operation.mechanism) == ("Decrypt", mechanisms.RSA_PKCS):
-            raise Failed(Ckr.ENCRYPTED_DATA_INVALID)
+            raise CallFailed(EmulatedCkr.ENCRYPTED_DATA_INVALID)
 
-    def _complete_template(self, call: Call, form: Form, template: dict[int, bytes]) -> dict[int, bytes]:
+    def _complete_template(
+        self, call: TemplateUse, form: ClassAndKeyType, template: dict[int, bytes]
+    ) -> dict[int, bytes]:
         """Check the template of a new key, and return it with CloudHSM's defaults."""
         complete = templates.key_template(call, form, template, fips=self._fips)
         if template.get(Cka.TOKEN, NO) != NO and self._lacks_second_hsm():
-            raise Failed(Ckr.FUNCTION_FAILED)
+            raise CallFailed(EmulatedCkr.FUNCTION_FAILED)
         return complete
 
     def _check_available(self, session: int, key: int) -> None:
@@ -540,31 +546,34 @@ class Library:
             return
         kms = self._record.tokens.get("kmsuser")
         if kms is None or kms.slot != self._slots[session]:
-            raise Failed(Ckr.FUNCTION_FAILED)
+            raise CallFailed(EmulatedCkr.FUNCTION_FAILED)
 
     def _check_no_quorum(self, session: int, service: str, *keys: int) -> None:
         """Refuse keys with a quorum, because PKCS#11 cannot pass approvals. UNCONFIRMED: the return value."""
         for key in keys:
             if key not in self._quorums:
-                self._quorums[key] = KeyQuorum.of(self._softhsm.read(session, key, CKA_QUORUM))
+                self._quorums[key] = KeyQuorum.from_attribute(self._softhsm.read(session, key, CKA_QUORUM))
             if self._quorums[key].needed(service):
-                raise Failed(Ckr.FUNCTION_FAILED)
+                raise CallFailed(EmulatedCkr.FUNCTION_FAILED)
 
     def _lacks_second_hsm(self) -> bool:
         return self._cluster.settings.availability_check and self._cluster.hsms < 2
 
     def _check_certificate(self, session: int, template: dict[int, bytes]) -> None:
         if not self._cluster.settings.certificate_storage or self._record.place.hsm_type == "hsm1.medium":
-            raise Failed(Ckr.FUNCTION_FAILED)
+            raise CallFailed(EmulatedCkr.FUNCTION_FAILED)
         templates.check_certificate(template)
         sessions = (session, *self._others(self._slots[session]))
         if (
-            sum(len(self._softhsm.find(user_session, {Cka.CLASS: packed(CERTIFICATE)})) for user_session in sessions)
+            sum(
+                len(self._softhsm.find(user_session, {Cka.CLASS: pack_ulongs(CERTIFICATE)}))
+                for user_session in sessions
+            )
             >= _MAX_CERTIFICATES
         ):
             self._log_certificate("CreateObject", None, "MaxObjectsReached")
-            raise Failed(Ckr.FUNCTION_FAILED)
-        self._apply_rate_limit(_WRITES_PER_SECOND, Ckr.FUNCTION_FAILED)
+            raise CallFailed(EmulatedCkr.FUNCTION_FAILED)
+        self._apply_rate_limit(_WRITES_PER_SECOND, EmulatedCkr.FUNCTION_FAILED)
 
     def _log_certificate(
         self, operation: str, handle: int | None, response: str = "OK", attributes: list[str] | None = None
@@ -574,7 +583,7 @@ class Library:
         fields = {"object_handle": handle, "op_code": operation, "response": response, "attributes": attributes}
         self._send_event({"event": "certificate", "fields": fields})
 
-    def _apply_rate_limit(self, rate: int, refusal: Ckr) -> None:
+    def _apply_rate_limit(self, rate: int, refusal: EmulatedCkr) -> None:
         """Count an operation on certificates. Above the rate, wait; with retries off, fail with `refusal`."""
         recent = self._recent[rate]
         now = time.monotonic()
@@ -582,43 +591,43 @@ class Library:
             recent.popleft()
         if len(recent) >= rate * self._cluster.hsms:
             if not self._cluster.settings.retries:
-                raise Failed(refusal)
+                raise CallFailed(refusal)
             time.sleep(recent.popleft() + 1 - now)
         recent.append(time.monotonic())
 
-    def _class_and_key_type(self, session: int, handle: int) -> Form:
+    def _class_and_key_type(self, session: int, handle: int) -> ClassAndKeyType:
         if (form := self._forms.get(handle)) is None:
             values = (ctypes.c_ulong * 2)(UNAVAILABLE, UNAVAILABLE)
-            size = len(packed(0))
+            size = len(pack_ulongs(0))
             address = ctypes.addressof(values)
             fields = (ctypes.c_ulong * 6)(Cka.CLASS, address, size, Cka.KEY_TYPE, address + size, size)
             self._read_attributes(session, handle, ctypes.addressof(fields), 2)
-            form = Form(*values)
+            form = ClassAndKeyType(*values)
             if form.object_class != UNAVAILABLE:
                 self._forms[handle] = form
         return form
 
 
 @lru_cache(maxsize=256)
-def _unsupported_positions(form: Form, requested: tuple[int, ...]) -> list[int]:
+def _unsupported_positions(form: ClassAndKeyType, requested: tuple[int, ...]) -> list[int]:
     """Return the positions of the requested attributes that such an object lacks on CloudHSM."""
     return [
         position
         for position, attribute in enumerate(requested)
-        if not templates.has_attribute(Call.READ, form, attribute)
+        if not templates.has_attribute(TemplateUse.READ, form, attribute)
     ]
 
 
 @lru_cache(maxsize=256)
-def _added_positions(form: Form, requested: tuple[int, ...]) -> list[int]:
+def _added_positions(form: ClassAndKeyType, requested: tuple[int, ...]) -> list[int]:
     """Return the positions of the requested attributes that only CloudHSM has."""
     return [position for position, attribute in enumerate(requested) if attribute in ADDED.get(form, ())]
 
 
 def _generated_type(mechanism: int) -> int:
-    key_type = _KEY_TYPE_BY_MECHANISM.get(Mechanism.at(mechanism).number)
+    key_type = _KEY_TYPE_BY_MECHANISM.get(RawMechanism.from_address(mechanism).number)
     if key_type is None:
-        raise Failed(Ckr.MECHANISM_INVALID)
+        raise CallFailed(EmulatedCkr.MECHANISM_INVALID)
     return key_type
 
 
@@ -626,12 +635,12 @@ def _mechanism_list(_slot: int, address: int, count: int) -> None:
     capacity = words(count)[0]
     words(count)[0] = len(mechanisms.LISTED)
     if address and capacity < len(mechanisms.LISTED):
-        raise Failed(Ckr.BUFFER_TOO_SMALL)
+        raise CallFailed(EmulatedCkr.BUFFER_TOO_SMALL)
     if address:
         words(address, len(mechanisms.LISTED))[:] = list(mechanisms.LISTED)
 
 
 def _mechanism_info(_slot: int, number: int, info: int) -> None:
     if number not in mechanisms.LISTED:
-        raise Failed(Ckr.MECHANISM_INVALID)
+        raise CallFailed(EmulatedCkr.MECHANISM_INVALID)
     words(info, 3)[:] = [*mechanisms.LISTED[number]]

@@ -27,7 +27,7 @@ Template = Mapping[int, bytes]
 _BUFFER_BYTES = 8192
 
 
-class Ckr(IntEnum):
+class EmulatedCkr(IntEnum):
     """The return values that the emulation gives."""
 
     GENERAL_ERROR = 0x05
@@ -91,7 +91,7 @@ class Cka(IntEnum):
     ALLOWED_MECHANISMS = 0x40000600
 
 
-class Failed(Exception):
+class CallFailed(Exception):
     """Raised to end a PKCS#11 call with the CKR_* code `value`."""
 
     def __init__(self, value: int) -> None:
@@ -99,14 +99,14 @@ class Failed(Exception):
         self.value = value
 
 
-class Mechanism(NamedTuple):
+class RawMechanism(NamedTuple):
     """CK_MECHANISM."""
 
     number: int
     parameter: bytes = b""
 
     @classmethod
-    def at(cls, address: int) -> Mechanism:
+    def from_address(cls, address: int) -> RawMechanism:
         """Read the CK_MECHANISM at an address."""
         number, parameter, length = words(address, 3)
         return cls(number, data_at(parameter, length))
@@ -114,7 +114,7 @@ class Mechanism(NamedTuple):
     def fields(self, count: int) -> list[int]:
         """Split the parameter into its members; it must be a structure of `count` numbers and pointers."""
         if len(self.parameter) != count * ctypes.sizeof(WORD):
-            raise Failed(Ckr.MECHANISM_PARAM_INVALID)
+            raise CallFailed(EmulatedCkr.MECHANISM_PARAM_INVALID)
         return list((WORD * count).from_buffer_copy(self.parameter))
 
 
@@ -136,7 +136,7 @@ def template_at(address: int, count: int) -> dict[int, bytes]:
     return {fields[offset]: data_at(fields[offset + 1], fields[offset + 2]) for offset in range(0, 3 * count, 3)}
 
 
-def packed(*values: int) -> bytes:
+def pack_ulongs(*values: int) -> bytes:
     """Encode numbers as consecutive CK_ULONGs."""
     return bytes((WORD * len(values))(*values))
 
@@ -156,7 +156,7 @@ def deliver(data: bytes, address: int, length_address: int) -> None:
     capacity = words(length_address)[0]
     words(length_address)[0] = len(data)
     if address and capacity < len(data):
-        raise Failed(Ckr.BUFFER_TOO_SMALL)
+        raise CallFailed(EmulatedCkr.BUFFER_TOO_SMALL)
     if address:
         ctypes.memmove(address, data, len(data))
 
@@ -191,12 +191,12 @@ class SoftHsm:
                 # When it unwraps or derives a key, SoftHSM refuses every attribute after CKA_MODIFIABLE=false.
                 items = sorted(argument.items(), key=lambda item: item[0] == Cka.MODIFIABLE)
                 c_arguments += [_structures(items), WORD(len(items))]
-            elif isinstance(argument, Mechanism):
+            elif isinstance(argument, RawMechanism):
                 c_arguments.append(_structures([argument]))
             else:
                 c_arguments.append(WORD(argument) if isinstance(argument, int) else argument)
         if return_value := self._untyped[name](*c_arguments):
-            raise Failed(return_value)
+            raise CallFailed(return_value)
 
     def output(self, name: str, *arguments: object) -> bytes:
         """Call a function whose last arguments are an output buffer and its length, and return the output."""

@@ -14,8 +14,19 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import NamedTuple
 
-from hsmctl.lab.hsm.library_calls import NO, YES, Cka, Ckr, Failed, Mechanism, SoftHsm, data_at, number_of, packed
-from hsmctl.lab.hsm.library_templates import AES, GENERIC, SECRET, Form
+from hsmctl.lab.hsm.library_calls import (
+    NO,
+    YES,
+    CallFailed,
+    Cka,
+    EmulatedCkr,
+    RawMechanism,
+    SoftHsm,
+    data_at,
+    number_of,
+    pack_ulongs,
+)
+from hsmctl.lab.hsm.library_templates import AES, GENERIC, SECRET, ClassAndKeyType
 from hsmctl.token.rules.key import SIZES, KeyKind
 from hsmctl.token.rules.mechanism import Mechanism as Padding
 from hsmctl.token.rules.rsa_padding import oaep_message
@@ -103,36 +114,36 @@ LONGEST_INPUT = {
 """The maximum input of one operation in bytes, by mechanism: CBC, GCM, HMAC and EdDSA."""
 
 
-def for_softhsm(mechanism: Mechanism, *, signs: bool) -> Mechanism:
+def to_softhsm_mechanism(mechanism: RawMechanism, *, signs: bool) -> RawMechanism:
     """Map a mechanism to SoftHSM's. Raises CallFailed if CloudHSM does not offer it for this use.
 
     Args:
         signs: True for signing and verifying, False for encrypting and decrypting.
     """
     if not LISTED.get(mechanism.number, Info(0, 0, 0)).flags & (_CKF_SIGN_VERIFY if signs else _CKF_ENCRYPT_DECRYPT):
-        raise Failed(Ckr.MECHANISM_INVALID)
+        raise CallFailed(EmulatedCkr.MECHANISM_INVALID)
     if mechanism.number in _PSS:
         _hash_name(*mechanism.fields(3)[:2])
     if mechanism.number == OAEP:
-        return Mechanism(RSA_X_509)
+        return RawMechanism(RSA_X_509)
     if mechanism.number == _VENDOR | _EDDSA:
-        return Mechanism(_EDDSA)
+        return RawMechanism(_EDDSA)
     return mechanism
 
 
-def generate_iv(mechanism: Mechanism) -> None:
+def generate_iv(mechanism: RawMechanism) -> None:
     """Write a new IV into the parameter of AES-GCM, where the caller must have put 12 zeros."""
     address, length, *_ = mechanism.fields(6)
     if data_at(address, length) != bytes(_GCM_IV_BYTES):
-        raise Failed(Ckr.MECHANISM_PARAM_INVALID)
+        raise CallFailed(EmulatedCkr.MECHANISM_PARAM_INVALID)
     ctypes.memmove(address, secrets.token_bytes(length), length)
 
 
-def oaep_hash(mechanism: Mechanism) -> str:
+def oaep_hash(mechanism: RawMechanism) -> str:
     """Return the name of OAEP's hash. Raises CallFailed if MGF1 uses another hash, or there is a label."""
     digest, mask, _, _, label_length = mechanism.fields(5)
     if label_length:
-        raise Failed(Ckr.MECHANISM_PARAM_INVALID)
+        raise CallFailed(EmulatedCkr.MECHANISM_PARAM_INVALID)
     return _hash_name(digest, mask)
 
 
@@ -140,15 +151,15 @@ def _hash_name(digest: int, mgf: int) -> str:
     """Return the name of a CKM_SHA* hash. Raises CallFailed unless `mgf` is MGF1 with the same hash."""
     name, matching_mgf = _HASHES.get(digest, ("", None))
     if mgf != matching_mgf:
-        raise Failed(Ckr.MECHANISM_PARAM_INVALID)
+        raise CallFailed(EmulatedCkr.MECHANISM_PARAM_INVALID)
     return name
 
 
-def oaep_decoded(block: bytes, hash_name: str) -> bytes:
+def oaep_decode(block: bytes, hash_name: str) -> bytes:
     """Return the message in a decrypted block; raises Failed if its padding is invalid."""
     message = oaep_message(block, Padding(name="RSA_PKCS_OAEP", hash=hash_name))
     if message is None:
-        raise Failed(Ckr.ENCRYPTED_DATA_INVALID)
+        raise CallFailed(EmulatedCkr.ENCRYPTED_DATA_INVALID)
     return message
 
 
@@ -159,65 +170,83 @@ class KeyWraps:
         self._softhsm = softhsm
         self._session = session
 
-    def wrap(self, mechanism: Mechanism, by: int, key: int) -> bytes:
+    def wrap(self, mechanism: RawMechanism, wrapping_key: int, key: int) -> bytes:
         """Return the wrapped key."""
         from cryptography.hazmat.primitives.keywrap import aes_key_wrap_with_padding
 
         number = mechanism.number
-        self._check_use(by, Cka.WRAP)
+        self._check_use(wrapping_key, Cka.WRAP)
         # Only SoftHSM can wrap with a trusted key.
         if number == _NO_PAD or (number == _ZERO_PAD and self._read(key, Cka.WRAP_WITH_TRUSTED) == YES):
-            return self._softhsm.output("C_WrapKey", self._session, Mechanism(_NATIVE[number]), by, key)
+            return self._softhsm.output("C_WrapKey", self._session, RawMechanism(_NATIVE[number]), wrapping_key, key)
         if number == OAEP:
-            return self.oaep_encrypted(by, oaep_hash(mechanism), self._extract_value(key))
+            return self.oaep_encrypt(wrapping_key, oaep_hash(mechanism), self._extract_value(key))
         if number == RSA_AES:
             ephemeral_key = secrets.token_bytes(mechanism.fields(2)[0] // 8)
             hash_name = _inner_hash(mechanism)
-            return self.oaep_encrypted(by, hash_name, ephemeral_key) + aes_key_wrap_with_padding(
+            return self.oaep_encrypt(wrapping_key, hash_name, ephemeral_key) + aes_key_wrap_with_padding(
                 ephemeral_key, self._extract_value(key)
             )
         if number not in (_ZERO_PAD, _PKCS5_PAD, GCM, _CLOUDHSM_GCM):
-            raise Failed(Ckr.MECHANISM_INVALID)
+            raise CallFailed(EmulatedCkr.MECHANISM_INVALID)
         value = self._extract_value(key)
-        with self._cipher(by, "Encrypt") as encrypt:
+        with self._cipher(wrapping_key, "Encrypt") as encrypt:
             if number == _ZERO_PAD:
-                return _padded_key_wrap(lambda block: encrypt(Mechanism(_ECB), block), value)
+                return _padded_key_wrap(lambda block: encrypt(RawMechanism(_ECB), block), value)
             if number == _PKCS5_PAD:
                 fill = 8 - len(value) % 8
                 padded = value + bytes([fill]) * fill
-                return _key_wrap(lambda block: encrypt(Mechanism(_ECB), block), _KEY_WRAP_IV, padded)
+                return _key_wrap(lambda block: encrypt(RawMechanism(_ECB), block), _KEY_WRAP_IV, padded)
             if number == GCM:
                 generate_iv(mechanism)
                 return encrypt(mechanism, value)
             iv = ctypes.create_string_buffer(secrets.token_bytes(_GCM_IV_BYTES), _GCM_IV_BYTES)
             return iv.raw + encrypt(_with_iv(mechanism, iv), value)
 
-    def unwrap(self, mechanism: Mechanism, by: int, data: bytes, template: dict[int, bytes], made: int) -> None:
+    def unwrap(
+        self, mechanism: RawMechanism, unwrapping_key: int, data: bytes, template: dict[int, bytes], handle_address: int
+    ) -> None:
         """Unwrap `data` into a new key with this template, and write its handle to `handle_address`."""
         from cryptography.hazmat.primitives.keywrap import aes_key_wrap_with_padding
 
-        self._check_use(by, Cka.UNWRAP)
-        form = Form.of(template)
+        self._check_use(unwrapping_key, Cka.UNWRAP)
+        form = ClassAndKeyType.from_template(template)
         # SoftHSM takes any length for an unwrapped key, and gives it neither CKA_VALUE_LEN nor a check value. But it
         # shows the value only in whole blocks, which need not be the length of a padded generic secret.
         is_whole_blocks = form.key_type == AES or (form.object_class == SECRET and mechanism.number == _NO_PAD)
         if mechanism.number in _NATIVE and not is_whole_blocks:
-            native_mechanism = Mechanism(_NATIVE[mechanism.number])
-            self._softhsm.call("C_UnwrapKey", self._session, native_mechanism, by, data, len(data), template, made)
+            native_mechanism = RawMechanism(_NATIVE[mechanism.number])
+            self._softhsm.call(
+                "C_UnwrapKey",
+                self._session,
+                native_mechanism,
+                unwrapping_key,
+                data,
+                len(data),
+                template,
+                handle_address,
+            )
             return
-        value = self._unwrap_bytes(mechanism, by, data)
+        value = self._unwrap_bytes(mechanism, unwrapping_key, data)
         if form.key_type == AES and str(8 * len(value)) not in SIZES[KeyKind.AES]:
-            raise Failed(Ckr.ATTRIBUTE_VALUE_INVALID)
+            raise CallFailed(EmulatedCkr.ATTRIBUTE_VALUE_INVALID)
         if form.object_class == SECRET:
-            self._softhsm.call("C_CreateObject", self._session, {**template, Cka.VALUE: value}, made)
+            self._softhsm.call("C_CreateObject", self._session, {**template, Cka.VALUE: value}, handle_address)
             return
         with self._known_key() as (transport_key, handle):
             rewrapped = aes_key_wrap_with_padding(transport_key, value)
             self._softhsm.call(
-                "C_UnwrapKey", self._session, Mechanism(_KWP), handle, rewrapped, len(rewrapped), template, made
+                "C_UnwrapKey",
+                self._session,
+                RawMechanism(_KWP),
+                handle,
+                rewrapped,
+                len(rewrapped),
+                template,
+                handle_address,
             )
 
-    def oaep_encrypted(self, key: int, hash_name: str, data: bytes) -> bytes:
+    def oaep_encrypt(self, key: int, hash_name: str, data: bytes) -> bytes:
         """Encrypt with a public key."""
         from cryptography.hazmat.primitives import hashes
         from cryptography.hazmat.primitives.asymmetric import padding, rsa
@@ -228,44 +257,44 @@ class KeyWraps:
             public = rsa.RSAPublicNumbers(*numbers).public_key()
             return public.encrypt(data, padding.OAEP(padding.MGF1(digest), digest, None))
         except ValueError:
-            raise Failed(Ckr.DATA_LEN_RANGE) from None
+            raise CallFailed(EmulatedCkr.DATA_LEN_RANGE) from None
 
-    def _unwrap_bytes(self, mechanism: Mechanism, unwrapping_key: int, data: bytes) -> bytes:
+    def _unwrap_bytes(self, mechanism: RawMechanism, unwrapping_key: int, data: bytes) -> bytes:
         """Unwrap `data`, and return the plain key value."""
         from cryptography.hazmat.primitives.keywrap import InvalidUnwrap, aes_key_unwrap_with_padding
 
         if mechanism.number in _NATIVE:
-            native_mechanism = Mechanism(_NATIVE[mechanism.number])
-            template = {Cka.CLASS: packed(SECRET), Cka.KEY_TYPE: packed(GENERIC), Cka.EXTRACTABLE: YES}
+            native_mechanism = RawMechanism(_NATIVE[mechanism.number])
+            template = {Cka.CLASS: pack_ulongs(SECRET), Cka.KEY_TYPE: pack_ulongs(GENERIC), Cka.EXTRACTABLE: YES}
             with self._softhsm.temporary(
                 "C_UnwrapKey", self._session, native_mechanism, unwrapping_key, data, len(data), template
             ) as key:
                 return self._extract_value(key)
         if mechanism.number not in (_PKCS5_PAD, GCM, _CLOUDHSM_GCM, OAEP, RSA_AES):
-            raise Failed(Ckr.MECHANISM_INVALID)
+            raise CallFailed(EmulatedCkr.MECHANISM_INVALID)
         with self._cipher(unwrapping_key, "Decrypt") as decrypt:
             if mechanism.number == _PKCS5_PAD:
-                return _pkcs5_key_unwrap(lambda block: decrypt(Mechanism(_ECB), block), data)
+                return _pkcs5_key_unwrap(lambda block: decrypt(RawMechanism(_ECB), block), data)
             if mechanism.number == GCM:
                 return decrypt(mechanism, data)
             if mechanism.number == _CLOUDHSM_GCM:
                 iv = ctypes.create_string_buffer(data[:_GCM_IV_BYTES], _GCM_IV_BYTES)
                 return decrypt(_with_iv(mechanism, iv), data[_GCM_IV_BYTES:])
             if mechanism.number == OAEP:
-                return oaep_decoded(decrypt(Mechanism(RSA_X_509), data), oaep_hash(mechanism))
+                return oaep_decode(decrypt(RawMechanism(RSA_X_509), data), oaep_hash(mechanism))
             size = len(self._read(unwrapping_key, Cka.MODULUS))
-            ephemeral_key = oaep_decoded(decrypt(Mechanism(RSA_X_509), data[:size]), _inner_hash(mechanism))
+            ephemeral_key = oaep_decode(decrypt(RawMechanism(RSA_X_509), data[:size]), _inner_hash(mechanism))
         try:
             return aes_key_unwrap_with_padding(ephemeral_key, data[size:])
         except (InvalidUnwrap, ValueError):
-            raise Failed(Ckr.WRAPPED_KEY_INVALID) from None
+            raise CallFailed(EmulatedCkr.WRAPPED_KEY_INVALID) from None
 
     def _extract_value(self, key: int) -> bytes:
         """Return the value of an extractable key, without SoftHSM's zeros: a secret, or a private key as PKCS#8."""
         from cryptography.hazmat.primitives.keywrap import aes_key_unwrap_with_padding
 
         with self._known_key() as (transport_key, handle):
-            wrapped = self._softhsm.output("C_WrapKey", self._session, Mechanism(_KWP), handle, key)
+            wrapped = self._softhsm.output("C_WrapKey", self._session, RawMechanism(_KWP), handle, key)
         value = aes_key_unwrap_with_padding(transport_key, wrapped)
         if number_of(self._read(key, Cka.CLASS)) == SECRET:
             return value[: number_of(self._read(key, Cka.VALUE_LEN)) or None]
@@ -276,18 +305,18 @@ class KeyWraps:
     def _known_key(self) -> Iterator[tuple[bytes, int]]:
         """Yield the value and handle of a session key that wraps and unwraps."""
         value = secrets.token_bytes(32)
-        template = {Cka.CLASS: packed(SECRET), Cka.KEY_TYPE: packed(AES), Cka.VALUE: value}
+        template = {Cka.CLASS: pack_ulongs(SECRET), Cka.KEY_TYPE: pack_ulongs(AES), Cka.VALUE: value}
         with self._softhsm.temporary("C_CreateObject", self._session, template) as handle:
             yield value, handle
 
     @contextmanager
-    def _cipher(self, key: int, use: str) -> Iterator[Callable[[Mechanism, bytes], bytes]]:
+    def _cipher(self, key: int, use: str) -> Iterator[Callable[[RawMechanism, bytes], bytes]]:
         """Yield a function that encrypts or decrypts with a wrapping key; `use` is "Encrypt" or "Decrypt".
 
         The key itself may not allow that use, so a temporary session copy that does is used.
         """
 
-        def run(mechanism: Mechanism, data: bytes) -> bytes:
+        def run(mechanism: RawMechanism, data: bytes) -> bytes:
             self._softhsm.call(f"C_{use}Init", self._session, mechanism, copy)
             return self._softhsm.output(f"C_{use}", self._session, data, len(data))
 
@@ -298,7 +327,7 @@ class KeyWraps:
 
     def _check_use(self, key: int, use: Cka) -> None:
         if self._read(key, use) == NO:
-            raise Failed(Ckr.KEY_FUNCTION_NOT_PERMITTED)
+            raise CallFailed(EmulatedCkr.KEY_FUNCTION_NOT_PERMITTED)
 
     def _read(self, key: int, attribute: Cka) -> bytes:
         return self._softhsm.read(self._session, key, attribute) or b""
@@ -308,14 +337,14 @@ _NATIVE = {_NO_PAD: _KW, _ZERO_PAD: _KWP}
 """SoftHSM's numbers for CloudHSM's key wraps."""
 
 
-def _inner_hash(mechanism: Mechanism) -> str:
+def _inner_hash(mechanism: RawMechanism) -> str:
     """Return the hash of OAEP in CK_RSA_AES_KEY_WRAP_PARAMS."""
-    return oaep_hash(Mechanism(OAEP, data_at(mechanism.fields(2)[1], len(packed(0)) * 5)))
+    return oaep_hash(RawMechanism(OAEP, data_at(mechanism.fields(2)[1], len(pack_ulongs(0)) * 5)))
 
 
-def _with_iv(mechanism: Mechanism, iv: ctypes.Array[ctypes.c_char]) -> Mechanism:
+def _with_iv(mechanism: RawMechanism, iv: ctypes.Array[ctypes.c_char]) -> RawMechanism:
     """Convert CloudHSM's own AES-GCM, whose IV precedes the data, to standard AES-GCM with that IV."""
-    return Mechanism(GCM, packed(ctypes.addressof(iv), len(iv), 8 * len(iv), *mechanism.fields(6)[3:]))
+    return RawMechanism(GCM, pack_ulongs(ctypes.addressof(iv), len(iv), 8 * len(iv), *mechanism.fields(6)[3:]))
 
 
 def _padded_key_wrap(encrypt: Callable[[bytes], bytes], value: bytes) -> bytes:
@@ -340,7 +369,7 @@ def _key_wrap(encrypt: Callable[[bytes], bytes], head: bytes, padded: bytes) -> 
 def _pkcs5_key_unwrap(decrypt: Callable[[bytes], bytes], data: bytes) -> bytes:
     """Undo RFC 3394, then remove PKCS#5 padding; raises Failed if either is invalid."""
     if len(data) % 8 or len(data) < 24:
-        raise Failed(Ckr.WRAPPED_KEY_INVALID)
+        raise CallFailed(EmulatedCkr.WRAPPED_KEY_INVALID)
     head, *parts = (data[start : start + 8] for start in range(0, len(data), 8))
     for step in reversed(range(6 * len(parts))):
         block = decrypt((int.from_bytes(head) ^ step + 1).to_bytes(8) + parts[step % len(parts)])
@@ -349,5 +378,5 @@ def _pkcs5_key_unwrap(decrypt: Callable[[bytes], bytes], data: bytes) -> bytes:
     padded = b"".join(parts)
     fill = padded[-1]
     if head != _KEY_WRAP_IV or not 1 <= fill <= 8 or not padded.endswith(bytes([fill]) * fill):
-        raise Failed(Ckr.WRAPPED_KEY_INVALID)
+        raise CallFailed(EmulatedCkr.WRAPPED_KEY_INVALID)
     return padded[:-fill]

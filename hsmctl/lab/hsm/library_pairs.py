@@ -10,17 +10,17 @@ from __future__ import annotations
 from functools import lru_cache
 
 from hsmctl.base.errors import Conflict
-from hsmctl.lab.hsm.key_value import decrypted, point_of, public_check_value
+from hsmctl.lab.hsm.key_value import decrypt_attribute, point_of, public_check_value
 from hsmctl.lab.hsm.keyring import Keyring
 from hsmctl.lab.hsm.library_calls import Cka, SoftHsm
-from hsmctl.lab.hsm.library_templates import EC, PRIVATE, PUBLIC, RSA, Form
+from hsmctl.lab.hsm.library_templates import EC, PRIVATE, PUBLIC, RSA, ClassAndKeyType
 from hsmctl.lab.hsm.object_names import ObjectNames
 
 ADDED = {
-    Form(PUBLIC, RSA): (Cka.CHECK_VALUE,),
-    Form(PRIVATE, RSA): (Cka.CHECK_VALUE,),
-    Form(PUBLIC, EC): (Cka.CHECK_VALUE,),
-    Form(PRIVATE, EC): (Cka.CHECK_VALUE, Cka.EC_POINT),
+    ClassAndKeyType(PUBLIC, RSA): (Cka.CHECK_VALUE,),
+    ClassAndKeyType(PRIVATE, RSA): (Cka.CHECK_VALUE,),
+    ClassAndKeyType(PUBLIC, EC): (Cka.CHECK_VALUE,),
+    ClassAndKeyType(PRIVATE, EC): (Cka.CHECK_VALUE, Cka.EC_POINT),
 }
 """The attributes that SoftHSM lacks, by object class and key type. The user guide's table does not list the point of a
 private key, but CloudHSM users have reported reading it."""
@@ -41,9 +41,9 @@ class PairValues:
         """Read the object files again when they are needed next."""
         self._secrets = {}
 
-    def of(self, softhsm: SoftHsm, session: int, handle: int, form: Form) -> dict[int, bytes]:
+    def added_attributes(self, softhsm: SoftHsm, session: int, handle: int, form: ClassAndKeyType) -> dict[int, bytes]:
         """Return a key's added attributes; empty for a private EC session key, which has no object file."""
-        if form == Form(PRIVATE, EC):
+        if form == ClassAndKeyType(PRIVATE, EC):
             public = self._point(softhsm, session, handle)
         else:
             public = softhsm.read(session, handle, Cka.MODULUS if form.key_type == RSA else Cka.EC_POINT)
@@ -66,8 +66,8 @@ class PairValues:
         """Return the secret values of all stored private keys with this label, id and curve."""
         token_key = self._keyring.token_key
         private_keys = (named.stored for named in self._names.namesakes(label, key_id) if named.object_class == PRIVATE)
-        on_curve = (stored for stored in private_keys if decrypted(stored, Cka.EC_PARAMS, token_key) == curve)
-        return [decrypted(stored, Cka.VALUE, token_key) for stored in on_curve]
+        on_curve = (stored for stored in private_keys if decrypt_attribute(stored, Cka.EC_PARAMS, token_key) == curve)
+        return [decrypt_attribute(stored, Cka.VALUE, token_key) for stored in on_curve]
 
 
 @lru_cache(maxsize=4096)

@@ -12,8 +12,8 @@ from collections.abc import Callable
 from functools import partial
 
 from hsmctl.lab.hsm.keyring import Keyring
-from hsmctl.lab.hsm.library_calls import YES, Cka, SoftHsm, packed
-from hsmctl.lab.hsm.library_templates import Form
+from hsmctl.lab.hsm.library_calls import YES, Cka, SoftHsm, pack_ulongs
+from hsmctl.lab.hsm.library_templates import ClassAndKeyType
 from hsmctl.lab.hsm.object_names import ObjectNames
 
 _INDEXED = {Cka.TOKEN, Cka.CLASS, Cka.LABEL, Cka.ID, Cka.CHECK_VALUE}
@@ -53,7 +53,7 @@ class LibrarySearch:
         check_value = template.get(Cka.CHECK_VALUE)
         files = self._names.find(
             user,
-            object_class=Form.of(template).object_class,
+            object_class=ClassAndKeyType.from_template(template).object_class,
             label=template.get(Cka.LABEL),
             key_id=template.get(Cka.ID),
             check_value=check_value,
@@ -64,7 +64,7 @@ class LibrarySearch:
         for object_class, key_id, label in {(file.object_class or 0, file.key_id, file.label) for file in files}:
             identity_template: dict[int, bytes] = {
                 Cka.TOKEN: YES,
-                Cka.CLASS: packed(object_class),
+                Cka.CLASS: pack_ulongs(object_class),
                 Cka.ID: key_id,
                 Cka.LABEL: label,
             }

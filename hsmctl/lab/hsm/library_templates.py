@@ -10,7 +10,7 @@ from __future__ import annotations
 from enum import Enum, auto
 from typing import NamedTuple
 
-from hsmctl.lab.hsm.library_calls import NO, YES, Cka, Ckr, Failed, Template, number_of
+from hsmctl.lab.hsm.library_calls import NO, YES, CallFailed, Cka, EmulatedCkr, Template, number_of
 from hsmctl.token.rules.key import CURVES
 
 CERTIFICATE = 1
@@ -41,7 +41,7 @@ _NOT_IN_CLASS = {
 _MAX_VALUE_BYTES: dict[int, int] = {Cka.LABEL: 127, Cka.ID: 128, Cka.VALUE: 32 * 1024}
 
 
-class Call(Enum):
+class TemplateUse(Enum):
     """What a template is used for. These are the columns of the user guide's attribute tables."""
 
     GENERATE = auto()
@@ -51,19 +51,19 @@ class Call(Enum):
     READ = auto()
 
 
-class Form(NamedTuple):
+class ClassAndKeyType(NamedTuple):
     """CKA_CLASS and CKA_KEY_TYPE of an object."""
 
     object_class: int | None
     key_type: int | None
 
     @classmethod
-    def of(cls, template: Template) -> Form:
+    def from_template(cls, template: Template) -> ClassAndKeyType:
         """Read the class and key type from a template; each is None if it is not given."""
         return cls(number_of(template.get(Cka.CLASS)), number_of(template.get(Cka.KEY_TYPE)))
 
 
-def has_attribute(call: Call, form: Form, attribute: int) -> bool:
+def has_attribute(call: TemplateUse, form: ClassAndKeyType, attribute: int) -> bool:
     """Return whether CloudHSM allows the attribute, with any value, for this call, class and key type."""
     if form.object_class not in _NOT_IN_CLASS:
         return True
@@ -71,23 +71,23 @@ def has_attribute(call: Call, form: Form, attribute: int) -> bool:
         return False
     match attribute:
         case Cka.ENCRYPT | Cka.DECRYPT | Cka.WRAP | Cka.UNWRAP:
-            return form.key_type in (RSA, AES, DES3) or (form.key_type == EC and call is Call.GENERATE)
+            return form.key_type in (RSA, AES, DES3) or (form.key_type == EC and call is TemplateUse.GENERATE)
         case Cka.VALUE_LEN:
-            return call not in (Call.CREATE, Call.UNWRAP)
+            return call not in (TemplateUse.CREATE, TemplateUse.UNWRAP)
         case Cka.CHECK_VALUE:
             return form.key_type != GENERIC
         case _:
             return attribute not in (Cka.SIGN_RECOVER, Cka.VERIFY_RECOVER)
 
 
-def key_template(call: Call, form: Form, template: Template, *, fips: bool) -> dict[int, bytes]:
+def key_template(call: TemplateUse, form: ClassAndKeyType, template: Template, *, fips: bool) -> dict[int, bytes]:
     """Return the template with CloudHSM's defaults added. Raises CallFailed if CloudHSM refuses it."""
     if form.object_class not in _NOT_IN_CLASS:
-        raise Failed(Ckr.TEMPLATE_INCOMPLETE)
+        raise CallFailed(EmulatedCkr.TEMPLATE_INCOMPLETE)
     for attribute, value in template.items():
         _check_attribute(call, form, attribute, value)
     _check_type(call, form, template, fips=fips)
-    signs = call is Call.GENERATE and form.object_class == SECRET
+    signs = call is TemplateUse.GENERATE and form.object_class == SECRET
     defaults: dict[int, bytes] = {
         **dict.fromkeys(_USES, NO),
         **dict.fromkeys((Cka.SIGN, Cka.VERIFY), YES if signs else NO),
@@ -102,40 +102,43 @@ def key_template(call: Call, form: Form, template: Template, *, fips: bool) -> d
 def check_certificate(template: Template) -> None:
     """Raise Failed if certificate storage refuses this template."""
     if not template.get(Cka.SUBJECT):
-        raise Failed(Ckr.TEMPLATE_INCOMPLETE)
+        raise CallFailed(EmulatedCkr.TEMPLATE_INCOMPLETE)
     too_long = any(len(template.get(attribute, b"")) > max_bytes for attribute, max_bytes in _MAX_VALUE_BYTES.items())
     if too_long or any(template.get(flag, NO) != NO for flag in (Cka.PRIVATE, Cka.TRUSTED, Cka.COPYABLE)):
-        raise Failed(Ckr.ATTRIBUTE_VALUE_INVALID)
+        raise CallFailed(EmulatedCkr.ATTRIBUTE_VALUE_INVALID)
 
 
-def _check_attribute(call: Call, form: Form, attribute: int, value: bytes) -> None:
-    if attribute in _SET_BY_THE_HSM or (attribute, call) == (Cka.SENSITIVE, Call.DERIVE):
-        raise Failed(Ckr.ATTRIBUTE_READ_ONLY)
+def _check_attribute(call: TemplateUse, form: ClassAndKeyType, attribute: int, value: bytes) -> None:
+    if attribute in _SET_BY_THE_HSM or (attribute, call) == (Cka.SENSITIVE, TemplateUse.DERIVE):
+        raise CallFailed(EmulatedCkr.ATTRIBUTE_READ_ONLY)
     if attribute in _UNSUPPORTED_ATTRIBUTES:
-        raise Failed(Ckr.ATTRIBUTE_TYPE_INVALID)
+        raise CallFailed(EmulatedCkr.ATTRIBUTE_TYPE_INVALID)
     if not has_attribute(call, form, attribute):
-        raise Failed(Ckr.TEMPLATE_INCONSISTENT)
-    must_be_true = attribute in (Cka.PRIVATE, Cka.SENSITIVE) or (attribute, call) == (Cka.EXTRACTABLE, Call.DERIVE)
+        raise CallFailed(EmulatedCkr.TEMPLATE_INCONSISTENT)
+    must_be_true = attribute in (Cka.PRIVATE, Cka.SENSITIVE) or (attribute, call) == (
+        Cka.EXTRACTABLE,
+        TemplateUse.DERIVE,
+    )
     if (must_be_true and value == NO) or (attribute == Cka.LABEL and len(value) > _MAX_VALUE_BYTES[Cka.LABEL]):
-        raise Failed(Ckr.ATTRIBUTE_VALUE_INVALID)
+        raise CallFailed(EmulatedCkr.ATTRIBUTE_VALUE_INVALID)
 
 
-def _check_type(call: Call, form: Form, template: Template, *, fips: bool) -> None:
+def _check_type(call: TemplateUse, form: ClassAndKeyType, template: Template, *, fips: bool) -> None:
     """Check type, size and curve, as far as the template shows them."""
     length = len(template[Cka.VALUE]) if Cka.VALUE in template else number_of(template.get(Cka.VALUE_LEN))
     if form.key_type == RSA:
         bits = int.from_bytes(template.get(Cka.MODULUS, b"")).bit_length() or number_of(template.get(Cka.MODULUS_BITS))
         valid = bits is None or bits in _RSA_BITS
-        fails = not valid and (call, form.object_class) == (Call.CREATE, PRIVATE)
+        fails = not valid and (call, form.object_class) == (TemplateUse.CREATE, PRIVATE)
     elif form.key_type == EC:
         curve = template.get(Cka.EC_PARAMS)
-        valid = curve in (None, *_CURVES) or (curve == ED25519 and call is Call.GENERATE and not fips)
+        valid = curve in (None, *_CURVES) or (curve == ED25519 and call is TemplateUse.GENERATE and not fips)
         fails = False
     elif form.key_type == GENERIC:
         valid = length is None or length in _GENERIC_BYTES
         fails = fips and length is not None and length < _FIPS_GENERIC_BYTES
     else:
         valid = form.key_type == DES3 or (form.key_type == AES and length in (None, 16, 24, 32))
-        fails = fips and (call, form.key_type) == (Call.GENERATE, DES3)
+        fails = fips and (call, form.key_type) == (TemplateUse.GENERATE, DES3)
     if fails or not valid:
-        raise Failed(Ckr.FUNCTION_FAILED if fails else Ckr.ATTRIBUTE_VALUE_INVALID)
+        raise CallFailed(EmulatedCkr.FUNCTION_FAILED if fails else EmulatedCkr.ATTRIBUTE_VALUE_INVALID)

@@ -21,10 +21,10 @@ from hsmctl.token.rules.hsm_limits import limits as limits
 from hsmctl.token.rules.key import PAIRED, SIZES, KeyKind
 
 
-def check_size(wanted: Mapping[str, Any]) -> None:
+def check_size(key_request: Mapping[str, Any]) -> None:
     """Check that CloudHSM supports the size of a new key (user guide, PKCS#11 key types)."""
-    kind = wanted.get("kind")
-    size = wanted.get("size")
+    kind = key_request.get("kind")
+    size = key_request.get("size")
     if kind == KeyKind.X25519:
         raise Refused("CKR_CURVE_NOT_SUPPORTED", "CloudHSM makes no X25519 keys")
     if kind in set(KeyKind) and size not in SIZES[KeyKind(kind)]:
@@ -47,13 +47,13 @@ class KeyLimits:
         self._is_pair: dict[str, bool] = {}
         """Whether each object file is a public or private key; this never changes for a file."""
 
-    def check(self, wanted: Mapping[str, Any]) -> None:
+    def check(self, key_request: Mapping[str, Any]) -> None:
         """Check that the HSM can store a new key or key pair.
 
         Raises:
             Refused: it has the maximum number.
         """
-        paired = wanted.get("kind") in PAIRED
+        paired = key_request.get("kind") in PAIRED
         self.check_room(int(not paired), int(paired))
 
     def check_room(self, single: int, pairs: int) -> None:

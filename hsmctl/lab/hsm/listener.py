@@ -38,7 +38,7 @@ _RESET = struct.pack("ii", 1, 0)
 """The value of SO_LINGER with which closing a connection resets it."""
 
 
-class Listener:
+class HsmListener:
     """Accepts connections to one HSM for as long as its process lives."""
 
     def __init__(self, hsm: Administration, block: Callable[[socket.socket], bool] = block_clients) -> None:

@@ -67,7 +67,7 @@ class ManagedHsm:
         """Its process, or None if that has ended."""
         return self.process if self.process and self.process.alive else None
 
-    def observed(self) -> ProcessState:
+    def probe_state(self) -> ProcessState:
         """Return the state of the process, after a ping to check that it answers."""
         state = self.state
         process = self.running
@@ -109,7 +109,7 @@ class ManagedHsm:
     def resume(self, behavior: Behavior) -> None:
         """Resume a process that does not answer, unless it is to stay frozen; stop it if that does not help."""
         self.set_behavior(behavior)
-        if not behavior.frozen and self.observed() is ProcessState.UNRESPONSIVE:
+        if not behavior.frozen and self.probe_state() is ProcessState.UNRESPONSIVE:
             self.stop()
 
     def counts(self) -> Mapping[str, Any] | None:
@@ -173,7 +173,7 @@ class ManagedHsm:
         if process := self.running:
             process.call("expire", _ANSWER_SECONDS)
 
-    def described(self, state: ProcessState) -> Mapping[str, object]:
+    def status_entry(self, state: ProcessState) -> Mapping[str, object]:
         """Return the HSM's entry for `hsmctl lab status`, with this state."""
         process = self.running
         return {

@@ -39,7 +39,7 @@ class ModuleLock:
     def __exit__(self, *_: object) -> None:
         self._lock.release()
 
-    def look_again(self) -> None:
+    def force_rescan(self) -> None:
         """Make SoftHSM read every folder again before the next call; the lock must be held."""
         self._notified_times.clear()
 

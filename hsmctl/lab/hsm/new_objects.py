@@ -25,7 +25,7 @@ from hsmctl.lab.hsm.object_file import (
     CKO_PUBLIC_KEY,
     CKO_SECRET_KEY,
     Attribute,
-    Kind,
+    AttributeEncoding,
     StoredObject,
     boolean_attribute,
     number_attribute,
@@ -57,12 +57,16 @@ _FALSE_FLAGS = {
     CKO_PRIVATE_KEY: "decrypt unwrap sign sign-recover derive extractable wrap-with-trusted always-authenticate",
 }
 """By class: the boolean attributes that are false, unless they are uses of the key."""
-_EMPTY_IN_ALL_KEYS = {0x110: Kind.BYTES, 0x111: Kind.BYTES, 0x40000600: Kind.MECHANISMS}
+_EMPTY_IN_ALL_KEYS = {
+    0x110: AttributeEncoding.BYTES,
+    0x111: AttributeEncoding.BYTES,
+    0x40000600: AttributeEncoding.MECHANISMS,
+}
 """CKA_START_DATE, CKA_END_DATE, CKA_ALLOWED_MECHANISMS."""
-_EMPTY_IN_PAIRS = {0x101: Kind.BYTES, 0x129: Kind.BYTES}
+_EMPTY_IN_PAIRS = {0x101: AttributeEncoding.BYTES, 0x129: AttributeEncoding.BYTES}
 """CKA_SUBJECT, CKA_PUBLIC_KEY_INFO."""
-_WRAP_TEMPLATE = {0x40000211: Kind.MAP}
-_UNWRAP_TEMPLATE = {0x40000212: Kind.MAP}
+_WRAP_TEMPLATE = {0x40000211: AttributeEncoding.MAP}
+_UNWRAP_TEMPLATE = {0x40000212: AttributeEncoding.MAP}
 _EMPTY = {
     CKO_SECRET_KEY: _EMPTY_IN_ALL_KEYS | _WRAP_TEMPLATE | _UNWRAP_TEMPLATE,
     CKO_PUBLIC_KEY: _EMPTY_IN_ALL_KEYS | _EMPTY_IN_PAIRS | _WRAP_TEMPLATE,

@@ -22,7 +22,7 @@ from hsmctl.lab.folder_owner import lock_file
 from hsmctl.lab.hsm.crash_repair import quarantine_incomplete_pairs, repair_tokens
 from hsmctl.lab.hsm.key_index import HsmKeyIndex
 from hsmctl.lab.hsm.keyring import Keyring
-from hsmctl.lab.hsm.library import Library
+from hsmctl.lab.hsm.library import EmulatedLibrary
 from hsmctl.lab.hsm.limits import KeyLimits, check_size
 from hsmctl.lab.hsm.module_lock import ModuleLock, RestartLock
 from hsmctl.lab.hsm.object_names import ObjectNames
@@ -36,7 +36,7 @@ from hsmctl.token.rules.hsm_limits import limits
 REPLICATION_SECONDS = 2.0
 """How long an answer waits until its changes are replicated to the other HSMs."""
 
-Say = Callable[[Mapping[str, object]], None]
+SendEvent = Callable[[Mapping[str, object]], None]
 """Sends a message to the supervisor."""
 
 
@@ -53,7 +53,7 @@ class TrackedCall(NamedTuple):
 class Node:
     """One HSM: the state that its connections share."""
 
-    def __init__(self, folder: NodeFolder, send_event: Say) -> None:
+    def __init__(self, folder: NodeFolder, send_event: SendEvent) -> None:
         self.folder = folder
         self.record = NodeRecord.read(folder)
         self.users = HsmUsers(folder.users)
@@ -65,7 +65,9 @@ class Node:
         self.keyring = Keyring(folder.tokens, lambda: self.record)
         """Its keys, read from their files; use it only with the lock held."""
         self.names = ObjectNames(folder.tokens, self.keyring)
-        self.library = Library(folder, self.record, self.keyring, self.names, self._sessions_of_others, send_event)
+        self.library = EmulatedLibrary(
+            folder, self.record, self.keyring, self.names, self._sessions_of_others, send_event
+        )
         self.key_limits = KeyLimits(folder.tokens, limits(self.record.place.hsm_type))
         self.delay = 0.0
         """Seconds by which every answer is delayed."""
@@ -115,14 +117,14 @@ class Node:
     def count_owned(self, user: str) -> int:
         """Count the objects that a user owns, without the copies of keys that others have shared."""
         with self.lock:
-            return self.count_objects(user) - sum(user in key.sharers for key in self.keyring.visible(user))
+            return self.count_objects(user) - sum(user in key.sharers for key in self.keyring.visible_keys(user))
 
     def end_sharing(self, user: str) -> None:
         """Unshare all keys from a user who is being deleted. What AWS does with them is UNCONFIRMED."""
         with self.lock:
-            for key in self.keyring.visible(user):
+            for key in self.keyring.visible_keys(user):
                 self.keyring.unshare(key, user)
-            self.lock.look_again()
+            self.lock.force_rescan()
 
     def add_token(self, user: str, reopeners: Iterable[Callable[[], None]]) -> None:
         """Create an empty token for a user; no connection may be in the middle of a request.
@@ -151,7 +153,7 @@ class Node:
         return len({name for user in self.record.tokens for name in object_files(self.folder.tokens / user)})
 
     def make(
-        self, user: str, wanted: Mapping[str, Any], set_attributes: Callable[[tuple[str, ...]], None]
+        self, user: str, key_request: Mapping[str, Any], set_attributes: Callable[[tuple[str, ...]], None]
     ) -> tuple[str, ...]:
         """Create a key or key pair for a user, wait for its replication, and return its object file names.
 
@@ -164,16 +166,16 @@ class Node:
         from hsmctl.agent.operations_create import generate
 
         # `set_attributes` inserts imported values and sets the attributes.
-        kind = "aes" if wanted.get("value") else wanted["kind"]
-        wanted = {"kind": kind, **{name: wanted[name] for name in ("size", "label", "id", "extractable")}}
-        check_size(wanted)
+        kind = "aes" if key_request.get("value") else key_request["kind"]
+        key_request = {"kind": kind, **{name: key_request[name] for name in ("size", "label", "id", "extractable")}}
+        check_size(key_request)
         with self.restart_lock.shared(), self.lock:
-            self.key_limits.check(wanted)
+            self.key_limits.check(key_request)
             call = self.begin(user)
             names = tuple[str, ...]()
             try:
                 with self.library.bypassed():
-                    generate(self.module, self._sessions[user], wanted)
+                    generate(self.module, self._sessions[user], key_request)
                 names = tuple({*object_files(self.folder.tokens / user)} - call.before)
                 set_attributes(names)
             except Refused:
@@ -198,7 +200,7 @@ class Node:
         if call.entry.destroys:
             for name in call.before - after:
                 remove_shared_copies(self.folder.tokens / call.entry.user, name)
-        self.lock.look_again()
+        self.lock.force_rescan()
         changed = call.before - after if call.entry.destroys else after - call.before
         if call.change_times is not None:
             changed = {name for name, _ in set(change_times(self.folder.tokens / call.entry.user)) - call.change_times}
@@ -211,7 +213,7 @@ class Node:
         self.send_event(event)
         return entry.number
 
-    def replicated(self, number: int, *, settled: bool) -> None:
+    def acknowledge_replication(self, number: int, *, settled: bool) -> None:
         """Release the answers that wait for the reports up to this number.
 
         Args:

@@ -42,7 +42,7 @@ class IncompleteObject(ValueError):
     """An incomplete object file."""
 
 
-class Kind(IntEnum):
+class AttributeEncoding(IntEnum):
     """How an attribute's value is stored."""
 
     BOOLEAN = 1
@@ -55,15 +55,16 @@ class Kind(IntEnum):
 class Attribute(NamedTuple):
     """A stored value: its kind and its bytes, without the length."""
 
-    kind: Kind
+    kind: AttributeEncoding
     value: bytes
 
 
 _HEAD = struct.Struct(">QQ")
-_BOOLEANS = tuple(Attribute(Kind.BOOLEAN, bytes([value])) for value in range(256))
+_BOOLEANS = tuple(Attribute(AttributeEncoding.BOOLEAN, bytes([value])) for value in range(256))
 """Most attributes are booleans; all objects share them."""
-_UNITS: Mapping[int, tuple[Kind, int]] = {
-    kind: (kind, unit) for kind, unit in ((Kind.BYTES, 1), (Kind.MAP, 1), (Kind.MECHANISMS, 8))
+_UNITS: Mapping[int, tuple[AttributeEncoding, int]] = {
+    kind: (kind, unit)
+    for kind, unit in ((AttributeEncoding.BYTES, 1), (AttributeEncoding.MAP, 1), (AttributeEncoding.MECHANISMS, 8))
 }
 """For each encoding that is stored with a length: the encoding, and the bytes in one unit of that length."""
 
@@ -75,7 +76,7 @@ def boolean_attribute(*, on: bool) -> Attribute:
 
 def number_attribute(value: int) -> Attribute:
     """Encode an unsigned long as a stored attribute."""
-    return Attribute(Kind.ULONG, value.to_bytes(8))
+    return Attribute(AttributeEncoding.ULONG, value.to_bytes(8))
 
 
 @dataclass(frozen=True, slots=True)
@@ -89,14 +90,14 @@ class StoredObject:
     def boolean(self, attribute: int) -> bool | None:
         """The value of a boolean attribute, or None."""
         stored = self.attributes.get(attribute)
-        if stored and stored.kind is Kind.BOOLEAN:
+        if stored and stored.kind is AttributeEncoding.BOOLEAN:
             return stored.value != b"\0"
         return None
 
     def number(self, attribute: int) -> int | None:
         """The value of an unsigned long attribute, or None."""
         stored = self.attributes.get(attribute)
-        if stored and stored.kind is Kind.ULONG:
+        if stored and stored.kind is AttributeEncoding.ULONG:
             return int.from_bytes(stored.value)
         return None
 
@@ -117,9 +118,9 @@ def serialize(stored: StoredObject) -> bytes:
     parts = [struct.pack(">Q", stored.generation)]
     for number, (kind, value) in sorted(stored.attributes.items()):
         parts.append(struct.pack(">QQ", number, kind))
-        if kind is Kind.MECHANISMS:
+        if kind is AttributeEncoding.MECHANISMS:
             parts.append(struct.pack(">Q", len(value) // 8))
-        elif kind in (Kind.BYTES, Kind.MAP):
+        elif kind in (AttributeEncoding.BYTES, AttributeEncoding.MAP):
             parts.append(struct.pack(">Q", len(value)))
         parts.append(value)
     return b"".join(parts)
@@ -144,8 +145,8 @@ def _parse_attributes(data: bytes) -> dict[int, Attribute]:
     attributes: dict[int, Attribute] = {}
     offset = 8
     end = len(data)
-    boolean = Kind.BOOLEAN
-    ulong = Kind.ULONG
+    boolean = AttributeEncoding.BOOLEAN
+    ulong = AttributeEncoding.ULONG
     while offset < end:
         number, kind = _HEAD.unpack_from(data, offset)
         if kind == boolean:

@@ -13,7 +13,7 @@ from functools import cached_property
 from pathlib import Path
 
 from hsmctl.lab.hsm import key_attributes
-from hsmctl.lab.hsm.key_value import decrypted
+from hsmctl.lab.hsm.key_value import decrypt_attribute
 from hsmctl.lab.hsm.keyring import Keyring
 from hsmctl.lab.hsm.object_file import CKA_CLASS, CKA_ID, CKA_LABEL, StoredObject
 from hsmctl.lab.hsm.softhsm import read_file
@@ -27,8 +27,8 @@ class NamedObject:
         self.reference = key_attributes.reference(file_name)
         self.stored = stored
         self.object_class = stored.number(CKA_CLASS)
-        self.label = decrypted(stored, CKA_LABEL, token_key)
-        self.key_id = decrypted(stored, CKA_ID, token_key)
+        self.label = decrypt_attribute(stored, CKA_LABEL, token_key)
+        self.key_id = decrypt_attribute(stored, CKA_ID, token_key)
         self._token_key = token_key
 
     @cached_property

@@ -27,20 +27,20 @@ def _set_value(hsm: Administration, client: ClientLogin, args: Arguments) -> Ans
     changed = hsm.policies.with_value(str(args["service"]), int(args["value"]))
     hsm.approve(client, ProtectedService.QUORUM, args)
     hsm.set_policies(changed)
-    hsm.log_user_change("set value", hsm.users.named(client.user))
+    hsm.log_user_change("set value", hsm.users.require(client.user))
     return {}
 
 
 def _open_token(hsm: Administration, client: ClientLogin, args: Arguments) -> Answer:
     service = ProtectedService(args["service"])
     number = hsm.quorum.open(client.user, service, client.number)
-    hsm.log_user_change("get token", hsm.users.named(client.user))
+    hsm.log_user_change("get token", hsm.users.require(client.user))
     return {"number": base64.b64encode(number).decode()}
 
 
 def _tokens(hsm: Administration, _: ClientLogin, __: Arguments) -> Answer:
     """List the open quorum tokens."""
-    return {"tokens": hsm.quorum.listed()}
+    return {"tokens": hsm.quorum.list_tokens()}
 
 
 def _delete_tokens(hsm: Administration, client: ClientLogin, args: Arguments) -> Answer:

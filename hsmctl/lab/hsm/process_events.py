@@ -42,7 +42,7 @@ class ProcessEvents:
             return
         self.audit.handle(place, event)
         if event["event"] == "created" and not event.get("is_certificate") and self.siblings(place.hsm_id):
-            self.audit.extracted(place, event)
+            self.audit.log_extraction(place, event)
         match event["event"]:
             case "activated":
                 self.activated(place)
@@ -61,7 +61,7 @@ class ProcessEvents:
         """
         count = 0
         for names in keys:
-            self.audit.seeded(place, names)
+            self.audit.log_seed_key(place, names)
             change = ObjectChange(hsm_id=place.hsm_id, kind=ObjectChangeKind.CREATED, user=user, names=names)
             self.replicator.submit(change, lambda _: None)
             count += 1

@@ -78,7 +78,7 @@ class ProgramClone:
         if folder.path.exists() and not any(folder.path.iterdir()):
             folder.path.rmdir()
 
-    def described(self) -> Mapping[str, object]:
+    def describe(self) -> Mapping[str, object]:
         """Return the copy's name and folder, and the environment variables that a program needs."""
         folder = self.folder
         return {
@@ -163,7 +163,7 @@ class Cloner:
         run as root, and Conflict if no HSM has the crypto user or the folder is not empty.
         """
         owner = _account(order) if order.owner else None
-        return self.replicator.in_order(partial(self._provide, order, order.pin or lab_pin, owner)).result()
+        return self.replicator.run_in_order(partial(self._provide, order, order.pin or lab_pin, owner)).result()
 
     def _provide(self, order: CloneOrder, pin: str, owner: pwd.struct_passwd | None) -> ProgramClone:
         """Reuse, recreate or create the copy, and give its files to the owner."""

@@ -76,7 +76,7 @@ class Quorum:
         self._tokens = (*self._tokens, new_token)
         return new_token.number
 
-    def listed(self) -> list[dict[str, object]]:
+    def list_tokens(self) -> list[dict[str, object]]:
         """All open tokens with their remaining seconds."""
         return [
             {

@@ -128,9 +128,9 @@ class Replicator:
     def submit(self, change: ObjectChange, done: Done) -> None:
         """Replicate a change to the other HSMs."""
         self._submitted.append(change)
-        self.in_order(lambda: self._replicate(change, done)).add_done_callback(_log_failure)
+        self.run_in_order(lambda: self._replicate(change, done)).add_done_callback(_log_failure)
 
-    def in_order(self, task: Callable[[], T]) -> Future[T]:
+    def run_in_order(self, task: Callable[[], T]) -> Future[T]:
         """Run a task in the replication thread, after all changes that were submitted before."""
         return self._worker.submit(task)
 

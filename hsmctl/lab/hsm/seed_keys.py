@@ -14,7 +14,7 @@ from pathlib import Path
 from hsmctl.agent.ckr import Refused
 from hsmctl.base.errors import DeviceError
 from hsmctl.lab.folder import NodeFolder
-from hsmctl.lab.hsm.key_value import decrypted
+from hsmctl.lab.hsm.key_value import decrypt_attribute
 from hsmctl.lab.hsm.keyring import Keyring
 from hsmctl.lab.hsm.limits import KeyLimits, limits
 from hsmctl.lab.hsm.new_objects import new_objects
@@ -63,8 +63,8 @@ def write_seed_keys(folder: NodeFolder, user: str, count: int) -> Iterator[tuple
     record = NodeRecord.read(folder)
     keyring = Keyring(folder.tokens, lambda: record)
     existing_files = {
-        (decrypted(key.stored, CKA_LABEL, keyring.token_key), key.public): key.name
-        for key in keyring.visible(user)
+        (decrypt_attribute(key.stored, CKA_LABEL, keyring.token_key), key.public): key.name
+        for key in keyring.visible_keys(user)
         if key.owner == user
     }
     key_limits = KeyLimits(folder.tokens, limits(record.place.hsm_type))

@@ -31,8 +31,8 @@ from hsmctl.lab.hsm.object_file import (
     SO_BLOB,
     USER_BLOB,
     Attribute,
+    AttributeEncoding,
     IncompleteObject,
-    Kind,
     StoredObject,
     parse_complete,
     serialize,
@@ -61,11 +61,11 @@ def token_object(*, label: str, serial: str, token_key: bytes, pin: str) -> byte
     `serial` is 16 hexadecimal digits; the slot id is the low 31 bits of the last eight (SlotManager.cpp).
     """
     attributes = {
-        LABEL: Attribute(Kind.BYTES, label.encode().ljust(32)),
-        SERIAL: Attribute(Kind.BYTES, serial.encode().ljust(16)),
-        FLAGS: Attribute(Kind.ULONG, struct.pack(">Q", _TOKEN_FLAGS)),
-        SO_BLOB: Attribute(Kind.BYTES, _encrypt_token_key(token_key, secrets.token_hex(16))),
-        USER_BLOB: Attribute(Kind.BYTES, _encrypt_token_key(token_key, pin)),
+        LABEL: Attribute(AttributeEncoding.BYTES, label.encode().ljust(32)),
+        SERIAL: Attribute(AttributeEncoding.BYTES, serial.encode().ljust(16)),
+        FLAGS: Attribute(AttributeEncoding.ULONG, struct.pack(">Q", _TOKEN_FLAGS)),
+        SO_BLOB: Attribute(AttributeEncoding.BYTES, _encrypt_token_key(token_key, secrets.token_hex(16))),
+        USER_BLOB: Attribute(AttributeEncoding.BYTES, _encrypt_token_key(token_key, pin)),
     }
     return serialize(StoredObject(1, attributes))
 
@@ -119,7 +119,7 @@ def write_object(token: Path, name: str, stored: StoredObject) -> None:
     Raises:
         TimeoutError: the token is locked.
     """
-    with locked(token) as counter:
+    with lock_token(token) as counter:
         path = token / name
         if path.exists():
             # A process that has read the old object reloads it only if the write count is higher.
@@ -154,7 +154,7 @@ def remove_object(token: Path, name: str) -> None:
     Raises:
         TimeoutError: the token is locked.
     """
-    with locked(token) as counter:
+    with lock_token(token) as counter:
         (token / name).unlink(missing_ok=True)
         lock_file(token, name).unlink(missing_ok=True)
         increase_counter(counter)
@@ -185,7 +185,7 @@ def notify_processes(token: Path) -> None:
     Raises:
         TimeoutError: the token is locked, possibly by a frozen process.
     """
-    with locked(token) as counter:
+    with lock_token(token) as counter:
         increase_counter(counter)
 
 
@@ -243,7 +243,7 @@ def _generation(path: Path) -> int:
 
 
 @contextmanager
-def locked(token: Path) -> Iterator[FileIO]:
+def lock_token(token: Path) -> Iterator[FileIO]:
     """Lock a token as SoftHSM does, and yield the open file of its change counter.
 
     Raises TimeoutError if the token stays locked, possibly by a frozen process.

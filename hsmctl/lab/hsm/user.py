@@ -35,7 +35,7 @@ class UserRole(StrEnum):
     APPLIANCE = "internal(APPLIANCE_USER)"
 
 
-class Verdict(StrEnum):
+class LoginResult(StrEnum):
     """The result of a login, as a PKCS#11 return code."""
 
     OK = "CKR_OK"
@@ -115,21 +115,21 @@ class HsmUsers:
         with self._lock:
             self._store(replace(admin, role=UserRole.ADMIN, verifier=_new_password_verifier(password)))
 
-    def authenticate(self, name: str, password: str) -> Verdict:
+    def authenticate(self, name: str, password: str) -> LoginResult:
         """Check a password; wrong ones are counted, and a right one resets the count."""
         with self._lock:
             user = self.get(name)
             if user is None or user.verifier is None:
-                return Verdict.INCORRECT
+                return LoginResult.INCORRECT
             if user.locked:
-                return Verdict.LOCKED
+                return LoginResult.LOCKED
             is_correct = _matches(user.verifier, password)
             failures = 0 if is_correct else user.failures + 1
             if failures != user.failures:
                 self._store(replace(user, failures=failures))
-            return Verdict.OK if is_correct else Verdict.INCORRECT
+            return LoginResult.OK if is_correct else LoginResult.INCORRECT
 
-    def named(self, name: str) -> User:
+    def require(self, name: str) -> User:
         """Return the user with this name. Raises Conflict if there is none."""
         user = self.get(name)
         if user is None:
@@ -143,7 +143,7 @@ class HsmUsers:
             UsageError: CloudHSM does not accept the password.
             Conflict: the user does not exist.
         """
-        user = self.named(name)
+        user = self.require(name)
         mfa = user.mfa and keep_mfa
         quorum = user.quorum and keep_quorum and not user.mfa
         key = user.public_key if mfa or quorum else None
@@ -160,9 +160,9 @@ class HsmUsers:
         """Delete a user."""
         self.put(name, None, 0)
 
-    def exported(self, name: str) -> dict[str, object]:
+    def export_user(self, name: str) -> dict[str, object]:
         """A user with its credentials, as plain JSON; the inverse is `user_from`."""
-        return asdict(self.named(name))
+        return asdict(self.require(name))
 
     def place(self, name: str) -> int:
         """The position of a user in the order of creation; after the last one if the user does not exist."""

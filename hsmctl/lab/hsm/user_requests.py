@@ -146,14 +146,14 @@ def _change_mfa(hsm: Administration, client: ClientLogin, args: Arguments) -> An
             raise Refused("", _SAME_KEY_REQUIRED)
     hsm.users.set_password(user.name, str(args["password"]), keep_mfa=False, keep_quorum=False)
     # MFA also registers the user as an approver, and its removal ends that (user guide 2023, quorum and MFA).
-    changed = replace(hsm.users.named(user.name), mfa=key is not None, quorum=key is not None, public_key=key)
+    changed = replace(hsm.users.require(user.name), mfa=key is not None, quorum=key is not None, public_key=key)
     hsm.users.store(changed)
     hsm.log_user_change("change password", changed)
     return {}
 
 
 def _register_quorum(hsm: Administration, client: ClientLogin, args: Arguments) -> Answer:
-    user = hsm.users.named(client.user)
+    user = hsm.users.require(client.user)
     key = str(args["public_key"])
     if user.mfa and user.public_key != key:
         raise Refused("", _SAME_KEY_REQUIRED)
@@ -164,7 +164,7 @@ def _register_quorum(hsm: Administration, client: ClientLogin, args: Arguments) 
 
 def _read_user(hsm: Administration, _: ClientLogin, args: Arguments) -> Answer:
     """Export a user with its credentials, for a clone of this cluster (cloudhsm_cli-user-replicate)."""
-    return {"user": hsm.users.exported(_find_user(hsm, args).name)}
+    return {"user": hsm.users.export_user(_find_user(hsm, args).name)}
 
 
 def _write_user(hsm: Administration, client: ClientLogin, args: Arguments) -> Answer:

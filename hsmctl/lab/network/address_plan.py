@@ -16,7 +16,7 @@ from ipaddress import IPv4Network
 from hsmctl.net.rules.cidr import Address
 from hsmctl.net.rules.endpoint import Client, ClientKind
 
-SECRET = "labsecret."  # noqa: S105 - a marker, not a secret
+FAKE_SECRET_PREFIX = "labsecret."  # noqa: S105 - a marker, not a secret
 """Prefix of every secret in the lab's network, so that tests can search for them."""
 _RESERVED_HOSTS = 3
 """Addresses that AWS reserves at the start of each subnet, from .1 (VPC user guide, subnet sizing)."""
@@ -91,7 +91,7 @@ class NetworkPlan:
             return self.id(kind, "client")
         return self.id(kind, "client", str(self.host))
 
-    def within(self, last_octets: str) -> str:
+    def in_lab_network(self, last_octets: str) -> str:
         """Return an address or CIDR block in the lab's network: `1.0/24` becomes `127.X.1.0/24`."""
         return f"127.{self.network}.{last_octets}"
 
@@ -102,12 +102,12 @@ class NetworkPlan:
 
     def secret(self, role: str) -> str:
         """Return a fake secret like those in AWS's descriptions of VPN and Direct Connect. hsmctl must hide it."""
-        return f"{SECRET}{self.id('key', role)}"
+        return f"{FAKE_SECRET_PREFIX}{self.id('key', role)}"
 
     @property
     def vpc_cidr(self) -> str:
         """The CIDR block of the HSMs' VPC."""
-        return self.within("0.0/18")
+        return self.in_lab_network("0.0/18")
 
     @property
     def client_vpc_id(self) -> str:
@@ -120,10 +120,10 @@ class NetworkPlan:
     def client_cidr(self) -> str:
         """The CIDR block of clients: a subnet of the HSMs' VPC, another VPC, or an on-premises network."""
         if self.topology is Topology.SAME_VPC:
-            return self.within(f"{10 + self.host}.0/24")
+            return self.in_lab_network(f"{10 + self.host}.0/24")
         if self.host > 1:
-            return self.within(f"{128 + self.host}.0/24")
-        return self.within("192.0/18" if self.topology.on_premises else "64.0/18")
+            return self.in_lab_network(f"{128 + self.host}.0/24")
+        return self.in_lab_network("192.0/18" if self.topology.on_premises else "64.0/18")
 
     @property
     def client_address(self) -> str:
@@ -131,7 +131,7 @@ class NetworkPlan:
         if self.host > 1:
             return self.client_cidr.replace(".0/24", ".5")
         last_octets = {Topology.SAME_VPC: "11.5", Topology.PEERING: "75.5", Topology.TGW: "75.5"}
-        return self.within(last_octets.get(self.topology, "203.5"))
+        return self.in_lab_network(last_octets.get(self.topology, "203.5"))
 
     @property
     def client_name(self) -> str:

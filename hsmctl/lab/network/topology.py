@@ -208,7 +208,7 @@ def _add_attachment_subnets(
     vpc_id, first_third_octet = (plan.client_vpc_id, 96) if side else (plan.vpc_id, 32)
     subnet_ids = {zone: plan.id("subnet", "tgw", vpc_id, zone) for zone in zones}
     for index, (zone, subnet_id) in enumerate(subnet_ids.items()):
-        cidr = plan.within(f"{first_third_octet + index}.0/28")
+        cidr = plan.in_lab_network(f"{first_third_octet + index}.0/28")
         document["Subnets"].append(subnet(plan, vpc_id, subnet_id, zone, cidr))
     document["NetworkAcls"].append(acl(plan, vpc_id, "tgw", tuple(subnet_ids.values())))
     return tuple(subnet_ids.values())

@@ -94,7 +94,7 @@ def _route_table(plan: NetworkPlan, vpc_id: str, cidr: str, role: str) -> Row:
 
 def hsm_subnet(plan: NetworkPlan, zone_number: int, zone: str) -> Row:
     """Return the subnet for the HSMs in a zone. `zone_number` counts from 1 and is the third octet."""
-    cidr = plan.within(f"{zone_number}.0/24")
+    cidr = plan.in_lab_network(f"{zone_number}.0/24")
     return subnet(plan, plan.vpc_id, plan.subnets[zone], zone, cidr) | ipv6_block(cidr)
 
 
@@ -149,7 +149,7 @@ def with_key_store(document: Document, plan: NetworkPlan, store_id: str, cluster
             plan.vpc_id,
             subnet_id,
             zone,
-            plan.within(f"{zone_number}.{host_number}"),
+            plan.in_lab_network(f"{zone_number}.{host_number}"),
             (kms_group_id, group_id),
         )
         | {"Description": f"KMS managed ENI for cluster {cluster_id}", "RequesterManaged": True}

@@ -60,7 +60,7 @@ class FaultList:
 def list_faults(session: Session) -> int:
     """List the active faults and all kinds of fault."""
     program = session.without_context.use(LabProgram)
-    fault_list = FaultList(faults=tuple(map(shown, program.faults())), kinds=program.kinds())
+    fault_list = FaultList(faults=tuple(map(to_fault_row, program.faults())), kinds=program.kinds())
     return session.show_local(LIST, fault_list, ContextKind.LAB)
 
 
@@ -92,7 +92,7 @@ def inject_fault(
     """Inject a fault; it stays until it is cleared. With region-down, --region is the region that fails."""
     fault = LabFault(name=name, hsm=hsm, key=key, user=user, region=session.flags.region, seconds=seconds)
     return session.show_local(
-        INJECT, shown(session.without_context.use(LabProgram).inject(fault, heal)), ContextKind.LAB
+        INJECT, to_fault_row(session.without_context.use(LabProgram).inject(fault, heal)), ContextKind.LAB
     )
 
 
@@ -109,7 +109,7 @@ def net_fault(session: Session, name: str, hsm: str | None, heal: float | None) 
     """Inject a network fault: short for `inject net-NAME`. `lab fault list` shows the names."""
     fault = LabFault(name=f"net-{name.removeprefix('net-')}", hsm=hsm)
     return session.show_local(
-        INJECT, shown(session.without_context.use(LabProgram).inject(fault, heal)), ContextKind.LAB
+        INJECT, to_fault_row(session.without_context.use(LabProgram).inject(fault, heal)), ContextKind.LAB
     )
 
 
@@ -122,27 +122,27 @@ def clear_fault(session: Session, fault_id: str | None, *, everything: bool) -> 
         raise UsageError("lab fault clear", "give a fault id or --all, not both", "hsmctl lab fault list")
     cleared = session.without_context.use(LabProgram).clear(fault_id)
     _recheck(session, cleared)
-    return session.show_local(CLEAR, tuple(map(shown, cleared)), ContextKind.LAB)
+    return session.show_local(CLEAR, tuple(map(to_fault_row, cleared)), ContextKind.LAB)
 
 
 def _recheck(session: Session, cleared: Sequence[LabFault]) -> None:
     """Run the checks again after faults were cleared, so that `status` stops showing the problems they caused."""
-    from hsmctl.access.recheck import EVERYTHING, Rechecks
+    from hsmctl.access.recheck import ALL_TOPICS, Rechecks
 
     with suppress(HsmctlError):  # the faults are cleared even if this fails
         for fault in cleared:
             if fault.name == "user-password":  # the refused password was correct, so allow it again
                 session.without_context.use(RefusedLogins).reset(session.without_context, fault.user)
     with suppress(HsmctlError):
-        lab_connection = session.elsewhere("lab")
+        lab_connection = session.connection_to("lab")
         for cluster_id in lab_connection.use(LabProgram).status().clusters if cleared else ():
-            lab_connection.use(Rechecks).check(cluster_id, EVERYTHING)
+            lab_connection.use(Rechecks).check(cluster_id, ALL_TOPICS)
 
 
 noun = Noun("fault", "Inject and clear faults.", list_faults, inject_fault, net_fault, clear_fault)
 
 
-def shown(fault: LabFault) -> FaultRow:
+def to_fault_row(fault: LabFault) -> FaultRow:
     """Convert a fault to its printed form, with times as datetimes."""
     return FaultRow(
         fault_id=fault.fault_id,

@@ -18,7 +18,7 @@ from hsmctl.base.errors import Conflict, ExitCode, UsageError
 from hsmctl.base.marks import Mark
 from hsmctl.base.outdated_lab import outdated_lab_error
 from hsmctl.base.settings import ContextKind
-from hsmctl.base.text_format import counted
+from hsmctl.base.text_format import pluralize
 from hsmctl.cli.parameters import Rare
 from hsmctl.cli.session import Session
 from hsmctl.cli.table import Column, details, table
@@ -26,7 +26,7 @@ from hsmctl.cli.verb import Noun, verb
 from hsmctl.cli.view import Page, View
 from hsmctl.lab_client.commands import fault, scenario
 from hsmctl.lab_client.commands.context import context
-from hsmctl.lab_client.commands.up import Spread, sizes, spread, up
+from hsmctl.lab_client.commands.up import Spread, format_memory_spread, memory_spread, up
 from hsmctl.lab_client.lab import LabRunner
 from hsmctl.lab_client.values import CloneUser, LabClientHost, LabClone, LabNode, LabStatus
 
@@ -164,7 +164,7 @@ def _build_report(status: LabStatus) -> LabReport:
         env=status.env,
         clusters=status.clusters,
         nodes=status.nodes,
-        pss=spread(status),
+        pss=memory_spread(status),
         network=status.options.network if status.options else None,
         client_host=status.client_host,
         client_hosts=status.client_hosts,
@@ -187,7 +187,7 @@ def _status_lines(lab: LabReport, page: Page) -> Iterator[str]:
             ("endpoint", lab.endpoint_url or ""),
             ("supervisor", f"process {lab.pid}" if lab.pid else ""),
             ("clusters", " ".join(lab.clusters)),
-            ("memory", sizes(lab.pss) if lab.pss else ""),
+            ("memory", format_memory_spread(lab.pss) if lab.pss else ""),
             ("network", lab.network or ""),
             ("client host", _describe_client_host(lab.client_host) if lab.client_host else ""),
             ("cloudhsm-cli", lab.client_host.cli if lab.client_host else ""),
@@ -215,8 +215,8 @@ def _node_table(nodes: Sequence[LabNode], page: Page) -> list[str]:
         Column(title="ADDRESS", cell=lambda row: row.address),
         Column(title="PID", cell=lambda row: str(row.pid or "–"), right=True),
         Column(title="MEMORY (MIB)", cell=lambda row: f"{row.pss_kib / 1024:.1f}" if row.pss_kib else "–", right=True),
-        Column(title="PENDING", cell=lambda row: counted(row.waiting, "change") if row.waiting else ""),
-        Column(title="QUARANTINE", cell=lambda row: counted(row.quarantined, "object") if row.quarantined else ""),
+        Column(title="PENDING", cell=lambda row: pluralize(row.waiting, "change") if row.waiting else ""),
+        Column(title="QUARANTINE", cell=lambda row: pluralize(row.quarantined, "object") if row.quarantined else ""),
         Column(title="FAULTS", cell=lambda row: " ".join(row.faults)),
         Column(title="CLUSTER", cell=lambda row: row.cluster_id, wide=True),
     )

@@ -20,7 +20,7 @@ from hsmctl.cli.session import Session
 from hsmctl.cli.table import Column
 from hsmctl.cli.verb import LONG, Noun, verb
 from hsmctl.cli.view import Page, View, list_view
-from hsmctl.lab_client.commands.fault import FaultRow, fault_lines, shown
+from hsmctl.lab_client.commands.fault import FaultRow, fault_lines, to_fault_row
 from hsmctl.lab_client.io.lab_program import LabProgram
 from hsmctl.lab_client.lab import LabRunner
 from hsmctl.lab_client.scenario import parse
@@ -68,7 +68,7 @@ def play_scenario(session: Session, scenario: str) -> int:
     session.out.say(parsed_scenario.title)
     for line in lab.scenarios().play(parsed_scenario):
         session.out.text_on_stderr(line)
-    result = Played(title=parsed_scenario.title, faults=tuple(map(shown, lab.use(LabProgram).faults())))
+    result = Played(title=parsed_scenario.title, faults=tuple(map(to_fault_row, lab.use(LabProgram).faults())))
     return session.show_local(PLAY, result, ContextKind.LAB)
 
 

@@ -15,11 +15,11 @@ import click
 from hsmctl.base.errors import UsageError
 from hsmctl.base.marks import Mark
 from hsmctl.base.settings import ContextKind
-from hsmctl.base.text_format import counted
+from hsmctl.base.text_format import pluralize
 from hsmctl.cli.parameters import Rare
 from hsmctl.cli.session import Session
 from hsmctl.cli.time_options import Seconds
-from hsmctl.cli.verb import LONG, typed, verb
+from hsmctl.cli.verb import LONG, verb, was_typed
 from hsmctl.cli.view import Page, View
 from hsmctl.lab_client.lab import LabRunner
 from hsmctl.lab_client.values import DEMO, LAB_NETWORKS, LabOptions, LabStatus
@@ -189,18 +189,18 @@ def up(
         connection.use(LabRunner).harden()
         session.out.say("hardened: the keys of the admins admin, alice and bob are in the lab's folder secrets")
     elapsed_seconds = connection.clock.monotonic() - began
-    if slow or typed("slow_factor"):
+    if slow or was_typed("slow_factor"):
         connection.use(LabRunner).slow_down(slow_factor)
     status = connection.use(LabRunner).status()
     if status.slow_factor:
         session.out.say(f"delays of a slow account, factor {status.slow_factor:g} (--slow-factor 0 removes them)")
     result = LabUp(
-        clusters=status.clusters, hsms=len(status.nodes), seconds=round(elapsed_seconds, 2), pss=spread(status)
+        clusters=status.clusters, hsms=len(status.nodes), seconds=round(elapsed_seconds, 2), pss=memory_spread(status)
     )
     return session.show_local(UP, result, ContextKind.LAB)
 
 
-def spread(status: LabStatus) -> Spread | None:
+def memory_spread(status: LabStatus) -> Spread | None:
     """Return the range of the HSM processes' memory use; None if it is not known for any."""
     sizes = sorted(node.pss_kib for node in status.nodes if node.pss_kib is not None)
     if sizes:
@@ -208,7 +208,7 @@ def spread(status: LabStatus) -> Spread | None:
     return None
 
 
-def sizes(pss: Spread) -> str:
+def format_memory_spread(pss: Spread) -> str:
     """Format the memory use in one line, in MiB."""
     return " / ".join(f"{size / 1024:.1f}" for size in (pss.minimum, pss.median, pss.maximum)) + " MiB (min/median/max)"
 
@@ -216,7 +216,7 @@ def sizes(pss: Spread) -> str:
 def _check_workload(*, workload: bool, empty: bool) -> None:
     if workload and empty:
         raise UsageError("--workload with --empty", "the applications need the lab's cluster", "leave out one of them")
-    if not workload and (typed("key_changes") or typed("copy_time")):
+    if not workload and (was_typed("key_changes") or was_typed("copy_time")):
         raise UsageError("--key-changes or --copy-time", "they apply only to a lab with applications", "add --workload")
 
 
@@ -235,7 +235,7 @@ def _merge_with_existing(requested: LabOptions, existing: LabOptions | None) -> 
 
     If there is no lab yet, `existing` is None and the requested options are returned.
     """
-    typed_names = {name for name in _PARAMETER_NAMES if typed(_PARAMETER_NAMES[name])}
+    typed_names = {name for name in _PARAMETER_NAMES if was_typed(_PARAMETER_NAMES[name])}
     if existing and requested.key_changes and not existing.key_changes:
         typed_names.add("key_changes")  # --workload is not ignored for a lab without one
     return replace(existing or requested, **{name: getattr(requested, name) for name in typed_names})
@@ -251,9 +251,9 @@ def _up_lines(result: LabUp, page: Page) -> Iterator[str]:
         yield f"{ready}, without a cluster"
         yield "next: hsmctl --lab ui, then press I to create a cluster"
         return
-    yield f"{ready}: {', '.join(result.clusters)} is ACTIVE with {counted(result.hsms, 'HSM')}"
+    yield f"{ready}: {', '.join(result.clusters)} is ACTIVE with {pluralize(result.hsms, 'HSM')}"
     if result.pss and page.wide:
-        yield f"  memory per HSM: {sizes(result.pss)}"
+        yield f"  memory per HSM: {format_memory_spread(result.pss)}"
     yield "next: hsmctl --lab ui, or hsmctl --lab status"
 
 

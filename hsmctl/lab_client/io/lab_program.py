@@ -15,7 +15,7 @@ from importlib.resources import files
 from pathlib import Path
 from typing import Any, Self
 
-from hsmctl.base.errors import ExitCode, HsmctlError, described
+from hsmctl.base.errors import ExitCode, HsmctlError, restore_error
 from hsmctl.base.stopped_lab import is_stopped
 from hsmctl.connection import Connection
 from hsmctl.lab_client.values import (
@@ -164,7 +164,7 @@ class LabProgram:
         )
         answer: Mapping[str, Any] = json.loads(process.stdout or "{}")
         if "error" in answer:
-            raise described(answer["error"])
+            raise restore_error(answer["error"])
         if process.returncode != ExitCode.OK:
             last_error_line = process.stderr.strip().rpartition("\n")[2]
             raise HsmctlError(f"lab command {name} failed", last_error_line, "hsmctl lab logs")

@@ -19,7 +19,7 @@ from hsmctl.base.errors import ExitCode, UsageError
 from hsmctl.base.marks import Mark
 from hsmctl.base.output_files import FileKind, write_output
 from hsmctl.base.settings.hints import access_hint
-from hsmctl.base.text_format import counted
+from hsmctl.base.text_format import pluralize
 from hsmctl.cli.parameters import CLUSTER_NAME, Completed, OutputPath
 from hsmctl.cli.session import Session
 from hsmctl.cli.table import Column, table
@@ -105,8 +105,8 @@ def collect(
     -o names the file here; to choose the output format, put -o before the noun: hsmctl -o json net collect.
     """
     net_options = options.NetOptions(cluster=cluster, typed_clients=typed_clients, hsm=hsm, ports=ports, family=family)
-    target_cluster = options.cluster_of(session, net_options)
-    ends, _ = options.endpoints_of(session, target_cluster, net_options)
+    target_cluster = options.resolve_cluster(session, net_options)
+    ends, _ = options.resolve_endpoints(session, target_cluster, net_options)
     if exposure and not ends.clients:
         why = "a snapshot names one, and none is given or registered"
         raise UsageError(
@@ -157,8 +157,8 @@ def _hole_row(hole: MissingData) -> HoleRow:
 
 def _lines(document: NetCollected, page: Page) -> Iterator[str]:
     mark = Mark.UNREADABLE if document.unreadable else Mark.REPORTED
-    endpoints = f"{counted(len(document.clients), 'client')}, {counted(len(document.hsms), 'HSM')}"
-    yield f"{mark.glyph} {document.file}: {endpoints}, {counted(document.calls, 'call')}"
+    endpoints = f"{pluralize(len(document.clients), 'client')}, {pluralize(len(document.hsms), 'HSM')}"
+    yield f"{mark.glyph} {document.file}: {endpoints}, {pluralize(document.calls, 'call')}"
     if not document.consistent:
         yield f"{Mark.ATTENTION.glyph} some data was read more than 30 s apart; if it was changing, run this again"
     if document.unreadable:

@@ -16,16 +16,16 @@ import click
 
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.command import SAME_CLUSTER, Command
-from hsmctl.base.text_format import counted, some
+from hsmctl.base.text_format import list_names, pluralize
 from hsmctl.cli.parameters import CLUSTER_NAME, Completed
 from hsmctl.cli.session import Session
 from hsmctl.cli.time_limit import time_limited
 from hsmctl.cli.verb import verb
-from hsmctl.cli.view import Case, Check, Page, View
+from hsmctl.cli.view import Case, MonitoringResult, Page, View
 from hsmctl.net.commands import options
-from hsmctl.net.commands.matrix_output import matrix, worst
+from hsmctl.net.commands.matrix_output import matrix, worst_verdict
 from hsmctl.net.commands.monitoring_line import monitoring_line
-from hsmctl.net.commands.path_output import PairRow, draw_pairs, needed_fix, pair_row, remarks
+from hsmctl.net.commands.path_output import PairRow, draw_pairs, fix_grouping_key, format_remarks, pair_row
 from hsmctl.net.expected_clients import ExpectedClients
 from hsmctl.net.explain import NetReport
 from hsmctl.net.explain import explain as explained
@@ -105,7 +105,7 @@ def _add_hsmctl_fixes(session: Session, cluster: Cluster, rows: Sequence[PairRow
         for index, finding in enumerate(findings):
             if row.name and finding.code == FindingCode.SG_INGRESS_NO_MATCH:
                 if row.name not in admissions:
-                    admissions[row.name] = session.connection.use(ExpectedClients).admission(cluster, row.name)
+                    admissions[row.name] = session.connection.use(ExpectedClients).admission_advice(cluster, row.name)
                 caution, plan = admissions[row.name]
                 findings[index] = replace(finding, caution=caution or None, plan=plan or None)
         yield replace(row, findings=tuple(findings))
@@ -123,7 +123,7 @@ def document(report: NetReport, names: Mapping[str, str]) -> NetExplained:
         verdicts.append(report.asked.verdict)
         selected_row = pair_row(report.asked, names.get(report.asked.client))
     return NetExplained(
-        verdict=worst(verdicts),
+        verdict=worst_verdict(verdicts),
         says=summary([pair.verdict for pair in report.pairs]),
         exit=report.exit_code,
         pairs=tuple(pair_row(pair, names.get(pair.client)) for pair in report.pairs),
@@ -133,13 +133,13 @@ def document(report: NetReport, names: Mapping[str, str]) -> NetExplained:
 
 def _lines(document: NetExplained, page: Page) -> Iterator[str]:
     if document.verdict == NetVerdict.REACHABLE and not page.wide:
-        clients = list(dict.fromkeys(row.called for row in document.pairs))
-        hsms = counted(len({row.hsm for row in document.pairs}), "HSM")
-        sentence = f"The AWS configuration lets {some(clients)} reach {hsms}"
+        clients = list(dict.fromkeys(row.client_label for row in document.pairs))
+        hsms = pluralize(len({row.hsm for row in document.pairs}), "HSM")
+        sentence = f"The AWS configuration lets {list_names(clients)} reach {hsms}"
         yield f"{NetVerdict(document.verdict).mark.glyph} {sentence}. To test it: " + Command(
             "net probe", cluster=SAME_CLUSTER
         )
-        yield from remarks(document.pairs, page.width)
+        yield from format_remarks(document.pairs, page.width)
         return
     yield f"{NetVerdict(document.verdict).mark.glyph} {document.says}"
     if page.wide or len(_group_by_cause(_not_reachable(document.pairs))) > 1:
@@ -164,8 +164,8 @@ def _problem_lines(rows: Sequence[PairRow], width: int | None) -> Iterator[str]:
     undrawn_count = sum(map(len, groups[_MAX_DRAWN:]))
     if undrawn_count:
         yield ""
-        yield f"{counted(undrawn_count, 'more path')} not reachable: -o wide shows them"
-    remark_lines = list(remarks(rows, width))
+        yield f"{pluralize(undrawn_count, 'more path')} not reachable: -o wide shows them"
+    remark_lines = list(format_remarks(rows, width))
     if remark_lines:
         yield ""
         yield from remark_lines
@@ -178,7 +178,7 @@ def _group_by_cause(rows: Sequence[PairRow]) -> list[list[PairRow]]:
     """
     groups: dict[object, list[PairRow]] = {}
     for row in rows:
-        groups.setdefault(needed_fix(row), []).append(row)
+        groups.setdefault(fix_grouping_key(row), []).append(row)
     joined_groups: dict[object, list[PairRow]] = {}
     for group in groups.values():
         first = group[0]
@@ -195,30 +195,32 @@ def _not_reachable(rows: Sequence[PairRow]) -> list[PairRow]:
 
 
 def _pair_name(row: PairRow) -> str:
-    return f"{row.called} {row.hsm} {row.port}"
+    return f"{row.client_label} {row.hsm} {row.port}"
 
 
-def _check(document: NetExplained) -> Check:
+def _monitoring_result(document: NetExplained) -> MonitoringResult:
     unreachable = _not_reachable(document.pairs)
-    problems = [f"{row.called} to {row.hsm} tcp/{row.port} {_deciding_codes(row)}" for row in unreachable]
+    problems = [f"{row.client_label} to {row.hsm} tcp/{row.port} {_deciding_codes(row)}" for row in unreachable]
     counts = Counter(row.verdict for row in document.pairs)
-    return Check(
+    return MonitoringResult(
         level=NetVerdict(document.verdict).level,
         says=monitoring_line(document.says, problems),
         figures={"pairs": len(document.pairs), **{str(verdict): counts[verdict] for verdict in WORST_FIRST}},
-        cases=[_case(row) for row in document.pairs],
+        cases=[_monitoring_case(row) for row in document.pairs],
     )
 
 
 def _deciding_codes(row: PairRow) -> str:
-    return "+".join(dict.fromkeys(finding.code for finding in row.deciding))
+    return "+".join(dict.fromkeys(finding.code for finding in row.deciding_findings))
 
 
-def _case(row: PairRow) -> Case:
+def _monitoring_case(row: PairRow) -> Case:
     lines = [
-        line for finding in row.deciding for line in (f"{finding.code}: {finding.sentence}", f"fix: {finding.fix}")
+        line
+        for finding in row.deciding_findings
+        for line in (f"{finding.code}: {finding.sentence}", f"fix: {finding.fix}")
     ]
-    labels = {"client": row.called, "hsm": row.hsm, "port": str(row.port), "family": f"ipv{row.family}"}
+    labels = {"client": row.client_label, "hsm": row.hsm, "port": str(row.port), "family": f"ipv{row.family}"}
     return Case(labels=labels, level=NetVerdict(row.verdict).level, says="\n".join(lines))
 
 
@@ -228,7 +230,7 @@ EXPLAIN: View[NetExplained] = View(
     lines=_lines,
     names=lambda document: dict.fromkeys(map(_pair_name, _not_reachable(document.pairs))),
     items=lambda document: document.pairs,
-    check=_check,
+    check=_monitoring_result,
 )
 
 verbs = (explain,)

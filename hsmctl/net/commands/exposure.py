@@ -16,22 +16,22 @@ import click
 from hsmctl.base.command import AwsCommand
 from hsmctl.base.errors import ExitCode
 from hsmctl.base.marks import Mark
-from hsmctl.base.scale import Scale
+from hsmctl.base.scale import NagiosState, Scale
 from hsmctl.base.settings.hints import INSTANCE, NAME, set_client
-from hsmctl.base.text_format import counted
+from hsmctl.base.text_format import pluralize
 from hsmctl.cli.parameters import CLUSTER_NAME, Completed
 from hsmctl.cli.session import Session
 from hsmctl.cli.table import Column, table
 from hsmctl.cli.time_limit import time_limited
 from hsmctl.cli.verb import verb
-from hsmctl.cli.view import Case, Check, Level, Page, View
+from hsmctl.cli.view import Case, MonitoringResult, Page, View
 from hsmctl.host.rules.probe import PORTS
 from hsmctl.net.collect import NetCollector
 from hsmctl.net.commands import options
 from hsmctl.net.commands.monitoring_line import monitoring_line
 from hsmctl.net.commands.path_output import NetFindingRow, finding_row
 from hsmctl.net.explain import Inquiry, load
-from hsmctl.net.rules.endpoint import named_client
+from hsmctl.net.rules.endpoint import parse_client_source
 from hsmctl.net.rules.exposure import AccessFound, Exposure, Registered, admits_group_of_unknown_owner, find_exposure
 from hsmctl.net.rules.finding import FindingCode
 from hsmctl.net.rules.json_row import row_of
@@ -40,8 +40,8 @@ from hsmctl.net.rules.json_row import row_of
 class ExposureVerdict(Scale):
     """Whether a source that is no registered client can reach the HSMs, worst first."""
 
-    EXPOSED = "exposed", Mark.BAD, Level.CRITICAL, ExitCode.NO
-    UNKNOWN = "unknown", Mark.UNREADABLE, Level.UNKNOWN, ExitCode.UNKNOWN
+    EXPOSED = "exposed", Mark.BAD, NagiosState.CRITICAL, ExitCode.NO
+    UNKNOWN = "unknown", Mark.UNREADABLE, NagiosState.UNKNOWN, ExitCode.UNKNOWN
     CLOSED = "closed", Mark.REPORTED
 
 
@@ -119,7 +119,7 @@ def exposure(
     if from_snapshot:
         loaded, members_known = _from_file(net_options)
     else:
-        session.end_if_parked(session, options.cluster_of(session, net_options))
+        session.end_if_parked(session, options.resolve_cluster(session, net_options))
         loaded, members_known = _from_aws(session, net_options)
     inquiry = loaded.inquiry
     registered = Registered(clients=inquiry.clients, hsms=inquiry.hsms)
@@ -128,7 +128,7 @@ def exposure(
     return loaded.show(session, EXPOSURE, document, document.exit)
 
 
-def reaching(session: Session, cluster: str) -> tuple[str, ...]:
+def list_exposed_sources(session: Session, cluster: str) -> tuple[str, ...]:
     """Return the names of the unregistered sources that the network configuration lets reach the HSMs.
 
     If something could not be checked, a sentence about the first such gap and a count of the others follow the names.
@@ -155,7 +155,7 @@ def _from_file(net_options: options.NetOptions) -> tuple[options.LoadedInquiry, 
     """
     document = options.read_json(net_options.file or Path())
     loaded = options.LoadedInquiry(inquiry=load(document))
-    clients = (*loaded.inquiry.clients, *map(named_client, net_options.typed_clients))
+    clients = (*loaded.inquiry.clients, *map(parse_client_source, net_options.typed_clients))
     provenance = row_of(document, "document").row("snapshot").row("_collection")
     loaded = options.with_clients(loaded, clients)
     if not provenance.value:
@@ -168,8 +168,8 @@ def _from_file(net_options: options.NetOptions) -> tuple[options.LoadedInquiry, 
 
 def _from_aws(session: Session, net_options: options.NetOptions) -> tuple[options.LoadedInquiry, bool]:
     """Collect a snapshot; also return True, because it includes the members of the allowed security groups."""
-    cluster = options.cluster_of(session, net_options)
-    ends, names = options.endpoints_of(session, cluster, options.NetOptions(), also=net_options.typed_clients)
+    cluster = options.resolve_cluster(session, net_options)
+    ends, names = options.resolve_endpoints(session, cluster, options.NetOptions(), also=net_options.typed_clients)
     collection = session.connection.use(NetCollector).collect_exposure(ends)
     inquiry = Inquiry(
         snapshot=collection.snapshot,
@@ -195,9 +195,9 @@ def _document(exposed: Exposure, registered: tuple[str, ...]) -> NetExposure:
         verdict = ExposureVerdict.CLOSED
     clauses = []
     if open_count:
-        clauses.append(f"{counted(open_count, 'unregistered source')} can reach the HSMs")
+        clauses.append(f"{pluralize(open_count, 'unregistered source')} can reach the HSMs")
     if unknown_count:
-        clauses.append(f"{counted(unknown_count, 'item')} unknown")
+        clauses.append(f"{pluralize(unknown_count, 'item')} unknown")
     return NetExposure(
         verdict=verdict,
         says=", ".join(clauses) or "only registered clients can reach the HSMs",
@@ -274,8 +274,8 @@ def _why_cell(row: SourceRow) -> str:
     return row.why.sentence if row.why else ""
 
 
-def _monitoring_result(document: NetExposure) -> Check:
-    return Check(
+def _monitoring_result(document: NetExposure) -> MonitoringResult:
+    return MonitoringResult(
         level=ExposureVerdict(document.verdict).level,
         says=monitoring_line(document.says, [row.name for row in document.sources]),
         figures={"sources": len(document.sources), "unknown": len(document.unknown)},
@@ -291,7 +291,7 @@ def _monitoring_case(row: SourceRow) -> Case:
 
 
 def _gap_case(gap: NetFindingRow) -> Case:
-    return Case(labels={"source": gap.sentence, "place": ""}, level=Level.UNKNOWN, says=gap.sentence)
+    return Case(labels={"source": gap.sentence, "place": ""}, level=NagiosState.UNKNOWN, says=gap.sentence)
 
 
 EXPOSURE: View[NetExposure] = View(

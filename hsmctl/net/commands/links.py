@@ -17,15 +17,16 @@ import click
 
 from hsmctl.base.command import SAME_CLUSTER, Command, advice_lines
 from hsmctl.base.marks import Mark
-from hsmctl.base.text_format import counted, instant, some
+from hsmctl.base.scale import NagiosState
+from hsmctl.base.text_format import instant, list_names, pluralize
 from hsmctl.cli.parameters import CLUSTER_NAME
 from hsmctl.cli.session import Session
-from hsmctl.cli.table import Column, table, wrapped
+from hsmctl.cli.table import Column, table, wrap_words
 from hsmctl.cli.time_limit import time_limited
 from hsmctl.cli.verb import verb
-from hsmctl.cli.view import Case, Check, Level, Page, View
+from hsmctl.cli.view import Case, MonitoringResult, Page, View
 from hsmctl.net.commands import options
-from hsmctl.net.commands.matrix_output import worst
+from hsmctl.net.commands.matrix_output import worst_verdict
 from hsmctl.net.commands.monitoring_line import monitoring_line
 from hsmctl.net.commands.path_output import NetFindingRow, finding_row
 from hsmctl.net.explain import explain
@@ -33,7 +34,7 @@ from hsmctl.net.links import Histories, LinkHistories, client_links, why_no_link
 from hsmctl.net.rules.accounts import Accounts
 from hsmctl.net.rules.finding import NetVerdict
 from hsmctl.net.rules.link_history import LinkHistory, day_summary
-from hsmctl.net.rules.links import Link, LinkState, links_verdict, usage
+from hsmctl.net.rules.links import Link, LinkState, describe_link_state, links_verdict
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -152,8 +153,8 @@ def _document(
 ) -> NetLinks:
     verdicts = {client: links_verdict(links_of_client) for client, links_of_client in links_by_client.items()}
     verdicts |= {entry.client: NetVerdict.UNKNOWN for entry in unknown}
-    verdict = NetVerdict(worst(list(verdicts.values())))
-    all_links = counted(len({row.name for row in rows}), "link")
+    verdict = NetVerdict(worst_verdict(list(verdicts.values())))
+    all_links = pluralize(len({row.name for row in rows}), "link")
     counts = Counter(state for _, state in {(row.name, row.state) for row in rows})
     clauses = [
         f"{counts[state]} of {all_links} {state}" for state in (LinkState.DOWN, LinkState.UNKNOWN) if counts[state]
@@ -161,9 +162,9 @@ def _document(
     if unrouted := {row.name for row in rows if row.lacks_route}:
         clauses.append(f"a route is missing on {len(unrouted)} of {all_links}")
     if cut_off := [client for client in verdicts if verdicts[client] is NetVerdict.BLOCKED]:
-        clauses.append(f"no working link for {some(cut_off)}")
+        clauses.append(f"no working link for {list_names(cut_off)}")
     if unknown:
-        clauses.append(f"could not list the links of {some([entry.client for entry in unknown])}")
+        clauses.append(f"could not list the links of {list_names([entry.client for entry in unknown])}")
     healthy = f"{all_links} up" if rows else "no client depends on a peering, a VPN or Direct Connect"
     return NetLinks(
         verdict=verdict,
@@ -183,13 +184,13 @@ def _lines(document: NetLinks, page: Page) -> Iterator[str]:
     if reasons or document.unknown:
         yield ""
     for reason in reasons:
-        yield from wrapped("", reason.split(" "), page.width, indent=2)
+        yield from wrap_words("", reason.split(" "), page.width, indent=2)
     if any(row.lacks_route for row in document.links):
         yield "  next: " + Command("net explain", cluster=SAME_CLUSTER)
     if any(row.state == LinkState.DOWN for row in document.links):
         yield "  next: ask the network's owner to repair the links that are down"
     for entry in document.unknown:
-        yield from wrapped("", f"{entry.client}: {entry.why.sentence}".split(" "), page.width, indent=2)
+        yield from wrap_words("", f"{entry.client}: {entry.why.sentence}".split(" "), page.width, indent=2)
         yield from advice_lines("  next: ", entry.why.fix)
 
 
@@ -204,7 +205,10 @@ _COLUMNS: tuple[Column[LinkRow], ...] = (
     Column(title="LINK", cell=lambda row: row.name),
     Column(title="TYPE", cell=lambda row: row.kind, wide=True),
     Column(title="ACCOUNT", cell=lambda row: row.account or "", wide=True),
-    Column(title="STATE", cell=lambda row: usage(LinkState(row.state), in_use=row.in_use, lacks_route=row.lacks_route)),
+    Column(
+        title="STATE",
+        cell=lambda row: describe_link_state(LinkState(row.state), in_use=row.in_use, lacks_route=row.lacks_route),
+    ),
     Column(title="SINCE", cell=lambda row: instant(row.since)),
     Column(title="LAST DAY", cell=lambda row: day_summary(row.last_day)),
     Column(title="BY HOUR", cell=_hourly_marks, wide=True),
@@ -213,9 +217,9 @@ _COLUMNS: tuple[Column[LinkRow], ...] = (
 )
 
 
-def _monitoring_result(document: NetLinks) -> Check:
+def _monitoring_result(document: NetLinks) -> MonitoringResult:
     states = [row.state for row in document.links]
-    return Check(
+    return MonitoringResult(
         level=NetVerdict(document.verdict).level,
         says=monitoring_line(document.says, [row.name for row in document.links if row.why]),
         figures={"links": len(states), **{state.value: states.count(state) for state in LinkState}},
@@ -226,12 +230,12 @@ def _monitoring_result(document: NetLinks) -> Check:
 def _monitoring_case(row: LinkRow) -> Case:
     level = LinkState(row.state).level
     if row.state == LinkState.DOWN or row.lacks_route:
-        level = Level.WARNING if row.takes_over else Level.CRITICAL
+        level = NagiosState.WARNING if row.takes_over else NagiosState.CRITICAL
     return Case(labels={"link": row.name, "clients": " ".join(row.clients)}, level=level, says=row.why or "")
 
 
 def _unknown_case(entry: UnknownLinks) -> Case:
-    return Case(labels={"link": "", "clients": entry.client}, level=Level.UNKNOWN, says=entry.why.sentence)
+    return Case(labels={"link": "", "clients": entry.client}, level=NagiosState.UNKNOWN, says=entry.why.sentence)
 
 
 LINKS: View[NetLinks] = View(

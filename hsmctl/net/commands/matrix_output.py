@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
-from hsmctl.base.text_format import counted
+from hsmctl.base.text_format import pluralize
 from hsmctl.cli.table import Column, table
 from hsmctl.cli.view import Page
 from hsmctl.net.commands.path_output import PairRow
@@ -34,14 +34,14 @@ class _MatrixRow:
 
     @property
     def verdict(self) -> str:
-        return worst(list(self.cells.values()))
+        return worst_verdict(list(self.cells.values()))
 
     @property
     def port(self) -> str:
         return f"tcp/{port_text(union((port, port) for port in self.ports))} IPv{self.family}"
 
 
-def worst(verdicts: Sequence[str]) -> str:
+def worst_verdict(verdicts: Sequence[str]) -> str:
     """Return the worst of the verdicts, of which there must be at least one."""
     return next(str(verdict) for verdict in WORST_FIRST if verdict in verdicts)
 
@@ -65,7 +65,7 @@ def matrix(rows: Sequence[PairRow], page: Page) -> Iterator[str]:
         columns.append(_joined_column(hsms))
     yield from table(columns, shown_lines, wide=page.wide, width=page.width)
     if len(lines) > len(shown_lines):
-        yield f"and {counted(len(lines) - len(shown_lines), 'more row')} without a problem: -o wide shows all"
+        yield f"and {pluralize(len(lines) - len(shown_lines), 'more row')} without a problem: -o wide shows all"
     yield ""
     yield from _legend(hsms, rows, list_all=column_per_hsm or page.wide)
 
@@ -74,9 +74,9 @@ def _matrix_rows(rows: Sequence[PairRow]) -> list[_MatrixRow]:
     """Return the rows of the table in the order of the clients, merging ports with equal results."""
     cells: dict[tuple[str, int, int], dict[str, str]] = {}
     for row in rows:
-        line = cells.setdefault((row.called, row.family, row.port), {})
+        line = cells.setdefault((row.client_label, row.family, row.port), {})
         earlier_verdict = line.get(row.hsm, row.verdict)
-        line[row.hsm] = worst([row.verdict, earlier_verdict])
+        line[row.hsm] = worst_verdict([row.verdict, earlier_verdict])
     ports: dict[tuple[str, int, tuple[tuple[str, str], ...]], list[int]] = {}
     for (client, family, port), line in cells.items():
         ports.setdefault((client, family, tuple(line.items())), []).append(port)

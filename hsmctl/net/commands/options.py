@@ -29,7 +29,7 @@ from hsmctl.net.collect import Collection, NetCollector
 from hsmctl.net.endpoints import Endpoints, without_absent_hsms
 from hsmctl.net.expected_clients import ExpectedClients
 from hsmctl.net.explain import Inquiry, load
-from hsmctl.net.rules.endpoint import Client, named_client
+from hsmctl.net.rules.endpoint import Client, parse_client_source
 
 T = TypeVar("T")
 F = TypeVar("F", bound=Callable[..., Any])
@@ -138,18 +138,18 @@ def load_inquiry(session: Session, net_options: NetOptions) -> LoadedInquiry:
         Conflict: there is no such HSM.
     """
     if net_options.file:
-        loaded = from_file(net_options)
+        loaded = load_snapshot_file(net_options)
     else:
-        loaded = _from_aws(session, net_options)
+        loaded = _load_from_aws(session, net_options)
     return replace(loaded, inquiry=_apply_options(loaded.inquiry, net_options))
 
 
-def from_file(net_options: NetOptions) -> LoadedInquiry:
+def load_snapshot_file(net_options: NetOptions) -> LoadedInquiry:
     """Read a snapshot file; its own clients are used unless others were typed."""
     inquiry = load(read_json(net_options.file or Path()))
     if not net_options.typed_clients:
         return LoadedInquiry(inquiry=inquiry)
-    clients = tuple(map(named_client, net_options.typed_clients))
+    clients = tuple(map(parse_client_source, net_options.typed_clients))
     collected_names = {client.name for client in inquiry.clients}
     other_names = [client.name for client in clients if client.name not in collected_names]
     warnings: tuple[str, ...] = ()
@@ -193,7 +193,7 @@ def collect_snapshot(session: Session, ends: Endpoints, net_options: NetOptions)
     return collector.collect(ends, port=net_options.first_port, hsm_id=net_options.hsm)
 
 
-def endpoints_of(
+def resolve_endpoints(
     session: Session, cluster: Cluster, net_options: NetOptions, also: Sequence[str] = ()
 ) -> tuple[Endpoints, Mapping[str, str]]:
     """Return the cluster and clients to check, and the clients' registered names by AWS id or address.
@@ -217,23 +217,23 @@ def endpoints_of(
     return Endpoints(cluster=cluster, clients=clients, families=families), names
 
 
-def cluster_of(session: Session, net_options: NetOptions) -> Cluster:
+def resolve_cluster(session: Session, net_options: NetOptions) -> Cluster:
     """Return the cluster that the options select, after checking that the AWS account is the right one."""
     session.check_account(net_options.cluster)
-    return session.connection.account.with_hsm(net_options.hsm, net_options.cluster)
+    return session.connection.account.cluster_of_hsm(net_options.hsm, net_options.cluster)
 
 
-def _from_aws(session: Session, net_options: NetOptions) -> LoadedInquiry:
+def _load_from_aws(session: Session, net_options: NetOptions) -> LoadedInquiry:
     """Collect a snapshot from AWS, with warnings about the HSMs and clients that are not checked."""
-    cluster = cluster_of(session, net_options)
+    cluster = resolve_cluster(session, net_options)
     session.end_if_parked(session, cluster)
-    ends, names = endpoints_of(session, cluster, net_options)
+    ends, names = resolve_endpoints(session, cluster, net_options)
     collection = collect_snapshot(session, ends, net_options)
     inquiry = load(collection.document)
     absent_hsms = [hsm for hsm in cluster.hsms if hsm not in ends.cluster.hsms]
     warnings = [f"not checked: {hsm.hsm_id} is {hsm.state.upper()}" for hsm in absent_hsms]
     if not net_options.typed_clients:
-        hosts_of_other_clusters = session.connection.use(ExpectedClients).foreign(cluster)
+        hosts_of_other_clusters = session.connection.use(ExpectedClients).hosts_of_other_clusters(cluster)
         warnings += [f"not checked: {host} serves {served_id}" for host, served_id in hosts_of_other_clusters.items()]
     if not collection.consistent:
         warnings.append("some network data was read more than 30 s apart; if it was changing, run this again")
@@ -257,8 +257,8 @@ def _resolve_client(name_or_source: str, entries: Sequence[ClientEntry]) -> Clie
             set_client(name_or_source, source=INSTANCE),
         )
     if entry:
-        return named_client(entry.source, name_or_source)
-    return named_client(name_or_source)
+        return parse_client_source(entry.source, name_or_source)
+    return parse_client_source(name_or_source)
 
 
 def _apply_options(inquiry: Inquiry, net_options: NetOptions) -> Inquiry:

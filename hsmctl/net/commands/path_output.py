@@ -13,8 +13,8 @@ from functools import lru_cache
 
 from hsmctl.base.command import advice_lines
 from hsmctl.base.marks import Mark
-from hsmctl.base.text_format import counted, shortened
-from hsmctl.cli.table import USUAL_WIDTH, display_width, wrapped
+from hsmctl.base.text_format import pluralize, shorten
+from hsmctl.cli.table import USUAL_WIDTH, display_width, wrap_words
 from hsmctl.net.rules.finding import FindingCode, Hop, HopKind, NetFinding, NetSeverity, NetVerdict, PairResult
 
 _INDENT = 9
@@ -85,19 +85,19 @@ class PairRow:
     """The hops of the reply, from the HSM to the client."""
 
     @property
-    def called(self) -> str:
+    def client_label(self) -> str:
         """Return the client's registered name, else its id or address."""
         return self.name or self.client
 
     @property
-    def deciding(self) -> list[NetFindingRow]:
+    def deciding_findings(self) -> list[NetFindingRow]:
         """The findings that keep the verdict from being reachable."""
         return [finding for finding in self.findings if finding.severity in _DECIDING]
 
     @property
     def causes(self) -> list[NetFindingRow]:
         """Return the deciding findings that need a fix of their own."""
-        return [finding for finding in self.deciding if not finding.is_consequence]
+        return [finding for finding in self.deciding_findings if not finding.is_consequence]
 
 
 def pair_row(pair: PairResult, name: str | None = None) -> PairRow:
@@ -159,7 +159,7 @@ def draw_pairs(rows: Sequence[PairRow], width: int | None, printed_fixes: set[st
     """
     row = rows[0]
     columns = width or USUAL_WIDTH
-    title = f"{row.called} → {row.hsm}   tcp/{row.port}  IPv{row.family}"
+    title = f"{row.client_label} → {row.hsm}   tcp/{row.port}  IPv{row.family}"
     verdict = f"{NetVerdict(row.verdict).mark.glyph} {NetVerdict(row.verdict).untested_word.upper()}"
     yield f"{title}{' ' * max(3, columns - display_width(title) - display_width(verdict))}{verdict}"
     directions = {"request": row.there, "reply": row.back}
@@ -168,7 +168,7 @@ def draw_pairs(rows: Sequence[PairRow], width: int | None, printed_fixes: set[st
         directions = with_findings
     for name, hops in directions.items():
         yield from _path_lines(name, row, hops, columns, wide=wide)
-    deciding = row.deciding
+    deciding = row.deciding_findings
     others = [finding for finding in row.findings if finding not in deciding and (wide or finding.code not in _REMARKS)]
     shown = deciding if wide else row.causes
     for cause in (cause for other in rows[1:] for cause in other.causes):
@@ -177,15 +177,15 @@ def draw_pairs(rows: Sequence[PairRow], width: int | None, printed_fixes: set[st
     for finding in (*shown, *others):
         yield from _finding_lines(finding, columns, printed_fixes, wide=wide)
     if rows[1:]:
-        yield from wrapped("   also", _similar_pairs(row, rows[1:]), columns, indent=8)
+        yield from wrap_words("   also", _similar_pairs(row, rows[1:]), columns, indent=8)
 
 
-def needed_fix(row: PairRow) -> object:
+def fix_grouping_key(row: PairRow) -> object:
     """Return a value that is equal for pairs that need the same fix."""
     return row.verdict, row.family, tuple((finding.code, finding.fix) for finding in row.causes)
 
 
-def remarks(rows: Iterable[PairRow], width: int | None) -> Iterator[str]:
+def format_remarks(rows: Iterable[PairRow], width: int | None) -> Iterator[str]:
     """Yield the findings that are not drawn with a path: the first of each code, with its number of pairs."""
     first_and_count_by_code: dict[str, tuple[NetFindingRow, int]] = {}
     for row in rows:
@@ -195,15 +195,15 @@ def remarks(rows: Iterable[PairRow], width: int | None) -> Iterator[str]:
                 first_and_count_by_code[finding.code] = first, count + 1
     for finding, count in first_and_count_by_code.values():
         sign = Mark.ATTENTION.glyph if finding.severity == NetSeverity.WARN else " "
-        text = f"{sign} {finding.code}, {counted(count, 'path')}: {finding.sentence}"
-        yield from wrapped("", text.split(" "), width, indent=2)
+        text = f"{sign} {finding.code}, {pluralize(count, 'path')}: {finding.sentence}"
+        yield from wrap_words("", text.split(" "), width, indent=2)
 
 
 def _path_lines(direction: str, row: PairRow, hops: Sequence[HopRow], columns: int, *, wide: bool) -> Iterator[str]:
     """Draw one direction; if nothing is known about it, there are no hops between its ends."""
-    words = [_format_hop(hop, row.called, wide=wide) for hop in hops]
+    words = [_format_hop(hop, row.client_label, wide=wide) for hop in hops]
     joined = [f"{hop} ─" for hop in words[:-1]] + words[-1:]
-    yield from wrapped(f" {direction}", joined, columns, _INDENT)
+    yield from wrap_words(f" {direction}", joined, columns, _INDENT)
 
 
 def _format_hop(hop: HopRow, client: str, *, wide: bool) -> str:
@@ -214,9 +214,9 @@ def _format_hop(hop: HopRow, client: str, *, wide: bool) -> str:
     if hop.kind == HopKind.CLIENT:
         text = client
     else:
-        text = shortened(hop.id, length)
+        text = shorten(hop.id, length)
     if hop.leads_to:
-        text += f" →{shortened(hop.leads_to, length)}"
+        text += f" →{shorten(hop.leads_to, length)}"
     drawn = " ".join([NetVerdict(hop.verdict).mark.glyph, text, *hop.codes])
     if hop.kind == HopKind.OTHER_LINK:
         return f"(other link: {drawn})"
@@ -227,8 +227,8 @@ def _similar_pairs(drawn_row: PairRow, rows: Sequence[PairRow]) -> Iterator[str]
     """Yield the other pairs, without the client or port that they share with the drawn pair."""
     for row in rows[:_MAX_SIMILAR]:
         text = row.hsm
-        if row.called != drawn_row.called:
-            text = f"{row.called} → {text}"
+        if row.client_label != drawn_row.client_label:
+            text = f"{row.client_label} → {text}"
         if row.port != drawn_row.port:
             text += f" tcp/{row.port}"
         if row is not rows[-1]:
@@ -245,7 +245,7 @@ def _finding_lines(finding: NetFindingRow, columns: int, printed_fixes: set[str]
         heading += f" (causes {finding.cause_of})"
     if finding.ranges:
         heading += f" for {', '.join(finding.ranges)}"
-    yield from wrapped("", f" {heading}: {finding.sentence}".split(" "), columns, indent=3)
+    yield from wrap_words("", f" {heading}: {finding.sentence}".split(" "), columns, indent=3)
     if finding.severity not in _DECIDING:
         return
     if finding.fix in printed_fixes:

@@ -14,20 +14,21 @@ from pathlib import Path
 import click
 
 from hsmctl.aws.cluster import Cluster, ClusterState
-from hsmctl.base.alarm import stopped_after
+from hsmctl.base.alarm import stop_after
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict, Denied, ExitCode, HsmctlError
 from hsmctl.base.evidence import Failed, Outcome
 from hsmctl.base.marks import Mark
+from hsmctl.base.scale import NagiosState
 from hsmctl.base.settings.clients import client_hint, client_host_names, has_client_host
 from hsmctl.base.settings.hints import ADD_CLIENT, HOST, set_client
-from hsmctl.base.text_format import counted, instant, some
+from hsmctl.base.text_format import instant, list_names, pluralize
 from hsmctl.base.time_limit import current_limit, seconds_left
 from hsmctl.cli.parameters import CLUSTER_NAME, Completed, Rare, timeout_option
 from hsmctl.cli.session import Session
-from hsmctl.cli.table import Column, table, wrapped
+from hsmctl.cli.table import Column, table, wrap_words
 from hsmctl.cli.verb import verb
-from hsmctl.cli.view import Case, Check, Level, Page, View
+from hsmctl.cli.view import Case, MonitoringResult, Page, View
 from hsmctl.host.rules.probe import (
     LOCAL,
     PORTS,
@@ -39,7 +40,7 @@ from hsmctl.host.rules.probe import (
     probe_targets,
 )
 from hsmctl.net.commands import options
-from hsmctl.net.commands.matrix_output import worst
+from hsmctl.net.commands.matrix_output import worst_verdict
 from hsmctl.net.commands.monitoring_line import monitoring_line
 from hsmctl.net.expected_clients import ExpectedClients
 from hsmctl.net.explain import explain, load
@@ -47,7 +48,7 @@ from hsmctl.net.probe import NetProbes
 from hsmctl.net.rules.acl import port_text, union
 from hsmctl.net.rules.finding import WORST_FIRST, NetVerdict, PairResult, summary
 from hsmctl.net.rules.past_probe import PastProbe
-from hsmctl.net.rules.probe_verdict import Agreement, combine
+from hsmctl.net.rules.probe_verdict import Agreement, combine_verdicts
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -105,10 +106,10 @@ def probe_document(rows: tuple[ProbeRow, ...]) -> NetProbed:
     agreeing_count = sum(row.agreement == Agreement.AGREES for row in compared)
     says = summary(verdicts, tested=True)
     if agreeing_count < len(compared):
-        says += f"; {counted(len(compared) - agreeing_count, 'result')} not predicted by the configuration"
+        says += f"; {pluralize(len(compared) - agreeing_count, 'result')} not predicted by the configuration"
     elif agreeing_count == len(rows):
         says += ", as the configuration predicts"
-    return NetProbed(verdict=worst(verdicts), says=says, exit=_exit_code(rows), pairs=rows)
+    return NetProbed(verdict=worst_verdict(verdicts), says=says, exit=_exit_code(rows), pairs=rows)
 
 
 def _exit_code(rows: Sequence[ProbeRow]) -> ExitCode:
@@ -116,7 +117,7 @@ def _exit_code(rows: Sequence[ProbeRow]) -> ExitCode:
 
     If the worst verdict is unknown, only the unknown rows need to have been denied.
     """
-    code = NetVerdict(worst([row.verdict for row in rows])).exit_code
+    code = NetVerdict(worst_verdict([row.verdict for row in rows])).exit_code
     deciding_rows = rows
     if code is ExitCode.UNKNOWN:
         deciding_rows = [row for row in rows if row.verdict == NetVerdict.UNKNOWN]
@@ -140,7 +141,7 @@ def _lines(document: NetProbed, page: Page) -> Iterator[str]:
     if explained_rows or errors:
         yield ""
     for line in _sentences(explained_rows):
-        yield from wrapped("", line.split(" "), page.width, indent=2)
+        yield from wrap_words("", line.split(" "), page.width, indent=2)
     if any(row.codes for row in explained_rows):
         yield "next: " + Command("net explain", cluster=SAME_CLUSTER)
     elif explained_rows:
@@ -174,7 +175,7 @@ def _needs_sentence(row: ProbeRow) -> bool:
 
 def _table(rows: Sequence[ProbeRow], page: Page) -> list[str]:
     columns: tuple[Column[ProbeRow], ...] = (
-        Column(title="", cell=lambda row: symbol(row).glyph),
+        Column(title="", cell=lambda row: probe_mark(row).glyph),
         Column(title="CLIENT", cell=lambda row: row.client),
         Column(title="HSM", cell=lambda row: row.hsm, shrinks=True),
         Column(title="PORT", cell=lambda row: str(row.port)),
@@ -191,7 +192,7 @@ def _table(rows: Sequence[ProbeRow], page: Page) -> list[str]:
     return table(columns, rows, wide=page.wide, width=page.width)
 
 
-def symbol(row: ProbeRow) -> Mark:
+def probe_mark(row: ProbeRow) -> Mark:
     """Return the mark for a row's verdict; a successful probe gets the mark for "proved"."""
     if row.verdict == NetVerdict.REACHABLE:
         return Mark.PROVED
@@ -217,11 +218,11 @@ def _format_milliseconds(seconds: float | None) -> str:
     return f"{seconds * 1000:.1f} ms"
 
 
-def _monitoring_result(document: NetProbed) -> Check:
+def _monitoring_result(document: NetProbed) -> MonitoringResult:
     unreachable = [row for row in document.pairs if row.verdict != NetVerdict.REACHABLE]
     problems = list(dict.fromkeys(row.error or _describe_problem(row) for row in unreachable))
     contradicting = sum(row.agreement == Agreement.CONTRADICTS for row in document.pairs)
-    return Check(
+    return MonitoringResult(
         level=NetVerdict(document.verdict).level,
         says=monitoring_line(document.says, problems),
         figures={"pairs": len(document.pairs), "wrong": len(unreachable), "contradictions": contradicting},
@@ -234,12 +235,12 @@ def _describe_problem(row: ProbeRow) -> str:
 
 
 def _monitoring_case(row: ProbeRow) -> Case:
-    level: Level = NetVerdict(row.verdict).level
+    level: NagiosState = NetVerdict(row.verdict).level
     labels = {"client": row.client, "hsm": row.hsm, "port": str(row.port), "family": f"ipv{row.family}"}
     measured = {"open_p50": row.p50, "open_p95": row.p95, "handshake": row.handshake}
     seconds = {name: value for name, value in measured.items() if value is not None}
     says = ""
-    if level is not Level.OK:
+    if level is not NagiosState.OK:
         says = row.error or f"{answer_words(row)}: {row.says}"
     return Case(labels=labels, level=level, says=says, seconds=seconds)
 
@@ -320,7 +321,7 @@ def probe(
     if not typed_clients:
         clients = _select_clients(session, typed_clients, probed_cluster.cluster_id, local=local)
     if not (typed_clients or from_snapshot):
-        hosts_of_other_clusters = session.connection.use(ExpectedClients).foreign(probed_cluster)
+        hosts_of_other_clusters = session.connection.use(ExpectedClients).hosts_of_other_clusters(probed_cluster)
         clients = tuple(client for client in clients if client not in hosts_of_other_clusters) or clients
     targets = probe_targets(probed_cluster, net_options.ports or ())
     if not targets:
@@ -339,7 +340,7 @@ def probe(
         blocked = session.connection.use(NetProbes).recently_blocked(probed_cluster.cluster_id)
         rows = tuple(_apply_last_failed_probe(row, blocked) for row in rows)
     if not (typed_clients or local) and (untested := _names_without_login(session, probed_cluster.cluster_id)):
-        warnings += (f"did not test {some(untested)}, where hsmctl has no login",)
+        warnings += (f"did not test {list_names(untested)}, where hsmctl has no login",)
     document = probe_document(rows)
     return session.show(PROBE, document, region=probed_cluster.region or None, warnings=warnings, code=document.exit)
 
@@ -391,7 +392,7 @@ def _analyze_snapshot_file(
     session: Session, net_options: options.NetOptions
 ) -> tuple[Cluster, Mapping[_PairKey, PairResult], tuple[str, ...]]:
     """Return a stand-in cluster with the snapshot's HSMs, the static verdicts, and no warnings."""
-    inquiry = options.from_file(replace(net_options, typed_clients=())).inquiry
+    inquiry = options.load_snapshot_file(replace(net_options, typed_clients=())).inquiry
     cluster = Cluster(cluster_id="", state=ClusterState.ACTIVE, region="", hsms=inquiry.hsms)
     all_pairs = replace(inquiry, ports=net_options.ports or inquiry.ports, families=(4, 6), asked=None)
     return cluster, _index_by_client_name(session, explain(all_pairs).pairs), ()
@@ -404,7 +405,7 @@ def _analyze_aws_network(
 
     If the network cannot be read within `seconds`, there are no verdicts and a warning says why.
     """
-    cluster = options.cluster_of(session, net_options)
+    cluster = options.resolve_cluster(session, net_options)
     session.end_if_parked(session, cluster)
     if net_options.typed_clients:  # a client that was named need not be one of this cluster
         entries = session.connection.context_of(None).clients
@@ -414,8 +415,8 @@ def _analyze_aws_network(
     if not sources:
         return cluster, {}, ()
     try:
-        with stopped_after(seconds):
-            ends, _ = options.endpoints_of(
+        with stop_after(seconds):
+            ends, _ = options.resolve_endpoints(
                 session, cluster, replace(net_options, typed_clients=tuple(sources), family="both")
             )
             inquiry = load(options.collect_snapshot(session, ends, net_options).document)
@@ -453,7 +454,7 @@ def _probe_all(
         static_pair = static.get((pair.client, target.hsm_id, target.port, _family(target)))
         rows[pair] = _probe_row(pair, outcome, static_pair, method)
         if session.out.interactive:
-            session.out.say(f"{symbol(rows[pair]).glyph} {pair}: {answer_words(rows[pair])}")
+            session.out.say(f"{probe_mark(rows[pair]).glyph} {pair}: {answer_words(rows[pair])}")
     return tuple(rows[ProbePair(client, target)] for client in clients for target in targets)
 
 
@@ -471,7 +472,7 @@ def _probe_row(
         static_verdict = static.verdict.value
         codes = tuple(dict.fromkeys(finding.code.value for finding in static.findings if finding.decides))
     result = None if isinstance(outcome, Failed) else outcome.value
-    combined = combine(static_verdict, result)
+    combined = combine_verdicts(static_verdict, result)
     verdict = combined.verdict
     # Without a probe result the verdict is unknown, unless the static analysis says that the path is blocked.
     if combined.agreement is Agreement.STATIC_DECIDES and verdict is not NetVerdict.BLOCKED:

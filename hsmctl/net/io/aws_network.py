@@ -13,7 +13,7 @@ from dataclasses import dataclass, replace
 from datetime import datetime
 from typing import TYPE_CHECKING, Any
 
-from hsmctl.aws.errors import IamDenial, translated
+from hsmctl.aws.errors import IamDenial, aws_errors
 from hsmctl.base.errors import HsmctlError, Unreachable, UsageError
 from hsmctl.connection import Connection, Service
 from hsmctl.net.io.account_sessions import AccountSessions
@@ -127,7 +127,7 @@ class AwsNetwork(Service):
             raise UsageError(operation.action, "the installed botocore does not support it", "update boto3")
         with self._lock:
             self._calls += 1
-        with translated(operation.action):
+        with aws_errors(operation.action):
             answer: Mapping[str, Any] = method(**parameters)
         return answer
 

@@ -13,7 +13,7 @@ from datetime import UTC, timedelta
 from typing import Any
 
 from hsmctl.aws.control_plane import pages
-from hsmctl.aws.errors import translated
+from hsmctl.aws.errors import aws_errors
 from hsmctl.aws.metrics import Sample
 from hsmctl.connection import Service
 from hsmctl.net.io.account_sessions import AccountSessions
@@ -43,7 +43,7 @@ class LinkMetrics(Service):
         request = {"MetricDataQueries": queries, "StartTime": now - timedelta(hours=HOURS), "EndTime": now}
         client = self.use(AccountSessions).session(account).client("cloudwatch", region or None)
         samples: dict[str, list[Sample]] = {link.name: [] for link in links}
-        with translated("cloudwatch:GetMetricData"):
+        with aws_errors("cloudwatch:GetMetricData"):
             for page in pages(client.get_metric_data, **request):
                 for series in page["MetricDataResults"]:
                     for moment, value in zip(series["Timestamps"], series["Values"], strict=True):

@@ -25,7 +25,14 @@ from hsmctl.base.time_limit import deadline_for_answer, more_time
 from hsmctl.connection import Connection
 from hsmctl.host.client_host import ClientHost
 from hsmctl.host.io.exec_host import RelayedStream
-from hsmctl.host.rules.probe import ConnectionFailure, ProbeAnswer, ProbeMethod, ProbeResult, ProbeTarget, closed
+from hsmctl.host.rules.probe import (
+    ConnectionFailure,
+    ProbeAnswer,
+    ProbeMethod,
+    ProbeResult,
+    ProbeTarget,
+    failure_from_message,
+)
 from hsmctl.net.io.outer_tls import HandshakeResult, do_handshake
 
 
@@ -194,7 +201,7 @@ def _parse_result(target: ProbeTarget, line: str) -> ProbeResult:
             if status == str(_TIMEOUT_STATUS):
                 failure = ConnectionFailure(ProbeAnswer.TIMED_OUT, "timed out")
             else:
-                failure = closed(message)
+                failure = failure_from_message(message)
             return ProbeResult(
                 target=target, answer=failure.answer, detail=failure.detail, method=ProbeMethod.COMMAND, losses=1
             )

@@ -19,7 +19,7 @@ from typing import NamedTuple
 from hsmctl.host.rules.probe import PORTS
 from hsmctl.net.rules.cidr import Address, Cidr
 from hsmctl.net.rules.finding import Direction, FindingCode, FixStep, NetFinding, aws_command, make_finding
-from hsmctl.net.rules.json_row import Row, incomplete
+from hsmctl.net.rules.json_row import Row, incomplete_row_error
 
 PortRange = tuple[int, int]
 """The first and the last port."""
@@ -220,7 +220,7 @@ def _read_entry(row: Row) -> AclRule | None:
     cidr = row.cidr("CidrBlock") or row.cidr("Ipv6CidrBlock")
     action = row.need("RuleAction").lower()
     if number is None or egress is None or cidr is None or action not in ("allow", "deny"):
-        raise incomplete(row.place, "it needs RuleNumber, Egress, RuleAction and one CIDR block")
+        raise incomplete_row_error(row.place, "it needs RuleNumber, Egress, RuleAction and one CIDR block")
     return AclRule(number=number, egress=egress, allow=action == "allow", cidr=cidr, ports=_ports(row))
 
 
@@ -230,7 +230,7 @@ def _ports(row: Row) -> PortRange:
     low = row.row("PortRange").number("From")
     high = row.row("PortRange").number("To")
     if low is None or high is None:
-        raise incomplete(row.place, "a TCP rule needs PortRange.From and .To")
+        raise incomplete_row_error(row.place, "a TCP rule needs PortRange.From and .To")
     return (low, high)
 
 

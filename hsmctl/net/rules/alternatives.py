@@ -12,7 +12,7 @@ from dataclasses import replace
 from hsmctl.net.rules.finding import NetFinding, NetPath, NetSeverity, NetVerdict, PairResult, verdict_of
 
 
-def either(results: Sequence[PairResult], if_some_block: NetSeverity) -> PairResult:
+def merge_alternatives(results: Sequence[PairResult], if_some_block: NetSeverity) -> PairResult:
     """Return the result of the worst alternative, with the findings of all.
 
     Args:

@@ -16,8 +16,8 @@ from dataclasses import dataclass
 from hsmctl.net.rules.cidr import Address, Cidr
 from hsmctl.net.rules.endpoint import Endpoint
 from hsmctl.net.rules.finding import Direction, FindingCode, NetFinding, aws_command, make_finding
-from hsmctl.net.rules.json_row import Row, incomplete
-from hsmctl.net.rules.missing_data import not_read
+from hsmctl.net.rules.json_row import Row, incomplete_row_error
+from hsmctl.net.rules.missing_data import not_read_finding
 
 _ALLOWED_PREFIXES_KEY = "allowedPrefixesToDirectConnectGateway"
 
@@ -63,7 +63,7 @@ class VirtualInterface:
         state = row.text("virtualInterfaceState")
         has_gateway = row.has("virtualGatewayId") or row.has("directConnectGatewayId")
         if kind != "public" and state in ("", "available", "down") and not has_gateway:
-            raise incomplete(row.place, "it has no gateway")
+            raise incomplete_row_error(row.place, "it has no gateway")
         interface_id = row.need("virtualInterfaceId")
         peers = None
         if row.has("bgpPeers"):
@@ -173,7 +173,7 @@ def check_allowed_prefixes(association: Association, hsm: Endpoint, vpc_cidr: Ci
     They mean different things for a transit gateway and for a virtual private gateway.
     """
     if association.allowed is None:
-        yield not_read("DxAssociations", f"the list of allowed prefixes of {association.id}", Direction.FORWARD)
+        yield not_read_finding("DxAssociations", f"the list of allowed prefixes of {association.id}", Direction.FORWARD)
     elif association.associated_id.startswith("tgw-"):
         yield from _check_transit_gateway_prefixes(association, association.allowed, hsm)
     else:
@@ -194,7 +194,7 @@ def check_interface(interface: VirtualInterface, family: int, connection_state: 
             fix=_describe_command("connections", "--connection-id", interface.connection_id),
         )
     if interface.state == "unknown":
-        yield not_read("VirtualInterfaces", f"the state of {interface.id}", Direction.BOTH)
+        yield not_read_finding("VirtualInterfaces", f"the state of {interface.id}", Direction.BOTH)
     elif interface.state not in ("", "available"):
         yield _interface_finding(
             interface, FindingCode.DX_VIF_DOWN, f"virtual interface {interface.id} is {interface.state}."
@@ -240,9 +240,9 @@ def _check_vpn_gateway_prefixes(
     For a virtual private gateway, the list filters the VPC's prefixes. AWS does not document what an empty list does.
     """
     if vpc_cidr is None:
-        yield not_read("Vpcs", f"the prefix of the HSM's VPC that contains {hsm}", Direction.FORWARD)
+        yield not_read_finding("Vpcs", f"the prefix of the HSM's VPC that contains {hsm}", Direction.FORWARD)
     elif not allowed:
-        yield not_read("DxAssociations", f"an allowed prefix of {association.id}", Direction.FORWARD)
+        yield not_read_finding("DxAssociations", f"an allowed prefix of {association.id}", Direction.FORWARD)
     elif not any(cidr.covers(vpc_cidr) for cidr in allowed):
         why = f"the VPC can only advertise {vpc_cidr}, and no entry is equal to it or wider"
         yield _prefix_mismatch_finding(association, allowed, [vpc_cidr], why)
@@ -268,7 +268,7 @@ def _prefix_mismatch_finding(
 def _check_bgp(interface: VirtualInterface, family: int) -> Iterator[NetFinding]:
     """Check that at least one BGP session of this IP version is up; AWS may also report `unknown`."""
     if interface.peers is None:
-        yield not_read("VirtualInterfaces", f"the BGP state of {interface.id}", Direction.BOTH)
+        yield not_read_finding("VirtualInterfaces", f"the BGP state of {interface.id}", Direction.BOTH)
         return
     peers = [peer for peer in interface.peers if peer.family == family]
     down_peers = [peer for peer in peers if peer.status == "down"]
@@ -279,7 +279,7 @@ def _check_bgp(interface: VirtualInterface, family: int) -> Iterator[NetFinding]
         sentence = f"BGP of {interface.id} is down ({', '.join(peer.id for peer in down_peers)})."
         yield _interface_finding(interface, FindingCode.DX_BGP_DOWN, sentence, *(peer.id for peer in down_peers))
     elif not any(peer.status == "up" for peer in peers):
-        yield not_read("VirtualInterfaces", f"the BGP state of {interface.id}", Direction.BOTH)
+        yield not_read_finding("VirtualInterfaces", f"the BGP state of {interface.id}", Direction.BOTH)
 
 
 def _interface_finding(

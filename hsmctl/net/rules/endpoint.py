@@ -139,7 +139,7 @@ class Interface:
         addresses = (*self.addresses, *(max(prefix, cidr).address for prefix in self.prefixes if prefix.overlaps(cidr)))
         return next((address for address in addresses if cidr.holds(address)), None)
 
-    def answers(self, address: Address) -> bool:
+    def has_address(self, address: Address) -> bool:
         """Return whether the address is one of the interface's own, or in a prefix delegated to it."""
         return address in self.addresses or any(prefix.holds(address) for prefix in self.prefixes)
 
@@ -277,7 +277,7 @@ def parse_client(text: str, platform: str = "") -> Client:
     return Client(kind=ClientKind.IP, name=text, address=Address.parse(address), vpc_id=vpc_id, platform=platform)
 
 
-def named_client(source: str, name: str = "") -> Client:
+def parse_client_source(source: str, name: str = "") -> Client:
     """Parse a client's `source` setting or a value of `--client`.
 
     Raises UsageError if `source` has none of the forms of `parse_client`.

@@ -23,7 +23,7 @@ from typing import NamedTuple
 from hsmctl.aws.cluster import Hsm
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.net.rules.acl import PortRange, ephemeral_ports
-from hsmctl.net.rules.alternatives import either
+from hsmctl.net.rules.alternatives import merge_alternatives
 from hsmctl.net.rules.cidr import Cidr, TooFragmentedError, split_range
 from hsmctl.net.rules.endpoint import Client, ClientKind, Endpoint
 from hsmctl.net.rules.finding import (
@@ -38,25 +38,25 @@ from hsmctl.net.rules.finding import (
     aws_command,
     make_finding,
     merge_parts,
-    too_fragmented,
+    too_fragmented_finding,
     verdict_of,
 )
 from hsmctl.net.rules.hidden_owners import add_reason
-from hsmctl.net.rules.lasting_names import as_client, as_cluster, as_whole_subnet
+from hsmctl.net.rules.lasting_names import widen_to_client, widen_to_cluster, widen_to_subnet
 from hsmctl.net.rules.locate import locate_client, locate_hsm, platform_of
-from hsmctl.net.rules.members import as_range, members_of_group, members_of_range
-from hsmctl.net.rules.missing_data import not_read
+from hsmctl.net.rules.members import members_of_group, members_of_range, resolve_subnet_to_range
+from hsmctl.net.rules.missing_data import not_read_finding
 from hsmctl.net.rules.open_paths import OpenPaths
 from hsmctl.net.rules.packet_path import CheckedHop, PacketFlow, PacketPath, make_hop
-from hsmctl.net.rules.pods import leaves_as_node, node_of, source_translated
+from hsmctl.net.rules.pods import may_use_node_address, node_of, source_translated_finding
 from hsmctl.net.rules.security_group import Opening, check_opening, check_stale_references
 from hsmctl.net.rules.snapshot import Snapshot
-from hsmctl.net.rules.transit_findings import appliance_mode_off
+from hsmctl.net.rules.transit_findings import appliance_mode_off_finding
 from hsmctl.net.rules.vpc_path import follow_from_hidden_vpc, follow_from_site, follow_from_subnet, follow_reply
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Question:
+class PathQuery:
     """What to check for a client: one HSM, its ports and an address family."""
 
     hsm: Hsm
@@ -71,25 +71,25 @@ class Question:
 
 
 def explain(
-    snapshot: Snapshot, client: Client, query: Question, open_paths: OpenPaths | None = None
+    snapshot: Snapshot, client: Client, query: PathQuery, open_paths: OpenPaths | None = None
 ) -> tuple[PairResult, ...]:
     """Return the result for each port of the query.
 
     Args:
         open_paths: A cache of paths without findings, which saves work over many queries about one snapshot.
     """
-    check = _Check(snapshot, as_range(snapshot, client, query.family), query, open_paths)
+    check = _PairCheck(snapshot, resolve_subnet_to_range(snapshot, client, query.family), query, open_paths)
     if check.client.cidr is not None:
-        return check.of_range(check.client.cidr)
+        return check.check_range(check.client.cidr)
     if client.kind is ClientKind.GROUP:
-        return check.of_group()
-    return check.of_host(check.client)
+        return check.check_group()
+    return check.check_host(check.client)
 
 
-class _Check:
+class _PairCheck:
     """The check of one client against one HSM; its methods return a result for each port."""
 
-    def __init__(self, snapshot: Snapshot, client: Client, query: Question, open_paths: OpenPaths | None) -> None:
+    def __init__(self, snapshot: Snapshot, client: Client, query: PathQuery, open_paths: OpenPaths | None) -> None:
         self.client = client
         self._snapshot = snapshot
         self._query = query
@@ -98,29 +98,29 @@ class _Check:
         self._hsm, hsm_findings = locate_hsm(snapshot, query.hsm, query.family, query.group_id)
         self._hsm_findings = tuple(add_reason(snapshot.accounts, finding) for finding in hsm_findings)
 
-    def of_host(self, host: Client) -> tuple[PairResult, ...]:
+    def check_host(self, host: Client) -> tuple[PairResult, ...]:
         """Check an instance, an interface or an address."""
         end, findings = locate_client(self._snapshot, host, self._query.family, self._hsm)
         return self._check_endpoint(end, _EndFindings(host.name, findings, self._hsm_findings))
 
-    def of_group(self) -> tuple[PairResult, ...]:
+    def check_group(self) -> tuple[PairResult, ...]:
         """Check the members of a security group."""
         name = self.client.name
         if self._snapshot.interfaces is None:
             return self._unchecked_results(
-                not_read("NetworkInterfaces", f"the list of interfaces with {name}", Direction.BOTH)
+                not_read_finding("NetworkInterfaces", f"the list of interfaces with {name}", Direction.BOTH)
             )
         members = members_of_group(self._snapshot, name, self._query.family, self._query.hsm_interfaces)
         if not members:
             return self._unchecked_results(_no_members_finding(name, self._query.family))
         return self._merge_results(self._check_members(members))
 
-    def of_range(self, cidr: Cidr) -> tuple[PairResult, ...]:
+    def check_range(self, cidr: Cidr) -> tuple[PairResult, ...]:
         """Split the range where rules or routes may differ; check the members of each part, else its first address."""
         try:
             parts = split_range(cidr, self._snapshot.prefixes())
         except TooFragmentedError:
-            return self._unchecked_results(too_fragmented(self.client.name))
+            return self._unchecked_results(too_fragmented_finding(self.client.name))
         results: dict[Cidr, tuple[PairResult, ...]] = {}
         for part in tuple(part for part in parts if not self._snapshot.is_unused(part.address)) or parts:
             members = members_of_range(self._snapshot, self.client, part, self._query.hsm_interfaces)
@@ -128,7 +128,7 @@ class _Check:
                 results |= self._check_members(members)
             else:
                 stand_in = replace(self.client, kind=ClientKind.CIDR, name=str(part), cidr=None, address=part.address)
-                results[part] = self.of_host(stand_in)
+                results[part] = self.check_host(stand_in)
         return self._merge_results(results)
 
     def _check_members(self, members: Sequence[Endpoint]) -> dict[Cidr, tuple[PairResult, ...]]:
@@ -152,14 +152,14 @@ class _Check:
         ends = ends._replace(client_findings=named_findings)
         if end is None or hsm is None:
             return tuple(_pair_result(self._query, port, ends) for port in self._query.ports)
-        if leaves_as_node(self._snapshot, end, hsm):
+        if may_use_node_address(self._snapshot, end, hsm):
             return self._check_pod(end, hsm, ends)
         ports = (self._query.ports, self._reply_ports)
         if self._open_paths and not ends.client_findings and not ends.hsm_findings:
             pairs = self._open_paths.find(end, hsm, ports)
             if pairs:
                 return pairs
-        pairs = self._check_all_alternatives(as_client(self._snapshot, end, self.client), hsm, ends)
+        pairs = self._check_all_alternatives(widen_to_client(self._snapshot, end, self.client), hsm, ends)
         if self._open_paths:
             self._open_paths.add(end, hsm, ports, pairs)
         return pairs
@@ -167,16 +167,16 @@ class _Check:
     def _check_pod(self, pod: Endpoint, hsm: Endpoint, ends: _EndFindings) -> tuple[PairResult, ...]:
         """Check a Kubernetes pod with its node's address and its own; if only one works, the result is unknown."""
         node = node_of(self._snapshot, pod)
-        ends = ends._replace(client_findings=(*ends.client_findings, source_translated(pod, node)))
-        as_pod = self._check_all_alternatives(as_client(self._snapshot, pod, self.client), hsm, ends)
+        ends = ends._replace(client_findings=(*ends.client_findings, source_translated_finding(pod, node)))
+        as_pod = self._check_all_alternatives(widen_to_client(self._snapshot, pod, self.client), hsm, ends)
         if node is None:
             as_node = self._unchecked_results(
-                not_read("NetworkInterfaces", f"the node of {pod.name}", Direction.FORWARD)
+                not_read_finding("NetworkInterfaces", f"the node of {pod.name}", Direction.FORWARD)
             )
         elif self.client.kind in (ClientKind.IP, ClientKind.ENI):
             as_node = self._check_all_alternatives(node, hsm, ends)
         else:
-            as_node = self._check_all_alternatives(as_whole_subnet(node), hsm, ends)
+            as_node = self._check_all_alternatives(widen_to_subnet(node), hsm, ends)
         return tuple(_merge_node_and_pod_results(*results) for results in zip(as_node, as_pod, strict=True))
 
     def _check_all_alternatives(self, client: Endpoint, hsm: Endpoint, ends: _EndFindings) -> tuple[PairResult, ...]:
@@ -185,7 +185,7 @@ class _Check:
         If every path is blocked behind a public NAT gateway, check again with the gateway as a dead end, so that the
         finding is the missing route around it.
         """
-        cluster = as_cluster(self._snapshot, hsm, self._query.group_id, self._query.subnet_ids)
+        cluster = widen_to_cluster(self._snapshot, hsm, self._query.group_id, self._query.subnet_ids)
         flow = PacketFlow(direction=Direction.FORWARD, source=client, destination=cluster)
         forward, reply = _follow_both(self._snapshot, flow)
         results = [_check_paths(forward, reply, self._query, ends, self._reply_ports)]
@@ -197,13 +197,13 @@ class _Check:
             return _check_paths(*paths, self._query, ends, self._reply_ports)
         if len(results) == 1:
             return results[0]
-        return tuple(either(pairs, NetSeverity.DEGRADED) for pairs in zip(*results, strict=True))
+        return tuple(merge_alternatives(pairs, NetSeverity.DEGRADED) for pairs in zip(*results, strict=True))
 
 
 def _merge_node_and_pod_results(as_node: PairResult, as_pod: PairResult) -> PairResult:
     if as_node.verdict is NetVerdict.BLOCKED and as_pod.verdict is NetVerdict.BLOCKED:
         return as_node
-    return either((as_node, as_pod), NetSeverity.UNKNOWN)
+    return merge_alternatives((as_node, as_pod), NetSeverity.UNKNOWN)
 
 
 def _blocked_behind_public_nat(forward: PacketPath, pair: PairResult) -> bool:
@@ -230,7 +230,7 @@ def _no_members_finding(group_id: str, family: int) -> NetFinding:
 
 
 def _check_paths(
-    forward: PacketPath, reply: PacketPath, query: Question, ends: _EndFindings, reply_ports: PortRange
+    forward: PacketPath, reply: PacketPath, query: PathQuery, ends: _EndFindings, reply_ports: PortRange
 ) -> tuple[PairResult, ...]:
     """Evaluate the request and reply paths for each port of the query."""
     remarks = tuple(path_remarks(forward.sender, forward, reply))
@@ -311,7 +311,7 @@ def _group_hop(opening: Opening, *findings: NetFinding | None) -> CheckedHop:
 
 
 def _pair_result(
-    query: Question,
+    query: PathQuery,
     port: int,
     ends: _EndFindings,
     forward: Sequence[CheckedHop] = (),
@@ -454,7 +454,7 @@ def _check_appliance_mode(forward: PacketPath, reply: PacketPath) -> Iterator[Ne
     if _appliances(forward) != _appliances(reply):
         for attachment in forward.inspections:
             if attachment in reply.inspections and not attachment.appliance_mode:
-                yield appliance_mode_off(attachment)
+                yield appliance_mode_off_finding(attachment)
 
 
 def _appliances(path: PacketPath) -> set[str]:

@@ -18,10 +18,10 @@ from enum import StrEnum
 from hsmctl.aws.cluster import Hsm, HsmState
 from hsmctl.net.rules.cidr import Cidr, TooFragmentedError, collapse, split_range
 from hsmctl.net.rules.endpoint import Client, ClientKind, Interface
-from hsmctl.net.rules.explain import Question, explain
-from hsmctl.net.rules.finding import Direction, NetFinding, NetVerdict, PairResult, too_fragmented
-from hsmctl.net.rules.hidden_owners import add_reason, in_other_account
-from hsmctl.net.rules.missing_data import not_read
+from hsmctl.net.rules.explain import PathQuery, explain
+from hsmctl.net.rules.finding import Direction, NetFinding, NetVerdict, PairResult, too_fragmented_finding
+from hsmctl.net.rules.hidden_owners import add_reason, unread_owner_finding
+from hsmctl.net.rules.missing_data import not_read_finding
 from hsmctl.net.rules.security_group import Permission, SecurityGroup
 from hsmctl.net.rules.snapshot import Snapshot
 
@@ -90,7 +90,7 @@ class Registered:
     clients: tuple[Client, ...]
     hsms: tuple[Hsm, ...]
 
-    def has(self, interface: Interface) -> bool:
+    def includes_interface(self, interface: Interface) -> bool:
         """Return whether the interface belongs to a registered client or to an HSM."""
         registered_ids = {*(hsm.eni_id for hsm in self.hsms), *(client.name for client in self.clients)}
         addresses = [client.address for client in self.clients if client.address is not None]
@@ -98,11 +98,13 @@ class Registered:
         names = (interface.id, interface.instance_id, interface.subnet_id, *(interface.group_ids or ()))
         if not registered_ids.isdisjoint(names):
             return True
-        return any(map(interface.answers, addresses)) or any(map(interface.address_in, ranges))
+        return any(map(interface.has_address, addresses)) or any(map(interface.address_in, ranges))
 
     def prefixes(self, snapshot: Snapshot) -> tuple[Cidr, ...]:
         """Return the addresses of all registered clients and HSMs, as few prefixes as possible."""
-        interfaces = [interface for interface in (snapshot.interfaces or {}).values() if self.has(interface)]
+        interfaces = [
+            interface for interface in (snapshot.interfaces or {}).values() if self.includes_interface(interface)
+        ]
         interface_addresses = [address.host for interface in interfaces for address in interface.addresses]
         client_addresses = [client.address.host for client in self.clients if client.address is not None]
         ranges = [client.cidr for client in self.clients if client.cidr is not None]
@@ -126,13 +128,13 @@ def find_exposure(
         gaps += _hidden_members(snapshot, registered, allowed.member_ids)
         if allowed.member_ids and not members_known:
             gaps.append(
-                not_read(
+                not_read_finding(
                     "NetworkInterfaces",
                     f"the list of interfaces with {', '.join(sorted(allowed.member_ids))}",
                     Direction.FORWARD,
                 )
             )
-        query = Question(hsm=replace(hsm, state=HsmState.ACTIVE), ports=ports)
+        query = PathQuery(hsm=replace(hsm, state=HsmState.ACTIVE), ports=ports)
         for source, pairs in _check_sources(snapshot, registered, allowed, prefixes, query, gaps):
             pairs_by_source.setdefault(source, []).extend(
                 pair for pair in pairs if pair.verdict is not NetVerdict.BLOCKED
@@ -155,7 +157,7 @@ def _hidden_members(snapshot: Snapshot, registered: Registered, group_ids: froze
     for group_id in sorted(group_ids - {client.name for client in registered.clients}):
         if snapshot.accounts.hides_members(group_id):
             consequence = "its members cannot be listed, and the HSMs' security group admits them"
-            yield in_other_account(snapshot.accounts, group_id, consequence, Direction.FORWARD)
+            yield unread_owner_finding(snapshot.accounts, group_id, consequence, Direction.FORWARD)
 
 
 def admits_group_of_unknown_owner(snapshot: Snapshot, registered: Registered, ports: tuple[int, ...]) -> bool:
@@ -195,10 +197,12 @@ class _AllowedSources:
 def _allowed_sources(snapshot: Snapshot, hsm: Hsm, ports: tuple[int, ...]) -> _AllowedSources:
     interface = (snapshot.interfaces or {}).get(hsm.eni_id)
     if interface is None:
-        return _AllowedSources(gaps=(not_read("NetworkInterfaces", f"interface {hsm.eni_id}", Direction.FORWARD),))
+        return _AllowedSources(
+            gaps=(not_read_finding("NetworkInterfaces", f"interface {hsm.eni_id}", Direction.FORWARD),)
+        )
     if interface.group_ids is None:
         return _AllowedSources(
-            gaps=(not_read("NetworkInterfaces", f"the security groups of {hsm.eni_id}", Direction.FORWARD),)
+            gaps=(not_read_finding("NetworkInterfaces", f"the security groups of {hsm.eni_id}", Direction.FORWARD),)
         )
     groups = [snapshot.groups[group_id] for group_id in interface.group_ids if group_id in snapshot.groups]
     rules = [rule for group in groups for rule in group.ingress if _opens_ports(rule, ports)]
@@ -209,10 +213,10 @@ def _allowed_sources(snapshot: Snapshot, hsm: Hsm, ports: tuple[int, ...]) -> _A
         member_ids=frozenset(group_id for rule in rules for group_id in rule.group_ids),
         gaps=(
             *(
-                not_read("SecurityGroups", f"security group {group_id}", Direction.FORWARD)
+                not_read_finding("SecurityGroups", f"security group {group_id}", Direction.FORWARD)
                 for group_id in unread_group_ids
             ),
-            *(not_read("PrefixLists", f"prefix list {name}", Direction.FORWARD) for name in unread_lists),
+            *(not_read_finding("PrefixLists", f"prefix list {name}", Direction.FORWARD) for name in unread_lists),
         ),
     )
 
@@ -226,7 +230,7 @@ def _check_sources(
     registered: Registered,
     allowed: _AllowedSources,
     prefixes: Sequence[Cidr],
-    query: Question,
+    query: PathQuery,
     gaps: list[NetFinding],
 ) -> Iterator[tuple[AccessSource, tuple[PairResult, ...]]]:
     """Yield each allowed, unregistered source with the analysis of its paths to one HSM.
@@ -240,7 +244,7 @@ def _check_sources(
         try:
             parts = split_range(cidr, boundaries)
         except TooFragmentedError:
-            gaps.append(too_fragmented(str(cidr)))
+            gaps.append(too_fragmented_finding(str(cidr)))
             continue
         for part in parts:
             if not any(registered_prefix.covers(part) for registered_prefix in prefixes):
@@ -264,10 +268,10 @@ def _unread_subnets(snapshot: Snapshot, part: Cidr) -> Iterator[NetFinding]:
     vpcs_with_subnets = {subnet.vpc_id for subnet in snapshot.subnets.values()}
     for vpc in snapshot.vpcs.values():
         if vpc.cidr_of(part.address) and vpc.id not in vpcs_with_subnets:
-            yield not_read("Subnets", f"every subnet of {vpc.id}", Direction.FORWARD)
+            yield not_read_finding("Subnets", f"every subnet of {vpc.id}", Direction.FORWARD)
         elif vpc.cidr_of(part.address) and snapshot.is_shared(vpc.id) and not snapshot.subnets_at(part.address):
             consequence = "the subnets that it does not share were not checked"
-            yield in_other_account(snapshot.accounts, vpc.id, consequence, Direction.FORWARD)
+            yield unread_owner_finding(snapshot.accounts, vpc.id, consequence, Direction.FORWARD)
 
 
 def _unregistered_members(snapshot: Snapshot, registered: Registered, group_ids: frozenset[str]) -> Iterator[Interface]:
@@ -281,12 +285,12 @@ def _unregistered_members(snapshot: Snapshot, registered: Registered, group_ids:
     for interface in interfaces.values():
         groups = interface.group_ids or ()
         of_key_store = interface.of_kms and not hsm_group_ids.isdisjoint(groups)
-        if not group_ids.isdisjoint(groups) and not of_key_store and not registered.has(interface):
+        if not group_ids.isdisjoint(groups) and not of_key_store and not registered.includes_interface(interface):
             yield interface
 
 
 def _check_range(
-    snapshot: Snapshot, part: Cidr, query: Question
+    snapshot: Snapshot, part: Cidr, query: PathQuery
 ) -> Iterator[tuple[AccessSource, tuple[PairResult, ...]]]:
     """Check these addresses from every subnet that contains them, or from outside AWS if no VPC has them."""
     subnets = [subnet for subnet in snapshot.subnets.values() if any(cidr.covers(part) for cidr in subnet.cidrs)]

@@ -21,8 +21,8 @@ from typing import NamedTuple
 from hsmctl.base.command import SAME_CLUSTER, AwsCommand, Blank, Command
 from hsmctl.base.errors import ExitCode
 from hsmctl.base.marks import Mark
-from hsmctl.base.scale import Level, Scale
-from hsmctl.base.text_format import counted
+from hsmctl.base.scale import NagiosState, Scale
+from hsmctl.base.text_format import pluralize
 from hsmctl.net.rules.cidr import Cidr, collapse
 
 
@@ -161,9 +161,9 @@ class NetVerdict(Scale):
     """Whether a client can open a connection to an HSM, by the configuration or by a probe; best first."""
 
     REACHABLE = "reachable", Mark.REPORTED
-    DEGRADED = "degraded", Mark.PARTIAL, Level.WARNING, ExitCode.PARTIAL
-    UNKNOWN = "unknown", Mark.UNREADABLE, Level.UNKNOWN, ExitCode.UNKNOWN
-    BLOCKED = "blocked", Mark.BAD, Level.CRITICAL, ExitCode.NO
+    DEGRADED = "degraded", Mark.PARTIAL, NagiosState.WARNING, ExitCode.PARTIAL
+    UNKNOWN = "unknown", Mark.UNREADABLE, NagiosState.UNKNOWN, ExitCode.UNKNOWN
+    BLOCKED = "blocked", Mark.BAD, NagiosState.CRITICAL, ExitCode.NO
 
     @property
     def untested_word(self) -> str:
@@ -366,7 +366,7 @@ def summary(verdicts: Sequence[str], *, tested: bool = False) -> str:
         if parts:
             parts.append(f"{counts[verdict]:,} {word}")
         else:
-            parts.append(f"{counts[verdict]:,} of {counted(len(verdicts), 'path')} {word}")
+            parts.append(f"{counts[verdict]:,} of {pluralize(len(verdicts), 'path')} {word}")
     return ", ".join(parts)
 
 
@@ -442,7 +442,7 @@ def merge_parts(name: str, parts: Mapping[Cidr, PairResult]) -> PairResult:
     return replace(worst, client=name, findings=merged)
 
 
-def too_fragmented(name: str) -> NetFinding:
+def too_fragmented_finding(name: str) -> NetFinding:
     """Report that a range has more parts than are checked."""
     return make_finding(
         FindingCode.CIDR_TOO_FRAGMENTED,

@@ -25,7 +25,7 @@ class GroupFix(NamedTuple):
     """Sentences to append to the finding, each with a space before it."""
 
 
-def admit_client(hsm: Endpoint, client: Endpoint, port: int, *, by_group: bool) -> GroupFix:
+def inbound_rule_fix(hsm: Endpoint, client: Endpoint, port: int, *, by_group: bool) -> GroupFix:
     """Return the fix that allows the client in the HSM's security group.
 
     Args:
@@ -45,7 +45,7 @@ def admit_client(hsm: Endpoint, client: Endpoint, port: int, *, by_group: bool) 
     return GroupFix(command)
 
 
-def let_client_out(client: Endpoint, hsm: Endpoint, port: int, default_group: str, *, by_group: bool) -> GroupFix:
+def outbound_rule_fix(client: Endpoint, hsm: Endpoint, port: int, default_group: str, *, by_group: bool) -> GroupFix:
     """Return the fix that lets the client's security group send to the cluster.
 
     Args:

@@ -11,7 +11,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 
 from hsmctl.base.settings.hints import access_hint
-from hsmctl.base.text_format import some
+from hsmctl.base.text_format import list_names
 from hsmctl.net.rules.accounts import Accounts
 from hsmctl.net.rules.finding import Direction, FindingCode, NetFinding, make_finding
 
@@ -41,12 +41,12 @@ def add_reason(accounts: Accounts, finding: NetFinding, client_place: str = "") 
         if owner in finding.evidence:  # it names the owner already
             break
         if owner:
-            opaque = in_other_account(accounts, identifier, "the path was not checked there", finding.direction)
+            opaque = unread_owner_finding(accounts, identifier, "the path was not checked there", finding.direction)
             return replace(opaque, severity=finding.severity)
     return finding
 
 
-def in_other_account(accounts: Accounts, identifier: str, consequence: str, direction: Direction) -> NetFinding:
+def unread_owner_finding(accounts: Accounts, identifier: str, consequence: str, direction: Direction) -> NetFinding:
     """Return a finding that a resource belongs to an account that was not read.
 
     Args:
@@ -56,13 +56,13 @@ def in_other_account(accounts: Accounts, identifier: str, consequence: str, dire
     return make_finding(
         FindingCode.CROSS_ACCOUNT_OPAQUE,
         direction,
-        f"{identifier} belongs to {unread_account(accounts, owner)}, so {consequence}.",
+        f"{identifier} belongs to {describe_unread_account(accounts, owner)}, so {consequence}.",
         evidence=(identifier, owner),
         fix=access_hint(owner),
     )
 
 
-def unread_account(accounts: Accounts, account: str) -> str:
+def describe_unread_account(accounts: Accounts, account: str) -> str:
     """Return a phrase such as `account 444455556666, which …` that says why the account was not read."""
     if account in accounts.failures:
         return f"account {account}, which could not be read ({accounts.failures[account]})"
@@ -82,5 +82,5 @@ def _add_possible_accounts(accounts: Accounts, not_found: NetFinding) -> NetFind
 
 def _describe_unread_accounts(accounts: Accounts, unread_accounts: Sequence[str]) -> str:
     if len(unread_accounts) == 1:
-        return unread_account(accounts, unread_accounts[0])
-    return f"an account that was not read ({some(unread_accounts)})"
+        return describe_unread_account(accounts, unread_accounts[0])
+    return f"an account that was not read ({list_names(unread_accounts)})"

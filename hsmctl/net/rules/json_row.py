@@ -44,7 +44,7 @@ class Row(NamedTuple):
         """Return the string under the key; raise IncompleteRow if it is absent or empty."""
         text = self.text(key)
         if not text:
-            raise incomplete(self.place, f"it has no {key}")
+            raise incomplete_row_error(self.place, f"it has no {key}")
         return text
 
     def number(self, key: str) -> int | None:
@@ -72,7 +72,7 @@ class Row(NamedTuple):
     def need_rows(self, key: str) -> tuple[Row, ...]:
         """Return the objects in a list that must be present, but may be empty."""
         if not self.has(key):
-            raise incomplete(self.place, f"it has no {key}")
+            raise incomplete_row_error(self.place, f"it has no {key}")
         return self.rows(key)
 
     def texts(self, key: str) -> tuple[str, ...]:
@@ -90,7 +90,7 @@ class Row(NamedTuple):
     def need_texts(self, key: str) -> tuple[str, ...]:
         """Return the strings in a list that must be present, but may be empty."""
         if not self.has(key):
-            raise incomplete(self.place, f"it has no {key}")
+            raise incomplete_row_error(self.place, f"it has no {key}")
         return self.texts(key)
 
     def need_cidr(self, key: str) -> Cidr:
@@ -109,7 +109,7 @@ class Row(NamedTuple):
         member = self.value.get(key)
         if member is None or isinstance(member, kind):
             return member
-        raise malformed(f"{self.place}.{key}", f"it is {type(member).__name__}, not {type_description}")
+        raise malformed_snapshot_error(f"{self.place}.{key}", f"it is {type(member).__name__}, not {type_description}")
 
     def _get_parsed(self, key: str, parse: Callable[[str], T], type_description: str) -> T | None:
         text = self.text(key)
@@ -123,7 +123,7 @@ class Row(NamedTuple):
         if member is None:
             return ()
         if not isinstance(member, Sequence) or isinstance(member, str):
-            raise malformed(f"{self.place}.{key}", f"it is {type(member).__name__}, not a list")
+            raise malformed_snapshot_error(f"{self.place}.{key}", f"it is {type(member).__name__}, not a list")
         return tuple((element, f"{self.place}.{key}[{index}]") for index, element in enumerate(member))
 
 
@@ -133,11 +133,11 @@ def row_of(value: object, place: str) -> Row:
     Raises UsageError if the value is not an object.
     """
     if not isinstance(value, (dict, Mapping)) or not all(map(isinstance, value, repeat(str))):
-        raise malformed(place, f"it is {type(value).__name__}, not an object")
+        raise malformed_snapshot_error(place, f"it is {type(value).__name__}, not an object")
     return Row(value, place)
 
 
-def incomplete(place: str, why: str) -> IncompleteRow:
+def incomplete_row_error(place: str, why: str) -> IncompleteRow:
     """Return the error for a row that lacks a required field."""
     return IncompleteRow(
         f"incomplete snapshot at {place}",
@@ -146,7 +146,7 @@ def incomplete(place: str, why: str) -> IncompleteRow:
     )
 
 
-def malformed(place: str, why: str) -> UsageError:
+def malformed_snapshot_error(place: str, why: str) -> UsageError:
     """Return the error for a value that no describe_* response could contain."""
     return UsageError(
         f"malformed snapshot at {place}",
@@ -157,13 +157,13 @@ def malformed(place: str, why: str) -> UsageError:
 
 def _require_text(value: object, place: str) -> str:
     if not isinstance(value, str):
-        raise malformed(place, f"it is {type(value).__name__}, not text")
+        raise malformed_snapshot_error(place, f"it is {type(value).__name__}, not text")
     return value
 
 
 def _require_number(value: object, place: str) -> int:
     if not isinstance(value, int) or isinstance(value, bool):
-        raise malformed(place, f"it is {type(value).__name__}, not a number")
+        raise malformed_snapshot_error(place, f"it is {type(value).__name__}, not a number")
     return value
 
 
@@ -171,4 +171,4 @@ def _parse(text: str, parse: Callable[[str], T], type_description: str, place: s
     try:
         return parse(text)
     except ValueError:
-        raise malformed(place, f"it is not {type_description}") from None
+        raise malformed_snapshot_error(place, f"it is not {type_description}") from None

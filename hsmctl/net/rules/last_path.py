@@ -11,7 +11,7 @@ from dataclasses import dataclass, replace
 
 from hsmctl.base.command import Command, waive
 from hsmctl.base.evidence import Grade
-from hsmctl.base.text_format import some
+from hsmctl.base.text_format import list_names
 from hsmctl.change.rules.interlock import SafetyCheck
 from hsmctl.change.rules.plan import Precondition
 from hsmctl.net.rules.finding import NetVerdict
@@ -20,7 +20,7 @@ _WAIVER = "--allow-unreachable"
 
 
 @dataclass(frozen=True, slots=True)
-class Way:
+class PathToHsm:
     """Whether one client can reach one HSM, and if not, why."""
 
     verdict: NetVerdict
@@ -35,7 +35,7 @@ class ClientPath:
     """The HSMs and Availability Zones that one client can reach."""
 
     client: str
-    ways: Mapping[str, Way]
+    ways: Mapping[str, PathToHsm]
     """The path to each HSM, by HSM id."""
     blocked_zones: Mapping[str, str]
     """The zones in which the client could not reach a new HSM, each with the reason."""
@@ -67,8 +67,8 @@ def no_client_cut_off(
         grade=Grade.INFERRED,
         waiver=_WAIVER,
     )
-    cut_off: dict[str, Way] = {}
-    unchecked: dict[str, Way] = {}
+    cut_off: dict[str, PathToHsm] = {}
+    unchecked: dict[str, PathToHsm] = {}
     for path in paths:
         paths_after = [way for hsm_id, way in path.ways.items() if hsm_id in remaining]
         paths_after += (_path_to_new_hsm(path, zone) for zone in new_zones)
@@ -80,13 +80,13 @@ def no_client_cut_off(
         elif best_after.verdict is NetVerdict.UNKNOWN:
             unchecked[path.client] = best_after
     if not cut_off and not unchecked:
-        return replace(base, holds=True, why=f"checked for {some([path.client for path in paths])}")
+        return replace(base, holds=True, why=f"checked for {list_names([path.client for path in paths])}")
     if not cut_off:
         first_way = next(iter(unchecked.values()))
-        why = f"not checked for {some(list(unchecked))} ({first_way.why})"
+        why = f"not checked for {list_names(list(unchecked))} ({first_way.why})"
         return replace(base, holds=True, unknown=True, why=why)
     client, way = max(cut_off.items(), key=lambda client_and_way: client_and_way[1].verdict.rank)
-    names = some([name for name, other_way in cut_off.items() if other_way.verdict is way.verdict])
+    names = list_names([name for name, other_way in cut_off.items() if other_way.verdict is way.verdict])
     explain = Command("net explain", cluster=cluster_id, options={"--client": client})
     probe = Command("net probe", cluster=cluster_id, options={"--client": client})
     return replace(
@@ -99,18 +99,18 @@ def no_client_cut_off(
     )
 
 
-def _best_path(ways: Iterable[Way]) -> Way:
-    return min(ways, key=lambda way: way.verdict.rank, default=Way(NetVerdict.BLOCKED, "no other HSM is ACTIVE"))
+def _best_path(ways: Iterable[PathToHsm]) -> PathToHsm:
+    return min(ways, key=lambda way: way.verdict.rank, default=PathToHsm(NetVerdict.BLOCKED, "no other HSM is ACTIVE"))
 
 
-def _path_to_new_hsm(path: ClientPath, zone: str) -> Way:
+def _path_to_new_hsm(path: ClientPath, zone: str) -> PathToHsm:
     """Return the path to a future HSM in the zone.
 
     If the network was read and nothing is known to block it, it counts as open: it is checked again once the HSM
     exists.
     """
     if zone in path.blocked_zones:
-        return Way(NetVerdict.BLOCKED, path.blocked_zones[zone])
+        return PathToHsm(NetVerdict.BLOCKED, path.blocked_zones[zone])
     if path.unchecked:
-        return Way(NetVerdict.UNKNOWN, path.unchecked)
-    return Way(NetVerdict.REACHABLE)
+        return PathToHsm(NetVerdict.UNKNOWN, path.unchecked)
+    return PathToHsm(NetVerdict.REACHABLE)

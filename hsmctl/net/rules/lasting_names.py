@@ -14,7 +14,7 @@ from hsmctl.net.rules.endpoint import Client, ClientKind, Endpoint, Interface
 from hsmctl.net.rules.snapshot import Snapshot
 
 
-def as_cluster(snapshot: Snapshot, hsm: Endpoint, group_id: str, subnet_ids: Sequence[str]) -> Endpoint:
+def widen_to_cluster(snapshot: Snapshot, hsm: Endpoint, group_id: str, subnet_ids: Sequence[str]) -> Endpoint:
     """Return the HSM's endpoint with its cluster's security group and subnet prefixes.
 
     The next HSM can have any address in those subnets.
@@ -32,7 +32,7 @@ def as_cluster(snapshot: Snapshot, hsm: Endpoint, group_id: str, subnet_ids: Seq
     )
 
 
-def as_client(snapshot: Snapshot, end: Endpoint, client: Client) -> Endpoint:
+def widen_to_client(snapshot: Snapshot, end: Endpoint, client: Client) -> Endpoint:
     """Return the endpoint with the range or security group of the client that it is or belongs to."""
     if client.cidr is not None:
         return replace(end, ranges=(client.cidr,))
@@ -40,10 +40,10 @@ def as_client(snapshot: Snapshot, end: Endpoint, client: Client) -> Endpoint:
         return replace(end, own_group=_exclusive_group(snapshot, end))
     if not snapshot.is_default_group(client.name):
         end = replace(end, own_group=client.name)
-    return as_whole_subnet(end)
+    return widen_to_subnet(end)
 
 
-def as_whole_subnet(end: Endpoint) -> Endpoint:
+def widen_to_subnet(end: Endpoint) -> Endpoint:
     """Return the endpoint with its subnet's prefix, because its replacement will have another address."""
     if end.subnet is None or end.subnet_prefix is None:
         return end

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from datetime import datetime, timedelta
 
 from hsmctl.aws.metrics import Sample
-from hsmctl.base.text_format import counted
+from hsmctl.base.text_format import pluralize
 from hsmctl.net.rules.links import LinkState
 
 HOURS = 24
@@ -38,7 +38,7 @@ def day_summary(history: LinkHistory | None) -> str:
     if history is None:
         return "no data"
     if history.outages:
-        return f"{counted(history.outages, 'outage')}, {history.down_minutes} min"
+        return f"{pluralize(history.outages, 'outage')}, {history.down_minutes} min"
     if LinkState.UNKNOWN in history.hours:
         return f"up, {history.hours.count(LinkState.UNKNOWN)} h without data"
     return "no outage"

@@ -13,11 +13,11 @@ from datetime import datetime
 from enum import StrEnum
 
 from hsmctl.base.marks import Mark
-from hsmctl.base.scale import Level, Scale
+from hsmctl.base.scale import NagiosState, Scale
 from hsmctl.net.rules.endpoint import Endpoint
 from hsmctl.net.rules.finding import Direction, FindingCode, Hop, HopKind, NetVerdict, PairResult
 from hsmctl.net.rules.hidden_owners import add_reason
-from hsmctl.net.rules.on_premises import SiteLinks, links_of, site_gateways
+from hsmctl.net.rules.on_premises import SiteLinks, check_gateway_links, site_gateways
 from hsmctl.net.rules.on_premises_link import SiteLink
 from hsmctl.net.rules.packet_path import PacketFlow
 from hsmctl.net.rules.snapshot import Snapshot
@@ -52,8 +52,8 @@ class LinkState(Scale):
     """Whether a link is connected."""
 
     UP = "up", Mark.REPORTED
-    UNKNOWN = "unknown", Mark.UNREADABLE, Level.UNKNOWN
-    DOWN = "down", Mark.BAD, Level.WARNING
+    UNKNOWN = "unknown", Mark.UNREADABLE, NagiosState.UNKNOWN
+    DOWN = "down", Mark.BAD, NagiosState.WARNING
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -97,7 +97,7 @@ class Link:
         return self.id
 
 
-def usage(state: LinkState, *, in_use: bool, lacks_route: bool) -> str:
+def describe_link_state(state: LinkState, *, in_use: bool, lacks_route: bool) -> str:
     """Return the state for people; a link that is up is in use or a backup."""
     if state is not LinkState.UP:
         return state.value
@@ -158,9 +158,15 @@ def _transit_peering_links(snapshot: Snapshot, table_hop: Hop) -> Iterator[Link]
 def site_links(snapshot: Snapshot, site: Endpoint, hsm: Endpoint) -> list[Link]:
     """Return the links between an address outside AWS and an HSM, those in use first."""
     links = _links_towards(snapshot, site, hsm)
-    routed = [link for site_link in links.serving(links.links) for link in _expand_site_link(snapshot, site_link, site)]
+    routed = [
+        link
+        for site_link in links.filter_serving_site(links.links)
+        for link in _expand_site_link(snapshot, site_link, site)
+    ]
     backups = [
-        link for site_link in links.serving(links.backups) for link in _expand_site_link(snapshot, site_link, site)
+        link
+        for site_link in links.filter_serving_site(links.backups)
+        for link in _expand_site_link(snapshot, site_link, site)
     ]
     working = [link for link in routed if link.is_working]
     # Of equal routes AWS prefers Direct Connect (VPN user guide, "Route tables and VPN route priority").
@@ -183,9 +189,11 @@ def _links_towards(snapshot: Snapshot, site: Endpoint, hsm: Endpoint) -> SiteLin
     """Return the links behind the reply's route, or those of every gateway: links that are down leave no route."""
     reply = follow_from_subnet(snapshot, PacketFlow(direction=Direction.RETURN, source=hsm, destination=site))
     if reply.site_gateway:
-        return links_of(snapshot, reply.site_gateway, site, hsm)
+        return check_gateway_links(snapshot, reply.site_gateway, site, hsm)
     gateways = site_gateways(snapshot, hsm.vpc_id)
-    return SiteLinks(tuple(link for gateway in gateways for link in links_of(snapshot, gateway, site, hsm).links), ())
+    return SiteLinks(
+        tuple(link for gateway in gateways for link in check_gateway_links(snapshot, gateway, site, hsm).links), ()
+    )
 
 
 def _expand_site_link(snapshot: Snapshot, site_link: SiteLink, site: Endpoint) -> list[Link]:

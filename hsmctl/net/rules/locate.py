@@ -15,8 +15,8 @@ from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.net.rules.cidr import Address
 from hsmctl.net.rules.endpoint import Client, ClientKind, Endpoint, Interface
 from hsmctl.net.rules.finding import Direction, FindingCode, NetFinding, NetSeverity, aws_command, make_finding
-from hsmctl.net.rules.hidden_owners import in_other_account
-from hsmctl.net.rules.missing_data import not_read
+from hsmctl.net.rules.hidden_owners import unread_owner_finding
+from hsmctl.net.rules.missing_data import not_read_finding
 from hsmctl.net.rules.snapshot import Snapshot
 
 _RESERVED_ADDRESSES = 4
@@ -48,7 +48,7 @@ def locate_hsm(snapshot: Snapshot, hsm: Hsm, family: int, group_id: str = "") ->
     if snapshot.interfaces is None:
         return Located(None, (*state_findings, _missing_data_finding("NetworkInterfaces", f"interface {hsm.eni_id}")))
     interface = snapshot.interfaces.get(hsm.eni_id)
-    if interface is None and snapshot.lacks("NetworkInterfaces"):
+    if interface is None and snapshot.is_incomplete("NetworkInterfaces"):
         return Located(None, (*state_findings, _missing_data_finding("NetworkInterfaces", f"interface {hsm.eni_id}")))
     if interface is None:
         return Located(None, (*state_findings, _no_interface_finding(hsm)))
@@ -122,7 +122,7 @@ def _locate_address(snapshot: Snapshot, client: Client, address: Address, family
         if client.kind is ClientKind.IP and snapshot.is_shared(endpoint.vpc_id):
             consequence = f"the interface and the security groups of {client.name} were not checked"
             return Located(
-                endpoint, (in_other_account(snapshot.accounts, endpoint.vpc_id, consequence, Direction.FORWARD),)
+                endpoint, (unread_owner_finding(snapshot.accounts, endpoint.vpc_id, consequence, Direction.FORWARD),)
             )
         return Located(endpoint)
     hidden_vpc = _hidden_vpc_of(snapshot, client, address)
@@ -307,4 +307,4 @@ def _several_interfaces_finding(name: str, checked: Interface, interfaces: list[
 
 
 def _missing_data_finding(section: str, what: str) -> NetFinding:
-    return not_read(section, what, Direction.BOTH)
+    return not_read_finding(section, what, Direction.BOTH)

@@ -14,7 +14,7 @@ from hsmctl.net.rules.endpoint import Client, ClientKind, Endpoint, Interface
 from hsmctl.net.rules.snapshot import Snapshot
 
 
-def as_range(snapshot: Snapshot, client: Client, family: int) -> Client:
+def resolve_subnet_to_range(snapshot: Snapshot, client: Client, family: int) -> Client:
     """Return a subnet client with its prefix and VPC filled in; any other client is returned unchanged.
 
     So is a subnet that the snapshot does not have.

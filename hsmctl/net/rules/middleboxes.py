@@ -67,7 +67,7 @@ class FirewallEndpoint:
         return cls(id=row.need("VpcEndpointId"), subnet_id=next(iter(row.texts("SubnetIds")), ""))
 
 
-def source_rewritten(gateway: NatGateway, sender: Endpoint) -> NetFinding:
+def source_rewritten_finding(gateway: NatGateway, sender: Endpoint) -> NetFinding:
     """Return a remark that gives the source addresses which rules and routes after the gateway must allow."""
     addresses = " or ".join(map(str, gateway.addresses))
     return make_finding(
@@ -79,7 +79,7 @@ def source_rewritten(gateway: NatGateway, sender: Endpoint) -> NetFinding:
     )
 
 
-def unknown_regional_source(gateway: NatGateway, target: str) -> NetFinding:
+def unknown_regional_source_finding(gateway: NatGateway, target: str) -> NetFinding:
     """Return a finding that the path after a regional NAT gateway was not checked.
 
     Such a gateway has no subnet, and so no known address with which to check rules and the reply's routes.

@@ -39,7 +39,7 @@ ACTIONS: Mapping[str, str] = {
 """The IAM action that reads each section of a snapshot (service authorization reference)."""
 
 
-def not_read(section: str, what: str, direction: Direction) -> NetFinding:
+def not_read_finding(section: str, what: str, direction: Direction) -> NetFinding:
     """Return a finding that something was not checked, with the IAM action that reads its section.
 
     Args:
@@ -57,7 +57,7 @@ def not_read(section: str, what: str, direction: Direction) -> NetFinding:
     return replace(finding, action=action)
 
 
-def of_other_account(what: str, identifier: str, direction: Direction) -> NetFinding:
+def other_account_finding(what: str, identifier: str, direction: Direction) -> NetFinding:
     """Return a finding that the path uses a resource in an account or region that was not read.
 
     Args:

@@ -24,8 +24,8 @@ from hsmctl.net.rules.finding import (
     aws_command,
     make_finding,
 )
-from hsmctl.net.rules.missing_data import not_read
-from hsmctl.net.rules.on_premises_link import SiteLink, over_association, over_interface, over_vpn
+from hsmctl.net.rules.missing_data import not_read_finding
+from hsmctl.net.rules.on_premises_link import SiteLink, check_association_links, check_interface_link, check_vpn_link
 from hsmctl.net.rules.peering import NEXT_STEPS, Side, request_peering
 from hsmctl.net.rules.route import RouteTable
 from hsmctl.net.rules.snapshot import Snapshot
@@ -84,24 +84,24 @@ class SiteLinks:
         """Whether at least one link works."""
         return self.best is not None and self.best.verdict in (NetVerdict.REACHABLE, NetVerdict.DEGRADED)
 
-    def serving(self, links: Iterable[SiteLink]) -> list[SiteLink]:
+    def filter_serving_site(self, links: Iterable[SiteLink]) -> list[SiteLink]:
         """Return the links without those that only serve other addresses; all links if none works."""
         if not self.usable:
             return list(links)
         return [link for link in links if link.verdict is not NetVerdict.BLOCKED or not _serves_others(link)]
 
-    def weigh(self, direction: Direction) -> tuple[NetFinding, ...]:
+    def combined_findings(self, direction: Direction) -> tuple[NetFinding, ...]:
         """Return the findings of all links for this direction, with severities adjusted for redundancy."""
-        findings = (finding for link in self.links for finding in self.weigh_link(link, direction))
-        return (*findings, *self.weigh_gaps(direction))
+        findings = (finding for link in self.links for finding in self.link_findings(link, direction))
+        return (*findings, *self.relevant_gaps(direction))
 
-    def weigh_gaps(self, direction: Direction) -> tuple[NetFinding, ...]:
+    def relevant_gaps(self, direction: Direction) -> tuple[NetFinding, ...]:
         """Return the gaps for this direction; they matter only if no link is known to work."""
         if self.usable:
             return ()
         return tuple(gap for gap in self.gaps if gap.direction in (direction, Direction.BOTH))
 
-    def weigh_link(self, link: SiteLink, direction: Direction) -> Iterator[NetFinding]:
+    def link_findings(self, link: SiteLink, direction: Direction) -> Iterator[NetFinding]:
         """Yield one link's findings for this direction, with severities adjusted for redundancy.
 
         A broken link beside a working one only costs redundancy. Beside one that was not read, it does not prove that
@@ -148,7 +148,7 @@ def site_gateways(snapshot: Snapshot, vpc_id: str) -> tuple[SiteGateway, ...]:
     return (*vpn_gateways, *transit_gateways)
 
 
-def links_of(snapshot: Snapshot, gateway: SiteGateway, site: Endpoint, hsm: Endpoint) -> SiteLinks:
+def check_gateway_links(snapshot: Snapshot, gateway: SiteGateway, site: Endpoint, hsm: Endpoint) -> SiteLinks:
     """Check the links of a gateway for packets between this on-premises address and this HSM."""
     if not gateway.attachments:
         links = tuple(_links_of_vgw(snapshot, gateway.gateway_id, site, hsm))
@@ -214,25 +214,27 @@ def why_no_route(snapshot: Snapshot, table: RouteTable, site: Endpoint, hsm: End
     gateways = site_gateways(snapshot, table.vpc_id)
     vgw = next((gateway for gateway in gateways if not gateway.attachments), None)
     if vgw is not None:
-        links = links_of(snapshot, vgw, site, hsm)
+        links = check_gateway_links(snapshot, vgw, site, hsm)
         if not links.usable:
-            return links.weigh(Direction.RETURN)
+            return links.combined_findings(Direction.RETURN)
         if vgw.gateway_id in table.propagating:
             return ()
         return (_propagation_off_finding(vgw.gateway_id, table.id, site),)
     if gateways:
         return ()
     if snapshot.vpn_gateways is None:
-        return (not_read("VpnGateways", f"the virtual private gateway of {table.vpc_id}", Direction.RETURN),)
+        return (not_read_finding("VpnGateways", f"the virtual private gateway of {table.vpc_id}", Direction.RETURN),)
     attached = any(attachment.vpc_id == table.vpc_id for attachment in snapshot.vpc_attachments or ())
     if snapshot.vpc_attachments is None or (attached and snapshot.attachments is None):
-        return (not_read("TransitGatewayAttachments", f"the transit gateway of {table.vpc_id}", Direction.RETURN),)
+        return (
+            not_read_finding("TransitGatewayAttachments", f"the transit gateway of {table.vpc_id}", Direction.RETURN),
+        )
     if attached or snapshot.attachments is None or snapshot.is_shared(table.vpc_id):
         return ()
-    return (no_candidate_path(snapshot, table.vpc_id, site.name),)
+    return (not_connected_finding(snapshot, table.vpc_id, site.name),)
 
 
-def no_candidate_path(snapshot: Snapshot, vpc_id: str, other_network: str) -> NetFinding:
+def not_connected_finding(snapshot: Snapshot, vpc_id: str, other_network: str) -> NetFinding:
     """Return a finding that nothing connects the VPC with another VPC or an on-premises network."""
     sentence = f"{vpc_id} and {other_network} are not connected by peering, transit gateway, VPN or Direct Connect."
     fix: str | list[FixStep] = "aws ec2 create-vpn-connection help"
@@ -253,13 +255,13 @@ def _peering_side(snapshot: Snapshot, vpc_id: str) -> Side:
 def _links_of_vgw(snapshot: Snapshot, vgw_id: str, site: Endpoint, hsm: Endpoint) -> Iterator[SiteLink]:
     for vpn in (snapshot.vpns or {}).values():
         if vpn.vgw_id == vgw_id and vpn.state != "deleted":
-            yield over_vpn(snapshot, vpn.id, site, hsm)
+            yield check_vpn_link(snapshot, vpn.id, site, hsm)
     for interface in snapshot.virtual_interfaces or ():
         if interface.vgw_id == vgw_id and interface.state != "deleted":
-            yield over_interface(snapshot, interface, None, site, hsm)
+            yield check_interface_link(snapshot, interface, None, site, hsm)
     for association in snapshot.dx_associations or ():
         if association.associated_id == vgw_id and association.state != "disassociated":
-            yield from over_association(snapshot, association, site, hsm)
+            yield from check_association_links(snapshot, association, site, hsm)
 
 
 def _vgw_gaps(snapshot: Snapshot, vgw_id: str) -> Iterator[NetFinding]:
@@ -270,9 +272,9 @@ def _vgw_gaps(snapshot: Snapshot, vgw_id: str) -> Iterator[NetFinding]:
         ("DxAssociations", snapshot.dx_associations),
     )
     return (
-        not_read(section, f"the list of links of {vgw_id}", Direction.BOTH)
+        not_read_finding(section, f"the list of links of {vgw_id}", Direction.BOTH)
         for section, objects in sections
-        if objects is None or snapshot.lacks(section)
+        if objects is None or snapshot.is_incomplete(section)
     )
 
 
@@ -281,7 +283,7 @@ def _links_of_attachment(
 ) -> Iterator[SiteLink]:
     if attachment.kind == "vpn":
         if snapshot.vpns is not None:
-            yield over_vpn(snapshot, attachment.resource_id, site, hsm)
+            yield check_vpn_link(snapshot, attachment.resource_id, site, hsm)
         return
     gateway_ids = (attachment.resource_id, attachment.gateway_id)
     associations = [
@@ -290,8 +292,8 @@ def _links_of_attachment(
         if (association.gateway_id, association.associated_id) == gateway_ids
     ]
     for association in associations:
-        yield from over_association(snapshot, association, site, hsm)
-    if not associations and snapshot.dx_associations is not None and not snapshot.lacks("DxAssociations"):
+        yield from check_association_links(snapshot, association, site, hsm)
+    if not associations and snapshot.dx_associations is not None and not snapshot.is_incomplete("DxAssociations"):
         yield SiteLink(HopKind.DIRECT_CONNECT, attachment.resource_id, (_not_associated_finding(*gateway_ids),))
 
 
@@ -303,8 +305,8 @@ def _attachment_gaps(snapshot: Snapshot, attachment: Attachment) -> Iterator[Net
     else:
         section = "DxAssociations"
         was_read = snapshot.dx_associations is not None
-    if not was_read or snapshot.lacks(section):
-        yield not_read(section, f"what is attached as {attachment.id}", Direction.BOTH)
+    if not was_read or snapshot.is_incomplete(section):
+        yield not_read_finding(section, f"what is attached as {attachment.id}", Direction.BOTH)
 
 
 def _no_link_finding(snapshot: Snapshot, vgw_id: str) -> NetFinding:

@@ -21,7 +21,7 @@ from hsmctl.net.rules.direct_connect import (
 )
 from hsmctl.net.rules.endpoint import Endpoint
 from hsmctl.net.rules.finding import Direction, FindingCode, HopKind, NetFinding, NetVerdict, make_finding, verdict_of
-from hsmctl.net.rules.missing_data import not_read, of_other_account
+from hsmctl.net.rules.missing_data import not_read_finding, other_account_finding
 from hsmctl.net.rules.snapshot import Snapshot
 from hsmctl.net.rules.vpn import check_vpn
 
@@ -40,15 +40,17 @@ class SiteLink:
         return verdict_of(self.findings)
 
 
-def over_vpn(snapshot: Snapshot, vpn_id: str, site: Endpoint, hsm: Endpoint) -> SiteLink:
+def check_vpn_link(snapshot: Snapshot, vpn_id: str, site: Endpoint, hsm: Endpoint) -> SiteLink:
     """Check a VPN connection for packets between the client and the HSM."""
     vpn = (snapshot.vpns or {}).get(vpn_id)
     if vpn is None:
-        return SiteLink(HopKind.VPN, vpn_id, (of_other_account("VPN connection", vpn_id, Direction.BOTH),))
+        return SiteLink(HopKind.VPN, vpn_id, (other_account_finding("VPN connection", vpn_id, Direction.BOTH),))
     return SiteLink(HopKind.VPN, vpn_id, tuple(check_vpn(vpn, site.address, hsm.address, site.prefixes[0])))
 
 
-def over_association(snapshot: Snapshot, association: Association, site: Endpoint, hsm: Endpoint) -> Iterator[SiteLink]:
+def check_association_links(
+    snapshot: Snapshot, association: Association, site: Endpoint, hsm: Endpoint
+) -> Iterator[SiteLink]:
     """Yield a checked link for each suitable virtual interface of the association's Direct Connect gateway.
 
     A transit gateway needs transit interfaces, and other gateways private ones. If there is none, one link is yielded
@@ -56,7 +58,9 @@ def over_association(snapshot: Snapshot, association: Association, site: Endpoin
     """
     gateway_id = association.gateway_id
     if snapshot.virtual_interfaces is None:
-        unread = not_read("VirtualInterfaces", f"the list of virtual interfaces of {gateway_id}", Direction.BOTH)
+        unread = not_read_finding(
+            "VirtualInterfaces", f"the list of virtual interfaces of {gateway_id}", Direction.BOTH
+        )
         yield SiteLink(HopKind.DIRECT_CONNECT, gateway_id, (unread,))
         return
     kind = "transit" if association.associated_id.startswith("tgw-") else "private"
@@ -68,19 +72,19 @@ def over_association(snapshot: Snapshot, association: Association, site: Endpoin
     suitable_interfaces = [interface for interface in interfaces if interface.kind == kind]
     ids_without_type = [interface.id for interface in interfaces if not interface.kind]
     for interface in suitable_interfaces:
-        yield over_interface(snapshot, interface, association, site, hsm)
+        yield check_interface_link(snapshot, interface, association, site, hsm)
     if suitable_interfaces:
         return
     if ids_without_type:
-        finding = not_read("VirtualInterfaces", f"the type of {ids_without_type[0]}", Direction.BOTH)
-    elif snapshot.lacks("VirtualInterfaces"):
-        finding = not_read("VirtualInterfaces", f"every virtual interface of {gateway_id}", Direction.BOTH)
+        finding = not_read_finding("VirtualInterfaces", f"the type of {ids_without_type[0]}", Direction.BOTH)
+    elif snapshot.is_incomplete("VirtualInterfaces"):
+        finding = not_read_finding("VirtualInterfaces", f"every virtual interface of {gateway_id}", Direction.BOTH)
     else:
         finding = _no_interface_finding(association, kind, interfaces)
     yield SiteLink(HopKind.DIRECT_CONNECT, gateway_id, (finding,))
 
 
-def over_interface(
+def check_interface_link(
     snapshot: Snapshot, interface: VirtualInterface, association: Association | None, site: Endpoint, hsm: Endpoint
 ) -> SiteLink:
     """Check a virtual interface for packets between the client and the HSM.
@@ -109,9 +113,9 @@ def over_interface(
 
 def _check_dx_gateway(snapshot: Snapshot, gateway_id: str) -> Iterator[NetFinding]:
     if snapshot.dx_gateways is None:
-        yield not_read("DxGateways", f"the state of {gateway_id}", Direction.BOTH)
+        yield not_read_finding("DxGateways", f"the state of {gateway_id}", Direction.BOTH)
     elif gateway_id not in snapshot.dx_gateways:
-        yield of_other_account("Direct Connect gateway", gateway_id, Direction.BOTH)
+        yield other_account_finding("Direct Connect gateway", gateway_id, Direction.BOTH)
     else:
         yield from check_gateway(snapshot.dx_gateways[gateway_id])
 

@@ -19,8 +19,8 @@ from hsmctl.net.rules.acl import Crossing, PortRange, check_crossing
 from hsmctl.net.rules.endpoint import Endpoint, Subnet
 from hsmctl.net.rules.finding import Direction, Hop, HopKind, NetFinding, verdict_of
 from hsmctl.net.rules.middleboxes import NAT_PORTS
-from hsmctl.net.rules.missing_data import not_read
-from hsmctl.net.rules.on_premises import SiteGateway, links_of
+from hsmctl.net.rules.missing_data import not_read_finding
+from hsmctl.net.rules.on_premises import SiteGateway, check_gateway_links
 from hsmctl.net.rules.route import Route
 from hsmctl.net.rules.security_group import GroupReferences
 from hsmctl.net.rules.snapshot import Snapshot
@@ -135,7 +135,7 @@ class PacketPath:
         """Add findings to the current hop."""
         self.steps[-1].findings.extend(finding for finding in findings if finding is not None)
 
-    def cross_border(self, subnets: Sequence[Subnet], *, egress: bool) -> None:
+    def cross_subnet_border(self, subnets: Sequence[Subnet], *, egress: bool) -> None:
         """Add the network ACL hop for entering or leaving a subnet, or one of several possible subnets."""
         if self.has_unknown_source:
             return
@@ -145,7 +145,7 @@ class PacketPath:
         unread_subnet_ids = [subnet.id for subnet in subnets if subnet.id not in acls]
         self.add_findings(
             *(
-                not_read("NetworkAcls", f"the network ACL of {subnet_id}", self.direction)
+                not_read_finding("NetworkAcls", f"the network ACL of {subnet_id}", self.direction)
                 for subnet_id in unread_subnet_ids
             )
         )
@@ -170,18 +170,18 @@ class PacketPath:
         """Leave or enter AWS through the links of a gateway; each link that has findings is a hop of its own."""
         self.site_gateway = gateway
         if self.flow.source.vpc_id:
-            links = links_of(self.snapshot, gateway, site=self.destination, hsm=self.flow.source)
+            links = check_gateway_links(self.snapshot, gateway, site=self.destination, hsm=self.flow.source)
         else:
-            links = links_of(self.snapshot, gateway, site=self.flow.source, hsm=self.destination)
+            links = check_gateway_links(self.snapshot, gateway, site=self.flow.source, hsm=self.destination)
         best_link = links.best
         best_link_step = PathStep(kind=HopKind.VPN, id=f"links of {gateway.gateway_id}")
         if best_link:
             best_link_step = PathStep(kind=best_link.kind, id=best_link.id)
-            best_link_step.findings += links.weigh_link(best_link, self.direction)
-        best_link_step.findings += links.weigh_gaps(self.direction)
+            best_link_step.findings += links.link_findings(best_link, self.direction)
+        best_link_step.findings += links.relevant_gaps(self.direction)
         steps = [best_link_step]
         for link in (*links.links, *links.backups):
-            findings = list(links.weigh_link(link, self.direction))
+            findings = list(links.link_findings(link, self.direction))
             if findings and link is not best_link:
                 steps.append(PathStep(kind=HopKind.OTHER_LINK, id=link.id, findings=findings))
         if self.direction is Direction.RETURN:

@@ -17,9 +17,9 @@ from hsmctl.base.evidence import Failed, Outcome
 from hsmctl.host.rules.probe import LOCAL, PORTS, ProbeAnswer, ProbePair, ProbeResult
 from hsmctl.host.rules.skipped_hosts import HostDown
 from hsmctl.net.rules.finding import NetVerdict
-from hsmctl.net.rules.probe_verdict import probe_alone
+from hsmctl.net.rules.probe_verdict import judge_probe
 from hsmctl.state.rules.observation import Observation, Scope, Subject, Topic, sentence_finding
-from hsmctl.state.rules.open_problems import unclosed
+from hsmctl.state.rules.open_problems import unclosed_problems
 
 _TLS_FAILURES = (ProbeAnswer.OPEN_TLS_UNTRUSTED, ProbeAnswer.OPEN_TLS_TIMED_OUT, ProbeAnswer.OPEN_NO_TLS)
 
@@ -42,7 +42,7 @@ class PastProbe:
         """The key under which the result is stored; a later probe with the same key replaces it."""
         return Subject(Topic.PROBE, f"{self.client} {self.address}")
 
-    def stored(self) -> Observation:
+    def to_observation(self) -> Observation:
         """Return the observation to store.
 
         A probe from this machine is marked private, because it says nothing about a colleague's machine.
@@ -66,7 +66,7 @@ class PastProbe:
 
 def past_probes(observations: Sequence[Observation]) -> list[PastProbe]:
     """Return the last probe of each client and address, unless it failed and was dismissed."""
-    open_subjects = {problem.finding.subject for problem in unclosed(observations)}
+    open_subjects = {problem.finding.subject for problem in unclosed_problems(observations)}
     probes = {}
     for observation in observations:
         match observation.details:
@@ -97,8 +97,8 @@ def probes_to_store(
         if isinstance(outcome, Failed) and isinstance(outcome.error, HostDown):
             continue  # no path was tested, and the host may be stopped on purpose
         probe = _past_probe(pair, outcome, now)
-        if pair.target.port == PORTS[0] and _replaces(probe, earlier.get(probe.subject)):
-            yield probe.stored()
+        if pair.target.port == PORTS[0] and _supersedes(probe, earlier.get(probe.subject)):
+            yield probe.to_observation()
 
 
 def connections_to_store(client: str, addresses: Mapping[str, str], now: datetime) -> list[Observation]:
@@ -115,7 +115,7 @@ def connections_to_store(client: str, addresses: Mapping[str, str], now: datetim
         answer=ProbeAnswer.OPEN_TLS_SERVER.value,
         why="cloudhsm-cli connected",
     )
-    return [passed_probe(hsm_id=hsm_id, address=address).stored() for hsm_id, address in addresses.items()]
+    return [passed_probe(hsm_id=hsm_id, address=address).to_observation() for hsm_id, address in addresses.items()]
 
 
 def _past_probe(pair: ProbePair, outcome: Outcome[ProbeResult], now: datetime) -> PastProbe:
@@ -123,7 +123,7 @@ def _past_probe(pair: ProbePair, outcome: Outcome[ProbeResult], now: datetime) -
     answer = ""
     if isinstance(outcome, Failed):
         why = str(outcome.error)
-    elif verdict_and_reason := probe_alone(outcome.value):
+    elif verdict_and_reason := judge_probe(outcome.value):
         verdict, why = verdict_and_reason
         answer = outcome.value.answer.value
     else:
@@ -139,7 +139,7 @@ def _past_probe(pair: ProbePair, outcome: Outcome[ProbeResult], now: datetime) -
     )
 
 
-def _replaces(probe: PastProbe, earlier: PastProbe | None) -> bool:
+def _supersedes(probe: PastProbe, earlier: PastProbe | None) -> bool:
     """Return whether a probe may replace the stored one.
 
     It replaces a failure only if it got far enough to detect that failure again.

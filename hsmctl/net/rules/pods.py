@@ -16,7 +16,7 @@ from hsmctl.net.rules.snapshot import Snapshot
 _SETTING = "AWS_VPC_K8S_CNI_EXTERNALSNAT"
 
 
-def leaves_as_node(snapshot: Snapshot, client: Endpoint, hsm: Endpoint) -> bool:
+def may_use_node_address(snapshot: Snapshot, client: Endpoint, hsm: Endpoint) -> bool:
     """Return whether the client is a pod whose packets to this HSM may get the address of its node."""
     interface = client.interface
     if interface is None or client.address.family != 4 or client.vpc_id == hsm.vpc_id:
@@ -38,7 +38,7 @@ def node_of(snapshot: Snapshot, pod: Endpoint) -> Endpoint | None:
     return None
 
 
-def source_translated(pod: Endpoint, node: Endpoint | None) -> NetFinding:
+def source_translated_finding(pod: Endpoint, node: Endpoint | None) -> NetFinding:
     """Return a remark that the HSM may see the node's address instead of the pod's."""
     address = "the primary address"
     if node is not None:

@@ -36,14 +36,14 @@ class Combined:
     sentence: str
 
 
-def combine(static: str | None, probe: ProbeResult | None) -> Combined:
+def combine_verdicts(static: str | None, probe: ProbeResult | None) -> Combined:
     """Combine both verdicts; `static` is a value of `NetVerdict`, or None if there is no static verdict."""
     predicted = NetVerdict.UNKNOWN
     if static is not None:
         predicted = NetVerdict(static)
     if probe is None:
         return Combined(predicted, Agreement.STATIC_DECIDES, "not probed")
-    outcome = _outcome(probe)
+    outcome = _classify_probe(probe)
     if outcome is _Outcome.NOTHING:
         why = f"the probe returned no result: {probe.detail or probe.answer}"
         return Combined(predicted, Agreement.STATIC_DECIDES, why)
@@ -60,9 +60,9 @@ def combine(static: str | None, probe: ProbeResult | None) -> Combined:
     return Combined(verdict, agreement, f"{observation}. " + explanation)
 
 
-def probe_alone(probe: ProbeResult) -> tuple[NetVerdict, str] | None:
+def judge_probe(probe: ProbeResult) -> tuple[NetVerdict, str] | None:
     """Return the verdict of a probe by itself, and what happened; None if it did not test the HSM."""
-    outcome = _outcome(probe)
+    outcome = _classify_probe(probe)
     if outcome is _Outcome.NOTHING:
         return None
     return _PROBE_ONLY[outcome], _SENTENCES[outcome]
@@ -94,7 +94,7 @@ _ANSWERS = {
 }
 
 
-def _outcome(probe: ProbeResult) -> _Outcome:
+def _classify_probe(probe: ProbeResult) -> _Outcome:
     """Return what a result means for the path; failed attempts matter more than a successful one between them."""
     outcome = _ANSWERS[probe.answer]
     if outcome is _Outcome.SERVER and probe.intermittent:

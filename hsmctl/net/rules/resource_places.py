@@ -17,7 +17,7 @@ class Place(NamedTuple):
     region: str = ""
 
 
-def places_of(snapshot: Snapshot) -> dict[str, Place]:
+def places_by_resource_id(snapshot: Snapshot) -> dict[str, Place]:
     """Return the place of each resource by its id. An attachment has the place of what it attaches."""
     places = _vpc_places(snapshot)
     unknown = Place()

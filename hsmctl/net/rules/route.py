@@ -12,7 +12,7 @@ from enum import StrEnum
 from typing import NamedTuple
 
 from hsmctl.net.rules.cidr import Address, Cidr, PrefixMap
-from hsmctl.net.rules.json_row import Row, incomplete
+from hsmctl.net.rules.json_row import Row, incomplete_row_error
 from hsmctl.net.rules.security_group import PrefixLists
 
 
@@ -51,7 +51,7 @@ class Route:
         list_id = row.text("DestinationPrefixListId")
         cidr = row.cidr("DestinationCidrBlock") or row.cidr("DestinationIpv6CidrBlock")
         if cidr is None and not list_id:
-            raise incomplete(row.place, "it names no destination")
+            raise incomplete_row_error(row.place, "it names no destination")
         if cidr is None:
             cidrs = lists.get(list_id, ())
         else:

@@ -17,8 +17,8 @@ from hsmctl.base.command import SAME_CLUSTER, AwsCommand, Command
 from hsmctl.net.rules.cidr import Cidr
 from hsmctl.net.rules.endpoint import Endpoint, Subnet
 from hsmctl.net.rules.finding import Direction, FindingCode, FixStep, NetFinding, aws_command, make_finding
-from hsmctl.net.rules.missing_data import not_read
-from hsmctl.net.rules.on_premises import no_candidate_path, site_gateways, why_no_route
+from hsmctl.net.rules.missing_data import not_read_finding
+from hsmctl.net.rules.on_premises import not_connected_finding, site_gateways, why_no_route
 from hsmctl.net.rules.packet_path import PacketPath
 from hsmctl.net.rules.peering import Peering, check_state
 from hsmctl.net.rules.route import Route, RouteChoice, RouteTable, TargetKind, choose_route
@@ -55,7 +55,7 @@ def check_route_state(path: PacketPath, table: RouteTable, choice: RouteChoice) 
             fix=_describe_command(table),
         )
     else:
-        yield not_read("RouteTables", f"the state of {route_text}", direction)
+        yield not_read_finding("RouteTables", f"the state of {route_text}", direction)
 
 
 def ambiguous_prefix_lists(
@@ -72,7 +72,7 @@ def ambiguous_prefix_lists(
     )
 
 
-def shadowed(table: RouteTable, choice: RouteChoice, direction: Direction) -> Iterator[NetFinding]:
+def report_shadowed_route(table: RouteTable, choice: RouteChoice, direction: Direction) -> Iterator[NetFinding]:
     """Report the route to a peering or gateway, if any, that the chosen, failing route takes precedence over."""
     if choice.runner_up is None or choice.route.kind is TargetKind.LOCAL:
         return
@@ -229,7 +229,7 @@ def unsuitable_target(path: PacketPath, table: RouteTable, route: Route) -> Iter
     return _prepend_causes(path, table, finding)
 
 
-def rerouted(path: PacketPath, subnet: Subnet, finding: NetFinding | None) -> NetFinding | None:
+def add_reroute_fix(path: PacketPath, subnet: Subnet, finding: NetFinding | None) -> NetFinding | None:
     """Return a finding about a connection that leads to the wrong place, with a fix added.
 
     The fix is a route over the right connection, or a step towards creating that connection.
@@ -238,7 +238,7 @@ def rerouted(path: PacketPath, subnet: Subnet, finding: NetFinding | None) -> Ne
     if finding is None or table is None or not path.destination.vpc_id:
         return finding
     if missing_route_target(path, table.vpc_id) is None:
-        return finding.with_fix_of(no_candidate_path(path.snapshot, table.vpc_id, path.destination.vpc_id))
+        return finding.with_fix_of(not_connected_finding(path.snapshot, table.vpc_id, path.destination.vpc_id))
     peering = peering_to_destination(path, table.vpc_id)
     not_active = check_state(peering, path.direction) if peering else None
     if not_active is not None:
@@ -287,7 +287,7 @@ def _why_missing(path: PacketPath, table: RouteTable) -> Iterator[NetFinding]:
     elif (
         connections_were_read and not snapshot.is_shared(table.vpc_id) and not missing_route_target(path, table.vpc_id)
     ):
-        yield no_candidate_path(snapshot, table.vpc_id, path.destination.vpc_id)
+        yield not_connected_finding(snapshot, table.vpc_id, path.destination.vpc_id)
 
 
 def vanished_peering(path: PacketPath, vpc_id: str, peering_id: str) -> Iterator[NetFinding]:
@@ -295,7 +295,7 @@ def vanished_peering(path: PacketPath, vpc_id: str, peering_id: str) -> Iterator
     if successor := peering_to_destination(path, vpc_id):
         yield from filter(None, (check_state(successor, path.direction),))
     elif path.destination.vpc_id and not path.snapshot.is_shared(vpc_id) and not missing_route_target(path, vpc_id):
-        unconnected = no_candidate_path(path.snapshot, vpc_id, path.destination.vpc_id)
+        unconnected = not_connected_finding(path.snapshot, vpc_id, path.destination.vpc_id)
         yield replace(
             unconnected,
             code=FindingCode.PCX_NOT_ACTIVE,

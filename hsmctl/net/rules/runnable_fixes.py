@@ -10,13 +10,13 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
 
-from hsmctl.base.command import AwsCommand, joined
+from hsmctl.base.command import AwsCommand, join_text
 from hsmctl.net.rules.finding import FixStep, NetFinding, PairResult, aws_command
-from hsmctl.net.rules.resource_places import Place, places_of
+from hsmctl.net.rules.resource_places import Place, places_by_resource_id
 from hsmctl.net.rules.snapshot import Snapshot
 
 
-def with_runnable_fixes(snapshot: Snapshot, pairs: Sequence[PairResult], region: str) -> tuple[PairResult, ...]:
+def make_fixes_runnable(snapshot: Snapshot, pairs: Sequence[PairResult], region: str) -> tuple[PairResult, ...]:
     """Return the results with fixes that can be run in turn, each distinct fix once.
 
     Args:
@@ -25,7 +25,7 @@ def with_runnable_fixes(snapshot: Snapshot, pairs: Sequence[PairResult], region:
     findings = dict.fromkeys(finding for pair in pairs for finding in pair.findings if finding.steps)
     if not findings:
         return tuple(pairs)
-    places = places_of(snapshot)
+    places = places_by_resource_id(snapshot)
     commands = _FixCommands(finding.steps[0] for finding in findings)
     completed: dict[NetFinding, NetFinding] = {}
     for finding in findings:
@@ -51,7 +51,7 @@ def _complete_fix(finding: NetFinding, commands: _FixCommands, place: Place, own
     else:
         calls, place = calls_and_place
     other_account = place.account if own_account and place.account != own_account else ""
-    fix = joined(" && ", (AwsCommand(call.call, region=place.region, other_account=other_account) for call in calls))
+    fix = join_text(" && ", (AwsCommand(call.call, region=place.region, other_account=other_account) for call in calls))
     if finding.decides and other_account:
         sentence += f" Run the fix in account {place.account}."
     return replace(finding, sentence=sentence, fix=fix, account=place.account, region=place.region)

@@ -18,9 +18,9 @@ from hsmctl.net.rules.acl import PortRange, ports_to_open
 from hsmctl.net.rules.cidr import Address, Cidr
 from hsmctl.net.rules.endpoint import Endpoint
 from hsmctl.net.rules.finding import Direction, FindingCode, NetFinding, aws_command, make_finding
-from hsmctl.net.rules.group_fixes import GroupFix, admit_client, let_client_out
-from hsmctl.net.rules.json_row import Row, incomplete
-from hsmctl.net.rules.missing_data import not_read
+from hsmctl.net.rules.group_fixes import GroupFix, inbound_rule_fix, outbound_rule_fix
+from hsmctl.net.rules.json_row import Row, incomplete_row_error
+from hsmctl.net.rules.missing_data import not_read_finding
 
 PrefixLists = Mapping[str, tuple[Cidr, ...]]
 """The entries of each managed prefix list that could be read."""
@@ -103,7 +103,9 @@ def check_opening(opening: Opening, groups: Mapping[str, SecurityGroup]) -> NetF
     """Return None if a rule of the near end's groups allows the connection; otherwise a finding."""
     group_ids = opening.near.group_ids
     if group_ids is None:
-        return not_read("NetworkInterfaces", f"the list of security groups of {opening.near.name}", Direction.FORWARD)
+        return not_read_finding(
+            "NetworkInterfaces", f"the list of security groups of {opening.near.name}", Direction.FORWARD
+        )
     rules = [
         rule
         for group_id in group_ids
@@ -163,12 +165,12 @@ def _missing_data_finding(
     if opening.far.group_ids is None and by_group:
         return _unknown_groups_finding(opening, group_ids)
     if unread_groups:
-        return not_read("SecurityGroups", f"security group {unread_groups[0]}", Direction.FORWARD)
+        return not_read_finding("SecurityGroups", f"security group {unread_groups[0]}", Direction.FORWARD)
     if unread_lists:
-        return not_read("PrefixLists", f"prefix list {unread_lists[0]}", Direction.FORWARD)
+        return not_read_finding("PrefixLists", f"prefix list {unread_lists[0]}", Direction.FORWARD)
     if rules_naming_far_end and opening.references_work is None:
         section = "TransitGateways" if opening.references.broken_at.startswith("tgw-") else "VpcPeeringConnections"
-        return not_read(
+        return not_read_finding(
             section, f"security group referencing through {opening.references.broken_at}", Direction.FORWARD
         )
     return None
@@ -178,7 +180,7 @@ def _unknown_groups_finding(opening: Opening, group_ids: tuple[str, ...]) -> Net
     """Report that a rule allows by security group, but the groups of the far end are unknown."""
     far = opening.far
     if far.interface is not None:
-        return not_read("NetworkInterfaces", f"the list of security groups of {far.name}", Direction.FORWARD)
+        return not_read_finding("NetworkInterfaces", f"the list of security groups of {far.name}", Direction.FORWARD)
     return make_finding(
         FindingCode.PERMISSION_GAP,
         Direction.FORWARD,
@@ -232,12 +234,12 @@ def _suggest_rule(opening: Opening, groups: Mapping[str, SecurityGroup]) -> Grou
     same_vpc = opening.near.vpc_id == opening.far.vpc_id
     if not opening.egress:
         by_group = bool(opening.references_work) and (same_vpc or bool(opening.far.ranges))
-        return admit_client(opening.near, opening.far, opening.port, by_group=by_group)
+        return inbound_rule_fix(opening.near, opening.far, opening.port, by_group=by_group)
     near_groups = [groups[group_id] for group_id in opening.near.group_ids or () if group_id in groups]
     default_group = next((group.id for group in near_groups if group.is_default), "")
     by_group = bool(opening.references_work) and same_vpc
     hsm = replace(opening.far, ranges=_prefixes_without_egress_rule(opening, near_groups))
-    return let_client_out(opening.near, hsm, opening.port, default_group, by_group=by_group)
+    return outbound_rule_fix(opening.near, hsm, opening.port, default_group, by_group=by_group)
 
 
 def _prefixes_without_egress_rule(opening: Opening, near_groups: list[SecurityGroup]) -> tuple[Cidr, ...]:
@@ -260,7 +262,7 @@ def _read_permissions(row: Row, key: str, lists: PrefixLists) -> Iterator[Permis
         pairs = rule.rows("UserIdGroupPairs")
         cidrs = rule.cidrs("IpRanges", "CidrIp") + rule.cidrs("Ipv6Ranges", "CidrIpv6")
         if not (list_ids or pairs or cidrs):
-            raise incomplete(rule.place, "it names no address, group or prefix list")
+            raise incomplete_row_error(rule.place, "it names no address, group or prefix list")
         stale_ids = tuple(pair.need("GroupId") for pair in pairs if pair.text("PeeringStatus") not in ("", "active"))
         yield Permission(
             ports=ports,
@@ -282,5 +284,5 @@ def _ports(row: Row) -> PortRange | None:
     low = row.number("FromPort")
     high = row.number("ToPort")
     if low is None or high is None:
-        raise incomplete(row.place, "a TCP rule needs FromPort and ToPort")
+        raise incomplete_row_error(row.place, "a TCP rule needs FromPort and ToPort")
     return (low, high)

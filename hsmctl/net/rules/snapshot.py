@@ -19,7 +19,7 @@ from hsmctl.net.rules.acl import Acl
 from hsmctl.net.rules.cidr import Address, Cidr
 from hsmctl.net.rules.direct_connect import Association, DxGateway, VifRoutes, VirtualInterface
 from hsmctl.net.rules.endpoint import Instance, Interface, Subnet, Vpc
-from hsmctl.net.rules.json_row import IncompleteRow, Row, malformed, row_of
+from hsmctl.net.rules.json_row import IncompleteRow, Row, malformed_snapshot_error, row_of
 from hsmctl.net.rules.middleboxes import FirewallEndpoint, NatGateway
 from hsmctl.net.rules.peering import Peering
 from hsmctl.net.rules.route import RouteTable, private_target, table_users, unread_lists
@@ -106,7 +106,7 @@ class Snapshot:
         """The account that collected the snapshot, "" if unknown."""
         return self.accounts.home
 
-    def lacks(self, section: str) -> bool:
+    def is_incomplete(self, section: str) -> bool:
         """Return whether a resource may be missing from this section although it exists."""
         return section in self.incomplete
 
@@ -186,7 +186,7 @@ class Snapshot:
 
     def interfaces_at(self, address: Address) -> tuple[Interface, ...]:
         """Return the interfaces that have this address; several if VPCs overlap."""
-        return tuple(interface for interface in (self.interfaces or {}).values() if interface.answers(address))
+        return tuple(interface for interface in (self.interfaces or {}).values() if interface.has_address(address))
 
     def members_of(self, group_id: str) -> tuple[Interface, ...]:
         """Return the interfaces that have this security group."""
@@ -365,7 +365,7 @@ def _parse_cidr(text: str, place: str) -> Cidr:
     try:
         return Cidr.parse(text)
     except ValueError:
-        raise malformed(place, "it is not a prefix") from None
+        raise malformed_snapshot_error(place, "it is not a prefix") from None
 
 
 def _read_propagations(row: Row) -> Mapping[str, frozenset[str] | None] | None:

@@ -15,7 +15,7 @@ from collections.abc import Iterator, Sequence
 from hsmctl.base.command import AwsCommand
 from hsmctl.net.rules.cidr import Address, Cidr
 from hsmctl.net.rules.finding import Direction, FindingCode, FixStep, NetFinding, aws_command, make_finding
-from hsmctl.net.rules.missing_data import not_read
+from hsmctl.net.rules.missing_data import not_read_finding
 from hsmctl.net.rules.transit_gateway import Attachment, TransitRoute, VpcAttachment
 
 
@@ -23,7 +23,7 @@ def check_attachment(attachment: VpcAttachment, family: int, direction: Directio
     """Yield findings if a VPC attachment is not usable, or IPv6 is needed and not known to be enabled."""
     yield from check_state(attachment, direction)
     if family == 6 and attachment.carries_ipv6 is None:
-        yield not_read("TransitGatewayVpcAttachments", f"the IPv6 support of {attachment.id}", direction)
+        yield not_read_finding("TransitGatewayVpcAttachments", f"the IPv6 support of {attachment.id}", direction)
     elif family == 6 and not attachment.carries_ipv6:
         yield make_finding(
             FindingCode.TGW_V6_DISABLED,
@@ -52,7 +52,7 @@ def check_state(attachment: Attachment | VpcAttachment, direction: Direction) ->
     )
 
 
-def not_in_zone(attachment: VpcAttachment, subnet_id: str, zone: str, direction: Direction) -> NetFinding:
+def zone_not_attached_finding(attachment: VpcAttachment, subnet_id: str, zone: str, direction: Direction) -> NetFinding:
     """Report that the attachment has no subnet in the sender's zone, so packets cannot enter the gateway."""
     consequence = "its packets are lost" if direction is Direction.FORWARD else "the replies of this HSM are lost"
     return make_finding(
@@ -64,7 +64,7 @@ def not_in_zone(attachment: VpcAttachment, subnet_id: str, zone: str, direction:
     )
 
 
-def appliance_mode_off(attachment: VpcAttachment) -> NetFinding:
+def appliance_mode_off_finding(attachment: VpcAttachment) -> NetFinding:
     """Report that appliance mode is off, so request and reply each stay in the zone where they entered."""
     return make_finding(
         FindingCode.TGW_APPLIANCE_MODE_OFF,
@@ -77,7 +77,7 @@ def appliance_mode_off(attachment: VpcAttachment) -> NetFinding:
     )
 
 
-def not_attached(vpc_id: str, gateway_id: str, subnet_ids: Sequence[str], direction: Direction) -> NetFinding:
+def not_attached_finding(vpc_id: str, gateway_id: str, subnet_ids: Sequence[str], direction: Direction) -> NetFinding:
     """Report that a VPC has no attachment to the transit gateway; the fix attaches `subnet_ids`."""
     command = aws_command(
         *("ec2", "create-transit-gateway-vpc-attachment", "--transit-gateway-id", gateway_id),
@@ -92,7 +92,7 @@ def not_attached(vpc_id: str, gateway_id: str, subnet_ids: Sequence[str], direct
     )
 
 
-def no_table(attachment: Attachment, other_table: str, direction: Direction) -> NetFinding:
+def no_table_finding(attachment: Attachment, other_table: str, direction: Direction) -> NetFinding:
     """Report that an attachment has no route table, so its packets are dropped, or uses a policy table.
 
     hsmctl does not check policy tables.
@@ -129,7 +129,9 @@ def no_table(attachment: Attachment, other_table: str, direction: Direction) -> 
     )
 
 
-def no_route(table_id: str, destination: Address, new_routes: list[FixStep], direction: Direction) -> NetFinding:
+def no_route_finding(
+    table_id: str, destination: Address, new_routes: list[FixStep], direction: Direction
+) -> NetFinding:
     """Report that a transit gateway route table has no route to the destination."""
     return make_finding(
         FindingCode.TGW_NO_ROUTE,
@@ -140,7 +142,7 @@ def no_route(table_id: str, destination: Address, new_routes: list[FixStep], dir
     )
 
 
-def not_propagated(table_id: str, attachment_id: str, direction: Direction) -> NetFinding:
+def not_propagated_finding(table_id: str, attachment_id: str, direction: Direction) -> NetFinding:
     """Report that an attachment does not propagate its routes to a route table."""
     return make_finding(
         FindingCode.TGW_PROPAGATION_MISSING,
@@ -154,7 +156,7 @@ def not_propagated(table_id: str, attachment_id: str, direction: Direction) -> N
     )
 
 
-def needs_static(
+def static_route_missing_finding(
     table_id: str, destination: Address, peering: Attachment, new_routes: list[FixStep], direction: Direction
 ) -> NetFinding:
     """Report that a destination behind a peered transit gateway lacks the static route that it needs."""
@@ -167,7 +169,9 @@ def needs_static(
     )
 
 
-def blackhole_route(table_id: str, route: TransitRoute, new_routes: list[FixStep], direction: Direction) -> NetFinding:
+def blackhole_route_finding(
+    table_id: str, route: TransitRoute, new_routes: list[FixStep], direction: Direction
+) -> NetFinding:
     """Report that the best matching route is a blackhole route, which drops the packet."""
     return make_finding(
         FindingCode.TGW_BLACKHOLE,
@@ -179,7 +183,7 @@ def blackhole_route(table_id: str, route: TransitRoute, new_routes: list[FixStep
     )
 
 
-def leads_elsewhere(
+def wrong_attachment_finding(
     table_id: str, route: TransitRoute, destination: str, new_routes: list[FixStep], direction: Direction
 ) -> NetFinding:
     """Report that the route leads away from the destination, or to a type of attachment that is not checked."""

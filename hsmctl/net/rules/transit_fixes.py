@@ -13,7 +13,7 @@ from collections.abc import Iterator
 
 from hsmctl.net.rules.cidr import ADDRESS_BITS, Address, Cidr
 from hsmctl.net.rules.finding import FixStep, aws_command
-from hsmctl.net.rules.on_premises import SITE_KINDS, SiteGateway, SiteLinks, links_of
+from hsmctl.net.rules.on_premises import SITE_KINDS, SiteGateway, SiteLinks, check_gateway_links
 from hsmctl.net.rules.packet_path import PacketPath
 from hsmctl.net.rules.transit_gateway import PEERINGS, Attachment, TransitRoute, choose_route
 
@@ -50,7 +50,7 @@ def peering_to_destination(path: PacketPath, gateway_id: str) -> Attachment | No
 def site_links(path: PacketPath, gateway_id: str) -> dict[Attachment, SiteLinks]:
     """Return the gateway's attachments to sites, each with its links checked for the on-premises destination."""
     return {
-        site: links_of(path.snapshot, SiteGateway(gateway_id, (site,)), path.destination, path.flow.source)
+        site: check_gateway_links(path.snapshot, SiteGateway(gateway_id, (site,)), path.destination, path.flow.source)
         for site in _attachments_of(path, gateway_id)
         if site.kind in SITE_KINDS
     }

@@ -16,22 +16,22 @@ from typing import NamedTuple
 
 from hsmctl.net.rules.endpoint import Subnet
 from hsmctl.net.rules.finding import Direction, FindingCode, HopKind, NetFinding
-from hsmctl.net.rules.missing_data import not_read, of_other_account
+from hsmctl.net.rules.missing_data import not_read_finding, other_account_finding
 from hsmctl.net.rules.on_premises import SITE_KINDS, SiteGateway, backup_attachments
 from hsmctl.net.rules.packet_path import PacketPath
 from hsmctl.net.rules.route import Route, TargetKind
 from hsmctl.net.rules.route import choose_route as choose_vpc_route
 from hsmctl.net.rules.transit_findings import (
-    blackhole_route,
+    blackhole_route_finding,
     check_attachment,
     check_state,
-    leads_elsewhere,
-    needs_static,
-    no_route,
-    no_table,
-    not_attached,
-    not_in_zone,
-    not_propagated,
+    no_route_finding,
+    no_table_finding,
+    not_attached_finding,
+    not_propagated_finding,
+    static_route_missing_finding,
+    wrong_attachment_finding,
+    zone_not_attached_finding,
 )
 from hsmctl.net.rules.transit_fixes import has_static_routing, new_routes, peering_to_destination, site_links
 from hsmctl.net.rules.transit_gateway import PEERINGS, TransitRoute, VpcAttachment, choose_route, references_across
@@ -46,7 +46,7 @@ class _Entrance(NamedTuple):
     zone: str = ""
 
 
-def from_subnet(path: PacketPath, subnet: Subnet, route: Route) -> tuple[Subnet, ...]:
+def enter_from_subnet(path: PacketPath, subnet: Subnet, route: Route) -> tuple[Subnet, ...]:
     """Follow a packet from a subnet; return the subnets in which it may come out, if it reaches a VPC.
 
     EC2 marks a route as blackhole when its VPC is detached. So if the route is active and the attachment is missing,
@@ -67,13 +67,13 @@ def from_subnet(path: PacketPath, subnet: Subnet, route: Route) -> tuple[Subnet,
     return _follow_route_tables(path, gateway_id, near.id, _Entrance(near, subnet.zone))
 
 
-def from_site(path: PacketPath, gateway: SiteGateway) -> tuple[Subnet, ...]:
+def enter_from_site(path: PacketPath, gateway: SiteGateway) -> tuple[Subnet, ...]:
     """Follow a packet from a site; return the subnets in which it may come out, if it reaches a VPC."""
     path.add_hop(HopKind.TRANSIT_GATEWAY, gateway.gateway_id, via=True)
     return _follow_route_tables(path, gateway.gateway_id, gateway.attachments[0].id, _Entrance())
 
 
-def from_hidden_place(path: PacketPath, gateway_ids: Sequence[str]) -> tuple[Subnet, ...]:
+def enter_from_hidden_network(path: PacketPath, gateway_ids: Sequence[str]) -> tuple[Subnet, ...]:
     """Follow a packet from a VPC or gateway that is not visible; return the subnets where it may come out.
 
     Args:
@@ -84,12 +84,12 @@ def from_hidden_place(path: PacketPath, gateway_ids: Sequence[str]) -> tuple[Sub
         if attachment.resource_id == hidden_id and attachment.gateway_id in gateway_ids and not attachment.is_removed:
             path.via.update({hidden_id} & set(gateway_ids))
             path.add_hop(HopKind.TRANSIT_GATEWAY, attachment.gateway_id, via=True)
-            path.add_findings(of_other_account("VPC", hidden_id, path.direction))
+            path.add_findings(other_account_finding("VPC", hidden_id, path.direction))
             near = path.snapshot.vpc_attachment(attachment.gateway_id, hidden_id)
             return _follow_route_tables(path, attachment.gateway_id, attachment.id, _Entrance(near))
     for gateway_id in reversed(gateway_ids):
         path.add_hop(HopKind.TRANSIT_GATEWAY, gateway_id, via=True)
-        path.add_findings(of_other_account("VPC", hidden_id, path.direction))
+        path.add_findings(other_account_finding("VPC", hidden_id, path.direction))
     return _continue_anyway(path, gateway_ids[0], _Entrance())
 
 
@@ -106,11 +106,11 @@ def _enter_attachment_subnet(path: PacketPath, near: VpcAttachment, subnet: Subn
     ]
     unread_ids = [subnet_id for subnet_id in near.subnet_ids if subnet_id not in subnets]
     if subnets_in_zone:
-        path.cross_border(subnets_in_zone[:1], egress=False)
+        path.cross_subnet_border(subnets_in_zone[:1], egress=False)
         return None
     if unread_ids:
-        return not_read("Subnets", f"the zone of {unread_ids[0]}", path.direction)
-    return not_in_zone(near, subnet.id, subnet.zone, path.direction)
+        return not_read_finding("Subnets", f"the zone of {unread_ids[0]}", path.direction)
+    return zone_not_attached_finding(near, subnet.id, subnet.zone, path.direction)
 
 
 def _follow_route_tables(
@@ -144,14 +144,16 @@ def _look_up_route(path: PacketPath, gateway_id: str, attachment_id: str) -> Tra
         return None
     path.add_findings(*check_state(attachment, path.direction))
     if attachment.table_unread:
-        path.add_findings(not_read("TransitGatewayAttachments", f"the route table of {attachment.id}", path.direction))
+        path.add_findings(
+            not_read_finding("TransitGatewayAttachments", f"the route table of {attachment.id}", path.direction)
+        )
         return None
     read_accounts = path.snapshot.accounts.read if path.snapshot.account else {attachment.resource_owner_id}
     if not attachment.table_id and attachment.owner_id not in ("", *read_accounts):
-        path.add_findings(of_other_account(f"the route table of {attachment.id} at", gateway_id, path.direction))
+        path.add_findings(other_account_finding(f"the route table of {attachment.id} at", gateway_id, path.direction))
         return None
     if not attachment.table_id:
-        path.add_findings(no_table(attachment, _table_to_associate(path, gateway_id), path.direction))
+        path.add_findings(no_table_finding(attachment, _table_to_associate(path, gateway_id), path.direction))
         return None
     table = path.snapshot.transit_tables.get(attachment.table_id)
     route = None
@@ -163,15 +165,19 @@ def _look_up_route(path: PacketPath, gateway_id: str, attachment_id: str) -> Tra
     path.add_hop(HopKind.TRANSIT_GATEWAY_TABLE, attachment.table_id, leads_to)
     list_ids = path.snapshot.missing_transit_lists.get(attachment.table_id)
     if list_ids:
-        path.add_findings(*(not_read("PrefixLists", f"prefix list {list_id}", path.direction) for list_id in list_ids))
+        path.add_findings(
+            *(not_read_finding("PrefixLists", f"prefix list {list_id}", path.direction) for list_id in list_ids)
+        )
     elif table is None:
-        path.add_findings(not_read("TgwRoutes", f"transit gateway route table {attachment.table_id}", path.direction))
+        path.add_findings(
+            not_read_finding("TgwRoutes", f"transit gateway route table {attachment.table_id}", path.direction)
+        )
     elif route is None:
         path.add_findings(*_why_no_route(path, gateway_id, attachment.table_id))
     elif route.state == "blackhole":
         path.add_findings(*_blackhole_findings(path, gateway_id, attachment.table_id, route))
     elif not route.attachments:
-        path.add_findings(not_read("TgwRoutes", f"the target of route {route.cidr}", path.direction))
+        path.add_findings(not_read_finding("TgwRoutes", f"the target of route {route.cidr}", path.direction))
     else:
         return route
     return None
@@ -186,7 +192,7 @@ def _blackhole_findings(path: PacketPath, gateway_id: str, table_id: str, route:
     if not narrower_routes and not path.destination.vpc_id:
         findings = _why_no_route(path, gateway_id, table_id)
         yield from (finding for finding in findings if finding.code is not FindingCode.TGW_NO_ROUTE)
-    yield blackhole_route(table_id, route, narrower_routes, path.direction)
+    yield blackhole_route_finding(table_id, route, narrower_routes, path.direction)
 
 
 def _table_to_associate(path: PacketPath, gateway_id: str) -> str:
@@ -212,25 +218,25 @@ def _follow_route_into_vpc(
         return ()
     is_unseen = not any(subnet_id in path.snapshot.subnets for subnet_id in far.subnet_ids)
     if vpc_id != path.destination.vpc_id and is_unseen:  # it may lead on, as an inspection VPC does
-        path.add_findings(of_other_account("VPC", vpc_id, path.direction))
+        path.add_findings(other_account_finding("VPC", vpc_id, path.direction))
         return _continue_anyway(path, gateway_id, entrance)
     if vpc_id != path.destination.vpc_id and not _leads_to_appliance(path, far):
         path.add_findings(_misrouted_finding(path, gateway_id, route))
         return _continue_anyway(path, gateway_id, entrance)
     if vpc_id != path.destination.vpc_id:
         path.inspections.append(far)
-    return _come_out(path, far, entrance)
+    return _exit_gateway(path, far, entrance)
 
 
 def _continue_anyway(path: PacketPath, gateway_id: str, entrance: _Entrance) -> tuple[Subnet, ...]:
     """Continue as if the gateway had a route to the wanted VPC."""
     far = path.snapshot.vpc_attachment(gateway_id, path.destination.vpc_id)
     if far:
-        return _come_out(path, far, entrance)
+        return _exit_gateway(path, far, entrance)
     return ()
 
 
-def _come_out(path: PacketPath, far: VpcAttachment, entrance: _Entrance) -> tuple[Subnet, ...]:
+def _exit_gateway(path: PacketPath, far: VpcAttachment, entrance: _Entrance) -> tuple[Subnet, ...]:
     """Check the attachment by which the packet leaves, and return the subnets in which it may come out.
 
     It stays in its own zone if the attachment has a subnet there. Otherwise, or in appliance mode, it may use any zone.
@@ -240,7 +246,9 @@ def _come_out(path: PacketPath, far: VpcAttachment, entrance: _Entrance) -> tupl
     exit_subnets = tuple(subnets[subnet_id] for subnet_id in far.subnet_ids if subnet_id in subnets)
     if far.vpc_id in path.snapshot.vpcs:
         unread_ids = (subnet_id for subnet_id in far.subnet_ids if subnet_id not in subnets)
-        path.add_findings(*(not_read("Subnets", f"subnet {subnet_id}", path.direction) for subnet_id in unread_ids))
+        path.add_findings(
+            *(not_read_finding("Subnets", f"subnet {subnet_id}", path.direction) for subnet_id in unread_ids)
+        )
     if entrance.near is not None:
         gateway = path.snapshot.transit_gateways.get(entrance.near.gateway_id)
         destination_zone = path.destination.subnet.zone if path.destination.subnet else ""
@@ -290,11 +298,11 @@ def _why_no_route(path: PacketPath, gateway_id: str, table_id: str) -> Iterator[
     working_sites = [site for site, links in links_by_site.items() if links.usable]
     for site in working_sites or links_by_site:
         if not _propagates(path, table_id, site.id) and not has_static_routing(path, site):
-            yield not_propagated(table_id, site.id, path.direction)
+            yield not_propagated_finding(table_id, site.id, path.direction)
             return
     for site in working_sites or links_by_site:
-        yield from links_by_site[site].weigh(path.direction)
-    yield no_route(table_id, destination.address, new_routes(path, gateway_id, table_id), path.direction)
+        yield from links_by_site[site].combined_findings(path.direction)
+    yield no_route_finding(table_id, destination.address, new_routes(path, gateway_id, table_id), path.direction)
 
 
 def _no_route_to_vpc_finding(path: PacketPath, gateway_id: str, table_id: str) -> NetFinding:
@@ -306,12 +314,14 @@ def _no_route_to_vpc_finding(path: PacketPath, gateway_id: str, table_id: str) -
     far = path.snapshot.vpc_attachment(gateway_id, destination.vpc_id)
     if far is not None:
         if _propagates(path, table_id, far.id):
-            return no_route(table_id, destination.address, new_routes(path, gateway_id, table_id), path.direction)
-        return not_propagated(table_id, far.id, path.direction)
+            return no_route_finding(
+                table_id, destination.address, new_routes(path, gateway_id, table_id), path.direction
+            )
+        return not_propagated_finding(table_id, far.id, path.direction)
     peering = peering_to_destination(path, gateway_id)
     if peering is not None:
         static_routes = new_routes(path, gateway_id, table_id)
-        return needs_static(table_id, destination.address, peering, static_routes, path.direction)
+        return static_route_missing_finding(table_id, destination.address, peering, static_routes, path.direction)
     return _missing_attachment_finding(path, destination.vpc_id, gateway_id)
 
 
@@ -327,15 +337,17 @@ def _propagates(path: PacketPath, table_id: str, attachment_id: str) -> bool:
 
 
 def _hidden_attachment_finding(path: PacketPath, vpc_id: str) -> NetFinding:
-    return of_other_account("the transit gateway attachment of", vpc_id, path.direction)
+    return other_account_finding("the transit gateway attachment of", vpc_id, path.direction)
 
 
 def _missing_attachment_finding(path: PacketPath, vpc_id: str, gateway_id: str) -> NetFinding:
-    if path.snapshot.vpc_attachments is None or path.snapshot.lacks("TransitGatewayVpcAttachments"):
-        return not_read("TransitGatewayVpcAttachments", f"the attachment of {vpc_id} to {gateway_id}", path.direction)
+    if path.snapshot.vpc_attachments is None or path.snapshot.is_incomplete("TransitGatewayVpcAttachments"):
+        return not_read_finding(
+            "TransitGatewayVpcAttachments", f"the attachment of {vpc_id} to {gateway_id}", path.direction
+        )
     if path.snapshot.is_shared(vpc_id) or vpc_id not in path.snapshot.vpcs:
         return _hidden_attachment_finding(path, vpc_id)
-    return not_attached(vpc_id, gateway_id, _subnets_to_attach(path, vpc_id), path.direction)
+    return not_attached_finding(vpc_id, gateway_id, _subnets_to_attach(path, vpc_id), path.direction)
 
 
 def _subnets_to_attach(path: PacketPath, vpc_id: str) -> list[str]:
@@ -351,12 +363,14 @@ def _subnets_to_attach(path: PacketPath, vpc_id: str) -> list[str]:
 
 def _unread_attachment_finding(path: PacketPath, gateway_id: str, attachment_id: str) -> NetFinding:
     if path.snapshot.attachments is None:
-        return not_read("TransitGatewayAttachments", f"attachment {attachment_id}", path.direction)
-    return of_other_account(f"attachment {attachment_id} at", gateway_id, path.direction)
+        return not_read_finding("TransitGatewayAttachments", f"attachment {attachment_id}", path.direction)
+    return other_account_finding(f"attachment {attachment_id} at", gateway_id, path.direction)
 
 
 def _misrouted_finding(path: PacketPath, gateway_id: str, route: TransitRoute) -> NetFinding:
     destination = path.destination
     table_id = path.steps[-1].id
     narrower_routes = new_routes(path, gateway_id, table_id) if destination.vpc_id else []
-    return leads_elsewhere(table_id, route, destination.vpc_id or destination.name, narrower_routes, path.direction)
+    return wrong_attachment_finding(
+        table_id, route, destination.vpc_id or destination.name, narrower_routes, path.direction
+    )

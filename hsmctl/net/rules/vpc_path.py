@@ -14,13 +14,14 @@ from collections.abc import Callable, Iterator
 
 from hsmctl.net.rules.endpoint import Subnet
 from hsmctl.net.rules.finding import Direction, HopKind, NetFinding, verdict_of
-from hsmctl.net.rules.middleboxes import NatGateway, source_rewritten, unknown_regional_source
-from hsmctl.net.rules.missing_data import not_read, of_other_account
+from hsmctl.net.rules.middleboxes import NatGateway, source_rewritten_finding, unknown_regional_source_finding
+from hsmctl.net.rules.missing_data import not_read_finding, other_account_finding
 from hsmctl.net.rules.on_premises import SiteGateway, site_gateways
 from hsmctl.net.rules.packet_path import PacketFlow, PacketPath
 from hsmctl.net.rules.peering import check_far_end, check_state, references_across
 from hsmctl.net.rules.route import Route, TargetKind, choose_route, private_target, unread_lists
 from hsmctl.net.rules.route_findings import (
+    add_reroute_fix,
     ambiguous_prefix_lists,
     check_route_state,
     core_network,
@@ -29,9 +30,8 @@ from hsmctl.net.rules.route_findings import (
     middlebox,
     missing_route,
     peering_to_destination,
-    rerouted,
+    report_shadowed_route,
     routing_loop,
-    shadowed,
     source_dest_check,
     unsuitable_target,
     vanished_peering,
@@ -40,7 +40,7 @@ from hsmctl.net.rules.route_findings import (
 )
 from hsmctl.net.rules.security_group import GroupReferences
 from hsmctl.net.rules.snapshot import Snapshot
-from hsmctl.net.rules.transit_path import from_hidden_place, from_site, from_subnet
+from hsmctl.net.rules.transit_path import enter_from_hidden_network, enter_from_site, enter_from_subnet
 
 
 def follow_from_subnet(snapshot: Snapshot, flow: PacketFlow) -> PacketPath:
@@ -69,7 +69,7 @@ def _leave_subnet(path: PacketPath, start: Subnet | None) -> None:
     """Send the packet out of a subnet; within one subnet, routes and ACLs do not apply."""
     end = path.destination.subnet
     if start is not None and not (end is not None and start.id == end.id):
-        path.cross_border((start,), egress=True)
+        path.cross_subnet_border((start,), egress=True)
         _follow_table(path, start)
 
 
@@ -90,12 +90,12 @@ def follow_from_hidden_vpc(snapshot: Snapshot, flow: PacketFlow, reply: PacketPa
     path.limit_references(reply.references)
     gateway_ids = [step.id for step in reply.steps if step.kind is HopKind.TRANSIT_GATEWAY]
     if gateway_ids:
-        _continue_after_transit_gateway(path, from_hidden_place(path, gateway_ids))
+        _continue_after_transit_gateway(path, enter_from_hidden_network(path, gateway_ids))
         return path
     for step in reversed(reply.steps):
         if step.kind is HopKind.PEERING:
             path.add_hop(step.kind, step.id, via=True)
-            path.add_findings(of_other_account("VPC", flow.source.vpc_id, path.direction))
+            path.add_findings(other_account_finding("VPC", flow.source.vpc_id, path.direction))
     _enter_destination_subnet(path)
     return path
 
@@ -113,7 +113,7 @@ def _follow_site_gateway(snapshot: Snapshot, flow: PacketFlow, gateway: SiteGate
     path = PacketPath(snapshot, flow)
     path.follow_links(gateway)
     if gateway.attachments:
-        _continue_after_transit_gateway(path, from_site(path, gateway))
+        _continue_after_transit_gateway(path, enter_from_site(path, gateway))
     else:
         path.add_hop(HopKind.VPN_GATEWAY, gateway.gateway_id, via=True)
         _enter_from_vpn_gateway(path, gateway.gateway_id)
@@ -145,14 +145,16 @@ def _follow_table(path: PacketPath, subnet: Subnet) -> None:
     path.left_subnets.add(subnet.id)
     if table is None:
         path.add_hop(HopKind.ROUTE_TABLE, "route table")
-        path.add_findings(not_read("RouteTables", f"the route table of {subnet.id}", path.direction))
+        path.add_findings(not_read_finding("RouteTables", f"the route table of {subnet.id}", path.direction))
         _enter_destination_subnet(path)
         return
     choice = choose_route(table, path.destination.address)
     leads_to = choice.route.target if choice else ""
     path.add_hop(HopKind.ROUTE_TABLE, table.id, leads_to)
     table_step = path.steps[-1]
-    uncertainties = [not_read("PrefixLists", f"prefix list {name}", path.direction) for name in unread_lists(table)]
+    uncertainties = [
+        not_read_finding("PrefixLists", f"prefix list {name}", path.direction) for name in unread_lists(table)
+    ]
     if choice is not None and choice.rival is not None:
         uncertainties.append(ambiguous_prefix_lists(table, choice.cidr, (choice.route, choice.rival), path.direction))
     if uncertainties or choice is None:
@@ -162,15 +164,15 @@ def _follow_table(path: PacketPath, subnet: Subnet) -> None:
     path.add_findings(*check_route_state(path, table, choice))
     _FOLLOW[choice.route.kind](path, subnet, choice.route)
     if path.blocked:
-        table_step.findings.extend(shadowed(table, choice, path.direction))
+        table_step.findings.extend(report_shadowed_route(table, choice, path.direction))
 
 
 def _enter_destination_subnet(path: PacketPath) -> None:
     """Enter the destination's subnet, even if the packet would not get this far."""
     if path.destination.subnet is not None:
-        path.cross_border((path.destination.subnet,), egress=False)
+        path.cross_subnet_border((path.destination.subnet,), egress=False)
     elif path.destination.vpc_id:
-        path.add_findings(of_other_account("VPC", path.destination.vpc_id, path.direction))
+        path.add_findings(other_account_finding("VPC", path.destination.vpc_id, path.direction))
 
 
 def _continue_after_transit_gateway(path: PacketPath, subnets: tuple[Subnet, ...]) -> None:
@@ -181,12 +183,12 @@ def _continue_after_transit_gateway(path: PacketPath, subnets: tuple[Subnet, ...
     forwarding_subnets = [subnet for subnet in subnets if not _is_local(path, subnet)]
     if forwarding_subnets:
         subnet = path.choose(forwarding_subnets)
-        path.cross_border((subnet,), egress=True)
+        path.cross_subnet_border((subnet,), egress=True)
         _follow_table(path, subnet)
         return
     if path.destination.subnet not in subnets:
         if subnets:
-            path.cross_border(subnets, egress=True)
+            path.cross_subnet_border(subnets, egress=True)
         _enter_destination_subnet(path)
 
 
@@ -212,41 +214,43 @@ def _follow_peering(path: PacketPath, subnet: Subnet, route: Route) -> None:
     path.add_hop(HopKind.PEERING, route.target, via=True)
     peering = (path.snapshot.peerings or {}).get(route.target)
     if path.snapshot.peerings is None:
-        path.add_findings(not_read("VpcPeeringConnections", f"peering {route.target}", path.direction))
+        path.add_findings(not_read_finding("VpcPeeringConnections", f"peering {route.target}", path.direction))
     elif peering is not None:
         if peering.has_ended:
             peering = peering_to_destination(path, subnet.vpc_id) or peering
         path.add_findings(check_state(peering, path.direction))
         path.add_findings(
-            rerouted(path, subnet, check_far_end(peering, subnet.vpc_id, path.destination, path.direction))
+            add_reroute_fix(path, subnet, check_far_end(peering, subnet.vpc_id, path.destination, path.direction))
         )
         path.add_findings(*_check_encryption(path, subnet.vpc_id, "VpcPeering"))
         path.limit_references(references_across(peering))
     elif route.state != "blackhole":
-        path.add_findings(of_other_account("peering", route.target, path.direction))
+        path.add_findings(other_account_finding("peering", route.target, path.direction))
     else:
         path.add_findings(*vanished_peering(path, subnet.vpc_id, route.target))
     _enter_destination_subnet(path)
 
 
 def _follow_transit_gateway(path: PacketPath, subnet: Subnet, route: Route) -> None:
-    _continue_after_transit_gateway(path, from_subnet(path, subnet, route))
+    _continue_after_transit_gateway(path, enter_from_subnet(path, subnet, route))
 
 
 def _follow_vpn_gateway(path: PacketPath, subnet: Subnet, route: Route) -> None:
     path.add_hop(HopKind.VPN_GATEWAY, route.target, via=True)
     gateway = (path.snapshot.vpn_gateways or {}).get(route.target)
     if path.snapshot.vpn_gateways is None:
-        path.add_findings(not_read("VpnGateways", f"the attachment of {route.target}", path.direction))
+        path.add_findings(not_read_finding("VpnGateways", f"the attachment of {route.target}", path.direction))
     elif gateway is None and route.state != "blackhole":
         # EC2 marks a route as blackhole when its gateway is detached, so this one exists and is hidden.
-        path.add_findings(of_other_account("virtual private gateway", route.target, path.direction))
+        path.add_findings(other_account_finding("virtual private gateway", route.target, path.direction))
         _enter_destination_subnet(path)
         return
     elif gateway is None or gateway.vpc_id != subnet.vpc_id:
         path.add_findings(vgw_not_attached(route.target, subnet.vpc_id, path.direction))
     if path.destination.vpc_id:
-        path.add_findings(rerouted(path, subnet, vgw_not_a_transit(route.target, path.destination, path.direction)))
+        path.add_findings(
+            add_reroute_fix(path, subnet, vgw_not_a_transit(route.target, path.destination, path.direction))
+        )
         _enter_destination_subnet(path)
     else:
         path.add_findings(*_check_encryption(path, subnet.vpc_id, "VirtualPrivateGateway"))
@@ -269,7 +273,7 @@ def _follow_firewall(path: PacketPath, subnet: Subnet, route: Route) -> None:
     endpoint = path.snapshot.firewall_endpoints.get(route.target)
     endpoint_subnet = path.snapshot.subnets.get(endpoint.subnet_id) if endpoint else None
     if endpoint_subnet is not None:
-        path.cross_border((endpoint_subnet,), egress=False)
+        path.cross_subnet_border((endpoint_subnet,), egress=False)
     path.add_hop(HopKind.APPLIANCE, route.target, via=True)
     _pass_unknown_device(path, route)
     if endpoint_subnet is None:
@@ -299,9 +303,9 @@ def _follow_nat_gateway(path: PacketPath, subnet: Subnet, route: Route) -> None:
         return
     if gateway.public and path.public_nat_step is None:
         path.public_nat_step = len(path.steps)
-    path.cross_border((gateway_subnet,), egress=False)
+    path.cross_subnet_border((gateway_subnet,), egress=False)
     path.add_hop(HopKind.APPLIANCE, gateway.id, via=True)
-    path.add_findings(source_rewritten(gateway, path.flow.source))
+    path.add_findings(source_rewritten_finding(gateway, path.flow.source))
     path.replace_sender(gateway.sender(path.choose(gateway.addresses), gateway_subnet))
     _leave_subnet(path, gateway_subnet)
 
@@ -310,18 +314,18 @@ def _regional_nat_finding(path: PacketPath, gateway: NatGateway) -> NetFinding:
     """Return why the path is unknown behind a regional gateway that is no dead end."""
     table = path.snapshot.tables.get(gateway.id)
     if table is None:
-        return not_read("RouteTables", f"the route table of {gateway.id}", path.direction)
+        return not_read_finding("RouteTables", f"the route table of {gateway.id}", path.direction)
     list_id = next(unread_lists(table), "")
     if list_id:
-        return not_read("PrefixLists", f"prefix list {list_id}", path.direction)
-    return unknown_regional_source(gateway, private_target(table, path.destination.address))
+        return not_read_finding("PrefixLists", f"prefix list {list_id}", path.direction)
+    return unknown_regional_source_finding(gateway, private_target(table, path.destination.address))
 
 
 def _unread_device_finding(path: PacketPath, section: str, subnet: Subnet, route: Route) -> NetFinding:
     """Report a NAT gateway or endpoint that was not read; in a shared VPC only the owner sees them."""
     if path.snapshot.is_shared(subnet.vpc_id):
-        return of_other_account(route.kind, route.target, path.direction)
-    return not_read(section, f"the subnet and address of {route.target}", path.direction)
+        return other_account_finding(route.kind, route.target, path.direction)
+    return not_read_finding(section, f"the subnet and address of {route.target}", path.direction)
 
 
 def _pass_unknown_device(path: PacketPath, route: Route) -> None:

@@ -15,8 +15,8 @@ from datetime import UTC, datetime
 
 from hsmctl.net.rules.cidr import Address, Cidr
 from hsmctl.net.rules.finding import Direction, FindingCode, NetFinding, aws_command, make_finding
-from hsmctl.net.rules.json_row import Row, incomplete
-from hsmctl.net.rules.missing_data import not_read
+from hsmctl.net.rules.json_row import Row, incomplete_row_error
+from hsmctl.net.rules.missing_data import not_read_finding
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -76,7 +76,7 @@ class Vpn:
         options = row.row("Options")
         targets = ("VpnGatewayId", "TransitGatewayId", "CoreNetworkArn", "GatewayAssociationState")
         if row.text("State") == "available" and not any(map(row.has, targets)):
-            raise incomplete(row.place, "it has no gateway")
+            raise incomplete_row_error(row.place, "it has no gateway")
         available_routes = [route for route in row.rows("Routes") if route.text("State") in ("", "available")]
         routes = (route.cidr("DestinationCidrBlock") for route in available_routes)
         return cls(
@@ -132,7 +132,7 @@ def _check_tunnels(vpn: Vpn) -> Iterator[NetFinding]:
         sentence = f"tunnel {outside_addresses[0]} of {vpn.id} is not up: the connection has no redundancy."
         yield _vpn_finding(vpn, FindingCode.VPN_ONE_TUNNEL_DOWN, sentence, *outside_addresses)
     elif not vpn.tunnels or any(tunnel.status != "DOWN" for tunnel in not_up):
-        yield not_read("VpnConnections", f"the tunnel telemetry of {vpn.id}", Direction.BOTH)
+        yield not_read_finding("VpnConnections", f"the tunnel telemetry of {vpn.id}", Direction.BOTH)
     elif not vpn.static and any("IPSEC IS UP" in tunnel.message for tunnel in not_up):
         sentence = (
             f"IPsec of {vpn.id} is up and BGP is down on {', '.join(outside_addresses)}: no routes are exchanged."
@@ -149,7 +149,7 @@ def _check_routes(vpn: Vpn, site: Address, site_range: Cidr) -> Iterator[NetFind
     The connection's static routes are checked only if it ends at a virtual private gateway.
     """
     if vpn.static is None:
-        yield not_read("VpnConnections", f"the routing option of {vpn.id}", Direction.RETURN)
+        yield not_read_finding("VpnConnections", f"the routing option of {vpn.id}", Direction.RETURN)
     elif vpn.static:
         if vpn.vgw_id and not any(cidr.holds(site) for cidr in vpn.static_routes):
             existing_routes = ", ".join(map(str, vpn.static_routes)) or "none"

@@ -14,7 +14,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Protocol
 
-from hsmctl.base.errors import Conflict, Denied, UsageError, explained
+from hsmctl.base.errors import Conflict, Denied, UsageError, file_errors
 from hsmctl.base.output_files import NEW_SECRET, check_outputs, write_output
 from hsmctl.base.private_files import write_atomically
 from hsmctl.base.secret import PENDING_SUFFIX, Secret, Source, SourceKind, keyring_password, read_secret
@@ -129,13 +129,13 @@ class PasswordFile:
             Denied: the file cannot be created.
         """
         if self._is_empty():
-            with explained(self._path, "written"):
+            with file_errors(self._path, "written"):
                 self._path.unlink()
         write_output(self._path, NEW_SECRET, secret.reveal().encode() + b"\n")
 
     def read(self) -> Secret | None:
         """Return the stored secret; None if the file is missing or empty."""
-        with explained(self._path, "read"):
+        with file_errors(self._path, "read"):
             if not self._path.exists() or self._is_empty():
                 return None
         return read_secret(Source(SourceKind.FILE, (str(self._path),)), _refuse_prompt)
@@ -146,7 +146,7 @@ class PasswordFile:
 
     def replace(self, secret: Secret) -> None:
         """Replace the file atomically."""
-        with explained(self._path, "written"):
+        with file_errors(self._path, "written"):
             write_atomically(self._path, secret.reveal().encode() + b"\n", 0o600)
 
     def replacement_warnings(self) -> tuple[str, ...]:
@@ -155,7 +155,7 @@ class PasswordFile:
 
     def discard(self) -> None:
         """Delete the file."""
-        with explained(self._path, "written"):
+        with file_errors(self._path, "written"):
             self._path.unlink(missing_ok=True)
 
     def copy(self, suffix: str) -> PasswordFile:

@@ -16,7 +16,7 @@ from datetime import datetime
 from hsmctl.base.command import Command, fill_blank
 from hsmctl.base.fix import Fix
 from hsmctl.base.settings.hints import PASSWORD_SOURCE
-from hsmctl.base.text_format import some
+from hsmctl.base.text_format import list_names
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -94,5 +94,7 @@ class StoredPassword:
 
     def _own_place_fix(self, password: str) -> Fix:
         """Return the advice to give the cluster its own place; `password` describes what to store there."""
-        says = f"store {password} in a new place, because the present one is also read for {some(self.shared_with)}"
+        says = (
+            f"store {password} in a new place, because the present one is also read for {list_names(self.shared_with)}"
+        )
         return Fix(says=says, command=self.name_place)

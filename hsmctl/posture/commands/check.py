@@ -16,19 +16,20 @@ import click
 from hsmctl.base.command import Advice, Command, advice_lines, commands_in, parts_of
 from hsmctl.base.csv_text import csv_text
 from hsmctl.base.errors import ExitCode
-from hsmctl.base.findings import Severity
+from hsmctl.base.findings import RuleSeverity
 from hsmctl.base.marks import Mark
+from hsmctl.base.scale import NagiosState
 from hsmctl.cli.output import Format
 from hsmctl.cli.parameters import Completed, timeout_option
 from hsmctl.cli.session import Session
-from hsmctl.cli.table import wrapped
+from hsmctl.cli.table import wrap_words
 from hsmctl.cli.verb import verb
-from hsmctl.cli.view import Case, Check, Level, Page, View
+from hsmctl.cli.view import Case, MonitoringResult, Page, View
 from hsmctl.posture.commands.check_document import PostureObservationRow, PostureRuleRow, PostureShown
 from hsmctl.posture.commands.ocsf import ocsf
 from hsmctl.posture.posture import PostureChecks, PostureOptions, PostureReport
 from hsmctl.posture.rules.judge import EVERY_RULE, PostureResult
-from hsmctl.posture.rules.observation import Observation, PostureOutcome
+from hsmctl.posture.rules.observation import PostureFinding, PostureOutcome
 
 _MAX_LISTED_FINDINGS = 10
 """The most findings that are listed for one rule; `-o wide` lists all."""
@@ -61,7 +62,7 @@ def document(report: PostureReport) -> PostureShown:
 
 def _exit_code(rows: Sequence[PostureRuleRow], counts: Mapping[str, int]) -> ExitCode:
     """Return the exit code: NO if a failed rule is medium or worse, PARTIAL if something is unknown."""
-    if any(row.outcome == PostureOutcome.BROKEN and row.severity != Severity.LOW for row in rows):
+    if any(row.outcome == PostureOutcome.BROKEN and row.severity != RuleSeverity.LOW for row in rows):
         return ExitCode.NO
     return ExitCode.PARTIAL if counts[PostureOutcome.UNKNOWN] else ExitCode.OK
 
@@ -69,7 +70,7 @@ def _exit_code(rows: Sequence[PostureRuleRow], counts: Mapping[str, int]) -> Exi
 def _summary(rows: Sequence[PostureRuleRow], counts: Mapping[str, int]) -> str:
     """Count the results, as in `3 failed (1 critical, 2 high), 1 unknown, 30 passed`."""
     broken = [row.severity for row in rows if row.outcome == PostureOutcome.BROKEN]
-    severities = ", ".join(f"{broken.count(severity)} {severity}" for severity in Severity if severity in broken)
+    severities = ", ".join(f"{broken.count(severity)} {severity}" for severity in RuleSeverity if severity in broken)
     totals = [f"{len(broken)} failed ({severities})"] if broken else []
     totals += [
         f"{counts[outcome]} {PostureOutcome(outcome).word}"
@@ -94,7 +95,7 @@ def _rule_row(result: PostureResult) -> PostureRuleRow:
     )
 
 
-def _finding_row(finding: Observation) -> PostureObservationRow:
+def _finding_row(finding: PostureFinding) -> PostureObservationRow:
     return PostureObservationRow(
         outcome=finding.outcome,
         says=finding.says,
@@ -166,13 +167,13 @@ def _cluster_suffix(row: PostureRuleRow, shown: PostureShown, page: Page) -> str
 def _heading_lines(shown: PostureShown, page: Page) -> Iterator[str]:
     """Yield the totals, the account and clusters that were checked, and whose keys were checked."""
     worst = shown.rules[0] if shown.rules else None
-    yield from wrapped(_mark(worst).glyph if worst else "–", shown.says.split(), page.width, 2)
+    yield from wrap_words(_mark(worst).glyph if worst else "–", shown.says.split(), page.width, 2)
     yield f"  account {shown.account}, {shown.region}: {_cluster_names(shown) or 'no cluster'}"
     for cluster_id, scope in shown.key_scopes.items():
         if len(shown.clusters) == 1:
-            yield from wrapped(" ", scope.line.split(), page.width, 2)
+            yield from wrap_words(" ", scope.line.split(), page.width, 2)
         elif page.wide or not scope.complete:
-            yield from wrapped(" ", f"{page.clusters.short(cluster_id)}: {scope.line}".split(), page.width, 2)
+            yield from wrap_words(" ", f"{page.clusters.short(cluster_id)}: {scope.line}".split(), page.width, 2)
 
 
 def _explained_lines(shown: PostureShown, page: Page) -> Iterator[str]:
@@ -189,7 +190,7 @@ def _explained_lines(shown: PostureShown, page: Page) -> Iterator[str]:
             yield from (f"{_mark(row).glyph} {row.rule} {outcome.word}: {_evidence(row)}" for row in rows)
         elif rows:
             names = dict.fromkeys(row.rule for row in rows)
-            yield from wrapped(_mark(rows[0]).glyph, f"{outcome.word}: {', '.join(names)}".split(), page.width, 2)
+            yield from wrap_words(_mark(rows[0]).glyph, f"{outcome.word}: {', '.join(names)}".split(), page.width, 2)
 
 
 def _cluster_names(shown: PostureShown) -> str:
@@ -200,18 +201,18 @@ def _rule_lines(row: PostureRuleRow, shown: PostureShown, page: Page) -> Iterato
     """Describe a rule that needs attention: what was seen, why it matters, and the next commands."""
     where = _cluster_suffix(row, shown, page)
     word = row.severity if row.outcome == PostureOutcome.BROKEN else row.outcome
-    yield from wrapped(_mark(row).glyph, f"{row.rule} {word}: {row.says}{where}".split(), page.width, 2)
+    yield from wrap_words(_mark(row).glyph, f"{row.rule} {word}: {row.says}{where}".split(), page.width, 2)
     findings = _deciding_findings(row)
     listed = findings if page.wide else findings[:_MAX_LISTED_FINDINGS]
     for says in dict.fromkeys(observation.says for observation in listed):
         words = [says] if commands_in(says) else says.split()  # a command is never wrapped
-        yield from wrapped("  –", words, page.width, 4)
+        yield from wrap_words("  –", words, page.width, 4)
     if len(findings) > len(listed):
         yield f"  – and {len(findings) - len(listed)} more (-o wide)"
     for says in dict.fromkeys(finding.says for finding in row.observations if finding.waiver):
-        yield from wrapped("  –", f"waived: {says}".split(), page.width, 4)
+        yield from wrap_words("  –", f"waived: {says}".split(), page.width, 4)
     if row.outcome == PostureOutcome.BROKEN:
-        yield from wrapped("  why", f"{row.why} ({row.basis})".split(), page.width, 8)
+        yield from wrap_words("  why", f"{row.why} ({row.basis})".split(), page.width, 8)
     for fix in dict.fromkeys(observation.fix for observation in listed if observation.fix):
         for line in advice_lines("  next: ", fix):
             yield from _split_chained_commands(line)
@@ -239,17 +240,17 @@ def _evidence(row: PostureRuleRow) -> str:
 
 
 def _mark(row: PostureRuleRow) -> Mark:
-    return PostureOutcome(row.outcome).mark_for(Severity(row.severity))
+    return PostureOutcome(row.outcome).mark_for(RuleSeverity(row.severity))
 
 
-def level(row: PostureRuleRow) -> Level:
+def level(row: PostureRuleRow) -> NagiosState:
     """Return the level of a rule's result for monitoring."""
     if row.outcome == PostureOutcome.BROKEN:
-        return Severity(row.severity).level
-    return Level.UNKNOWN if row.outcome == PostureOutcome.UNKNOWN else Level.OK
+        return RuleSeverity(row.severity).level
+    return NagiosState.UNKNOWN if row.outcome == PostureOutcome.UNKNOWN else NagiosState.OK
 
 
-def _monitoring_verdict(shown: PostureShown) -> Check:
+def _monitoring_verdict(shown: PostureShown) -> MonitoringResult:
     """Return the verdict for monitoring; a failed rule counts more than an unknown one."""
     cases = [
         Case(
@@ -261,11 +262,16 @@ def _monitoring_verdict(shown: PostureShown) -> Check:
     ]
     levels = {case.level for case in cases}
     worst = next(
-        (candidate for candidate in (Level.CRITICAL, Level.WARNING, Level.UNKNOWN) if candidate in levels), Level.OK
+        (
+            candidate
+            for candidate in (NagiosState.CRITICAL, NagiosState.WARNING, NagiosState.UNKNOWN)
+            if candidate in levels
+        ),
+        NagiosState.OK,
     )
     failed_ids = ", ".join(dict.fromkeys(row.rule for row in shown.rules if row.outcome == PostureOutcome.BROKEN))
     says = f"{shown.says}: {failed_ids}" if failed_ids else shown.says
-    return Check(level=worst, says=says, figures=dict(shown.counts), cases=cases)
+    return MonitoringResult(level=worst, says=says, figures=dict(shown.counts), cases=cases)
 
 
 VIEW: View[PostureShown] = View(

@@ -11,7 +11,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from hsmctl import __version__
-from hsmctl.base.findings import Severity
+from hsmctl.base.findings import RuleSeverity
 from hsmctl.posture.commands.check_document import PostureRuleRow, PostureShown
 from hsmctl.posture.rules.observation import PostureOutcome
 
@@ -22,10 +22,10 @@ _AWS_ACCOUNT = 10
 """The `type_id` of an account in AWS."""
 _SEVERITY_INFORMATIONAL = 1
 _SEVERITIES = {
-    Severity.LOW: 2,
-    Severity.MEDIUM: 3,
-    Severity.HIGH: 4,
-    Severity.CRITICAL: 5,
+    RuleSeverity.LOW: 2,
+    RuleSeverity.MEDIUM: 3,
+    RuleSeverity.HIGH: 4,
+    RuleSeverity.CRITICAL: 5,
 }
 _COMPLIANCE = {PostureOutcome.KEPT: 1, PostureOutcome.WAIVED: 2, PostureOutcome.BROKEN: 3, PostureOutcome.UNKNOWN: 0}
 """The compliance status of each outcome: Pass (1), Warning (2), Fail (3) or Unknown (0)."""
@@ -44,7 +44,7 @@ def _event(row: PostureRuleRow, shown: PostureShown) -> Mapping[str, Any]:
     outcome = PostureOutcome(row.outcome)
     says = "; ".join(finding.says for finding in row.observations if finding.outcome == row.outcome)
     fixes = list(dict.fromkeys(finding.fix for finding in row.observations if finding.fix))
-    severity = _SEVERITIES[Severity(row.severity)] if outcome is PostureOutcome.BROKEN else _SEVERITY_INFORMATIONAL
+    severity = _SEVERITIES[RuleSeverity(row.severity)] if outcome is PostureOutcome.BROKEN else _SEVERITY_INFORMATIONAL
     time = int(shown.at.timestamp() * 1000)
     event = {
         "category_uid": _CLASS_UID // 1000,

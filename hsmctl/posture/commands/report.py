@@ -14,13 +14,14 @@ import click
 from hsmctl.base.errors import ExitCode, UsageError
 from hsmctl.base.marks import Mark
 from hsmctl.base.output_files import PUBLIC_KEY, SIGNATURE, STANDARD_OUTPUT, FileKind, check_outputs, write_output
+from hsmctl.base.scale import NagiosState
 from hsmctl.base.secret import Prompt, PromptKind
-from hsmctl.base.text_file import decoded, read_bytes
+from hsmctl.base.text_file import decode_text, read_bytes
 from hsmctl.cli.output import USUAL
 from hsmctl.cli.parameters import Completed, OutputPath
 from hsmctl.cli.session import Session
 from hsmctl.cli.verb import Shared, passphrase_file_option, verb
-from hsmctl.cli.view import Check, Level, Page, View
+from hsmctl.cli.view import MonitoringResult, Page, View
 from hsmctl.posture.commands.check import document, posture_checks, posture_timeout
 from hsmctl.posture.io.html_report import html_report
 from hsmctl.posture.io.pdf import pdf
@@ -144,11 +145,11 @@ def verify(session: Session, file: Path, key: Path | None, signature: Path | Non
 
     The same with OpenSSL: openssl dgst -sha256 -verify report.html.pem -signature report.html.sig report.html
     """
-    from hsmctl.posture.io.detached_signature import key_fingerprint, signed_by
+    from hsmctl.posture.io.detached_signature import is_signed_by, key_fingerprint
 
     key_file = key or _companion_file(file, ".pem")
-    public_key = decoded(_read_file(key_file), str(key_file))
-    valid = signed_by(public_key, _read_file(signature or _companion_file(file, ".sig")), _read_file(file))
+    public_key = decode_text(_read_file(key_file), str(key_file))
+    valid = is_signed_by(public_key, _read_file(signature or _companion_file(file, ".sig")), _read_file(file))
     shown = PostureReportVerified(
         file=str(file), valid=valid, key_sha256=key_fingerprint(public_key), key_came_along=key is None
     )
@@ -172,7 +173,7 @@ def _sign_report(session: Session, data: bytes, key: str) -> _ReportSignature:
     from hsmctl.posture.io.detached_signature import key_fingerprint
 
     signing_key = session.connection.use(SigningKeyOpener).open(
-        key, lambda: session.connection.asked(Prompt(PromptKind.PASSPHRASE, key), None), for_hsm=False
+        key, lambda: session.connection.secret_for_change(Prompt(PromptKind.PASSPHRASE, key), None), for_hsm=False
     )
     return _ReportSignature(
         signing_key.sign_document(data), signing_key.public_key, key_fingerprint(signing_key.public_key)
@@ -210,9 +211,9 @@ def _verified_lines(shown: PostureReportVerified, _: Page) -> Iterator[str]:
         yield f"  the key came with the report, so confirm its SHA-256 with the signer: {shown.key_sha256}"
 
 
-def _verified_check(shown: PostureReportVerified) -> Check:
-    level = Level.OK if shown.valid else Level.CRITICAL
-    return Check(level=level, says=_verdict(shown), figures={})
+def _verified_check(shown: PostureReportVerified) -> MonitoringResult:
+    level = NagiosState.OK if shown.valid else NagiosState.CRITICAL
+    return MonitoringResult(level=level, says=_verdict(shown), figures={})
 
 
 WRITTEN: View[PostureReportWritten] = View(

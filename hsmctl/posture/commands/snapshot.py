@@ -17,24 +17,25 @@ import click
 
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict, ExitCode, UsageError
-from hsmctl.base.findings import Severity
-from hsmctl.base.json_encoding import indented
+from hsmctl.base.findings import RuleSeverity
+from hsmctl.base.json_encoding import json_text
 from hsmctl.base.marks import Mark
 from hsmctl.base.output_files import FileKind, write_output
 from hsmctl.base.private_files import write_private
-from hsmctl.base.text_format import age, counted
+from hsmctl.base.scale import NagiosState
+from hsmctl.base.text_format import age, pluralize
 from hsmctl.cli.output import envelope
 from hsmctl.cli.parameters import Completed, OutputPath
 from hsmctl.cli.session import Session
 from hsmctl.cli.table import Column, table
 from hsmctl.cli.verb import verb
-from hsmctl.cli.view import Case, Check, Level, Origin, Page, View
+from hsmctl.cli.view import AnswerOrigin, Case, MonitoringResult, Page, View
 from hsmctl.posture.authors import ChangeAuthors
 from hsmctl.posture.commands.check import posture_checks, posture_timeout
 from hsmctl.posture.io.snapshot_files import read_snapshot
 from hsmctl.posture.posture import PostureOptions
 from hsmctl.posture.rules.snapshot import PostureSnapshot, SnapshotObject
-from hsmctl.posture.rules.snapshot_change import SnapshotChange, differences, not_compared, values_text, with_authors
+from hsmctl.posture.rules.snapshot_change import SnapshotChange, describe_unread, differences, values_text, with_authors
 
 _SNAPSHOT_FILE = FileKind(earlier=rb'\{\s*"schema": ?"hsmctl/posture\.snapshot@', mode=0o644, failure=UsageError)
 """The kind of file that `--out` writes. It may replace only an earlier snapshot."""
@@ -109,7 +110,7 @@ def diff(session: Session, old: Path | None, new: Path | None) -> int:
         authors, unread = session.connection.use(ChangeAuthors).find(changes, before, after)
         changes = with_authors(changes, authors)
     shown = PostureDiff(
-        since=before.at, until=after.at, changes=changes, not_compared=not_compared(before, after), unread=unread
+        since=before.at, until=after.at, changes=changes, not_compared=describe_unread(before, after), unread=unread
     )
     if new is not None:
         return session.show_local(DIFF, shown, code=_exit_code(shown))
@@ -118,9 +119,11 @@ def diff(session: Session, old: Path | None, new: Path | None) -> int:
 
 def _encode_snapshot(session: Session, current: PostureSnapshot) -> bytes:
     """Return the snapshot as the command's JSON answer, whichever format is printed."""
-    origin = Origin(environment=session.connection.context.environment, account=current.account, region=current.region)
+    origin = AnswerOrigin(
+        environment=session.connection.context.environment, account=current.account, region=current.region
+    )
     document = envelope(SNAPSHOT, current, origin, current.at, ())
-    return indented(document).encode() + b"\n"
+    return json_text(document).encode() + b"\n"
 
 
 def _baseline_path(session: Session) -> Path:
@@ -143,7 +146,7 @@ def _stored_baseline(session: Session) -> Path:
 
 
 def _exit_code(shown: PostureDiff) -> ExitCode:
-    if any(change.severity is not Severity.LOW for change in shown.changes):
+    if any(change.severity is not RuleSeverity.LOW for change in shown.changes):
         return ExitCode.NO
     return ExitCode.PARTIAL if shown.not_compared else ExitCode.OK
 
@@ -163,7 +166,7 @@ def _snapshot_lines(shown: PostureSnapshot, page: Page) -> Iterator[str]:
 
 
 def _diff_lines(shown: PostureDiff, page: Page) -> Iterator[str]:
-    what = counted(len(shown.changes), "change") if shown.changes else "nothing has changed"
+    what = pluralize(len(shown.changes), "change") if shown.changes else "nothing has changed"
     mark = shown.changes[0].severity.mark if shown.changes else Mark.REPORTED
     yield f"{mark.glyph} {what} since {shown.since:%Y-%m-%d %H:%M} UTC ({age(shown.until, shown.since)})"
     if shown.changes:
@@ -183,15 +186,15 @@ def _diff_lines(shown: PostureDiff, page: Page) -> Iterator[str]:
         yield from (f"could not read {Mark.UNREADABLE.glyph}: {says}" for says in shown.unread)
 
 
-def _level(change: SnapshotChange) -> Level:
+def _level(change: SnapshotChange) -> NagiosState:
     """Return the level of a change for monitoring. Even the mildest change is a warning."""
-    return max(change.severity.level, Level.WARNING)
+    return max(change.severity.level, NagiosState.WARNING)
 
 
-def _diff_check(shown: PostureDiff) -> Check:
+def _diff_check(shown: PostureDiff) -> MonitoringResult:
     """Return the verdict for monitoring formats such as Nagios, with a case for each change."""
     levels = [_level(change) for change in shown.changes]
-    level = max(levels, default=Level.UNKNOWN if shown.not_compared else Level.OK)
+    level = max(levels, default=NagiosState.UNKNOWN if shown.not_compared else NagiosState.OK)
     says = (
         "; ".join(f"{change.kind} {change.name} {change.word}" for change in shown.changes[:5]) or "nothing has changed"
     )
@@ -203,7 +206,7 @@ def _diff_check(shown: PostureDiff) -> Check:
         )
         for change in shown.changes
     ]
-    return Check(level=level, says=says, figures={"changes": len(shown.changes)}, cases=cases)
+    return MonitoringResult(level=level, says=says, figures={"changes": len(shown.changes)}, cases=cases)
 
 
 SNAPSHOT: View[PostureSnapshot] = View(

@@ -6,7 +6,7 @@ from collections.abc import Callable, Sequence
 from typing import TypeVar
 
 from hsmctl.base.evidence import Failed
-from hsmctl.base.fanout import FanOut, late
+from hsmctl.base.fanout import FanOut, timeout_outcome
 from hsmctl.base.time_limit import end_of_limit
 from hsmctl.connection import Connection
 
@@ -16,7 +16,7 @@ Value = TypeVar("Value")
 _BATCH_SIZE = 5
 
 
-def in_batches(connection: Connection, targets: Sequence[Target], read: Callable[[Target], Value]) -> list[Value]:
+def read_in_batches(connection: Connection, targets: Sequence[Target], read: Callable[[Target], Value]) -> list[Value]:
     """Call `read` for each target, and return the results in the order of the targets.
 
     Raises the error of the first target that fails, or that has no answer within the command's time limit.
@@ -27,7 +27,7 @@ def in_batches(connection: Connection, targets: Sequence[Target], read: Callable
         batch = targets[start : start + _BATCH_SIZE]
         outcomes = dict(FanOut(batch, read, clock).outcomes(end_of_limit(clock)))
         for index in range(len(batch)):
-            outcome = outcomes.get(index) or late("AWS")
+            outcome = outcomes.get(index) or timeout_outcome("AWS")
             if isinstance(outcome, Failed):
                 raise outcome.error
             values.append(outcome.value)

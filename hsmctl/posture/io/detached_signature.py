@@ -13,7 +13,7 @@ from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat,
 from hsmctl.base.errors import UsageError
 
 
-def signed_by(public_key: str, signature: bytes, data: bytes) -> bool:
+def is_signed_by(public_key: str, signature: bytes, data: bytes) -> bool:
     """Return whether the signature of the data is valid for this public key, which is in PEM form.
 
     RSA signatures use PKCS#1 v1.5 with SHA-256, and ECDSA signatures SHA-256, SHA-384 or SHA-512. Raises UsageError if

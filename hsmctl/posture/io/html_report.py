@@ -13,13 +13,13 @@ from textwrap import shorten
 from xml.etree.ElementTree import Element
 
 from hsmctl import __version__
-from hsmctl.base.findings import Severity
-from hsmctl.base.text_format import counted
+from hsmctl.base.findings import RuleSeverity
+from hsmctl.base.text_format import pluralize
 from hsmctl.posture.io.html_elements import Child, page, tag
-from hsmctl.posture.io.report_drawings import SYMBOLS, chapter_bars, outcome_counts, zones
+from hsmctl.posture.io.report_drawings import SYMBOLS, chapter_bars, draw_zones, outcome_counts
 from hsmctl.posture.posture import PostureReport
 from hsmctl.posture.rules.judge import PostureResult
-from hsmctl.posture.rules.observation import Observation, PostureOutcome
+from hsmctl.posture.rules.observation import PostureFinding, PostureOutcome
 from hsmctl.posture.rules.rule import RuleGroup
 
 _RULES_IN_SUMMARY = 8
@@ -104,10 +104,12 @@ def _summary_chapter(report: PostureReport) -> Iterator[Child]:
 
 def _verdict(broken: Sequence[PostureResult], unknown_count: int) -> str:
     severities = [result.severity for result in broken]
-    breakdown = ", ".join(f"{severities.count(severity)} {severity}" for severity in Severity if severity in severities)
-    says = f"{counted(len(broken), 'requirement')} not met ({breakdown})" if broken else "All checked rules passed"
+    breakdown = ", ".join(
+        f"{severities.count(severity)} {severity}" for severity in RuleSeverity if severity in severities
+    )
+    says = f"{pluralize(len(broken), 'requirement')} not met ({breakdown})" if broken else "All checked rules passed"
     if unknown_count:
-        return f"{says}; {counted(unknown_count, 'requirement')} could not be checked."
+        return f"{says}; {pluralize(unknown_count, 'requirement')} could not be checked."
     return f"{says}."
 
 
@@ -123,12 +125,12 @@ def _clusters_chapter(report: PostureReport) -> Iterator[Child]:
     if report.clusters:
         yield tag("h2", "Clusters")
     for cluster in report.clusters:
-        active = f"{len(cluster.active_hsms)} of {counted(len(cluster.hsms), 'HSM')} active"
+        active = f"{len(cluster.active_hsms)} of {pluralize(len(cluster.hsms), 'HSM')} active"
         yield tag("h3", f"{cluster.name or 'no name'} ({cluster.cluster_id})")
         yield tag("p", f"{cluster.state.upper()}, {cluster.hsm_type}, mode {cluster.mode}, {active}", class_="muted")
         scope = report.key_scopes.get(cluster.cluster_id)
         yield tag("p", scope.line if scope else "Its keys were not listed.")
-        yield zones(cluster)
+        yield draw_zones(cluster)
 
 
 def _rule_chapters(report: PostureReport) -> Iterator[Child]:
@@ -161,7 +163,7 @@ def _rule_section(result: PostureResult, report: PostureReport) -> Element:
     )
 
 
-def _evidence(finding: Observation, report: PostureReport) -> Iterator[Child]:
+def _evidence(finding: PostureFinding, report: PostureReport) -> Iterator[Child]:
     """Yield the text of a finding, with its waiver, and with how and when it was established."""
     yield finding.says
     if finding.waiver:

@@ -11,7 +11,7 @@ from functools import cached_property
 from typing import Any
 
 from hsmctl.aws.control_plane import pages
-from hsmctl.aws.errors import translated
+from hsmctl.aws.errors import aws_errors
 from hsmctl.aws.partition import iam_region
 from hsmctl.base.errors import Unreachable
 from hsmctl.connection import Connection, Service
@@ -39,7 +39,7 @@ class AwsAccountAccess(Service):
 
     def root(self) -> RootUser:
         """Return whether the account's root user has MFA, access keys and a password."""
-        with translated("iam:GetAccountSummary"):
+        with aws_errors("iam:GetAccountSummary"):
             summary = self._iam.get_account_summary()["SummaryMap"]
         return RootUser(
             has_mfa=bool(summary.get("AccountMFAEnabled")),
@@ -53,7 +53,7 @@ class AwsAccountAccess(Service):
         Raises Unreachable if IAM does not finish the report in time.
         """
         for _ in range(_REPORT_TRIES):
-            with translated("iam:GenerateCredentialReport"):
+            with aws_errors("iam:GenerateCredentialReport"):
                 if self._iam.generate_credential_report()["State"] == "COMPLETE":
                     break
             self.clock.sleep(1)
@@ -61,7 +61,7 @@ class AwsAccountAccess(Service):
             raise Unreachable(
                 "iam:GenerateCredentialReport", "IAM is still generating the credential report", "try again"
             )
-        with translated("iam:GetCredentialReport"):
+        with aws_errors("iam:GetCredentialReport"):
             report = self._iam.get_credential_report()
         written = report["GeneratedTime"].astimezone(UTC)
         reported = written if self.clock.now() - written > _JUST_NOW else None
@@ -71,7 +71,7 @@ class AwsAccountAccess(Service):
     def principals(self) -> tuple[Principal, ...]:
         """Return all users, groups and roles with their policies, except the roles that only AWS services can use."""
         details: dict[str, list[dict[str, Any]]] = {}
-        with translated("iam:GetAccountAuthorizationDetails"):
+        with aws_errors("iam:GetAccountAuthorizationDetails"):
             request: dict[str, Any] = {"Filter": _KINDS, "MaxItems": _PAGE_SIZE}
             while True:
                 page = self._iam.get_account_authorization_details(**request)
@@ -87,7 +87,7 @@ class AwsAccountAccess(Service):
         """Return the ARN of each instance's profile by the instance's id; it is empty if there is no profile."""
         if not instance_ids:
             return {}
-        with translated("ec2:DescribeInstances"):
+        with aws_errors("ec2:DescribeInstances"):
             instance_pages = pages(self.aws.client("ec2").describe_instances, InstanceIds=list(instance_ids))
             rows = [row for page in instance_pages for group in page["Reservations"] for row in group["Instances"]]
         return {row["InstanceId"]: row.get("IamInstanceProfile", {}).get("Arn", "") for row in rows}

@@ -16,13 +16,13 @@ from functools import cache, cached_property
 from typing import Any
 
 from hsmctl.aws.control_plane import pages, rows
-from hsmctl.aws.errors import translated
+from hsmctl.aws.errors import aws_errors
 from hsmctl.base.errors import Conflict, Denied, HsmctlError
 from hsmctl.cluster.io.metrics import NAMESPACE
 from hsmctl.connection import Service
-from hsmctl.posture.io.batches import in_batches
+from hsmctl.posture.io.batches import read_in_batches
 from hsmctl.posture.rules.alarm_rules import fires
-from hsmctl.posture.rules.event_pattern import matched_by_filter, matched_by_rule
+from hsmctl.posture.rules.event_pattern import deletions_matched_by_filter, deletions_matched_by_rule
 from hsmctl.posture.rules.log_rules import SERVICE_ROLE
 from hsmctl.posture.rules.records import AuditLogGroup, EventWatch, MetricAlarm, Recipient, Trail, TrailBucket
 
@@ -37,12 +37,12 @@ class AwsAccountRecords(Service):
 
     def trails(self) -> tuple[Trail, ...]:
         """Return the trails that cover the region, including those of other regions and of the organization."""
-        with translated("cloudtrail:DescribeTrails"):
+        with aws_errors("cloudtrail:DescribeTrails"):
             all_trails = self.aws.client("cloudtrail").describe_trails(includeShadowTrails=True)["trailList"]
         covering_trails = [
             raw for raw in all_trails if raw.get("IsMultiRegionTrail") or f":{self.account.region}:" in raw["TrailARN"]
         ]
-        return tuple(in_batches(self.connection, covering_trails, self._read_trail))
+        return tuple(read_in_batches(self.connection, covering_trails, self._read_trail))
 
     def _read_trail(self, raw: _Row) -> Trail:
         """Add the status, selectors and bucket to a row of DescribeTrails."""
@@ -60,9 +60,9 @@ class AwsAccountRecords(Service):
             kms_key=raw.get("KmsKeyId", ""),
         )
         try:
-            with translated("cloudtrail:GetTrailStatus"):
+            with aws_errors("cloudtrail:GetTrailStatus"):
                 status = client.get_trail_status(Name=name)
-            with translated("cloudtrail:GetEventSelectors"):
+            with aws_errors("cloudtrail:GetEventSelectors"):
                 selectors = client.get_event_selectors(TrailName=name)
         except Denied as error:
             return replace(trail, unread=str(error))
@@ -81,7 +81,7 @@ class AwsAccountRecords(Service):
 
     def _read_bucket(self, name: str) -> TrailBucket:
         try:
-            with translated("s3:GetLifecycleConfiguration"):
+            with aws_errors("s3:GetLifecycleConfiguration"):
                 rules = self.aws.client("s3").get_bucket_lifecycle_configuration(Bucket=name)["Rules"]
         except Denied as error:
             return TrailBucket(name=name, unread=str(error), is_foreign=self._is_foreign(name))
@@ -92,7 +92,7 @@ class AwsAccountRecords(Service):
     def _is_foreign(self, bucket: str) -> bool:
         """Return whether the bucket is known to belong to another account."""
         try:
-            with translated("s3:ListAllMyBuckets"):
+            with aws_errors("s3:ListAllMyBuckets"):
                 bucket_pages = pages(self.aws.client("s3").list_buckets, "ContinuationToken", Prefix=bucket)
                 return all(row["Name"] != bucket for page in bucket_pages for row in page.get("Buckets", ()))
         except HsmctlError:
@@ -104,7 +104,7 @@ class AwsAccountRecords(Service):
 
     def _read_alarms(self, is_wanted: Callable[[str, str], bool]) -> tuple[MetricAlarm, ...]:
         """Return each alarm once for every metric that it uses and that `is_wanted` accepts by namespace and name."""
-        with translated("cloudwatch:DescribeAlarms"):
+        with aws_errors("cloudwatch:DescribeAlarms"):
             kinds = ["MetricAlarm", "CompositeAlarm"]
             alarm_pages = list(pages(self.aws.client("cloudwatch").describe_alarms, AlarmTypes=kinds))
         plain = [raw for page in alarm_pages for raw in page.get("MetricAlarms", ())]
@@ -137,14 +137,14 @@ class AwsAccountRecords(Service):
         if region != self.account.region:
             return "is in another region"
         sns = self.aws.client("sns")
-        with translated("sns:GetTopicAttributes"):
+        with aws_errors("sns:GetTopicAttributes"):
             try:
                 attributes = sns.get_topic_attributes(TopicArn=arn)["Attributes"]
             except sns.exceptions.NotFoundException:
                 return "does not exist"
         if attributes.get("KmsMasterKeyId", "").endswith("alias/aws/sns"):
             return "is encrypted with alias/aws/sns, which CloudWatch and EventBridge cannot use"
-        with translated("sns:ListSubscriptionsByTopic"):
+        with aws_errors("sns:ListSubscriptionsByTopic"):
             subscriptions = rows(sns.list_subscriptions_by_topic, "Subscriptions", TopicArn=arn)
         if any(row["SubscriptionArn"].startswith("arn:") for row in subscriptions):
             return ""
@@ -156,10 +156,10 @@ class AwsAccountRecords(Service):
         return (*self._event_rules(*account_and_region), *self._metric_filters(*account_and_region))
 
     def _metric_filters(self, account: str, region: str) -> Iterator[EventWatch]:
-        with translated("logs:DescribeMetricFilters"):
+        with aws_errors("logs:DescribeMetricFilters"):
             filter_pages = list(pages(self._logs.describe_metric_filters, "nextToken"))
         for row in (row for page in filter_pages for row in page["metricFilters"]):
-            if operations := matched_by_filter(row.get("filterPattern", ""), account, region):
+            if operations := deletions_matched_by_filter(row.get("filterPattern", ""), account, region):
                 yield EventWatch(
                     name=row["filterName"],
                     operations=operations,
@@ -192,11 +192,11 @@ class AwsAccountRecords(Service):
 
     def _event_rules(self, account: str, region: str) -> Iterator[EventWatch]:
         events = self.aws.client("events")
-        with translated("events:ListRules"):
+        with aws_errors("events:ListRules"):
             enabled_rules = [row for row in rows(events.list_rules, "Rules") if row.get("State") != "DISABLED"]
         for row in enabled_rules:
-            if operations := matched_by_rule(json.loads(row.get("EventPattern") or "{}"), account, region):
-                with translated("events:ListTargetsByRule"):
+            if operations := deletions_matched_by_rule(json.loads(row.get("EventPattern") or "{}"), account, region):
+                with aws_errors("events:ListTargetsByRule"):
                     targets = rows(events.list_targets_by_rule, "Targets", Rule=row["Name"])
                 recipients = tuple(self._read_recipient(target["Arn"]) for target in targets)
                 yield EventWatch(name=row["Name"], operations=operations, recipients=recipients)
@@ -204,7 +204,7 @@ class AwsAccountRecords(Service):
     def audit_log(self, cluster_id: str) -> AuditLogGroup:
         """Return the log group of a cluster's audit logs. Raises Conflict if there is none."""
         name = f"{_LOG_GROUP_PREFIX}{cluster_id}"
-        with translated("logs:DescribeLogGroups"):
+        with aws_errors("logs:DescribeLogGroups"):
             group_pages = pages(self._logs.describe_log_groups, "nextToken", logGroupNamePrefix=name)
             groups = [row for page in group_pages for row in page["logGroups"]]
         if not groups or groups[0]["logGroupName"] != name:
@@ -213,7 +213,7 @@ class AwsAccountRecords(Service):
                 "CloudHSM has not delivered audit logs for this cluster",
                 SERVICE_ROLE,
             )
-        with translated("logs:DescribeLogStreams"):
+        with aws_errors("logs:DescribeLogStreams"):
             stream_pages = pages(self._logs.describe_log_streams, "nextToken", logGroupName=name)
             streams = frozenset(row["logStreamName"] for page in stream_pages for row in page["logStreams"])
         return AuditLogGroup(hsm_ids=streams, kept_days=groups[0].get("retentionInDays"))

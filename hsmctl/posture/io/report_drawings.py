@@ -9,7 +9,7 @@ from collections.abc import Mapping, Sequence
 from xml.etree.ElementTree import Element
 
 from hsmctl.aws.cluster import Cluster, Hsm, HsmState
-from hsmctl.base.text_format import counted
+from hsmctl.base.text_format import pluralize
 from hsmctl.posture.io.html_elements import tag
 from hsmctl.posture.rules.observation import PostureOutcome
 
@@ -70,12 +70,12 @@ def _draw_bar(name: str, counts: Mapping[PostureOutcome, int], row_index: int, l
     return tag("g", *parts)
 
 
-def zones(cluster: Cluster) -> Element:
+def draw_zones(cluster: Cluster) -> Element:
     """Draw the HSMs of a cluster as boxes, in one or more rows for each zone."""
     parts: list[Element] = []
     top = 0
     for zone, hsms in cluster.hsms_by_zone().items():
-        parts.append(tag("text", f"{zone}: {counted(len(hsms), 'HSM')}", x=0, y=top + 14, font_weight=600))
+        parts.append(tag("text", f"{zone}: {pluralize(len(hsms), 'HSM')}", x=0, y=top + 14, font_weight=600))
         top += 20
         parts += [_draw_hsm(hsm, index, top) for index, hsm in enumerate(hsms)]
         top += (_BOX_HEIGHT + _GAP) * max(1, -(-len(hsms) // _COLUMNS))

@@ -10,7 +10,7 @@ from functools import cached_property
 from typing import Any
 
 from hsmctl.aws.control_plane import pages
-from hsmctl.aws.errors import translated
+from hsmctl.aws.errors import aws_errors
 from hsmctl.connection import Service
 from hsmctl.posture.rules.account import SubnetSettings
 
@@ -20,7 +20,7 @@ class AwsVpcSettings(Service):
 
     def subnets(self) -> Mapping[str, SubnetSettings]:
         """Return the settings of each subnet by its id."""
-        with translated("ec2:DescribeSubnets"):
+        with aws_errors("ec2:DescribeSubnets"):
             rows = [row for page in pages(self._ec2.describe_subnets) for row in page["Subnets"]]
         return {
             row["SubnetId"]: SubnetSettings(
@@ -34,14 +34,14 @@ class AwsVpcSettings(Service):
 
     def flow_logs(self) -> frozenset[str]:
         """Return the ids of the VPCs, subnets and interfaces whose flow log delivers accepted connections."""
-        with translated("ec2:DescribeFlowLogs"):
+        with aws_errors("ec2:DescribeFlowLogs"):
             rows = [row for page in pages(self._ec2.describe_flow_logs) for row in page["FlowLogs"]]
         delivered = (row for row in rows if row.get("DeliverLogsStatus") != "FAILED")
         return frozenset(row["ResourceId"] for row in delivered if row.get("TrafficType") != "REJECT")
 
     def api_endpoints(self) -> frozenset[str]:
         """Return the ids of the VPCs that have an available endpoint for CloudHSM's API, with private DNS."""
-        with translated("ec2:DescribeVpcEndpoints"):
+        with aws_errors("ec2:DescribeVpcEndpoints"):
             rows = [row for page in pages(self._ec2.describe_vpc_endpoints) for row in page["VpcEndpoints"]]
         ready = (
             row for row in rows if row.get("State", "").lower() == "available" and row.get("PrivateDnsEnabled", True)

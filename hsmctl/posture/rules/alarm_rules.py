@@ -15,15 +15,15 @@ from dataclasses import dataclass, replace
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.evidence import Failed, Ok
-from hsmctl.base.findings import Severity
-from hsmctl.base.text_format import some
-from hsmctl.posture.rules.aws_commands import arn, aws, json_word, policy_word
+from hsmctl.base.findings import RuleSeverity
+from hsmctl.base.text_format import list_names
+from hsmctl.posture.rules.aws_commands import arn, aws, json_argument, policy_argument
 from hsmctl.posture.rules.event_pattern import DELETIONS
 from hsmctl.posture.rules.facts import AccountFacts, ClusterFacts
-from hsmctl.posture.rules.observation import Observation, PostureOutcome, broken, kept, not_applicable, unknown
+from hsmctl.posture.rules.observation import PostureFinding, PostureOutcome, broken, kept, not_applicable, unknown
 from hsmctl.posture.rules.records import EventWatch, MetricAlarm, Recipient, Trail
 from hsmctl.posture.rules.rule import account_rule, cluster_rule
-from hsmctl.posture.rules.trail_rules import records
+from hsmctl.posture.rules.trail_rules import is_recording
 from hsmctl.token.rules.hsm_limits import SESSIONS, limits
 
 _COMPARISONS = {
@@ -52,26 +52,26 @@ class _Metric:
 
 @cluster_rule(
     "LG-06",
-    Severity.HIGH,
+    RuleSeverity.HIGH,
     says="an alarm should report an unhealthy HSM",
     why="nobody notices the loss of an HSM until the last one fails",
     basis="CloudHSM user guide, CloudWatch metrics; NIST SP 800-53 SI-4(5)",
     needs="alarms",
 )
-def check_health_alarm(alarms: Sequence[MetricAlarm], facts: ClusterFacts) -> Iterator[Observation]:
+def check_health_alarm(alarms: Sequence[MetricAlarm], facts: ClusterFacts) -> Iterator[PostureFinding]:
     """Check that an alarm reports any unhealthy HSM (LG-06)."""
     yield _judge_metric(_Metric("HsmUnhealthy", 0, 1, 1), alarms, facts)
 
 
 @cluster_rule(
     "LG-07",
-    Severity.MEDIUM,
+    RuleSeverity.MEDIUM,
     says="alarms should monitor the numbers of keys, sessions and users",
     why="a limit is noticed only when requests fail",
     basis="CloudHSM user guide, best practices for monitoring",
     needs="alarms",
 )
-def check_capacity_alarms(alarms: Sequence[MetricAlarm], facts: ClusterFacts) -> Iterator[Observation]:
+def check_capacity_alarms(alarms: Sequence[MetricAlarm], facts: ClusterFacts) -> Iterator[PostureFinding]:
     """Check that alarms fire before the limit of keys, sessions or users is reached (LG-07)."""
     hsm_limits = limits(facts.cluster.hsm_type)
     metrics = (
@@ -82,7 +82,7 @@ def check_capacity_alarms(alarms: Sequence[MetricAlarm], facts: ClusterFacts) ->
     return (replace(_judge_metric(metric, alarms, facts), about=metric.name) for metric in metrics)
 
 
-def _judge_metric(metric: _Metric, alarms: Sequence[MetricAlarm], facts: ClusterFacts) -> Observation:
+def _judge_metric(metric: _Metric, alarms: Sequence[MetricAlarm], facts: ClusterFacts) -> PostureFinding:
     """Return whether alarms monitor the metric, either for the whole cluster or for each HSM, as a finding."""
     cluster = facts.cluster
     alarm_findings = [
@@ -103,13 +103,13 @@ def _judge_metric(metric: _Metric, alarms: Sequence[MetricAlarm], facts: Cluster
         deciding = max(by_hsm, key=_rank)
     if deciding.outcome is PostureOutcome.KEPT:
         names = dict.fromkeys(finding.about for finding in by_hsm if finding.outcome is PostureOutcome.KEPT)
-        return kept(f"{some(list(names))} reports {metric.name}")
+        return kept(f"{list_names(list(names))} reports {metric.name}")
     if deciding.outcome is PostureOutcome.BROKEN:
         return replace(deciding, fix=_create_alarm_commands(metric, alarms, facts))
     return deciding
 
 
-def _judge_alarm(alarm: MetricAlarm, metric: _Metric, cluster: Cluster) -> Observation:
+def _judge_alarm(alarm: MetricAlarm, metric: _Metric, cluster: Cluster) -> PostureFinding:
     """Return whether one alarm fires when it should, only then, and notifies somebody, as a finding."""
     name = f"alarm {alarm.name}"
     dimension_names = set(alarm.dimensions)
@@ -144,10 +144,10 @@ def fires(alarm: MetricAlarm, values: Sequence[float]) -> bool:
     return value is not None and compare is not None and compare(value, alarm.threshold)
 
 
-def _judge_recipients(name: str, recipients: Sequence[Recipient]) -> Observation:
+def _judge_recipients(name: str, recipients: Sequence[Recipient]) -> PostureFinding:
     """Return the best finding about the recipients of an alarm or watch; `name` begins its sentence."""
 
-    def judge_recipient(recipient: Recipient) -> Observation:
+    def judge_recipient(recipient: Recipient) -> PostureFinding:
         if recipient.problem:
             return broken(f"{name} notifies nobody: {recipient.arn} {recipient.problem}")
         if recipient.owner:
@@ -164,11 +164,11 @@ def _judge_recipients(name: str, recipients: Sequence[Recipient]) -> Observation
     return _best(map(judge_recipient, recipients), broken(f"{name} notifies nobody"))
 
 
-def _rank(finding: Observation) -> int:
+def _rank(finding: PostureFinding) -> int:
     return _BEST_FIRST.index(finding.outcome)
 
 
-def _best(findings: Iterable[Observation], otherwise: Observation) -> Observation:
+def _best(findings: Iterable[PostureFinding], otherwise: PostureFinding) -> PostureFinding:
     return min(findings, key=_rank, default=otherwise)
 
 
@@ -207,14 +207,14 @@ def _new_topic(name: str, region: str, account: str) -> tuple[str, list[str]]:
 
 @account_rule(
     "LG-08",
-    Severity.MEDIUM,
+    RuleSeverity.MEDIUM,
     says="deleting a cluster, HSM or backup should trigger a notification",
     why="a deleted backup can be restored for 7 days only",
     basis="NIST SP 800-53 AU-6(1), SI-4(5)",
     needs="watches",
     also_needs=("trails",),
 )
-def check_deletion_alerts(watches: Sequence[EventWatch], facts: AccountFacts) -> Iterator[Observation]:
+def check_deletion_alerts(watches: Sequence[EventWatch], facts: AccountFacts) -> Iterator[PostureFinding]:
     """Check that deleting a cluster, HSM or backup sends a notification (LG-08).
 
     Both EventBridge rules and metric filters get their events from a trail, so a trail must be recording too.
@@ -224,7 +224,7 @@ def check_deletion_alerts(watches: Sequence[EventWatch], facts: AccountFacts) ->
         return
     trails = facts.trails.value if isinstance(facts.trails, Ok) else ()
     watch_findings = [(watch.operations, _judge_watch(watch, trails, facts)) for watch in watches]
-    operations_by_finding: dict[Observation, list[str]] = {}
+    operations_by_finding: dict[PostureFinding, list[str]] = {}
     for operation in sorted(DELETIONS):
         unwatched = broken("no EventBridge rule or metric filter of this account matches")
         operations_by_finding.setdefault(
@@ -235,7 +235,7 @@ def check_deletion_alerts(watches: Sequence[EventWatch], facts: AccountFacts) ->
         yield replace(finding, says=f"{', '.join(operations)}: {finding.says}", fix=fix)
 
 
-def _judge_watch(watch: EventWatch, trails: Sequence[Trail], facts: AccountFacts) -> Observation:
+def _judge_watch(watch: EventWatch, trails: Sequence[Trail], facts: AccountFacts) -> PostureFinding:
     """Return whether one watch gets events from a trail and notifies somebody, as a finding."""
     name = f"{'metric filter' if watch.log_group else 'rule'} {watch.name}"
     if watch.log_group:
@@ -246,7 +246,7 @@ def _judge_watch(watch: EventWatch, trails: Sequence[Trail], facts: AccountFacts
         if not watch.recipients:
             return broken(f"{name} has no alarm that fires on a single deletion and sends a notification")
     notification = _judge_recipients(name, watch.recipients)
-    if notification.outcome is PostureOutcome.BROKEN or any(map(records, trails)):
+    if notification.outcome is PostureOutcome.BROKEN or any(map(is_recording, trails)):
         return notification
     if unread := next((trail for trail in trails if trail.unread), None):
         says = f"{name} needs trail {unread.name} of account {unread.owner}, whose status could not be read"
@@ -263,8 +263,10 @@ def _create_event_rule_commands(facts: AccountFacts) -> str:
     """Return the commands that create an EventBridge rule for deletions, and an SNS topic that it notifies."""
     name = "cloudhsm-deletions"
     topic, topic_commands = _new_topic(name, facts.region, facts.account)
-    policy = policy_word({"Principal": {"Service": "events.amazonaws.com"}, "Action": "sns:Publish", "Resource": topic})
-    pattern = json_word({"source": ["aws.cloudhsm"], "detail": {"eventName": sorted(DELETIONS)}})
+    policy = policy_argument(
+        {"Principal": {"Service": "events.amazonaws.com"}, "Action": "sns:Publish", "Resource": topic}
+    )
+    pattern = json_argument({"source": ["aws.cloudhsm"], "detail": {"eventName": sorted(DELETIONS)}})
     return aws(
         facts.region,
         *topic_commands,

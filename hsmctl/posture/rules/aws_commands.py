@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 
-from hsmctl.base.command import AwsCommand, joined
+from hsmctl.base.command import AwsCommand, join_text
 from hsmctl.base.text_format import shell_word
 
 
@@ -14,7 +14,7 @@ def aws(region: str, *commands: str) -> str:
     Args:
         commands: Each command without the leading `aws` and without the region.
     """
-    return joined(" && ", (AwsCommand(command, region=region) for command in commands))
+    return join_text(" && ", (AwsCommand(command, region=region) for command in commands))
 
 
 def arn(service: str, region: str, account: str, resource: str) -> str:
@@ -30,13 +30,13 @@ def arn(service: str, region: str, account: str, resource: str) -> str:
     return f"arn:{partition}:{service}:{region}:{account}:{resource}"
 
 
-def json_word(value: object) -> str:
+def json_argument(value: object) -> str:
     """Return the value as JSON, quoted as one argument for a shell."""
     return shell_word(json.dumps(value, separators=(",", ":"), default=str))
 
 
-def policy_word(*statements: dict[str, object]) -> str:
+def policy_argument(*statements: dict[str, object]) -> str:
     """Return a resource policy that allows these statements, quoted as one argument for a shell."""
-    return json_word(
+    return json_argument(
         {"Version": "2012-10-17", "Statement": [{"Effect": "Allow", **statement} for statement in statements]}
     )

@@ -12,18 +12,18 @@ from datetime import datetime, timedelta
 from hsmctl.aws.cluster import Backup, BackupState, Cluster
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.evidence import Ok
-from hsmctl.base.findings import Severity
-from hsmctl.base.text_format import counted
+from hsmctl.base.findings import RuleSeverity
+from hsmctl.base.text_format import pluralize
 from hsmctl.cluster.rules.backup import awaits_first_backup
 from hsmctl.posture.rules.aws_commands import arn, aws
 from hsmctl.posture.rules.facts import BackupCopies, BackupSharing, ClusterFacts
-from hsmctl.posture.rules.observation import Observation, broken, kept, not_applicable, or_kept, unknown
+from hsmctl.posture.rules.observation import PostureFinding, broken, kept, kept_if_empty, not_applicable, unknown
 from hsmctl.posture.rules.rule import cluster_rule
 from hsmctl.posture.rules.status_findings import findings_from_status
 from hsmctl.status.rules.problem import StatusTopic
 from hsmctl.status.rules.status import ClusterStatus
 
-LEAST_RETENTION = 90
+MIN_RETENTION_DAYS = 90
 """The shortest retention period that passes, in days. It is also CloudHSM's default."""
 OLDEST_COPY = timedelta(days=30)
 """The greatest age at which a copy in another region still counts as recent."""
@@ -33,14 +33,14 @@ _LONGEST_RETENTION = timedelta(days=379)
 
 @cluster_rule(
     "BK-01",
-    Severity.HIGH,
+    RuleSeverity.HIGH,
     says="there should be a backup from the last 26 hours",
     why="keys that are newer than the backup are lost with the cluster",
     fix=Command("hsm add", cluster=SAME_CLUSTER),
     basis="CloudHSM user guide, backups; NIST SP 800-53 CP-9",
     needs="status",
 )
-def check_recent_backup(status: ClusterStatus, _: ClusterFacts) -> Iterator[Observation]:
+def check_recent_backup(status: ClusterStatus, _: ClusterFacts) -> Iterator[PostureFinding]:
     """Check that AWS has taken a backup recently (BK-01)."""
     return findings_from_status(
         status, StatusTopic.BACKUP, default=not_applicable("AWS takes no backups while the cluster is in this state")
@@ -49,19 +49,19 @@ def check_recent_backup(status: ClusterStatus, _: ClusterFacts) -> Iterator[Obse
 
 @cluster_rule(
     "BK-02",
-    Severity.MEDIUM,
+    RuleSeverity.MEDIUM,
     says="backups should be kept for at least 90 days",
     why="a loss that is noticed late cannot be undone",
     fix=Command("cluster modify", cluster=SAME_CLUSTER, options={"--retention": "90"}),
     basis="CloudHSM user guide, backup retention; PCI DSS 3.7",
     needs="cluster",
 )
-def check_retention(cluster: Cluster, _: ClusterFacts) -> Iterator[Observation]:
+def check_retention(cluster: Cluster, _: ClusterFacts) -> Iterator[PostureFinding]:
     """Check that backups are kept for at least 90 days (BK-02)."""
     days = cluster.backup_retention_days
     if days is None:
         yield unknown("AWS does not report the backup retention period")
-    elif days < LEAST_RETENTION:
+    elif days < MIN_RETENTION_DAYS:
         yield broken(f"backups are deleted after {days} days")
     else:
         yield kept(f"backups are kept for {days} days")
@@ -69,7 +69,7 @@ def check_retention(cluster: Cluster, _: ClusterFacts) -> Iterator[Observation]:
 
 @cluster_rule(
     "BK-03",
-    Severity.HIGH,
+    RuleSeverity.HIGH,
     says="another region should have a copy of a backup from the last 30 days",
     why="losing the region means losing all keys",
     fix=Command("backup list", cluster=SAME_CLUSTER),
@@ -77,7 +77,7 @@ def check_retention(cluster: Cluster, _: ClusterFacts) -> Iterator[Observation]:
     needs="copies",
     also_needs=("backups",),
 )
-def check_recent_copy(elsewhere: BackupCopies, facts: ClusterFacts) -> Iterator[Observation]:
+def check_recent_copy(elsewhere: BackupCopies, facts: ClusterFacts) -> Iterator[PostureFinding]:
     """Check that another region has a recent copy of a backup that has not failed a restore test (BK-03)."""
     cluster_copies = sorted(
         _copies_of(elsewhere, facts.cluster), key=lambda copy: copy.created or facts.at, reverse=True
@@ -124,13 +124,13 @@ def _copy_command(elsewhere: BackupCopies, last_copy: Backup | None, facts: Clus
 
 @cluster_rule(
     "BK-04",
-    Severity.HIGH,
+    RuleSeverity.HIGH,
     says="backups should not be shared with other accounts",
     why="that account can create a cluster with all keys and users",
     basis="CloudHSM user guide, sharing backups; NIST SP 800-53 AC-3",
     needs="sharing",
 )
-def check_sharing(shares: BackupSharing, facts: ClusterFacts) -> Iterator[Observation]:
+def check_sharing(shares: BackupSharing, facts: ClusterFacts) -> Iterator[PostureFinding]:
     """Check that no backup is shared with another account (BK-04)."""
     region = facts.cluster.region
 
@@ -146,18 +146,20 @@ def check_sharing(shares: BackupSharing, facts: ClusterFacts) -> Iterator[Observ
         for account in accounts
         if account != facts.account
     )
-    return or_kept(shared, f"{counted(len(shares.accounts), 'backup')} in {region}, none shared with another account")
+    return kept_if_empty(
+        shared, f"{pluralize(len(shares.accounts), 'backup')} in {region}, none shared with another account"
+    )
 
 
 @cluster_rule(
     "BK-05",
-    Severity.HIGH,
+    RuleSeverity.HIGH,
     says="backups should not be deleted before their retention period ends",
     why="after 7 days it cannot be restored",
     basis="CloudHSM user guide, backups; NIST SP 800-53 CP-9",
     needs="backups",
 )
-def check_early_deletions(backups: Sequence[Backup], facts: ClusterFacts) -> Iterator[Observation]:
+def check_early_deletions(backups: Sequence[Backup], facts: ClusterFacts) -> Iterator[PostureFinding]:
     """Check that no backup was deleted before its retention period ended (BK-05)."""
     findings = (
         broken(
@@ -165,20 +167,20 @@ def check_early_deletions(backups: Sequence[Backup], facts: ClusterFacts) -> Ite
             backup.backup_id,
             Command("backup restore", backup.backup_id, cluster=None),
         )
-        for backup in pending_early(backups, facts.cluster, facts.at)
+        for backup in backups_deleted_early(backups, facts.cluster, facts.at)
     )
-    return or_kept(findings, "no backup within the retention period is pending deletion")
+    return kept_if_empty(findings, "no backup within the retention period is pending deletion")
 
 
 @cluster_rule(
     "BK-06",
-    Severity.LOW,
+    RuleSeverity.LOW,
     says="at least one backup should never expire",
     why="a key that was deleted before the retention period cannot be recovered",
     basis="CloudHSM user guide, backup retention",
     needs="backups",
 )
-def check_permanent_backup(backups: Sequence[Backup], facts: ClusterFacts) -> Iterator[Observation]:
+def check_permanent_backup(backups: Sequence[Backup], facts: ClusterFacts) -> Iterator[PostureFinding]:
     """Check that at least one backup never expires (BK-06)."""
     ready = newest_first(backups, facts.cluster, BackupState.READY)
     if permanent_ids := [backup.backup_id for backup in ready if backup.never_expires]:
@@ -191,13 +193,13 @@ def check_permanent_backup(backups: Sequence[Backup], facts: ClusterFacts) -> It
 
 @cluster_rule(
     "BK-07",
-    Severity.LOW,
+    RuleSeverity.LOW,
     says="copies in other regions should not be older than the longest retention period",
     why="copies never expire, and still contain keys that were deleted",
     basis="NIST SP 800-57 part 1, 8.3.4",
     needs="copies",
 )
-def check_old_copies(elsewhere: BackupCopies, facts: ClusterFacts) -> Iterator[Observation]:
+def check_old_copies(elsewhere: BackupCopies, facts: ClusterFacts) -> Iterator[PostureFinding]:
     """Check that no copy in another region is very old (BK-07). The retention period does not apply to copies."""
     cluster_copies = _copies_of(elsewhere, facts.cluster)
     old = [copy for copy in cluster_copies if copy.created and facts.at - copy.created > _LONGEST_RETENTION]
@@ -208,14 +210,15 @@ def check_old_copies(elsewhere: BackupCopies, facts: ClusterFacts) -> Iterator[O
         yield _unread_regions_finding(elsewhere)
     elif not old:
         yield kept(
-            f"{counted(len(cluster_copies), 'backup')} in other regions, none older than {_LONGEST_RETENTION.days} days"
+            f"{pluralize(len(cluster_copies), 'backup')} in other regions, "
+            f"none older than {_LONGEST_RETENTION.days} days"
         )
     yield from _denied_regions_findings(elsewhere)
 
 
-def pending_early(backups: Sequence[Backup], cluster: Cluster, now: datetime) -> list[Backup]:
+def backups_deleted_early(backups: Sequence[Backup], cluster: Cluster, now: datetime) -> list[Backup]:
     """Return the cluster's backups that are pending deletion although they have not expired."""
-    oldest = now - timedelta(days=cluster.backup_retention_days or LEAST_RETENTION)
+    oldest = now - timedelta(days=cluster.backup_retention_days or MIN_RETENTION_DAYS)
     pending = newest_first(backups, cluster, BackupState.PENDING_DELETION)
     return [backup for backup in pending if backup.created and backup.created > oldest]
 
@@ -240,13 +243,13 @@ def _region_of(backup: Backup) -> str:
     return "".join(backup.arn.split(":")[3:4])
 
 
-def _denied_regions_findings(elsewhere: BackupCopies) -> Iterator[Observation]:
+def _denied_regions_findings(elsewhere: BackupCopies) -> Iterator[PostureFinding]:
     """Yield a remark on the regions that the organization denies, if any other region could be read."""
     if elsewhere.denied and elsewhere.regions:
         yield not_applicable(f"the organization's service control policies deny {', '.join(sorted(elsewhere.denied))}")
 
 
-def _unread_regions_finding(elsewhere: BackupCopies) -> Observation:
+def _unread_regions_finding(elsewhere: BackupCopies) -> PostureFinding:
     return unknown(
         f"not all regions could be read: {', '.join(elsewhere.unread)}",
         fix=Command("iam policy", "auditor", cluster=None),

@@ -13,17 +13,25 @@ from dataclasses import replace
 from datetime import timedelta
 
 from hsmctl.aws.cluster import Cluster, ClusterState
-from hsmctl.base.command import SAME_CLUSTER, Blank, Command, joined
+from hsmctl.base.command import SAME_CLUSTER, Blank, Command, join_text
 from hsmctl.base.errors import OtherCa
 from hsmctl.base.evidence import Failed, Ok, Outcome
-from hsmctl.base.findings import FindingLevel, Severity
+from hsmctl.base.findings import FindingLevel, RuleSeverity
 from hsmctl.base.settings.hints import SET_CUSTOMER_CA, add_waiver
 from hsmctl.base.settings.repairs import customer_ca_hint
-from hsmctl.cluster.rules.intended_size import REDUNDANT
+from hsmctl.cluster.rules.intended_size import REDUNDANT_MINIMUM
 from hsmctl.host.rules.client_check import ClientFinding
-from hsmctl.host.rules.user import Trouble
+from hsmctl.host.rules.user import UserDefect
 from hsmctl.posture.rules.facts import KEY_COVERAGE, ClusterFacts
-from hsmctl.posture.rules.observation import Observation, PostureOutcome, broken, kept, not_applicable, or_kept, unknown
+from hsmctl.posture.rules.observation import (
+    PostureFinding,
+    PostureOutcome,
+    broken,
+    kept,
+    kept_if_empty,
+    not_applicable,
+    unknown,
+)
 from hsmctl.posture.rules.rule import cluster_rule
 from hsmctl.posture.rules.status_findings import findings_from_status
 from hsmctl.state.rules.observation import RECENT, UNATTRIBUTED_KEYS
@@ -35,26 +43,26 @@ from hsmctl.sync.rules.evidence.cluster_evidence import (
     KEY_METRIC,
     USER_METRIC,
     EvidenceKind,
-    EvidenceSeverity,
+    SyncSeverity,
 )
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
-from hsmctl.sync.rules.evidence.observed import is_kept, subject_of, subjects_seen
+from hsmctl.sync.rules.evidence.observed import is_cluster_problem, subject_of, subjects_seen
 
-FIPS_CERTIFICATES = {"hsm1.medium": "FIPS 140-2 certificate #4218, historical since 2026-01-04"}
+HISTORICAL_FIPS_CERTIFICATES = {"hsm1.medium": "FIPS 140-2 certificate #4218, historical since 2026-01-04"}
 """The FIPS certificate of each HSM type whose certificate is no longer current."""
 _CURRENT_FIPS_CERTIFICATE = "FIPS 140-3 certificate #4703"
 
 
 @cluster_rule(
     "AV-01",
-    Severity.CRITICAL,
+    RuleSeverity.CRITICAL,
     says="the cluster and all its HSMs should be healthy",
     why="fewer HSMs carry the load, and keys have fewer copies",
     fix=Command("status", cluster=SAME_CLUSTER),
     basis="CloudHSM user guide, best practices for cluster management",
     needs="status",
 )
-def check_health(status: ClusterStatus, _: ClusterFacts) -> Iterator[Observation]:
+def check_health(status: ClusterStatus, _: ClusterFacts) -> Iterator[PostureFinding]:
     """Check that `status` reports no problem with the state of the cluster or of an HSM (AV-01)."""
     return findings_from_status(
         status, StatusTopic.STATE, StatusTopic.HSM, default=kept("the cluster is in a normal state")
@@ -63,18 +71,18 @@ def check_health(status: ClusterStatus, _: ClusterFacts) -> Iterator[Observation
 
 @cluster_rule(
     "AV-02",
-    Severity.HIGH,
+    RuleSeverity.HIGH,
     says="HSMs should be in at least two AZs",
     why="if the only AZ fails, no key can be used",
     fix=Command("hsm add", cluster=SAME_CLUSTER),
     basis="CloudHSM user guide, best practices for cluster management; NIST SP 800-53 CP-6",
     needs="status",
 )
-def check_zones(status: ClusterStatus, facts: ClusterFacts) -> Iterator[Observation]:
+def check_zones(status: ClusterStatus, facts: ClusterFacts) -> Iterator[PostureFinding]:
     """Check that the HSMs span at least two AZs (AV-02). `status` does not judge the AZ of a single HSM; this does."""
     cluster = facts.cluster
     used_zones = cluster.active_zones
-    if len(used_zones) == 1 and facts.size.zones < REDUNDANT:
+    if len(used_zones) == 1 and facts.size.zones < REDUNDANT_MINIMUM:
         yield not_applicable("the cluster is meant to be in one AZ")
         return
     default = not_applicable("the cluster is not in use")
@@ -98,12 +106,12 @@ def _add_hsms_fix(cluster: Cluster, min_remaining: int) -> str:
         zone = min(counts, key=counts.__getitem__)
         counts[zone] += 1
         commands.append(Command("hsm add", cluster=cluster.cluster_id, options={"--zone": zone}))
-    return joined(" && ", commands)
+    return join_text(" && ", commands)
 
 
 @cluster_rule(
     "AV-03",
-    Severity.CRITICAL,
+    RuleSeverity.CRITICAL,
     says="keys, users and policies should be the same on every HSM",
     why="requests fail on some HSMs, and a key may exist only once",
     fix=Command("sync check", cluster=SAME_CLUSTER),
@@ -111,24 +119,24 @@ def _add_hsms_fix(cluster: Cluster, min_remaining: int) -> str:
     needs="policies",
     also_needs=(KEY_COVERAGE,),
 )
-def check_drift(report: CoverageReport, facts: ClusterFacts) -> Iterator[Observation]:
+def check_drift(report: CoverageReport, facts: ClusterFacts) -> Iterator[PostureFinding]:
     """Check that the HSMs have the same keys, users and policies (AV-03).
 
     The findings come from what a client host has just reported, and from the problems that `status` knows. Locked users
     are left to US-05.
     """
     reported_findings = (
-        Observation(
-            outcome=PostureOutcome.UNKNOWN if finding.severity is EvidenceSeverity.UNSEEN else PostureOutcome.BROKEN,
+        PostureFinding(
+            outcome=PostureOutcome.UNKNOWN if finding.severity is SyncSeverity.UNSEEN else PostureOutcome.BROKEN,
             says=finding.sentence,
             about=finding.name,
             fix=str(finding.fix),
-            grade=None if finding.severity is EvidenceSeverity.UNSEEN else finding.grade,
-            mild=finding.severity in (EvidenceSeverity.ATTRIBUTES, EvidenceSeverity.NOTE),
+            grade=None if finding.severity is SyncSeverity.UNSEEN else finding.grade,
+            mild=finding.severity in (SyncSeverity.ATTRIBUTES, SyncSeverity.NOTE),
         )
         for finding in report.findings
-        if finding.cause not in (Trouble.LOCKED, COPYING)
-        and not (finding.kind is EvidenceKind.COUNT and finding.severity is EvidenceSeverity.NOTE)
+        if finding.cause not in (UserDefect.LOCKED, COPYING)
+        and not (finding.kind is EvidenceKind.COUNT and finding.severity is SyncSeverity.NOTE)
     )
     findings = [*reported_findings, *_status_drift_findings(report, facts)]
     yield from findings
@@ -136,13 +144,15 @@ def check_drift(report: CoverageReport, facts: ClusterFacts) -> Iterator[Observa
         yield from _key_comparison_findings(report, facts)
 
 
-def _status_drift_findings(report: CoverageReport, facts: ClusterFacts) -> Iterator[Observation]:
+def _status_drift_findings(report: CoverageReport, facts: ClusterFacts) -> Iterator[PostureFinding]:
     """Yield the problems with keys and users that `status` knows, except those that the report has judged anew."""
     if isinstance(facts.status, Failed):
         yield unknown(str(facts.status.error))
         return
-    checked_subjects = subjects_seen(report) | {subject_of(finding) for finding in report.findings if is_kept(finding)}
-    has_missing_user = any(Trouble.COVERAGE in user.troubles for user in report.evidence.users or ())
+    checked_subjects = subjects_seen(report) | {
+        subject_of(finding) for finding in report.findings if is_cluster_problem(finding)
+    }
+    has_missing_user = any(UserDefect.COVERAGE in user.troubles for user in report.evidence.users or ())
 
     def is_superseded(problem: Problem) -> bool:
         earlier = problem.sync_finding
@@ -159,7 +169,7 @@ def _status_drift_findings(report: CoverageReport, facts: ClusterFacts) -> Itera
     yield from findings_from_status(status, StatusTopic.KEYS, StatusTopic.USERS, default=default)
 
 
-def _key_comparison_findings(report: CoverageReport, facts: ClusterFacts) -> Iterator[Observation]:
+def _key_comparison_findings(report: CoverageReport, facts: ClusterFacts) -> Iterator[PostureFinding]:
     """Yield whether the keys were compared, now or by a recent sync check. Equal counts are not enough."""
     evidence = report.evidence
     if scope := evidence.key_scope:
@@ -187,14 +197,14 @@ def _last_check_listed_keys(report: CoverageReport, facts: ClusterFacts) -> bool
 
 @cluster_rule(
     "AV-04",
-    Severity.MEDIUM,
+    RuleSeverity.MEDIUM,
     says="the cluster should not be close to any limit",
     why="new keys, users or connections will be refused",
     fix=Command("status", cluster=SAME_CLUSTER, options={"-o": "wide"}),
     basis="CloudHSM user guide, quotas; NIST SP 800-53 CP-2",
     needs="status",
 )
-def check_capacity(status: ClusterStatus, facts: ClusterFacts) -> Iterator[Observation]:
+def check_capacity(status: ClusterStatus, facts: ClusterFacts) -> Iterator[PostureFinding]:
     """Check that the cluster is not close to a limit (AV-04). A limit whose use was not measured is unknown."""
     default = not_applicable("the cluster has no HSMs")
     findings = tuple(findings_from_status(status, StatusTopic.CAPACITY, default=default))
@@ -207,28 +217,28 @@ def check_capacity(status: ClusterStatus, facts: ClusterFacts) -> Iterator[Obser
 
 @cluster_rule(
     "AV-05",
-    Severity.CRITICAL,
+    RuleSeverity.CRITICAL,
     says="the cluster's KMS key stores should be connected",
     why="data that KMS encrypted with them cannot be decrypted",
     fix=Command("kms store list", cluster=None),
     basis="KMS developer guide, AWS CloudHSM key stores",
     needs="status",
 )
-def check_key_stores(status: ClusterStatus, _: ClusterFacts) -> Iterator[Observation]:
+def check_key_stores(status: ClusterStatus, _: ClusterFacts) -> Iterator[PostureFinding]:
     """Check that each KMS key store on the cluster is connected (AV-05)."""
     return findings_from_status(status, StatusTopic.KMS, default=not_applicable("no KMS key store uses the cluster"))
 
 
 @cluster_rule(
     "AV-06",
-    Severity.HIGH,
+    RuleSeverity.HIGH,
     says="registered clients should reach every HSM",
     why="a client that reaches only some HSMs fails when those do",
     fix=Command("net explain", cluster=SAME_CLUSTER),
     basis="NIST SP 800-53 SC-7, CP-8",
     needs="status",
 )
-def check_reachability(status: ClusterStatus, _: ClusterFacts) -> Iterator[Observation]:
+def check_reachability(status: ClusterStatus, _: ClusterFacts) -> Iterator[PostureFinding]:
     """Check that the network lets each registered client reach every HSM (AV-06)."""
     return findings_from_status(
         status, StatusTopic.REACH, default=not_applicable("no client of the context has a source in AWS")
@@ -237,14 +247,14 @@ def check_reachability(status: ClusterStatus, _: ClusterFacts) -> Iterator[Obser
 
 @cluster_rule(
     "AV-07",
-    Severity.LOW,
+    RuleSeverity.LOW,
     says="there should be no unfinished operations or forgotten holds",
     why="the cluster is not in its intended state",
     fix=Command("operation list", cluster=None),
     basis="NIST SP 800-53 CM-3",
     needs="status",
 )
-def check_open_operations(status: ClusterStatus, _: ClusterFacts) -> Iterator[Observation]:
+def check_open_operations(status: ClusterStatus, _: ClusterFacts) -> Iterator[PostureFinding]:
     """Check that no change is unfinished, and that no hold blocks deletions (AV-07)."""
     return findings_from_status(
         status, StatusTopic.OPERATION, StatusTopic.HOLD, default=kept("no open operations or holds")
@@ -253,16 +263,16 @@ def check_open_operations(status: ClusterStatus, _: ClusterFacts) -> Iterator[Ob
 
 @cluster_rule(
     "AV-08",
-    Severity.MEDIUM,
+    RuleSeverity.MEDIUM,
     says="two HSMs should remain if any one AZ fails",
     why="clients can use a key only while it is on at least two HSMs",
     basis="CloudHSM user guide, best practices for cluster management",
     needs="cluster",
 )
-def check_zone_loss(cluster: Cluster, facts: ClusterFacts) -> Iterator[Observation]:
+def check_zone_loss(cluster: Cluster, facts: ClusterFacts) -> Iterator[PostureFinding]:
     """Check that two HSMs survive the loss of any AZ (AV-08), unless the cluster is meant to be smaller."""
     size = facts.size
-    is_meant_small = size.zones < REDUNDANT or (size.min_hsms is not None and size.hsms <= REDUNDANT)
+    is_meant_small = size.zones < REDUNDANT_MINIMUM or (size.min_hsms is not None and size.hsms <= REDUNDANT_MINIMUM)
     for zone, lost in Counter(hsm.zone for hsm in cluster.active_hsms).most_common(1):
         remaining = len(cluster.active_hsms) - lost
         says = f"if {zone} fails, {remaining} of {len(cluster.active_hsms)} active HSMs remain"
@@ -276,7 +286,7 @@ def check_zone_loss(cluster: Cluster, facts: ClusterFacts) -> Iterator[Observati
 
 @cluster_rule(
     "AV-09",
-    Severity.HIGH,
+    RuleSeverity.HIGH,
     says="client hosts should have a supported SDK, the right addresses and CA, and safe settings",
     why="a client may fail after its next start, or use a key that only one HSM has",
     fix=Command("client check", cluster=SAME_CLUSTER),
@@ -285,7 +295,7 @@ def check_zone_loss(cluster: Cluster, facts: ClusterFacts) -> Iterator[Observati
 )
 def check_client_hosts(
     hosts: Mapping[str, Outcome[tuple[ClientFinding, ...]]], _: ClusterFacts
-) -> Iterator[Observation]:
+) -> Iterator[PostureFinding]:
     """Check that each client host passes `client check` (AV-09)."""
     if not hosts:
         yield not_applicable("the context has no client host")
@@ -296,10 +306,10 @@ def check_client_hosts(
             yield not_applicable(f"{host} is a client of another cluster")
         else:
             findings = (_client_finding(check) for check in outcome.value if check.level is not FindingLevel.OK)
-            yield from or_kept(findings, f"{host} passes all {len(outcome.value)} checks")
+            yield from kept_if_empty(findings, f"{host} passes all {len(outcome.value)} checks")
 
 
-def _client_finding(check: ClientFinding) -> Observation:
+def _client_finding(check: ClientFinding) -> PostureFinding:
     """Convert a failed result of `client check` to a finding of the rule."""
     says = f"{check.host}, {check.component}, {check.what}: {check.says}"
     return replace(broken(says, check.host, check.fix), mild=check.level is FindingLevel.WARN)
@@ -307,14 +317,14 @@ def _client_finding(check: ClientFinding) -> Observation:
 
 @cluster_rule(
     "AV-10",
-    Severity.HIGH,
+    RuleSeverity.HIGH,
     says="a new cluster should be initialized within a day",
     why="anyone who may call InitializeCluster can become its owner",
     fix=Command("cluster init run", cluster=SAME_CLUSTER),
     basis="NIST SP 800-53 IA-5",
     needs="cluster",
 )
-def check_initialization(cluster: Cluster, facts: ClusterFacts) -> Iterator[Observation]:
+def check_initialization(cluster: Cluster, facts: ClusterFacts) -> Iterator[PostureFinding]:
     """Check that the cluster was not left uninitialized (AV-10)."""
     if cluster.state is not ClusterState.UNINITIALIZED:
         yield kept(f"the cluster is {cluster.state.replace('_', ' ')}")
@@ -327,13 +337,13 @@ def check_initialization(cluster: Cluster, facts: ClusterFacts) -> Iterator[Obse
 
 @cluster_rule(
     "AV-11",
-    Severity.LOW,
+    RuleSeverity.LOW,
     says="the cluster should have owner and environment tags",
     why="in an incident it is unclear whom to call",
     basis="NIST SP 800-53 CM-8",
     needs="cluster",
 )
-def check_tags(cluster: Cluster, _: ClusterFacts) -> Iterator[Observation]:
+def check_tags(cluster: Cluster, _: ClusterFacts) -> Iterator[PostureFinding]:
     """Check that the cluster has a tag for its owner and one for its environment (AV-11)."""
     names = {name.lower() for name, value in cluster.tags.items() if value}
     missing = (
@@ -345,12 +355,12 @@ def check_tags(cluster: Cluster, _: ClusterFacts) -> Iterator[Observation]:
         for synonyms in (("owner", "team"), ("environment", "env", "stage"))
         if names.isdisjoint(synonyms)
     )
-    return or_kept(missing, f"tags: {', '.join(cluster.tags)}")
+    return kept_if_empty(missing, f"tags: {', '.join(cluster.tags)}")
 
 
 @cluster_rule(
     "CR-01",
-    Severity.HIGH,
+    RuleSeverity.HIGH,
     says="certificates should be valid for more than 30 days, and the cluster's should use SHA-2",
     why="connections and signatures are refused; a cluster's own certificates cannot be replaced",
     fix=Command("cluster show", cluster=SAME_CLUSTER, options={"-o": "wide"}),
@@ -358,7 +368,7 @@ def check_tags(cluster: Cluster, _: ClusterFacts) -> Iterator[Observation]:
     needs="status",
     also_needs=("weak_hash",),
 )
-def check_certificates(status: ClusterStatus, facts: ClusterFacts) -> Iterator[Observation]:
+def check_certificates(status: ClusterStatus, facts: ClusterFacts) -> Iterator[PostureFinding]:
     """Check that no certificate expires soon, and that the cluster's has no weak signature (CR-01).
 
     `status` ignores a weak signature, because clients accept it.
@@ -379,14 +389,14 @@ def check_certificates(status: ClusterStatus, facts: ClusterFacts) -> Iterator[O
 
 @cluster_rule(
     "CR-02",
-    Severity.CRITICAL,
+    RuleSeverity.CRITICAL,
     says="the HSM type should be supported by AWS, with no migration pending",
     why="AWS ends support for old types and migrates them automatically",
     fix=Command("cluster modify", cluster=SAME_CLUSTER, options={"--type": "hsm2m.medium"}),
     basis="CloudHSM user guide, deprecations; NIST SP 800-53 SA-22",
     needs="status",
 )
-def check_hsm_type(status: ClusterStatus, _: ClusterFacts) -> Iterator[Observation]:
+def check_hsm_type(status: ClusterStatus, _: ClusterFacts) -> Iterator[PostureFinding]:
     """Check that AWS still supports the HSM type (CR-02)."""
     return findings_from_status(
         status, StatusTopic.TYPE, default=kept("AWS supports this type, and no migration is pending")
@@ -395,21 +405,21 @@ def check_hsm_type(status: ClusterStatus, _: ClusterFacts) -> Iterator[Observati
 
 @cluster_rule(
     "CR-03",
-    Severity.HIGH,
+    RuleSeverity.HIGH,
     says="the cluster should run in FIPS mode",
     why="the FIPS 140-3 certificate does not cover other clusters",
     fix="create a new cluster in FIPS mode, and copy the keys: the mode cannot be changed",
     basis="CloudHSM user guide, FIPS validation; NIST SP 800-53 SC-13",
     needs="cluster",
 )
-def check_fips_mode(cluster: Cluster, _: ClusterFacts) -> Iterator[Observation]:
+def check_fips_mode(cluster: Cluster, _: ClusterFacts) -> Iterator[PostureFinding]:
     """Check that the cluster is in FIPS mode (CR-03)."""
     if not cluster.mode:
         yield unknown("AWS does not report the cluster's mode")
     elif cluster.mode != "FIPS":
         yield broken(f"the cluster runs in mode {cluster.mode}")
-    elif cluster.hsm_type in FIPS_CERTIFICATES:
-        yield broken(f"{cluster.hsm_type}: {FIPS_CERTIFICATES[cluster.hsm_type]}")
+    elif cluster.hsm_type in HISTORICAL_FIPS_CERTIFICATES:
+        yield broken(f"{cluster.hsm_type}: {HISTORICAL_FIPS_CERTIFICATES[cluster.hsm_type]}")
     elif cluster.hsm_type != "hsm2m.medium":
         yield unknown(f"hsmctl knows no FIPS certificate of {cluster.hsm_type}")
     else:
@@ -418,7 +428,7 @@ def check_fips_mode(cluster: Cluster, _: ClusterFacts) -> Iterator[Observation]:
 
 @cluster_rule(
     "CR-04",
-    Severity.HIGH,
+    RuleSeverity.HIGH,
     says="the customer CA certificate should be available",
     why="without it, new clients cannot verify that they are connected to your HSMs",
     fix=SET_CUSTOMER_CA,
@@ -426,7 +436,7 @@ def check_fips_mode(cluster: Cluster, _: ClusterFacts) -> Iterator[Observation]:
     needs="cluster",
     also_needs=("customer_ca",),
 )
-def check_customer_ca(cluster: Cluster, facts: ClusterFacts) -> Iterator[Observation]:
+def check_customer_ca(cluster: Cluster, facts: ClusterFacts) -> Iterator[PostureFinding]:
     """Check that the configured customer CA issued the cluster's certificate (CR-04)."""
     ca_lookup = facts.customer_ca
     if not cluster.certificates.cluster:

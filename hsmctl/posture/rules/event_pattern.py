@@ -25,7 +25,7 @@ _REDUCTIONS = (("[(]([01])[)]", r"\1"), ("1&&1", "1"), ("[01]&&[01]", "0"))
 _OR = re.compile(r"(?<!&)[01](?:\|\|[01])+(?![&|])")
 
 
-def matched_by_rule(pattern: Mapping[str, Any], account: str, region: str) -> frozenset[str]:
+def deletions_matched_by_rule(pattern: Mapping[str, Any], account: str, region: str) -> frozenset[str]:
     """Return the names of the deletions that an EventBridge event pattern matches."""
     envelope = {"source": "aws.cloudhsm", "detail-type": "AWS API Call via CloudTrail"}
     events = (
@@ -37,7 +37,7 @@ def matched_by_rule(pattern: Mapping[str, Any], account: str, region: str) -> fr
     )
 
 
-def matched_by_filter(pattern: str, account: str, region: str) -> frozenset[str]:
+def deletions_matched_by_filter(pattern: str, account: str, region: str) -> frozenset[str]:
     """Return the names of the deletions that a metric filter matches.
 
     An empty pattern counts every event, so it singles out no deletion.

@@ -18,7 +18,14 @@ from typing import NamedTuple
 
 from hsmctl.aws.partition import iam_region, partition_of
 from hsmctl.posture.rules.facts import AccountFacts
-from hsmctl.posture.rules.iam_conditions import Chosen, Context, filled, like, met, stolen_requests
+from hsmctl.posture.rules.iam_conditions import (
+    CallerValue,
+    Context,
+    fill_variables,
+    is_condition_met,
+    matches_wildcards,
+    stolen_requests,
+)
 from hsmctl.posture.rules.identity import PolicyStatement, Principal
 
 ANY = "any-name"
@@ -28,14 +35,14 @@ _EVERY_REQUEST: Context = {
     "aws:viaawsservice": "false",
     "aws:principalisawsservice": "false",
     **dict.fromkeys(("aws:calledvia", "aws:calledviafirst", "aws:calledvialast", "aws:principalservicename")),
-    **dict.fromkeys(("aws:useragent", "aws:referer", "aws:requesttag/", "aws:tagkeys"), Chosen.FREELY),
+    **dict.fromkeys(("aws:useragent", "aws:referer", "aws:requesttag/", "aws:tagkeys"), CallerValue.FREELY),
     # If a policy names an organization, it is taken to be the account's own.
-    **dict.fromkeys(("aws:principalorgid", "aws:resourceorgid"), Chosen.FREELY),
+    **dict.fromkeys(("aws:principalorgid", "aws:resourceorgid"), CallerValue.FREELY),
 }
 """The condition keys that are the same in every request. None means that the request lacks the key."""
 
 
-class Answer(IntEnum):
+class Possibility(IntEnum):
     """Whether a request is allowed, in the order from no to yes."""
 
     NO = 0
@@ -43,22 +50,22 @@ class Answer(IntEnum):
     YES = 2
 
 
-class Verdict(NamedTuple):
+class IamDecision(NamedTuple):
     """An answer, with the reason if it is unknown. Only NO is false.
 
     The `min` of several verdicts is their logical "and", and the `max` is their "or".
     """
 
-    answer: Answer
+    answer: Possibility
     doubt: str = ""
     """Why the answer is unknown."""
 
     def __bool__(self) -> bool:
-        return self.answer is not Answer.NO
+        return self.answer is not Possibility.NO
 
 
-NO = Verdict(Answer.NO)
-YES = Verdict(Answer.YES)
+NO = IamDecision(Possibility.NO)
+YES = IamDecision(Possibility.YES)
 
 
 @dataclass(frozen=True, slots=True)
@@ -100,7 +107,7 @@ class Evaluator:
         region = "" if service == "iam" else self._region
         return f"arn:{partition_of(self._region)}:{service}:{region}:{self.account}:{name}"
 
-    def may(self, principal: Principal, action: str, resources: Iterable[Resource]) -> Verdict:
+    def may(self, principal: Principal, action: str, resources: Iterable[Resource]) -> IamDecision:
         """Return whether stolen credentials of the principal can do the action on at least one of the resources."""
         if not grants(principal, action):
             return NO
@@ -109,13 +116,13 @@ class Evaluator:
             context["aws:requestedregion"] = iam_region(self._region)
         return _evaluate(principal, action, resources, context)
 
-    def some(self, principal: Principal, action: str, kind: str) -> Iterator[Resource]:
+    def sample_resources(self, principal: Principal, action: str, kind: str) -> Iterator[Resource]:
         """Yield resources that stand for all of a kind: a made-up one, and one for each granted pattern.
 
         Args:
             kind: The beginning of the resources' names, such as `backup/`; empty for all kinds.
         """
-        names = (_example_name(pattern).split(":", 5)[-1] for pattern in patterns(principal, action))
+        names = (_example_name(pattern).split(":", 5)[-1] for pattern in granted_resource_patterns(principal, action))
         for name in dict.fromkeys((kind + ANY, *names)):
             if name.startswith(kind):
                 yield Resource(self.arn(action.partition(":")[0], name))
@@ -135,27 +142,35 @@ def caller_keys(principal: Principal) -> Context:
 
 def grants(principal: Principal, action: str) -> list[PolicyStatement]:
     """Return the principal's statements that allow the action, whatever their resources and conditions."""
-    return [statement for statement in covering(principal.about(action.partition(":")[0]), action) if statement.allows]
+    return [
+        statement
+        for statement in statements_covering(principal.statements_for_service(action.partition(":")[0]), action)
+        if statement.allows
+    ]
 
 
-def patterns(principal: Principal, action: str) -> list[str]:
+def granted_resource_patterns(principal: Principal, action: str) -> list[str]:
     """Return the resource patterns of the principal's statements that allow the action."""
     return list(dict.fromkeys(pattern for statement in grants(principal, action) for pattern in statement.resources))
 
 
-def covering(statements: Iterable[PolicyStatement], action: str) -> list[PolicyStatement]:
+def statements_covering(statements: Iterable[PolicyStatement], action: str) -> list[PolicyStatement]:
     """Return the statements whose Action or NotAction covers the action. IAM ignores case here."""
     name = action.lower()
     services = (name.partition(":")[0], "*")
     return [
         statement
         for statement in statements
-        if any(like(name, pattern) for service in services for pattern in statement.by_service.get(service, ()))
+        if any(
+            matches_wildcards(name, pattern)
+            for service in services
+            for pattern in statement.by_service.get(service, ())
+        )
         != bool(statement.not_actions)
     ]
 
 
-def decide(policies: Sequence[Sequence[PolicyStatement]], resource: str, context: Context) -> Verdict:
+def decide(policies: Sequence[Sequence[PolicyStatement]], resource: str, context: Context) -> IamDecision:
     """Return whether any request with stolen credentials is allowed by all of the policies and denied by none.
 
     Args:
@@ -172,11 +187,11 @@ def decide(policies: Sequence[Sequence[PolicyStatement]], resource: str, context
     return best
 
 
-def _evaluate(principal: Principal, action: str, resources: Iterable[Resource], context: Context) -> Verdict:
+def _evaluate(principal: Principal, action: str, resources: Iterable[Resource], context: Context) -> IamDecision:
     """Return the best verdict of the principal's policies and permissions boundary for any of the resources."""
-    policies = [covering(principal.about(action.partition(":")[0]), action)]
+    policies = [statements_covering(principal.statements_for_service(action.partition(":")[0]), action)]
     if principal.boundary is not None:
-        policies.append(covering(principal.boundary, action))
+        policies.append(statements_covering(principal.boundary, action))
     statements = [statement for policy in policies for statement in policy]
     covers_all_resources = all(
         statement.resources == ("*",) and not statement.not_resources for statement in statements
@@ -197,7 +212,7 @@ def _depends_on_resource(statement: PolicyStatement) -> bool:
     )
 
 
-def _policy_allows(policy: Sequence[PolicyStatement], resource: str, context: Context) -> Verdict:
+def _policy_allows(policy: Sequence[PolicyStatement], resource: str, context: Context) -> IamDecision:
     """Return whether one policy allows the request: an Allow statement applies, and no Deny statement does."""
     granted = max((_applies(statement, resource, context) for statement in policy if statement.allows), default=NO)
     if not granted:
@@ -208,24 +223,24 @@ def _policy_allows(policy: Sequence[PolicyStatement], resource: str, context: Co
     return min(granted, denied or YES)
 
 
-def _applies(statement: PolicyStatement, resource: str, context: Context) -> Verdict:
+def _applies(statement: PolicyStatement, resource: str, context: Context) -> IamDecision:
     """Return whether the statement's resources and conditions match the request."""
     where = f" in the policy {statement.policy}" if statement.policy else " in the trust policy"
     doubt = statement.doubt
     try:
-        resource_patterns = filled(statement.not_resources or statement.resources, context)
-        if any(like(resource, pattern) for pattern in resource_patterns) == bool(statement.not_resources):
+        resource_patterns = fill_variables(statement.not_resources or statement.resources, context)
+        if any(matches_wildcards(resource, pattern) for pattern in resource_patterns) == bool(statement.not_resources):
             return NO
     except KeyError as error:
         doubt = f"the variable {error.args[0]}{where} cannot be evaluated"
     for condition in statement.conditions:
-        is_met = met(condition, context, wanted=statement.allows)
+        is_met = is_condition_met(condition, context, wanted=statement.allows)
         if is_met is None:
             doubt = f"the condition {condition.operator} on {condition.key}{where} cannot be evaluated"
         elif not is_met:
             return NO
     if doubt:
-        return Verdict(Answer.UNKNOWN, doubt)
+        return IamDecision(Possibility.UNKNOWN, doubt)
     return YES
 
 
@@ -247,10 +262,14 @@ def access(principal: Principal, action: str) -> Access:
     """Return whether the principal's own policies allow the action on any resource of its service, in any region."""
     service = action.partition(":")[0]
     service_patterns = [
-        pattern for pattern in patterns(principal, action) if like(service, [*pattern.split(":"), "*", "*"][2])
+        pattern
+        for pattern in granted_resource_patterns(principal, action)
+        if matches_wildcards(service, [*pattern.split(":"), "*", "*"][2])
     ]
     policies = [
-        covering(policy, action) for policy in (principal.about(service), principal.boundary) if policy is not None
+        statements_covering(policy, action)
+        for policy in (principal.statements_for_service(service), principal.boundary)
+        if policy is not None
     ]
     if not service_patterns or not all(map(_can_allow, policies)):
         return Access.NO

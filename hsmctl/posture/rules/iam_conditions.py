@@ -17,16 +17,16 @@ from fnmatch import fnmatchcase
 from ipaddress import ip_address, ip_network
 from typing import Any
 
-from hsmctl.posture.rules.identity import Condition
+from hsmctl.posture.rules.identity import IamCondition
 
 
-class Chosen(Enum):
+class CallerValue(Enum):
     """Stands for the value of a condition key that the caller can choose, so that a condition on it stops nobody."""
 
     FREELY = "freely"
 
 
-Context = Mapping[str, str | Chosen | None]
+Context = Mapping[str, str | CallerValue | None]
 """The values of a request's condition keys, by the key in lower case; None if the request lacks the key. An entry
 `PREFIX/` or `PREFIX:` applies to all other keys that begin with it. The value of any other key is unknown."""
 
@@ -46,7 +46,7 @@ _WIDE_PREFIX_LENGTHS = {4: 8, 6: 16}
 """By IP version, the prefix length up to which a public range is too large to be one company's network."""
 
 
-def like(text: str, pattern: str) -> bool:
+def matches_wildcards(text: str, pattern: str) -> bool:
     """Return whether the text matches a pattern with IAM's wildcards, `*` and `?`."""
     if "*" not in pattern and "?" not in pattern:
         return text == pattern
@@ -62,7 +62,7 @@ def _arn_matches(arn: str, pattern: str) -> bool:
         return True
     parts = arn.split(":", _ARN_PARTS - 1)
     wanted_parts = pattern.split(":", _ARN_PARTS - 1)
-    if not all(map(like, parts, wanted_parts)):
+    if not all(map(matches_wildcards, parts, wanted_parts)):
         return False
     if len(wanted_parts) < len(parts) and pattern.endswith("*"):
         raise ValueError(pattern)
@@ -87,7 +87,7 @@ def _make_test(parse: Callable[[str], Any], compare: Callable[[Any, Any], bool])
 _TESTS: Mapping[str, Callable[[str, str], bool]] = {
     "StringEquals": operator.eq,
     "StringEqualsIgnoreCase": _make_test(str.lower, operator.eq),
-    "StringLike": like,
+    "StringLike": matches_wildcards,
     "ArnEquals": _arn_matches,
     "ArnLike": _arn_matches,
     "Bool": _make_test(str.lower, operator.eq),
@@ -98,7 +98,7 @@ _TESTS: Mapping[str, Callable[[str, str], bool]] = {
 """The test for each condition operator, which gets the request's value and one value of the policy."""
 
 
-def met(condition: Condition, context: Context, *, wanted: bool) -> bool | None:
+def is_condition_met(condition: IamCondition, context: Context, *, wanted: bool) -> bool | None:
     """Return whether the request meets the condition; None if that is unknown.
 
     Args:
@@ -108,7 +108,7 @@ def met(condition: Condition, context: Context, *, wanted: bool) -> bool | None:
     test = _TESTS.get(name.removesuffix("IfExists").replace("Not", ""))
     try:
         value = _look_up_key(condition.key, context)
-        if isinstance(value, Chosen):
+        if isinstance(value, CallerValue):
             return wanted
         if name == "Null":
             return str(value is None).lower() in map(str.lower, condition.values)
@@ -120,12 +120,14 @@ def met(condition: Condition, context: Context, *, wanted: bool) -> bool | None:
             if quantifier:
                 return quantifier == "ForAllValues"
             return "Not" in name
-        return any(test(value, policy_value) for policy_value in filled(condition.values, context)) != ("Not" in name)
+        return any(test(value, policy_value) for policy_value in fill_variables(condition.values, context)) != (
+            "Not" in name
+        )
     except (KeyError, ValueError, OverflowError):
         return None
 
 
-def filled(patterns: Iterable[str], context: Context) -> Iterator[str]:
+def fill_variables(patterns: Iterable[str], context: Context) -> Iterator[str]:
     """Yield the patterns with their policy variables replaced by the request's values.
 
     A pattern is left out if the request lacks one of its variables, and that variable has no default. Raises KeyError
@@ -135,7 +137,7 @@ def filled(patterns: Iterable[str], context: Context) -> Iterator[str]:
         text = pattern
         for variable in _VARIABLE.finditer(pattern):
             value = _look_up_key(variable[1], context)
-            if isinstance(value, Chosen):
+            if isinstance(value, CallerValue):
                 raise KeyError(variable[1])
             if value is None and variable[2] is None:
                 break
@@ -144,7 +146,7 @@ def filled(patterns: Iterable[str], context: Context) -> Iterator[str]:
             yield text
 
 
-def _look_up_key(name: str, context: Context) -> str | Chosen | None:
+def _look_up_key(name: str, context: Context) -> str | CallerValue | None:
     """Return the request's value for a condition key. Raises KeyError if the value is unknown."""
     key = _RESOURCE_TAG.sub("aws:resourcetag/", name.lower())
     for entry in (key, key.partition("/")[0] + "/", key.rpartition(":")[0] + ":"):
@@ -153,7 +155,7 @@ def _look_up_key(name: str, context: Context) -> str | Chosen | None:
     raise KeyError(name)
 
 
-def stolen_requests(conditions: Iterable[Condition]) -> Iterator[Context]:
+def stolen_requests(conditions: Iterable[IamCondition]) -> Iterator[Context]:
     """Yield each kind of request without MFA and from an outside network that these conditions can tell apart.
 
     A request with an access key lacks the MFA keys, and a request through a VPC endpoint lacks the source address. If a

@@ -12,13 +12,13 @@ import shlex
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from hsmctl.base.command import AwsCommand, joined
+from hsmctl.base.command import AwsCommand, join_text
 from hsmctl.base.text_format import shell_word
 from hsmctl.posture.rules.iam_access import grants
-from hsmctl.posture.rules.iam_conditions import like
-from hsmctl.posture.rules.iam_reach import Reach, Way
-from hsmctl.posture.rules.iam_trust import trusted
-from hsmctl.posture.rules.identity import Principal, listed
+from hsmctl.posture.rules.iam_conditions import matches_wildcards
+from hsmctl.posture.rules.iam_reach import AccessPath, PrincipalReach
+from hsmctl.posture.rules.iam_trust import trusted_principals
+from hsmctl.posture.rules.identity import Principal, as_list
 
 _MFA = "aws:MultiFactorAuthPresent"
 _ESCALATION_ACTIONS = (
@@ -40,26 +40,35 @@ _ESCALATION_ACTIONS = (
 2,048 characters."""
 
 
-def user_fix(user: Principal, way: Way, actions: Sequence[str], resources: Sequence[str]) -> str:
+def user_fix(user: Principal, way: AccessPath, actions: Sequence[str], resources: Sequence[str]) -> str:
     """Return the commands that deny a user the actions without MFA, and also any means to remove that denial."""
     steps: list[str] = [_deny_command(user, f"{actions[0].partition(':')[2]}-needs-mfa", actions, resources)]
     iam_actions = (
-        name for statement in user.about("iam") if statement.allows for name in statement.by_service.get("iam", ())
+        name
+        for statement in user.statements_for_service("iam")
+        if statement.allows
+        for name in statement.by_service.get("iam", ())
     )
-    has_escalation_action = any(like(name, pattern.lower()) for name in iam_actions for pattern in _ESCALATION_ACTIONS)
+    has_escalation_action = any(
+        matches_wildcards(name, pattern.lower()) for name in iam_actions for pattern in _ESCALATION_ACTIONS
+    )
     if (
         way.means
         or has_escalation_action
         or any(grants(user, pattern.replace("*", "User")) for pattern in _ESCALATION_ACTIONS)
     ):
         steps.append(_deny_command(user, "granting-needs-mfa", _ESCALATION_ACTIONS, ("*",)))
-    return joined(" && ", steps)
+    return join_text(" && ", steps)
 
 
-def role_fix(role: Principal, way: Way, reach: Reach) -> str:
+def role_fix(role: Principal, way: AccessPath, reach: PrincipalReach) -> str:
     """Return the command that demands MFA in a role's trust policy, or advice if that could lock somebody out."""
-    dependent = reach.user_of(role)
-    callers_without_mfa = [*trusted(role, "Service"), *trusted(role, "Federated"), *sorted(reach.trust.others(role))]
+    dependent = reach.dependent_role(role)
+    callers_without_mfa = [
+        *trusted_principals(role, "Service"),
+        *trusted_principals(role, "Federated"),
+        *sorted(reach.trust.other_trusted_accounts(role)),
+    ]
     if callers_without_mfa or dependent or not role.trust:
         if callers_without_mfa:
             who = callers_without_mfa[0]
@@ -67,15 +76,15 @@ def role_fix(role: Principal, way: Way, reach: Reach) -> str:
             who = dependent.name
         else:
             who = "its caller"
-        return f"{narrowing(role, way)}; requiring MFA could lock out {who}"
-    statements = [_with_mfa(statement) for statement in listed(role.trust_policy["Statement"])]
+        return f"{narrowing_advice(role, way)}; requiring MFA could lock out {who}"
+    statements = [_with_mfa(statement) for statement in as_list(role.trust_policy["Statement"])]
     document = _quote_json({**role.trust_policy, "Statement": statements})
     return AwsCommand(
         f"iam update-assume-role-policy --role-name {shell_word(role.own_name)} --policy-document {document}"
     )
 
 
-def narrowing(principal: Principal, way: Way) -> str:
+def narrowing_advice(principal: Principal, way: AccessPath) -> str:
     """Return advice to narrow the policies of a role or a program's user, whose needs only its owner knows."""
     actions = (way.means,) if way.means else way.actions
     policy_names = sorted({statement.policy for action in actions for statement in grants(principal, action)} - {""})
@@ -109,7 +118,7 @@ def profile_fix(instance_id: str, profile_arn: str) -> str:
     if not profile_arn:  # EC2 learns of a new profile after some seconds
         associate = f"ec2 associate-iam-instance-profile --instance-id {instance_id}"
         steps += ["sleep 10", AwsCommand(f"{associate} --iam-instance-profile Name={name}")]
-    return joined(" && ", steps)
+    return join_text(" && ", steps)
 
 
 def _with_mfa(statement: Mapping[str, Any]) -> Mapping[str, object]:

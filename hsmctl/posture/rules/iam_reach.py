@@ -19,9 +19,9 @@ from functools import cached_property, partial
 from itertools import takewhile
 
 from hsmctl.posture.rules.facts import AccountFacts
-from hsmctl.posture.rules.iam_access import NO, YES, Evaluator, Resource, Verdict, grants, patterns
-from hsmctl.posture.rules.iam_conditions import like
-from hsmctl.posture.rules.iam_trust import ASSUME, EVERYTHING, Trust, as_resource, trusted
+from hsmctl.posture.rules.iam_access import NO, YES, Evaluator, IamDecision, Resource, granted_resource_patterns, grants
+from hsmctl.posture.rules.iam_conditions import matches_wildcards
+from hsmctl.posture.rules.iam_trust import ALLOW_EVERYTHING, ASSUME, Trust, as_resource, trusted_principals
 from hsmctl.posture.rules.identity import PolicyStatement, Principal
 
 Resources = Callable[[Evaluator, Principal, str], Iterable[Resource]]
@@ -46,10 +46,10 @@ _RUNS_CODE = {
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Way:
+class AccessPath:
     """How a user or role can do dangerous actions."""
 
-    verdict: Verdict
+    verdict: IamDecision
     actions: tuple[str, ...] = ()
     """Which of the actions it can do."""
     means: str = ""
@@ -74,10 +74,10 @@ class _PrincipalIndex:
         candidates = (
             self._by_path[path] for path in takewhile(lambda path: path.startswith(literal_prefix), paths_from_prefix)
         )
-        return (principal for principal in candidates if "${" in pattern or like(principal.arn, pattern))
+        return (principal for principal in candidates if "${" in pattern or matches_wildcards(principal.arn, pattern))
 
 
-class Reach:
+class PrincipalReach:
     """Works out what the users and roles of one account can do, directly or by escalation."""
 
     def __init__(self, principals: Sequence[Principal], facts: AccountFacts) -> None:
@@ -87,20 +87,20 @@ class Reach:
         self.evaluator = Evaluator(facts)
         self.trust = Trust(self.evaluator, self.principals)
 
-    def ways(self, actions: Sequence[str], resources: Resources) -> Mapping[str, Way]:
+    def ways(self, actions: Sequence[str], resources: Resources) -> Mapping[str, AccessPath]:
         """Return how each user and role can do one of the actions, by its name. Those that cannot are left out.
 
         Own policies are tried first, then changes to policies. The ways that are known by then spread to everybody who
         can take over such a principal, the certain ways before the uncertain ones.
         """
 
-        def direct_way(principal: Principal) -> Way:
+        def direct_way(principal: Principal) -> AccessPath:
             may = self.evaluator.may
             verdicts = {
                 action: may(principal, action, resources(self.evaluator, principal, action)) for action in actions
             }
             best = max(verdicts.values())
-            return Way(
+            return AccessPath(
                 verdict=best, actions=tuple(action for action in verdicts if verdicts[action].answer is best.answer)
             )
 
@@ -120,16 +120,20 @@ class Reach:
                 newly_able = self._spread(newly_able, ways)
         return {principal.name: ways[principal.name] for principal in self.principals if ways[principal.name].verdict}
 
-    def user_of(self, role: Principal) -> Principal | None:
+    def dependent_role(self, role: Principal) -> Principal | None:
         """Return another role that may need to assume this role. A role cannot use MFA, so it would be locked out."""
-        named_role = next((caller for caller in self.trust.named(role) if caller.kind == "role"), None)
+        named_role = next((caller for caller in self.trust.named_principals(role) if caller.kind == "role"), None)
         return named_role or (self._assumed_by.get(role.name) if self.trust.admits_account(role) else None)
 
     @cached_property
     def _assumed_by(self) -> Mapping[str, Principal]:
         """By the name of a role, a role of a service or identity provider whose policies allow assuming it."""
-        actors = (role for role in self.principals if trusted(role, "Service") or trusted(role, "Federated"))
-        actor_by_pattern = {pattern: actor for actor in actors for pattern in patterns(actor, ASSUME)}
+        actors = (
+            role
+            for role in self.principals
+            if trusted_principals(role, "Service") or trusted_principals(role, "Federated")
+        )
+        actor_by_pattern = {pattern: actor for actor in actors for pattern in granted_resource_patterns(actor, ASSUME)}
         targets = _PrincipalIndex(self.principals)
         return {role.name: actor for pattern, actor in actor_by_pattern.items() for role in targets.matching(pattern)}
 
@@ -144,12 +148,12 @@ class Reach:
                 statement.not_actions
                 or "*" in statement.by_service
                 or not all(name.startswith(reading) for name in statement.by_service["iam"])
-                for statement in actor.about("iam")
+                for statement in actor.statements_for_service("iam")
                 if statement.allows
             )
         ]
 
-    def _best_action(self, actor: Principal, actions: Iterable[str], *arns: str) -> tuple[Verdict, str]:
+    def _best_action(self, actor: Principal, actions: Iterable[str], *arns: str) -> tuple[IamDecision, str]:
         """Return the best verdict for any of these IAM actions on any of the ARNs, and the action that has it."""
         resources = [as_resource(actor) if arn == actor.arn else Resource(arn) for arn in arns]
         return max(
@@ -157,8 +161,8 @@ class Reach:
         )
 
     def _ways_by_policy_changes(
-        self, actor: Principal, direct_way: Callable[[Principal], Way], actions: tuple[str, ...]
-    ) -> Iterator[Way]:
+        self, actor: Principal, direct_way: Callable[[Principal], AccessPath], actions: tuple[str, ...]
+    ) -> Iterator[AccessPath]:
         """Yield the ways in which the actor gets the actions by writing or removing policies.
 
         Each change is a method that returns the actor as it would be afterwards, with the verdict and the action for
@@ -183,9 +187,11 @@ class Reach:
         for kind in ("User", "Role"):
             for action in (f"iam:Put{kind}Policy", f"iam:Attach{kind}Policy"):
                 if grants(actor, action):
-                    yield Way(verdict=self._can_empower_other(actor, kind, action), actions=actions, means=action)
+                    yield AccessPath(
+                        verdict=self._can_empower_other(actor, kind, action), actions=actions, means=action
+                    )
 
-    def _with_grant(self, actor: Principal, _: Verdict) -> tuple[Principal, tuple[Verdict, str]]:
+    def _with_grant(self, actor: Principal, _: IamDecision) -> tuple[Principal, tuple[IamDecision, str]]:
         """Return the actor with all permissions, and whether and how it can write such a policy for itself."""
         kind = actor.kind.title()
         customer_policies = [arn for arn in actor.attached if ":aws:policy/" not in arn]
@@ -194,9 +200,9 @@ class Reach:
             self._best_action(actor, ("iam:PutGroupPolicy", "iam:AttachGroupPolicy"), *actor.groups),
             self._best_action(actor, _NEW_POLICY_VERSION, *customer_policies),
         )
-        return replace(actor, statements=(*actor.statements, EVERYTHING)), best
+        return replace(actor, statements=(*actor.statements, ALLOW_EVERYTHING)), best
 
-    def _without_boundary(self, actor: Principal, _: Verdict) -> tuple[Principal, tuple[Verdict, str]]:
+    def _without_boundary(self, actor: Principal, _: IamDecision) -> tuple[Principal, tuple[IamDecision, str]]:
         """Return the actor without its permissions boundary, and whether and how it can remove that boundary."""
         if not actor.boundary:
             return actor, (NO, "")
@@ -204,7 +210,7 @@ class Reach:
         best = max(self._best_action(actor, actions, actor.arn), self._can_remove_policy(actor, actor.boundary[0]))
         return replace(actor, boundary=None), best
 
-    def _without_denials(self, actor: Principal, min_verdict: Verdict) -> tuple[Principal, tuple[Verdict, str]]:
+    def _without_denials(self, actor: Principal, min_verdict: IamDecision) -> tuple[Principal, tuple[IamDecision, str]]:
         """Return the actor without the Deny statements that it can remove, and the least certain of these removals."""
         denials = {statement.source: statement for statement in actor.statements if not statement.allows}
         verdicts = {source: self._can_remove_policy(actor, denial) for source, denial in denials.items()}
@@ -214,7 +220,7 @@ class Reach:
         )
         return replace(actor, statements=remaining), min(removed.values(), default=(NO, ""))
 
-    def _can_remove_policy(self, actor: Principal, statement: PolicyStatement) -> tuple[Verdict, str]:
+    def _can_remove_policy(self, actor: Principal, statement: PolicyStatement) -> tuple[IamDecision, str]:
         """Return whether the actor can get rid of the statement's policy, and by which action."""
         source = statement.source
         holder = actor.attached.get(source, source)
@@ -228,7 +234,7 @@ class Reach:
             options.append(self._best_action(actor, (f"iam:Detach{kind}Policy",), holder))
         return max(options, default=(NO, ""))
 
-    def _can_empower_other(self, actor: Principal, kind: str, action: str) -> Verdict:
+    def _can_empower_other(self, actor: Principal, kind: str, action: str) -> IamDecision:
         """Return whether the actor can give a policy to a new or another user or role, and then act as it.
 
         Args:
@@ -237,7 +243,7 @@ class Reach:
         """
         may = self.evaluator.may
         best = NO
-        for new_principal in self.evaluator.some(actor, action, f"{kind.lower()}/"):
+        for new_principal in self.evaluator.sample_resources(actor, action, f"{kind.lower()}/"):
             can_log_in = self._best_action(actor, _CREDENTIAL_ACTIONS, new_principal.arn)[0] if kind == "User" else YES
             best = max(
                 best,
@@ -254,23 +260,30 @@ class Reach:
         return best
 
     @cached_property
-    def _unbounded_takeovers(self) -> Mapping[str, tuple[_PrincipalIndex, Callable[[Principal, Principal], Verdict]]]:
+    def _unbounded_takeovers(
+        self,
+    ) -> Mapping[str, tuple[_PrincipalIndex, Callable[[Principal, Principal], IamDecision]]]:
         """The takeovers of users and roles without a permissions boundary, whose new policy nothing would limit."""
         return self._takeovers([principal for principal in self.principals if principal.boundary is None])
 
     def _takeovers(
         self, principals: Sequence[Principal]
-    ) -> Mapping[str, tuple[_PrincipalIndex, Callable[[Principal, Principal], Verdict]]]:
+    ) -> Mapping[str, tuple[_PrincipalIndex, Callable[[Principal, Principal], IamDecision]]]:
         """Return the takeovers of these principals, by the action that is their means.
 
         Each takeover has an index of its possible targets, and a function that says whether an actor can take over a
         target.
         """
-        roles = [principal for principal in principals if principal.kind == "role" and not principal.of_identity_center]
+        roles = [
+            principal for principal in principals if principal.kind == "role" and not principal.is_identity_center_role
+        ]
         users = _PrincipalIndex(principal for principal in principals if principal.kind == "user")
         return {
-            ASSUME: (_PrincipalIndex(filter(self.trust.admits_account, roles)), self.trust.assumes),
-            _ROLE_PASSING: (_PrincipalIndex(role for role in roles if trusted(role, "Service")), self._can_pass_role),
+            ASSUME: (_PrincipalIndex(filter(self.trust.admits_account, roles)), self.trust.can_assume),
+            _ROLE_PASSING: (
+                _PrincipalIndex(role for role in roles if trusted_principals(role, "Service")),
+                self._can_pass_role,
+            ),
             _UPDATE_TRUST_POLICY: (_PrincipalIndex(roles), partial(self._may_on, _UPDATE_TRUST_POLICY)),
             _JOIN_GROUP: (
                 _PrincipalIndex(principal for principal in principals if principal.kind == "group"),
@@ -279,25 +292,25 @@ class Reach:
             **{action: (users, partial(self._may_on, action)) for action in _CREDENTIAL_ACTIONS},
         }
 
-    def _may_on(self, action: str, actor: Principal, target: Principal) -> Verdict:
+    def _may_on(self, action: str, actor: Principal, target: Principal) -> IamDecision:
         return self.evaluator.may(actor, action, [as_resource(target)])
 
-    def _can_pass_role(self, actor: Principal, role: Principal) -> Verdict:
+    def _can_pass_role(self, actor: Principal, role: Principal) -> IamDecision:
         """Return whether the actor can pass the role to a service, and make that service run its code."""
         best = NO
-        for service in trusted(role, "Service"):
+        for service in trusted_principals(role, "Service"):
             if any(grants(actor, action) for action in _RUNS_CODE.get(service.partition(".")[0], ())):
                 runs = max(self._may_on_any_resource(actor, action) for action in _RUNS_CODE[service.partition(".")[0]])
                 passed = Resource(role.arn, {**as_resource(role).keys, "iam:passedtoservice": service})
                 best = max(best, min(runs, self.evaluator.may(actor, _ROLE_PASSING, [passed])))
         return best
 
-    def _may_on_any_resource(self, actor: Principal, action: str) -> Verdict:
-        return self.evaluator.may(actor, action, self.evaluator.some(actor, action, ""))
+    def _may_on_any_resource(self, actor: Principal, action: str) -> IamDecision:
+        return self.evaluator.may(actor, action, self.evaluator.sample_resources(actor, action, ""))
 
     def _candidates(self, actor: Principal, means: str, targets: _PrincipalIndex) -> Iterator[Principal]:
         """Yield the targets that the actor's grants of the action `means` name."""
-        resource_patterns = patterns(actor, means)
+        resource_patterns = granted_resource_patterns(actor, means)
         if "*" in resource_patterns and not self._is_grant_usable(actor, means):
             return
         for pattern in resource_patterns:
@@ -309,17 +322,19 @@ class Reach:
             grants(actor, action) for actions in _RUNS_CODE.values() for action in actions
         ):
             return False
-        sample_names = (resource.arn.split(":", 5)[-1] for resource in self.evaluator.some(actor, means, ""))
+        sample_names = (
+            resource.arn.split(":", 5)[-1] for resource in self.evaluator.sample_resources(actor, means, "")
+        )
         names = (
             f"{kind}/{name}" if "/" not in name else name for name in sample_names for kind in ("user", "group", "role")
         )
         return bool(self.evaluator.may(actor, means, (Resource(self.evaluator.arn("iam", name)) for name in names)))
 
-    def _spread(self, able: Sequence[Principal], ways: dict[str, Way]) -> list[Principal]:
+    def _spread(self, able: Sequence[Principal], ways: dict[str, AccessPath]) -> list[Principal]:
         """Record in `ways` who can take over one of the `able` principals, and return those whose way has improved."""
         improved: dict[str, Principal] = {}
 
-        def offer(actor: Principal, means: str, target: Principal, step: Verdict) -> bool:
+        def offer(actor: Principal, means: str, target: Principal, step: IamDecision) -> bool:
             """Record the way through the target if it is better than the actor's; return whether it exists."""
             verdict = min(step, ways[target.name].verdict)
             if verdict.answer > ways[actor.name].verdict.answer:
@@ -339,5 +354,5 @@ class Reach:
         return list(improved.values())
 
 
-def _most_certain(ways: Iterable[Way]) -> Way:
+def _most_certain(ways: Iterable[AccessPath]) -> AccessPath:
     return max(ways, key=lambda way: way.verdict.answer)

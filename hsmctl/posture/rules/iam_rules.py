@@ -17,22 +17,22 @@ from functools import partial
 
 from hsmctl.base.command import AwsCommand, Command, begins_with_aws
 from hsmctl.base.evidence import Failed, Ok
-from hsmctl.base.findings import Severity
-from hsmctl.base.text_format import counted, shell_word
+from hsmctl.base.findings import RuleSeverity
+from hsmctl.base.text_format import pluralize, shell_word
 from hsmctl.posture.rules.facts import AccountFacts
 from hsmctl.posture.rules.iam_access import ANY, YES, Evaluator, Resource, tag_keys
-from hsmctl.posture.rules.iam_conditions import Chosen
-from hsmctl.posture.rules.iam_fixes import narrowing, profile_fix, role_fix, user_fix
-from hsmctl.posture.rules.iam_reach import Reach, Way
+from hsmctl.posture.rules.iam_conditions import CallerValue
+from hsmctl.posture.rules.iam_fixes import narrowing_advice, profile_fix, role_fix, user_fix
+from hsmctl.posture.rules.iam_reach import AccessPath, PrincipalReach
 from hsmctl.posture.rules.iam_trust import ASSUME
 from hsmctl.posture.rules.identity import IamUser, Principal, RootUser
-from hsmctl.posture.rules.observation import Observation, broken, not_applicable, or_kept, unknown
+from hsmctl.posture.rules.observation import PostureFinding, broken, kept_if_empty, not_applicable, unknown
 from hsmctl.posture.rules.rule import account_rule
 
-DESTRUCTIVE = ("cloudhsm:DeleteBackup", "cloudhsm:DeleteCluster", "cloudhsm:DeleteHsm")
-OPENING = ("ec2:AuthorizeSecurityGroupIngress", "ec2:ModifySecurityGroupRules")
-CHANGING = ("cloudhsm:InitializeCluster", "cloudhsm:ModifyCluster", "cloudhsm:PutResourcePolicy")
-SECRETS = ("secretsmanager:GetSecretValue",)
+DELETE_ACTIONS = ("cloudhsm:DeleteBackup", "cloudhsm:DeleteCluster", "cloudhsm:DeleteHsm")
+OPEN_PORT_ACTIONS = ("ec2:AuthorizeSecurityGroupIngress", "ec2:ModifySecurityGroupRules")
+CHANGE_ACTIONS = ("cloudhsm:InitializeCluster", "cloudhsm:ModifyCluster", "cloudhsm:PutResourcePolicy")
+READ_SECRET_ACTIONS = ("secretsmanager:GetSecretValue",)
 _LOG_TAMPERING_ACTIONS = (
     "cloudtrail:DeleteTrail",
     "cloudtrail:PutEventSelectors",
@@ -52,8 +52,8 @@ _BACKUP_ACTIONS = (
 )
 """The actions whose resource is a backup."""
 _CLOUDHSM_ACTIONS = (
-    *DESTRUCTIVE,
-    *CHANGING,
+    *DELETE_ACTIONS,
+    *CHANGE_ACTIONS,
     *_BACKUP_ACTIONS,
     *(f"cloudhsm:{name}" for name in ("CreateCluster", "CreateHsm", "DescribeBackups", "DescribeClusters")),
 )
@@ -65,26 +65,26 @@ _MOST_NAMED_GROUPS = 5
 
 @account_rule(
     "IA-01",
-    Severity.CRITICAL,
+    RuleSeverity.CRITICAL,
     says="the root user should have MFA and no access keys",
     why="anyone with its password or key can delete every cluster and backup",
     fix="sign in as root and open Security credentials: assign an MFA device, and delete the access keys",
     basis="CIS AWS 2.3 and 2.4 (v6.0); AWS FSBP IAM.4, IAM.9",
     needs="root",
 )
-def check_root_user(root: RootUser, _: AccountFacts) -> Iterator[Observation]:
+def check_root_user(root: RootUser, _: AccountFacts) -> Iterator[PostureFinding]:
     """Check that the root user has MFA or no password, and has no access keys (IA-01)."""
     findings = []
     if root.has_password and not root.has_mfa:
         findings.append(broken("the root user has no MFA", about="root"))
     if root.has_access_keys:
         findings.append(broken("the root user has access keys", about="root"))
-    return or_kept(findings, f"the root user has {'MFA' if root.has_mfa else 'no password'} and no access keys")
+    return kept_if_empty(findings, f"the root user has {'MFA' if root.has_mfa else 'no password'} and no access keys")
 
 
 @account_rule(
     "IA-02",
-    Severity.HIGH,
+    RuleSeverity.HIGH,
     says="every user with a console password should have MFA",
     why="a stolen password is enough to act in the account",
     fix="assign the user an MFA device",
@@ -92,7 +92,7 @@ def check_root_user(root: RootUser, _: AccountFacts) -> Iterator[Observation]:
     needs="users",
     also_needs=("principals",),
 )
-def check_console_mfa(users: Sequence[IamUser], facts: AccountFacts) -> Iterator[Observation]:
+def check_console_mfa(users: Sequence[IamUser], facts: AccountFacts) -> Iterator[PostureFinding]:
     """Check that every IAM user with a console password has MFA (IA-02)."""
     console_users = [user for user in users if user.has_password]
     without_mfa = (
@@ -106,20 +106,20 @@ def check_console_mfa(users: Sequence[IamUser], facts: AccountFacts) -> Iterator
     )
     findings = (*without_mfa, *_unreported_user_findings(users, facts))
     return _add_report_time(
-        or_kept(findings, f"{counted(len(console_users), 'user')} with a console password, all with MFA"), users
+        kept_if_empty(findings, f"{pluralize(len(console_users), 'user')} with a console password, all with MFA"), users
     )
 
 
 @account_rule(
     "IA-03",
-    Severity.MEDIUM,
+    RuleSeverity.MEDIUM,
     says="access keys should be rotated every 90 days",
     why="old keys remain in files and backups; roles need none",
     fix="use a role or IAM Identity Center, then deactivate the key",
     basis="CIS AWS 2.13 (v6.0); AWS FSBP IAM.3",
     needs="users",
 )
-def check_access_key_age(users: Sequence[IamUser], facts: AccountFacts) -> Iterator[Observation]:
+def check_access_key_age(users: Sequence[IamUser], facts: AccountFacts) -> Iterator[PostureFinding]:
     """Check that no active access key is older than 90 days (IA-03)."""
     findings = []
     for user in users:
@@ -132,13 +132,14 @@ def check_access_key_age(users: Sequence[IamUser], facts: AccountFacts) -> Itera
                 findings.append(broken(f"an access key of {user.name} is {age.days} days old", about, fix))
     key_count = sum(len(user.keys_since) for user in users)
     return _add_report_time(
-        or_kept(findings, f"{counted(key_count, 'access key')}, none older than {_MAX_KEY_AGE.days} days"), users
+        kept_if_empty(findings, f"{pluralize(key_count, 'access key')}, none older than {_MAX_KEY_AGE.days} days"),
+        users,
     )
 
 
 @account_rule(
     "IA-04",
-    Severity.HIGH,
+    RuleSeverity.HIGH,
     says="deleting clusters, HSMs or backups should require a condition such as MFA",
     why="one stolen session is enough to destroy the keys and their backups",
     fix=Command("iam policy", "break-glass", cluster=None)
@@ -147,14 +148,16 @@ def check_access_key_age(users: Sequence[IamUser], facts: AccountFacts) -> Itera
     needs="principals",
     also_needs=("users",),
 )
-def check_deletion_rights(principals: Sequence[Principal], facts: AccountFacts) -> Iterator[Observation]:
+def check_deletion_rights(principals: Sequence[Principal], facts: AccountFacts) -> Iterator[PostureFinding]:
     """Check that stolen credentials cannot delete clusters, HSMs or backups (IA-04)."""
-    return _Rights(Reach(principals, facts), facts).nobody_may(DESTRUCTIVE, "destroy clusters, HSMs or backups")
+    return _Rights(PrincipalReach(principals, facts), facts).nobody_may(
+        DELETE_ACTIONS, "destroy clusters, HSMs or backups"
+    )
 
 
 @account_rule(
     "IA-05",
-    Severity.MEDIUM,
+    RuleSeverity.MEDIUM,
     says="opening the HSMs' ports should require a condition such as MFA",
     why="one rule in the security group exposes the HSMs",
     fix="limit ec2:AuthorizeSecurityGroupIngress to a role that people assume with MFA",
@@ -162,14 +165,14 @@ def check_deletion_rights(principals: Sequence[Principal], facts: AccountFacts) 
     needs="principals",
     also_needs=("users",),
 )
-def check_port_rights(principals: Sequence[Principal], facts: AccountFacts) -> Iterator[Observation]:
+def check_port_rights(principals: Sequence[Principal], facts: AccountFacts) -> Iterator[PostureFinding]:
     """Check that stolen credentials cannot open the HSMs' ports in their security group (IA-05)."""
-    return _Rights(Reach(principals, facts), facts).nobody_may(OPENING, "open the HSMs' ports")
+    return _Rights(PrincipalReach(principals, facts), facts).nobody_may(OPEN_PORT_ACTIONS, "open the HSMs' ports")
 
 
 @account_rule(
     "IA-06",
-    Severity.MEDIUM,
+    RuleSeverity.MEDIUM,
     says="reading all secrets of the account should require a condition such as MFA",
     why="passwords of crypto users are often stored there",
     fix="limit secretsmanager:GetSecretValue to the secrets that a role needs",
@@ -177,14 +180,14 @@ def check_port_rights(principals: Sequence[Principal], facts: AccountFacts) -> I
     needs="principals",
     also_needs=("users",),
 )
-def check_secret_rights(principals: Sequence[Principal], facts: AccountFacts) -> Iterator[Observation]:
+def check_secret_rights(principals: Sequence[Principal], facts: AccountFacts) -> Iterator[PostureFinding]:
     """Check that stolen credentials cannot read every secret in Secrets Manager (IA-06)."""
-    return _Rights(Reach(principals, facts), facts).nobody_may(SECRETS, "read every secret")
+    return _Rights(PrincipalReach(principals, facts), facts).nobody_may(READ_SECRET_ACTIONS, "read every secret")
 
 
 @account_rule(
     "IA-07",
-    Severity.MEDIUM,
+    RuleSeverity.MEDIUM,
     says="client hosts in AWS should use an IAM role",
     why="without one, they need stored access keys to look up the cluster's addresses",
     fix="give the instance a role",
@@ -192,7 +195,7 @@ def check_secret_rights(principals: Sequence[Principal], facts: AccountFacts) ->
     needs="host_roles",
     also_needs=("principals",),
 )
-def check_host_roles(profiles: Mapping[str, str], facts: AccountFacts) -> Iterator[Observation]:
+def check_host_roles(profiles: Mapping[str, str], facts: AccountFacts) -> Iterator[PostureFinding]:
     """Check that each client host on EC2 has an instance profile with a role (IA-07)."""
     if not profiles:
         return iter((not_applicable("no client host of the context is an EC2 instance"),))
@@ -206,12 +209,12 @@ def check_host_roles(profiles: Mapping[str, str], facts: AccountFacts) -> Iterat
         elif not any(profile in principal.profiles for principal in facts.principals.value):
             says = f"{host} has an instance profile without a role"
             findings.append(broken(says, instance, profile_fix(instance, profile)))
-    return or_kept(findings, f"{counted(len(profiles), 'client host')} with a role")
+    return kept_if_empty(findings, f"{pluralize(len(profiles), 'client host')} with a role")
 
 
 @account_rule(
     "IA-08",
-    Severity.HIGH,
+    RuleSeverity.HIGH,
     says="initializing or modifying clusters and sharing backups should require a condition such as MFA",
     why="one stolen session is enough to shorten the retention or give a backup away",
     fix="limit these actions to a role that people assume with MFA",
@@ -219,14 +222,16 @@ def check_host_roles(profiles: Mapping[str, str], facts: AccountFacts) -> Iterat
     needs="principals",
     also_needs=("users",),
 )
-def check_change_rights(principals: Sequence[Principal], facts: AccountFacts) -> Iterator[Observation]:
+def check_change_rights(principals: Sequence[Principal], facts: AccountFacts) -> Iterator[PostureFinding]:
     """Check that stolen credentials cannot initialize or modify clusters, or share backups (IA-08)."""
-    return _Rights(Reach(principals, facts), facts).nobody_may(CHANGING, "change clusters or share backups")
+    return _Rights(PrincipalReach(principals, facts), facts).nobody_may(
+        CHANGE_ACTIONS, "change clusters or share backups"
+    )
 
 
 @account_rule(
     "IA-09",
-    Severity.MEDIUM,
+    RuleSeverity.MEDIUM,
     says="deleting both HSMs and logs should require a condition such as MFA",
     why="the record of a deletion can be deleted too",
     fix="give these permissions to different roles",
@@ -234,17 +239,17 @@ def check_change_rights(principals: Sequence[Principal], facts: AccountFacts) ->
     needs="principals",
     also_needs=("users",),
 )
-def check_separate_duties(principals: Sequence[Principal], facts: AccountFacts) -> Iterator[Observation]:
+def check_separate_duties(principals: Sequence[Principal], facts: AccountFacts) -> Iterator[PostureFinding]:
     """Check that no stolen credentials can delete both HSMs and the logs of that deletion (IA-09)."""
-    rights = _Rights(Reach(principals, facts), facts)
+    rights = _Rights(PrincipalReach(principals, facts), facts)
     return rights.nobody_may(
-        _LOG_TAMPERING_ACTIONS, "delete HSMs or backups, and the logs that record it", besides=DESTRUCTIVE
+        _LOG_TAMPERING_ACTIONS, "delete HSMs or backups, and the logs that record it", besides=DELETE_ACTIONS
     )
 
 
 @account_rule(
     "IA-10",
-    Severity.MEDIUM,
+    RuleSeverity.MEDIUM,
     says="CloudHSM should be used through IAM roles, not users' access keys",
     why="an access key works from anywhere until it is deleted",
     fix="use a role or IAM Identity Center, then deactivate the key",
@@ -252,7 +257,7 @@ def check_separate_duties(principals: Sequence[Principal], facts: AccountFacts) 
     needs="users",
     also_needs=("principals",),
 )
-def check_access_key_rights(users: Sequence[IamUser], facts: AccountFacts) -> Iterator[Observation]:
+def check_access_key_rights(users: Sequence[IamUser], facts: AccountFacts) -> Iterator[PostureFinding]:
     """Check that no IAM user with an access key has permissions in CloudHSM (IA-10)."""
     if isinstance(facts.principals, Failed):
         return iter((unknown(str(facts.principals.error), fix=facts.principals.error.hint),))
@@ -270,11 +275,11 @@ def check_access_key_rights(users: Sequence[IamUser], facts: AccountFacts) -> It
         elif verdict:
             says = f"{user.name} has an access key and may have CloudHSM permissions: {verdict.doubt}"
             findings.append(unknown(says, user.name, _review_advice(user)))
-    says = f"{counted(len(key_holders), 'user')} with access keys, none with CloudHSM permissions"
-    return _add_report_time(or_kept(findings, says), users)
+    says = f"{pluralize(len(key_holders), 'user')} with access keys, none with CloudHSM permissions"
+    return _add_report_time(kept_if_empty(findings, says), users)
 
 
-def _unreported_user_findings(users: Sequence[IamUser], facts: AccountFacts) -> Iterator[Observation]:
+def _unreported_user_findings(users: Sequence[IamUser], facts: AccountFacts) -> Iterator[PostureFinding]:
     """Yield an unknown finding for each user that is newer than the credential report."""
     reported = {user.name for user in users}
     for principal in facts.principals.value if isinstance(facts.principals, Ok) else ():
@@ -283,7 +288,7 @@ def _unreported_user_findings(users: Sequence[IamUser], facts: AccountFacts) -> 
             yield unknown(f"{principal.name} is not in the credential report yet", principal.name, fix)
 
 
-def _add_report_time(findings: Iterator[Observation], users: Sequence[IamUser]) -> Iterator[Observation]:
+def _add_report_time(findings: Iterator[PostureFinding], users: Sequence[IamUser]) -> Iterator[PostureFinding]:
     """Add the time of the credential report to the findings, unless IAM has just written that report."""
     report_time = users[0].reported if users else None
     if report_time is None:
@@ -308,7 +313,7 @@ def _protected_resources(
     service = action.partition(":")[0]
     cluster_ids = [cluster.cluster_id for cluster in facts.clusters] or [f"cluster-{ANY}"]
     if action in _BACKUP_ACTIONS or service == "cloudtrail":
-        yield from evaluator.some(principal, action, "trail/" if service == "cloudtrail" else "backup/")
+        yield from evaluator.sample_resources(principal, action, "trail/" if service == "cloudtrail" else "backup/")
     elif service == "secretsmanager":
         yield Resource(evaluator.arn(service, f"secret:{ANY}-AbCdEf"), tag_keys("resource", {}))
     elif service == "logs":
@@ -332,7 +337,7 @@ def _protected_resources(
             keys = tag_keys("resource", tags.get(name, {}))
             may_tag = evaluator.may(principal, "cloudhsm:TagResource", [Resource(arn, keys)])
             if may_tag == YES:
-                yield Resource(arn, {"aws:resourcetag/": Chosen.FREELY})
+                yield Resource(arn, {"aws:resourcetag/": CallerValue.FREELY})
             elif may_tag:  # it may be able to change the tags, so their values are unknown
                 yield Resource(arn)
             else:
@@ -345,10 +350,10 @@ def _protected_resources(
 class _Rights:
     """Finds the users and roles that can do actions without MFA and from an outside network."""
 
-    reach: Reach
+    reach: PrincipalReach
     facts: AccountFacts
 
-    def nobody_may(self, actions: Sequence[str], what: str, besides: Sequence[str] = ()) -> Iterator[Observation]:
+    def nobody_may(self, actions: Sequence[str], what: str, besides: Sequence[str] = ()) -> Iterator[PostureFinding]:
         """Yield a finding for each user or role that can do one of the actions, or one that passes the rule.
 
         Args:
@@ -370,7 +375,7 @@ class _Rights:
                 says = f"{principal.name} is managed by {owner}, which controls who uses it and whether MFA is required"
                 managed_elsewhere.append(replace(not_applicable(says), about=principal.name))
             elif (
-                verdict := min(way.verdict, other_ways[principal.name].verdict, self.reach.trust.exposed(principal))
+                verdict := min(way.verdict, other_ways[principal.name].verdict, self.reach.trust.exposure_of(principal))
             ) == YES:
                 fix = self._fix(principal, ways, actions, is_program=principal.name in programs)
                 note = ""
@@ -386,12 +391,14 @@ class _Rights:
                     )
                 )
         checked_count = len(self.reach.principals) - len(managed_elsewhere)
-        yield from or_kept(
+        yield from kept_if_empty(
             findings, f"{checked_count} users and roles checked; none can do this from an outside network without MFA"
         )
         yield from managed_elsewhere
 
-    def _fix(self, principal: Principal, ways: Mapping[str, Way], actions: Sequence[str], *, is_program: bool) -> str:
+    def _fix(
+        self, principal: Principal, ways: Mapping[str, AccessPath], actions: Sequence[str], *, is_program: bool
+    ) -> str:
         """Return the fix for a user or role that can do the actions.
 
         Args:
@@ -401,16 +408,19 @@ class _Rights:
         way = ways[principal.name]
         if principal.kind == "role":
             return role_fix(principal, way, self.reach)
-        if is_program and actions == SECRETS:
-            return narrowing(principal, way)
+        if is_program and actions == READ_SECRET_ACTIONS:
+            return narrowing_advice(principal, way)
         if way.means == ASSUME and way.through:
             return role_fix(way.through, ways[way.through.name], self.reach)
-        groups = [group.arn for group in _protected_resources(self.facts, self.reach.evaluator, principal, OPENING[0])]
-        names_groups = actions == OPENING and len(groups) <= _MOST_NAMED_GROUPS and ANY not in groups[0]
+        groups = [
+            group.arn
+            for group in _protected_resources(self.facts, self.reach.evaluator, principal, OPEN_PORT_ACTIONS[0])
+        ]
+        names_groups = actions == OPEN_PORT_ACTIONS and len(groups) <= _MOST_NAMED_GROUPS and ANY not in groups[0]
         return user_fix(principal, way, actions, groups if names_groups else ("*",))
 
 
-def _describe_way(way: Way) -> str:
+def _describe_way(way: AccessPath) -> str:
     """Return in words how a user or role gets to do the actions."""
     actions = ", ".join(way.actions)
     if way.through:

@@ -15,32 +15,32 @@ from hsmctl.posture.rules.iam_access import (
     ANY,
     NO,
     YES,
-    Answer,
     Evaluator,
+    IamDecision,
+    Possibility,
     Resource,
-    Verdict,
     caller_keys,
-    covering,
     decide,
+    statements_covering,
     tag_keys,
 )
-from hsmctl.posture.rules.iam_conditions import Chosen, Context, like
+from hsmctl.posture.rules.iam_conditions import CallerValue, Context, matches_wildcards
 from hsmctl.posture.rules.identity import PolicyStatement, Principal
 
 ASSUME = "sts:AssumeRole"
-EVERYTHING = PolicyStatement(allows=True, actions=("*",))
+ALLOW_EVERYTHING = PolicyStatement(allows=True, actions=("*",))
 """A statement that allows every action on every resource."""
 _ORGANIZATION_ROLES = re.compile(r"OrganizationAccountAccessRole|AWSControlTowerExecution|stacksets-exec-[0-9a-f]+")
 """The names of the roles through which AWS lets an organization manage its member accounts."""
-_SESSION_KEYS: Context = dict.fromkeys(("sts:", "saml:", "aws:principalorgpaths"), Chosen.FREELY)
+_SESSION_KEYS: Context = dict.fromkeys(("sts:", "saml:", "aws:principalorgpaths"), CallerValue.FREELY)
 """The condition keys of a new session, such as the external id. Conditions on them are taken to stop nobody."""
 _UNKNOWN_CALLER_KEYS: Context = dict.fromkeys(
-    ("aws:principaltag/", "aws:principaltype", "aws:username", "aws:userid"), Chosen.FREELY
+    ("aws:principaltag/", "aws:principaltype", "aws:username", "aws:userid"), CallerValue.FREELY
 )
 """The condition keys of a caller who is not known, and so may have any name and tags."""
 
 
-def trusted(role: Principal, kind: str) -> list[str]:
+def trusted_principals(role: Principal, kind: str) -> list[str]:
     """Return the principals of one kind (AWS, Service or Federated) in the Allow statements of a trust policy."""
     return [
         name
@@ -71,26 +71,30 @@ class Trust:
         """Take the account's users and roles, which the trust policies may name."""
         self._evaluator = evaluator
         self._principals: Mapping[str, Principal] = {principal.name: principal for principal in principals}
-        self._callers: dict[str, list[tuple[Principal, Verdict]]] = {}
+        self._callers: dict[str, list[tuple[Principal, IamDecision]]] = {}
         self._principals_by_pattern: dict[str, list[Principal]] = {}
 
     def owner(self, role: Principal) -> str:
         """Return who manages the role instead of this account, in words; empty if the account manages it."""
-        if role.of_identity_center:
+        if role.is_identity_center_role:
             return f"IAM Identity Center (permission set {role.own_name.partition('_')[2].rpartition('_')[0]})"
         accounts = {account_of(name) for statement in role.trust if statement.allows for _, name in statement.trusted}
-        if _ORGANIZATION_ROLES.fullmatch(role.own_name) and len(accounts) == 1 and accounts == self.others(role):
+        if (
+            _ORGANIZATION_ROLES.fullmatch(role.own_name)
+            and len(accounts) == 1
+            and accounts == self.other_trusted_accounts(role)
+        ):
             return f"the organization (account {accounts.pop()})"
         return ""
 
-    def others(self, role: Principal) -> set[str]:
+    def other_trusted_accounts(self, role: Principal) -> set[str]:
         """Return the ids of the other accounts that the role trusts."""
-        return {account_of(name) for name in trusted(role, "AWS")} - {"", self._evaluator.account}
+        return {account_of(name) for name in trusted_principals(role, "AWS")} - {"", self._evaluator.account}
 
-    def exposed(self, principal: Principal) -> Verdict:
+    def exposure_of(self, principal: Principal) -> IamDecision:
         """Return whether stolen credentials are enough to act as the principal, also through a chain of roles."""
         best = NO
-        visited = {(principal.name, Answer.YES)}
+        visited = {(principal.name, Possibility.YES)}
         chains = [(principal, YES)]
         while chains and best != YES:
             last, chain_verdict = chains.pop()
@@ -102,16 +106,16 @@ class Trust:
                     chains.append((caller, longer_verdict))
         return best
 
-    def callers(self, role: Principal) -> Sequence[tuple[Principal, Verdict]]:
+    def callers(self, role: Principal) -> Sequence[tuple[Principal, IamDecision]]:
         """Return the users and roles that the trust policy names and that can assume the role, with verdicts."""
         if role.name not in self._callers:
-            verdicts = ((caller, self.assumes(caller, role)) for caller in self.named(role))
+            verdicts = ((caller, self.can_assume(caller, role)) for caller in self.named_principals(role))
             self._callers[role.name] = [(caller, verdict) for caller, verdict in verdicts if verdict]
         return self._callers[role.name]
 
-    def named(self, role: Principal) -> Iterator[Principal]:
+    def named_principals(self, role: Principal) -> Iterator[Principal]:
         """Yield the users and roles that the trust policy names, as principal or in aws:PrincipalArn."""
-        yield from filter(None, map(self._find_principal, trusted(role, "AWS")))
+        yield from filter(None, map(self._find_principal, trusted_principals(role, "AWS")))
         tests = (
             test for statement in role.trust for test in statement.conditions if test.key.lower() == "aws:principalarn"
         )
@@ -121,47 +125,51 @@ class Trust:
                 if "*" not in pattern and "?" not in pattern:
                     candidates = filter(None, [self._find_principal(pattern)])
                 self._principals_by_pattern[pattern] = [
-                    principal for principal in candidates if like(principal.arn, pattern)
+                    principal for principal in candidates if matches_wildcards(principal.arn, pattern)
                 ]
             yield from self._principals_by_pattern[pattern]
 
-    def assumes(self, caller: Principal, role: Principal) -> Verdict:
+    def can_assume(self, caller: Principal, role: Principal) -> IamDecision:
         """Return whether the caller can assume the role.
 
         If the trust policy names the caller directly, the caller's own policies need not allow it, but must not deny
         it.
         """
-        applicable = [statement for statement in covering(role.trust, ASSUME) if self._includes(statement, caller.arn)]
+        applicable = [
+            statement for statement in statements_covering(role.trust, ASSUME) if self._includes(statement, caller.arn)
+        ]
         direct = [
             statement for statement in applicable if not statement.allows or self._names_directly(statement, caller)
         ]
         context = {**self._evaluator.context, **_SESSION_KEYS, **caller_keys(caller)}
         # A boundary need not allow it either, but its Deny counts.
-        boundary = None if caller.boundary is None else (*caller.boundary, EVERYTHING)
-        unless_denied = replace(caller, statements=(*caller.about("sts"), EVERYTHING), boundary=boundary)
+        boundary = None if caller.boundary is None else (*caller.boundary, ALLOW_EVERYTHING)
+        unless_denied = replace(
+            caller, statements=(*caller.statements_for_service("sts"), ALLOW_EVERYTHING), boundary=boundary
+        )
         return max(
             min(decide([statements], role.arn, context), self._evaluator.may(principal, ASSUME, [as_resource(role)]))
             for statements, principal in ((applicable, caller), (direct, unless_denied))
         )
 
-    def admits_account(self, role: Principal) -> Verdict:
+    def admits_account(self, role: Principal) -> IamDecision:
         """Return whether the role trusts this whole account, so that the callers' own policies decide."""
         return self._admits(role, self._evaluator.arn("iam", f"user/{ANY}"))
 
-    def _direct_exposure(self, principal: Principal) -> Verdict:
+    def _direct_exposure(self, principal: Principal) -> IamDecision:
         """Return whether the principal can be used without going through a user or role that its trust policy names.
 
         That is always so for an IAM user and for the role of a service, whose own credentials can be stolen.
         """
-        if not principal.trust or trusted(principal, "Service"):
+        if not principal.trust or trusted_principals(principal, "Service"):
             return YES
         verdicts = [
             self.admits_account(principal),
-            *(self._admits_provider(principal, provider) for provider in trusted(principal, "Federated")),
+            *(self._admits_provider(principal, provider) for provider in trusted_principals(principal, "Federated")),
         ]
-        for name in trusted(principal, "AWS"):
-            if name == "*" or account_of(name) in self.others(principal):
-                stranger = dict.fromkeys(("aws:principalarn", "aws:principalaccount"), Chosen.FREELY)
+        for name in trusted_principals(principal, "AWS"):
+            if name == "*" or account_of(name) in self.other_trusted_accounts(principal):
+                stranger = dict.fromkeys(("aws:principalarn", "aws:principalaccount"), CallerValue.FREELY)
                 verdicts.append(
                     self._admits(principal, name, {} if self._names_only_own_callers(principal) else stranger)
                 )
@@ -176,9 +184,11 @@ class Trust:
         )
         return {account_of(value) for test in tests for value in test.values} == {self._evaluator.account}
 
-    def _admits(self, role: Principal, arn: str, keys: Context | None = None) -> Verdict:
+    def _admits(self, role: Principal, arn: str, keys: Context | None = None) -> IamDecision:
         """Return whether the trust policy admits an unknown caller with this ARN and these further condition keys."""
-        applicable = [statement for statement in covering(role.trust, ASSUME) if self._includes(statement, arn)]
+        applicable = [
+            statement for statement in statements_covering(role.trust, ASSUME) if self._includes(statement, arn)
+        ]
         context = {
             **self._evaluator.context,
             **_SESSION_KEYS,
@@ -188,7 +198,7 @@ class Trust:
         }
         return decide([applicable], role.arn, context)
 
-    def _admits_provider(self, role: Principal, provider: str) -> Verdict:
+    def _admits_provider(self, role: Principal, provider: str) -> IamDecision:
         """Return whether a token of the identity provider is enough to assume the role.
 
         For SAML the answer is at most unknown, because only the provider knows whether it demands MFA.
@@ -199,11 +209,13 @@ class Trust:
         name = provider.partition("-provider/")[2] or provider
         is_saml = ":saml-provider/" in provider
         action = "sts:AssumeRoleWithSAML" if is_saml else "sts:AssumeRoleWithWebIdentity"
-        context = {**self._evaluator.context, **_SESSION_KEYS, f"{name.lower()}:": Chosen.FREELY}
-        verdict = decide([covering(applicable, action) or covering(applicable, ASSUME)], role.arn, context)
+        context = {**self._evaluator.context, **_SESSION_KEYS, f"{name.lower()}:": CallerValue.FREELY}
+        verdict = decide(
+            [statements_covering(applicable, action) or statements_covering(applicable, ASSUME)], role.arn, context
+        )
         doubt = f"only the identity provider {name} knows whether MFA is required"
         if is_saml:
-            return min(verdict, Verdict(Answer.UNKNOWN, doubt))
+            return min(verdict, IamDecision(Possibility.UNKNOWN, doubt))
         return verdict
 
     def _find_principal(self, name: str) -> Principal | None:

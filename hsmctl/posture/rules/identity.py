@@ -40,7 +40,7 @@ class IamUser:
 
 
 @dataclass(frozen=True, slots=True)
-class Condition:
+class IamCondition:
     """One test in the Condition of a statement."""
 
     operator: str
@@ -58,7 +58,7 @@ class PolicyStatement:
     not_actions: tuple[str, ...] = ()
     resources: tuple[str, ...] = ("*",)
     not_resources: tuple[str, ...] = ()
-    conditions: tuple[Condition, ...] = ()
+    conditions: tuple[IamCondition, ...] = ()
     trusted: tuple[tuple[str, str], ...] = ()
     """In a trust policy, the kind (AWS, Service or Federated) and the name of each principal."""
     policy: str = ""
@@ -112,7 +112,7 @@ class Principal:
         return self.name.partition("/")[2]
 
     @property
-    def of_identity_center(self) -> bool:
+    def is_identity_center_role(self) -> bool:
         """Whether this is the role of a permission set of IAM Identity Center, which only AWS can change."""
         return ":role/aws-reserved/sso.amazonaws.com/" in self.arn
 
@@ -121,7 +121,7 @@ class Principal:
         """The statements of a role's trust policy."""
         return statements_of(self.trust_policy)
 
-    def about(self, service: str) -> Sequence[PolicyStatement]:
+    def statements_for_service(self, service: str) -> Sequence[PolicyStatement]:
         """Return the statements that may apply to an action of this service, such as `iam`."""
         if service not in self._statements_by_service:
             self._statements_by_service[service] = [
@@ -152,7 +152,7 @@ def statements_of(document: Mapping[str, Any], policy: str = "", source: str = "
             resources=_as_strings(raw.get("Resource", "*")),
             not_resources=_as_strings(raw.get("NotResource", ())),
             conditions=tuple(
-                Condition(operator, key, _as_strings(values))
+                IamCondition(operator, key, _as_strings(values))
                 for operator, keys in raw.get("Condition", {}).items()
                 for key, values in keys.items()
             ),
@@ -161,11 +161,11 @@ def statements_of(document: Mapping[str, Any], policy: str = "", source: str = "
             source=source,
             doubt="NotPrincipal is not evaluated" if "NotPrincipal" in raw else "",
         )
-        for raw in listed(document.get("Statement", ()))
+        for raw in as_list(document.get("Statement", ()))
     )
 
 
-def listed(value: Any) -> Sequence[Any]:  # noqa: ANN401 - JSON
+def as_list(value: Any) -> Sequence[Any]:  # noqa: ANN401 - JSON
     """Return a value of a policy as a list; IAM takes a single value wherever it takes a list."""
     if isinstance(value, list | tuple):
         return value
@@ -174,7 +174,7 @@ def listed(value: Any) -> Sequence[Any]:  # noqa: ANN401 - JSON
 
 def _as_strings(value: object) -> tuple[str, ...]:
     """Return one value or a list of values as strings, with Booleans as `true` and `false`."""
-    return tuple(str(item).lower() if isinstance(item, bool) else str(item) for item in listed(value))
+    return tuple(str(item).lower() if isinstance(item, bool) else str(item) for item in as_list(value))
 
 
 def _parse_principals(principal: str | Mapping[str, object]) -> tuple[tuple[str, str], ...]:

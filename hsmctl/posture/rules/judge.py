@@ -13,7 +13,7 @@ from typing import Any
 
 from hsmctl.base.command import for_cluster
 from hsmctl.base.evidence import Failed, Ok, Outcome
-from hsmctl.base.findings import Severity
+from hsmctl.base.findings import RuleSeverity
 from hsmctl.base.waiver import Waiver, unknown_rule_warnings
 from hsmctl.key.rules.key_age import UNKNOWN_AGE
 from hsmctl.posture.rules import (
@@ -30,7 +30,7 @@ from hsmctl.posture.rules.facts import AccountFacts, ClusterFacts
 from hsmctl.posture.rules.key_rules import KEY_RULES
 from hsmctl.posture.rules.observation import (
     OPEN_OUTCOMES,
-    Observation,
+    PostureFinding,
     PostureOutcome,
     not_applicable,
     unknown,
@@ -61,7 +61,7 @@ class PostureResult:
     rule: PostureRule
     scope: str
     """The cluster's or the account's id."""
-    observations: tuple[Observation, ...]
+    observations: tuple[PostureFinding, ...]
     """The rule's findings, the most urgent first. There is at least one."""
 
     @property
@@ -70,11 +70,11 @@ class PostureResult:
         return self.observations[0].outcome
 
     @property
-    def severity(self) -> Severity:
+    def severity(self) -> RuleSeverity:
         """Return the rule's severity, but at most medium if all findings that decide the outcome are mild."""
         is_mild = all(finding.mild for finding in self.observations if finding.outcome is self.outcome)
-        if is_mild and self.rule.severity is not Severity.LOW:
-            return Severity.MEDIUM
+        if is_mild and self.rule.severity is not RuleSeverity.LOW:
+            return RuleSeverity.MEDIUM
         return self.rule.severity
 
 
@@ -131,7 +131,7 @@ def needed_facts(only: Sequence[str]) -> frozenset[str]:
 def worst_first(results: Iterable[PostureResult]) -> tuple[PostureResult, ...]:
     """Sort results by the urgency of their outcome, then by severity, and then in the order of the rules."""
     outcomes = list(PostureOutcome)
-    severities = list(Severity)
+    severities = list(RuleSeverity)
     rule_ids = list(EVERY_RULE)
 
     def rank(result: PostureResult) -> tuple[int, int, int, str]:
@@ -162,7 +162,7 @@ def _judge_rule(
     return PostureResult(rule=rule, scope=scope, observations=tuple(findings))
 
 
-def _run_rule(rule: PostureRule, facts: ClusterFacts | AccountFacts) -> Iterator[Observation]:
+def _run_rule(rule: PostureRule, facts: ClusterFacts | AccountFacts) -> Iterator[PostureFinding]:
     """Yield the findings of the rule's function, or one that says why the function could not judge anything."""
     fact: Outcome[Any] | Any = getattr(facts, rule.needs)
     if rule.needs in _READ_FROM_HSMS and isinstance(facts, ClusterFacts) and facts.is_parked:
@@ -174,7 +174,7 @@ def _run_rule(rule: PostureRule, facts: ClusterFacts | AccountFacts) -> Iterator
         yield from findings or (not_applicable("the cluster has no active HSMs"),)
 
 
-def _with_fix(finding: Observation, rule: PostureRule, cluster_id: str | None) -> Observation:
+def _with_fix(finding: PostureFinding, rule: PostureRule, cluster_id: str | None) -> PostureFinding:
     """Give a failed finding the rule's fix if it has none, and put the cluster's id into the fix's commands."""
     fix = finding.fix
     if not fix and finding.outcome is PostureOutcome.BROKEN:

@@ -11,20 +11,20 @@ from collections.abc import Iterator, Mapping
 from functools import partial
 
 from hsmctl.base.command import SAME_CLUSTER, Command
-from hsmctl.base.findings import Severity
-from hsmctl.base.text_format import counted
+from hsmctl.base.findings import RuleSeverity
+from hsmctl.base.text_format import pluralize
 from hsmctl.key.rules.lint import LintResult
 from hsmctl.key.rules.lint_rules import RULES, Violation
 from hsmctl.key.rules.lint_waivers import key_name
 from hsmctl.posture.rules.facts import ClusterFacts
-from hsmctl.posture.rules.observation import Observation, PostureOutcome, broken, kept, not_applicable, unknown
+from hsmctl.posture.rules.observation import PostureFinding, PostureOutcome, broken, kept, not_applicable, unknown
 from hsmctl.posture.rules.rule import PostureRule
 
 _MAX_NAMED_KEYS = 5
 """The most keys that one finding names."""
 
 
-def _key_findings(rule_id: str, lint: LintResult, _: ClusterFacts) -> Iterator[Observation]:
+def _key_findings(rule_id: str, lint: LintResult, _: ClusterFacts) -> Iterator[PostureFinding]:
     """Yield what `key lint` found about one rule. Keys with the same violation and owner share one finding.
 
     In the lint's result, `saw` describes a violation, `beyond` says why the rule cannot apply to these keys, and `gap`
@@ -51,23 +51,23 @@ def _key_findings(rule_id: str, lint: LintResult, _: ClusterFacts) -> Iterator[O
     for group in lint.unjudged:
         if group.rule.rule_id == rule_id:
             yield unknown(
-                f"{counted(len(group.keys), 'key')} could not be checked: {group.doubt.why}", fix=group.doubt.fix
+                f"{pluralize(len(group.keys), 'key')} could not be checked: {group.doubt.why}", fix=group.doubt.fix
             )
     waived = [keys for keys in lint.waived if keys.rule_id == rule_id]
     for keys in waived:
         about = keys.names[0] if len(keys.names) == 1 else ""
-        yield Observation(outcome=PostureOutcome.WAIVED, says=str(keys), about=about, waiver=keys.waiver.terms)
+        yield PostureFinding(outcome=PostureOutcome.WAIVED, says=str(keys), about=about, waiver=keys.waiver.terms)
     if result.gap:
         yield unknown(result.gap.why, about=scope.only_missing_user if scope else "", fix=result.gap.fix)
     elif not (violations_by_kind or result.unjudged or waived):
-        says = f"it applies to {counted(result.keys, 'key')}"
+        says = f"it applies to {pluralize(result.keys, 'key')}"
         yield kept(f"{says}. {scope.line}".removesuffix(".") if scope else says)
 
 
 KEY_RULES: Mapping[str, PostureRule] = {
     rule.rule_id: PostureRule(
         rule_id=rule.rule_id,
-        severity=Severity(rule.severity),
+        severity=RuleSeverity(rule.severity),
         says=rule.says,
         why=rule.why,
         fix=Command("key lint", cluster=SAME_CLUSTER, options={"--rule": rule.rule_id}),

@@ -10,17 +10,17 @@ from collections.abc import Iterator, Mapping
 from datetime import datetime, timedelta
 
 from hsmctl.base.command import SAME_CLUSTER, AwsCommand, Command
-from hsmctl.base.findings import Severity
-from hsmctl.base.text_format import counted
-from hsmctl.cluster.rules.audit_log import LOGIN, SUCCESS, gaps
+from hsmctl.base.findings import RuleSeverity
+from hsmctl.base.text_format import pluralize
+from hsmctl.cluster.rules.audit_log import LOGIN, SUCCESS, find_missing_entries
 from hsmctl.cluster.rules.hsm_log import HsmLog
 from hsmctl.posture.rules.aws_commands import aws
 from hsmctl.posture.rules.facts import ClusterFacts
-from hsmctl.posture.rules.observation import Observation, broken, kept, not_applicable, or_kept, unknown
+from hsmctl.posture.rules.observation import PostureFinding, broken, kept, kept_if_empty, not_applicable, unknown
 from hsmctl.posture.rules.records import AuditLogGroup
 from hsmctl.posture.rules.rule import cluster_rule
 
-LEAST_KEPT = 365
+MIN_LOG_RETENTION_DAYS = 365
 """The shortest time for which logs must be kept, in days."""
 SERVICE_ROLE = (
     AwsCommand("iam get-role --role-name AWSServiceRoleForCloudHSM")
@@ -35,13 +35,13 @@ _MANY_FAILED_LOGINS = 5
 
 @cluster_rule(
     "LG-04",
-    Severity.HIGH,
+    RuleSeverity.HIGH,
     says="every HSM should write an audit log",
     why="there is no record of who used or changed keys and users",
     basis="CloudHSM user guide, audit logs; PCI DSS 10.2; NIST SP 800-53 AU-12",
     needs="audit_log",
 )
-def check_audit_streams(group: AuditLogGroup, facts: ClusterFacts) -> Iterator[Observation]:
+def check_audit_streams(group: AuditLogGroup, facts: ClusterFacts) -> Iterator[PostureFinding]:
     """Check that every active HSM delivers an audit log (LG-04).
 
     A new HSM has no log until somebody logs in (user guide, interpreting audit logs), so some HSMs without a log are
@@ -60,32 +60,32 @@ def check_audit_streams(group: AuditLogGroup, facts: ClusterFacts) -> Iterator[O
 
 @cluster_rule(
     "LG-05",
-    Severity.MEDIUM,
+    RuleSeverity.MEDIUM,
     says="audit logs should be kept for at least a year",
     why="older events cannot be investigated",
     basis="PCI DSS 10.5.1; NIST SP 800-53 AU-11; AWS FSBP CloudWatch.16",
     needs="audit_log",
 )
-def check_audit_retention(group: AuditLogGroup, facts: ClusterFacts) -> Iterator[Observation]:
+def check_audit_retention(group: AuditLogGroup, facts: ClusterFacts) -> Iterator[PostureFinding]:
     """Check that the audit logs are kept for a year (LG-05)."""
-    if group.kept_days is not None and group.kept_days < LEAST_KEPT:
+    if group.kept_days is not None and group.kept_days < MIN_LOG_RETENTION_DAYS:
         put = f"logs put-retention-policy --log-group-name /aws/cloudhsm/{facts.cluster.cluster_id}"
         fix = aws(facts.cluster.region, f"{put} --retention-in-days 400")
         yield broken(f"audit logs are deleted after {group.kept_days} days", fix=fix)
     else:
-        yield kept(f"audit logs are kept {how_long(group.kept_days)}")
+        yield kept(f"audit logs are kept {retention_text(group.kept_days)}")
 
 
 @cluster_rule(
     "LG-09",
-    Severity.HIGH,
+    RuleSeverity.HIGH,
     says="the last 24 hours of audit logs should have no gaps, no zeroize and fewer than 5 failed logins",
     why="each can be the sign of an attack",
     fix=Command("timeline", cluster=SAME_CLUSTER),
     basis="CloudHSM user guide, audit logs; NIST SP 800-53 AU-6, AU-9",
     needs="audit_entries",
 )
-def check_audit_events(logs: Mapping[str, HsmLog], facts: ClusterFacts) -> Iterator[Observation]:
+def check_audit_events(logs: Mapping[str, HsmLog], facts: ClusterFacts) -> Iterator[PostureFinding]:
     """Check the last day's audit logs for gaps, zeroization and failed logins (LG-09)."""
     if not any(log.entries for log in logs.values()):
         return iter((not_applicable("no HSM has logged anything in the last 24 hours"),))
@@ -97,16 +97,16 @@ def check_audit_events(logs: Mapping[str, HsmLog], facts: ClusterFacts) -> Itera
         for hsm_id, log in logs.items()
         if log.error
     )
-    says = f"entries of {counted(len(logs), 'HSM')} read: {sum(len(log.entries) for log in logs.values()):,}"
+    says = f"entries of {pluralize(len(logs), 'HSM')} read: {sum(len(log.entries) for log in logs.values()):,}"
     if filtered_before := max(filter(None, (log.filtered_before for log in logs.values())), default=None):
         says = "no zeroize and few failed logins; the logs are large, so gaps were looked for only since "
         says += f"{filtered_before:%H:%M} UTC"
-    return or_kept(findings, says)
+    return kept_if_empty(findings, says)
 
 
 def _signs_of_attack(log: HsmLog, now: datetime) -> Iterator[str]:
     """Yield a sentence for each sign of an attack in one HSM's log."""
-    lasting_gaps = (gap for gap in gaps(log.entries) if now - gap.before > _MAX_DELIVERY_DELAY)
+    lasting_gaps = (gap for gap in find_missing_entries(log.entries) if now - gap.before > _MAX_DELIVERY_DELAY)
     yield from (f"entries {gap.first} to {gap.last} are missing" for gap in lasting_gaps)
     yield from (f"zeroize requested at {entry.at:%H:%M} UTC" for entry in log.entries if entry.opcode == "CN_ZEROIZE")
     failed = sum(entry.opcode == LOGIN and entry.code != SUCCESS for entry in log.entries)
@@ -116,7 +116,7 @@ def _signs_of_attack(log: HsmLog, now: datetime) -> Iterator[str]:
         yield f"{failed} failed logins"
 
 
-def how_long(days: int | None) -> str:
+def retention_text(days: int | None) -> str:
     """Return a retention period in words; None means that nothing is ever deleted."""
     if days is None:
         return "forever"

@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterator, Mapping
 
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.evidence import Ok
-from hsmctl.base.findings import Severity
+from hsmctl.base.findings import RuleSeverity
 from hsmctl.host.rules.probe import PORTS
 from hsmctl.net.rules.cidr import Cidr
 from hsmctl.net.rules.exposure import AccessFound, AccessSourceKind
@@ -20,7 +20,7 @@ from hsmctl.net.rules.security_group import SecurityGroup
 from hsmctl.posture.rules.account import SubnetSettings
 from hsmctl.posture.rules.aws_commands import arn, aws
 from hsmctl.posture.rules.facts import ClusterFacts, NetworkAccess
-from hsmctl.posture.rules.observation import Observation, broken, kept, not_applicable, or_kept, unknown
+from hsmctl.posture.rules.observation import PostureFinding, broken, kept, kept_if_empty, not_applicable, unknown
 from hsmctl.posture.rules.rule import cluster_rule
 
 _FIRST_PORT = min(PORTS)
@@ -33,14 +33,14 @@ _REVOKE = "revoke-security-group-ingress"
 
 @cluster_rule(
     "NW-01",
-    Severity.CRITICAL,
+    RuleSeverity.CRITICAL,
     says="only registered clients should be able to reach the HSMs",
     why="anyone who reaches the ports can try to log in, and can zeroize an HSM",
     fix=Command("net exposure", cluster=SAME_CLUSTER),
     basis="CloudHSM user guide, security groups; NIST SP 800-53 SC-7; PCI DSS 1.3",
     needs="network",
 )
-def check_exposure(network: NetworkAccess, facts: ClusterFacts) -> Iterator[Observation]:
+def check_exposure(network: NetworkAccess, facts: ClusterFacts) -> Iterator[PostureFinding]:
     """Check that only registered clients can reach the HSMs (NW-01).
 
     Instances are reported first, so that the operator registers them before revoking the rule that admits them.
@@ -65,14 +65,14 @@ def check_exposure(network: NetworkAccess, facts: ClusterFacts) -> Iterator[Obse
 
 @cluster_rule(
     "NW-02",
-    Severity.HIGH,
+    RuleSeverity.HIGH,
     says="HSMs should be in subnets without a route to the internet",
     why="a wrong rule in a security group would be enough to expose the HSMs",
     basis="CloudHSM user guide, best practices for cluster management; AWS FSBP EC2.15",
     needs="network",
     also_needs=("subnets",),
 )
-def check_internet_routes(network: NetworkAccess, facts: ClusterFacts) -> Iterator[Observation]:
+def check_internet_routes(network: NetworkAccess, facts: ClusterFacts) -> Iterator[PostureFinding]:
     """Check that no subnet with an HSM has a route to an internet gateway (NW-02)."""
     for subnet_id in dict.fromkeys(hsm.subnet_id for hsm in facts.cluster.hsms if hsm.subnet_id):
         subnet = network.snapshot.subnets.get(subnet_id)
@@ -90,21 +90,21 @@ def check_internet_routes(network: NetworkAccess, facts: ClusterFacts) -> Iterat
 
 @cluster_rule(
     "NW-03",
-    Severity.HIGH,
+    RuleSeverity.HIGH,
     says="the cluster's security group should keep the rules that AWS created",
     why="KMS and clients in this group cannot reach the HSMs",
     fix=Command("net explain", cluster=SAME_CLUSTER),
     basis="CloudHSM user guide, security groups",
     needs="network",
 )
-def check_own_rules(network: NetworkAccess, facts: ClusterFacts) -> Iterator[Observation]:
+def check_own_rules(network: NetworkAccess, facts: ClusterFacts) -> Iterator[PostureFinding]:
     """Check that the cluster's security group allows the HSM ports among its members (NW-03)."""
     return _judge_security_group(
         network, facts, _missing_rules, f"allows ports {_FIRST_PORT}-{_LAST_PORT} among its members"
     )
 
 
-def _missing_rules(group: SecurityGroup, region: str) -> Iterator[Observation]:
+def _missing_rules(group: SecurityGroup, region: str) -> Iterator[PostureFinding]:
     """Yield a finding for each direction in which the group does not allow the HSM ports among its members."""
     for direction, rules in (("ingress", group.ingress), ("egress", group.egress)):
         ranges = [rule.ports for rule in rules if group.id in rule.group_ids]
@@ -115,19 +115,19 @@ def _missing_rules(group: SecurityGroup, region: str) -> Iterator[Observation]:
 
 @cluster_rule(
     "NW-04",
-    Severity.LOW,
+    RuleSeverity.LOW,
     says="the cluster's security group should open no other ports and have no stale rules",
     why="its rules also apply to every client in the group",
     fix=Command("net exposure", cluster=SAME_CLUSTER),
     basis="NIST SP 800-53 CM-7",
     needs="network",
 )
-def check_other_rules(network: NetworkAccess, facts: ClusterFacts) -> Iterator[Observation]:
+def check_other_rules(network: NetworkAccess, facts: ClusterFacts) -> Iterator[PostureFinding]:
     """Check that the cluster's security group opens no other ports (NW-04)."""
     return _judge_security_group(network, facts, _needless_rules, "opens no other ports")
 
 
-def _needless_rules(group: SecurityGroup, region: str) -> Iterator[Observation]:
+def _needless_rules(group: SecurityGroup, region: str) -> Iterator[PostureFinding]:
     """Yield a finding for each inbound rule that opens other ports than those of the HSMs, or is stale.
 
     If a rule also covers the HSM ports, the fix only lists the rules, because revoking it could cut off clients.
@@ -155,9 +155,9 @@ def _needless_rules(group: SecurityGroup, region: str) -> Iterator[Observation]:
 def _judge_security_group(
     network: NetworkAccess,
     facts: ClusterFacts,
-    judge: Callable[[SecurityGroup, str], Iterator[Observation]],
+    judge: Callable[[SecurityGroup, str], Iterator[PostureFinding]],
     passed_text: str,
-) -> Iterator[Observation]:
+) -> Iterator[PostureFinding]:
     """Judge the cluster's security group, if it could be read.
 
     Args:
@@ -166,7 +166,7 @@ def _judge_security_group(
     """
     group_id = facts.cluster.security_group
     if group := network.snapshot.groups.get(group_id):
-        yield from or_kept(judge(group, facts.cluster.region), f"{group_id} {passed_text}")
+        yield from kept_if_empty(judge(group, facts.cluster.region), f"{group_id} {passed_text}")
     elif facts.cluster.hsms:
         yield unknown(f"the security group {group_id} could not be read")
 
@@ -219,7 +219,7 @@ def _rule_command(operation: str, group_id: str, ports: tuple[int, int], source:
     return f"ec2 {operation} --group-id {group_id} --ip-permissions '{rule}'"
 
 
-def _excuse_in_shared_vpc(finding: Observation, facts: ClusterFacts) -> Observation:
+def _excuse_in_shared_vpc(finding: PostureFinding, facts: ClusterFacts) -> PostureFinding:
     """Return the finding, or make it not applicable if the cluster's subnets belong to another account.
 
     In a shared VPC, only the owner can change routes and see flow logs and endpoints.
@@ -235,14 +235,14 @@ def _excuse_in_shared_vpc(finding: Observation, facts: ClusterFacts) -> Observat
 
 @cluster_rule(
     "NW-05",
-    Severity.MEDIUM,
+    RuleSeverity.MEDIUM,
     says="VPC flow logs should record connections to the HSMs",
     why="you cannot find out which hosts connected",
     basis="AWS FSBP EC2.6; CIS AWS 4.7 (v6.0); NIST SP 800-53 AU-12",
     needs="flow_logs",
     also_needs=("subnets",),
 )
-def check_flow_logs(logged_ids: frozenset[str], facts: ClusterFacts) -> Iterator[Observation]:
+def check_flow_logs(logged_ids: frozenset[str], facts: ClusterFacts) -> Iterator[PostureFinding]:
     """Check that flow logs cover the HSMs (NW-05)."""
     vpc = facts.cluster.vpc_id
     region = facts.cluster.region
@@ -264,14 +264,14 @@ def check_flow_logs(logged_ids: frozenset[str], facts: ClusterFacts) -> Iterator
 
 @cluster_rule(
     "NW-06",
-    Severity.LOW,
+    RuleSeverity.LOW,
     says="the VPC should have an endpoint for the CloudHSM API",
     why="clients need the internet to look up the HSMs' addresses",
     basis="CloudHSM user guide, VPC endpoints; NIST SP 800-53 AC-4",
     needs="api_endpoints",
     also_needs=("subnets",),
 )
-def check_api_endpoint(vpcs_with_endpoint: frozenset[str], facts: ClusterFacts) -> Iterator[Observation]:
+def check_api_endpoint(vpcs_with_endpoint: frozenset[str], facts: ClusterFacts) -> Iterator[PostureFinding]:
     """Check that the VPC has an endpoint for the CloudHSM API (NW-06).
 
     The fix also creates a security group that admits HTTPS. Without it, the endpoint's private DNS name would cut
@@ -305,13 +305,13 @@ def check_api_endpoint(vpcs_with_endpoint: frozenset[str], facts: ClusterFacts) 
 
 @cluster_rule(
     "NW-07",
-    Severity.MEDIUM,
+    RuleSeverity.MEDIUM,
     says="every subnet should have two free addresses and not assign public ones",
     why="new HSMs and KMS need an address; a host with a public address is exposed",
     basis="KMS developer guide, AWS CloudHSM key stores; AWS FSBP EC2.15",
     needs="subnets",
 )
-def check_subnets(settings_by_subnet: Mapping[str, SubnetSettings], facts: ClusterFacts) -> Iterator[Observation]:
+def check_subnets(settings_by_subnet: Mapping[str, SubnetSettings], facts: ClusterFacts) -> Iterator[PostureFinding]:
     """Check that the cluster's subnets have free addresses and assign no public ones (NW-07)."""
     for name in facts.cluster.subnets.values():
         if (subnet := settings_by_subnet.get(name)) is None:

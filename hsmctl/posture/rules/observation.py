@@ -13,7 +13,7 @@ from datetime import datetime
 from enum import StrEnum
 
 from hsmctl.base.evidence import Grade
-from hsmctl.base.findings import Severity
+from hsmctl.base.findings import RuleSeverity
 from hsmctl.base.marks import Mark
 from hsmctl.base.waiver import Waiver, longest_waiver
 
@@ -32,7 +32,7 @@ class PostureOutcome(StrEnum):
         """Return the word for this outcome in texts for people."""
         return {"broken": "failed", "kept": "passed"}.get(self.value, self.value.replace("-", " "))
 
-    def mark_for(self, severity: Severity) -> Mark:
+    def mark_for(self, severity: RuleSeverity) -> Mark:
         """Return the mark to print for this outcome. A failed rule gets the mark of its severity."""
         match self:
             case PostureOutcome.BROKEN:
@@ -46,7 +46,7 @@ class PostureOutcome(StrEnum):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Observation:
+class PostureFinding:
     """One finding of a rule, good or bad. A rule may have several, such as one for each user without MFA."""
 
     outcome: PostureOutcome
@@ -67,27 +67,27 @@ class Observation:
     """The reason and the end date of the waiver that accepts the finding; empty if there is none."""
 
 
-def broken(says: str, about: str = "", fix: str = "") -> Observation:
+def broken(says: str, about: str = "", fix: str = "") -> PostureFinding:
     """Return a finding that fails the rule."""
-    return Observation(outcome=PostureOutcome.BROKEN, says=says, about=about, fix=fix)
+    return PostureFinding(outcome=PostureOutcome.BROKEN, says=says, about=about, fix=fix)
 
 
-def kept(says: str) -> Observation:
+def kept(says: str) -> PostureFinding:
     """Return a finding that passes the rule; `says` is the evidence."""
-    return Observation(outcome=PostureOutcome.KEPT, says=says)
+    return PostureFinding(outcome=PostureOutcome.KEPT, says=says)
 
 
-def unknown(says: str, about: str = "", fix: str = "") -> Observation:
+def unknown(says: str, about: str = "", fix: str = "") -> PostureFinding:
     """Return a finding for something that could not be checked; `says` is the reason."""
-    return Observation(outcome=PostureOutcome.UNKNOWN, says=says, about=about, fix=fix, grade=None)
+    return PostureFinding(outcome=PostureOutcome.UNKNOWN, says=says, about=about, fix=fix, grade=None)
 
 
-def not_applicable(says: str) -> Observation:
+def not_applicable(says: str) -> PostureFinding:
     """Return a finding that the rule does not apply; `says` is the reason."""
-    return Observation(outcome=PostureOutcome.NOT_APPLICABLE, says=says, grade=None)
+    return PostureFinding(outcome=PostureOutcome.NOT_APPLICABLE, says=says, grade=None)
 
 
-def or_kept(findings: Iterable[Observation], says: str) -> Iterator[Observation]:
+def kept_if_empty(findings: Iterable[PostureFinding], says: str) -> Iterator[PostureFinding]:
     """Yield the findings, or else one that passes the rule, with `says` as its evidence."""
     all_findings = tuple(findings)
     yield from all_findings or (kept(says),)
@@ -98,8 +98,8 @@ OPEN_OUTCOMES = (PostureOutcome.BROKEN, PostureOutcome.UNKNOWN)
 
 
 def with_waiver(
-    finding: Observation, rule_id: str, scope_names: Sequence[str], waivers: Sequence[Waiver], now: datetime
-) -> Observation:
+    finding: PostureFinding, rule_id: str, scope_names: Sequence[str], waivers: Sequence[Waiver], now: datetime
+) -> PostureFinding:
     """Return the finding as waived if a valid waiver covers it, or with a remark if its waiver has expired.
 
     Args:

@@ -11,10 +11,10 @@ from dataclasses import dataclass
 from enum import StrEnum
 from typing import Any
 
-from hsmctl.base.findings import Severity
-from hsmctl.posture.rules.observation import Observation
+from hsmctl.base.findings import RuleSeverity
+from hsmctl.posture.rules.observation import PostureFinding
 
-RuleFunction = Callable[[Any, Any], Iterator[Observation]]
+RuleFunction = Callable[[Any, Any], Iterator[PostureFinding]]
 """Gets the value of the fact that the rule `needs`, and all facts of the cluster or account. Yields the findings."""
 
 
@@ -54,7 +54,7 @@ class PostureRule:
 
     rule_id: str
     """The prefix of a `RuleGroup` and a number, such as NW-01. Waivers and scripts name it, so it never changes."""
-    severity: Severity
+    severity: RuleSeverity
     says: str
     """The requirement, as a sentence with "should"."""
     why: str
@@ -79,11 +79,11 @@ class PostureRule:
         return RuleGroup(self.rule_id.partition("-")[0])
 
 
-def cluster_rule(rule_id: str, severity: Severity, **fields: Any) -> Callable[[RuleFunction], PostureRule]:  # noqa: ANN401 - fields of a rule
+def cluster_rule(rule_id: str, severity: RuleSeverity, **fields: Any) -> Callable[[RuleFunction], PostureRule]:  # noqa: ANN401 - fields of a rule
     """Return a decorator that replaces a function by a rule that is judged for each cluster, by its `ClusterFacts`."""
     return lambda judge: PostureRule(rule_id=rule_id, severity=severity, judge=judge, **fields)
 
 
-def account_rule(rule_id: str, severity: Severity, **fields: Any) -> Callable[[RuleFunction], PostureRule]:  # noqa: ANN401 - fields of a rule
+def account_rule(rule_id: str, severity: RuleSeverity, **fields: Any) -> Callable[[RuleFunction], PostureRule]:  # noqa: ANN401 - fields of a rule
     """Return a decorator that replaces a function by a rule that is judged once, by the `AccountFacts`."""
     return lambda judge: PostureRule(rule_id=rule_id, severity=severity, judge=judge, is_about_account=True, **fields)

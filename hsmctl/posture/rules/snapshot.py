@@ -19,13 +19,13 @@ from hsmctl.base.evidence import Failed, Ok
 from hsmctl.net.rules.security_group import Permission
 from hsmctl.posture.rules.facts import AccountFacts, BackupSharing, ClusterFacts, NetworkAccess
 from hsmctl.posture.rules.iam_access import Access, access
-from hsmctl.posture.rules.iam_rules import CHANGING, DESTRUCTIVE, OPENING, SECRETS
+from hsmctl.posture.rules.iam_rules import CHANGE_ACTIONS, DELETE_ACTIONS, OPEN_PORT_ACTIONS, READ_SECRET_ACTIONS
 from hsmctl.posture.rules.identity import Principal
 from hsmctl.posture.rules.records import MetricAlarm, Trail
 from hsmctl.sync.rules.evidence.cluster_evidence import ClusterEvidence, EvidenceLevel
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
 
-WATCHED = (*DESTRUCTIVE, *CHANGING, *OPENING, *SECRETS)
+WATCHED_ACTIONS = (*DELETE_ACTIONS, *CHANGE_ACTIONS, *OPEN_PORT_ACTIONS, *READ_SECRET_ACTIONS)
 """The IAM actions for which a snapshot records who may do them."""
 
 
@@ -210,7 +210,7 @@ def _alarm_objects(alarms: Sequence[MetricAlarm]) -> _RawObjects:
 def _principal_objects(principals: Sequence[Principal]) -> _RawObjects:
     """Yield the users and roles that may do a watched action. Changes to the others do not matter here."""
     for principal in principals:
-        allowed = {action: access(principal, action) for action in WATCHED}
+        allowed = {action: access(principal, action) for action in WATCHED_ACTIONS}
         values = {action: _ACCESS_TEXTS[level] for action, level in allowed.items() if level is not Access.NO}
         if values and principal.kind != "group":
             yield ObjectKind.PRINCIPAL, principal.name, values

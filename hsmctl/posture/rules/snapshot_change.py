@@ -10,7 +10,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, replace
 from enum import StrEnum
 
-from hsmctl.base.findings import Severity
+from hsmctl.base.findings import RuleSeverity
 from hsmctl.posture.rules.snapshot import ObjectKind, PostureSnapshot, SnapshotObject
 
 
@@ -27,7 +27,7 @@ class SnapshotChange:
     """An object that was added, removed or changed between two snapshots."""
 
     word: ChangeWord
-    severity: Severity
+    severity: RuleSeverity
     kind: str
     name: str
     scope: str
@@ -37,8 +37,8 @@ class SnapshotChange:
     """Who made the change, according to CloudTrail and the audit logs; empty if that is unknown."""
 
 
-_CRITICAL, _HIGH, _MEDIUM, _LOW = Severity
-_SEVERITIES: Mapping[str, Mapping[ChangeWord, Severity]] = {
+_CRITICAL, _HIGH, _MEDIUM, _LOW = RuleSeverity
+_SEVERITIES: Mapping[str, Mapping[ChangeWord, RuleSeverity]] = {
     ObjectKind.CLUSTER: {ChangeWord.REMOVED: _CRITICAL, ChangeWord.CHANGED: _HIGH},
     ObjectKind.HSM: {ChangeWord.REMOVED: _HIGH},
     ObjectKind.USER: dict.fromkeys(ChangeWord, _HIGH),
@@ -56,7 +56,7 @@ _SEVERITIES: Mapping[str, Mapping[ChangeWord, Severity]] = {
 
 def differences(old: PostureSnapshot, new: PostureSnapshot) -> tuple[SnapshotChange, ...]:
     """Return the changes, worst first. Kinds of objects that either snapshot could not read are left out."""
-    severities = list(Severity)
+    severities = list(RuleSeverity)
     kinds = list(ObjectKind)
     changes = sorted(
         _find_changes(old, new),
@@ -65,7 +65,7 @@ def differences(old: PostureSnapshot, new: PostureSnapshot) -> tuple[SnapshotCha
     return tuple(changes)
 
 
-def not_compared(old: PostureSnapshot, new: PostureSnapshot) -> tuple[str, ...]:
+def describe_unread(old: PostureSnapshot, new: PostureSnapshot) -> tuple[str, ...]:
     """Return a line for each kind of objects that either snapshot could not read, with the reason."""
     return tuple(
         dict.fromkeys(f"{unread.kind} of {unread.scope}: {unread.why}" for unread in (*old.unread, *new.unread))

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from hsmctl.posture.rules.observation import Observation, PostureOutcome
+from hsmctl.posture.rules.observation import PostureFinding, PostureOutcome
 from hsmctl.status.rules.problem import Cause, Problem, StatusSeverity, StatusTopic
 from hsmctl.status.rules.status import ClusterStatus
 
@@ -17,13 +17,15 @@ _OUTCOMES = {
 }
 
 
-def findings_from_status(status: ClusterStatus, *topics: StatusTopic, default: Observation) -> Iterator[Observation]:
+def findings_from_status(
+    status: ClusterStatus, *topics: StatusTopic, default: PostureFinding
+) -> Iterator[PostureFinding]:
     """Yield a finding for each line of the status about these topics, or `default` if there is no such line."""
     problems = [problem for problem in status.findings if problem.topic in topics]
     if not problems:
         yield default
     for problem in problems:
-        yield Observation(
+        yield PostureFinding(
             outcome=_outcome(problem),
             says=problem.says,
             about=problem.about,

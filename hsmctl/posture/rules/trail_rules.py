@@ -13,12 +13,12 @@ from datetime import datetime, timedelta
 from typing import Any
 
 from hsmctl.base.command import Command
-from hsmctl.base.findings import Severity
+from hsmctl.base.findings import RuleSeverity
 from hsmctl.base.text_format import shell_word
-from hsmctl.posture.rules.aws_commands import arn, aws, json_word, policy_word
+from hsmctl.posture.rules.aws_commands import arn, aws, json_argument, policy_argument
 from hsmctl.posture.rules.facts import AccountFacts
-from hsmctl.posture.rules.log_rules import LEAST_KEPT, how_long
-from hsmctl.posture.rules.observation import Observation, PostureOutcome, broken, kept, not_applicable, unknown
+from hsmctl.posture.rules.log_rules import MIN_LOG_RETENTION_DAYS, retention_text
+from hsmctl.posture.rules.observation import PostureFinding, PostureOutcome, broken, kept, not_applicable, unknown
 from hsmctl.posture.rules.records import Trail
 from hsmctl.posture.rules.rule import account_rule
 
@@ -36,13 +36,13 @@ _OPERATORS: Mapping[str, Callable[[str, str], bool]] = {
 
 @account_rule(
     "LG-01",
-    Severity.CRITICAL,
+    RuleSeverity.CRITICAL,
     says="a CloudTrail trail should record the region's management events",
     why="after 90 days there is no record of who changed or deleted a cluster",
     basis="CIS AWS 4.1 (v6.0); AWS FSBP CloudTrail.1; PCI DSS 10.2",
     needs="trails",
 )
-def check_trail_delivery(trails: Sequence[Trail], facts: AccountFacts) -> Iterator[Observation]:
+def check_trail_delivery(trails: Sequence[Trail], facts: AccountFacts) -> Iterator[PostureFinding]:
     """Check that a trail records and delivers the changes in CloudHSM (LG-01)."""
     findings = [_judge_delivery(trail, facts) for trail in trails]
     if not findings:
@@ -53,7 +53,7 @@ def check_trail_delivery(trails: Sequence[Trail], facts: AccountFacts) -> Iterat
     yield from passed or undecided or findings
 
 
-def _judge_delivery(trail: Trail, facts: AccountFacts) -> Observation:
+def _judge_delivery(trail: Trail, facts: AccountFacts) -> PostureFinding:
     """Return whether one trail records changes in CloudHSM and delivers them, as a finding."""
     is_foreign = trail.owner != facts.account
     name = f"trail {trail.name}{f' of account {trail.owner}' if is_foreign else ''}"
@@ -82,7 +82,7 @@ def _judge_delivery(trail: Trail, facts: AccountFacts) -> Observation:
     return kept(f"{name} records {facts.region}")
 
 
-def records(trail: Trail) -> bool:
+def is_recording(trail: Trail) -> bool:
     """Return whether the trail is known to be logging, and to select changes in CloudHSM."""
     return trail.is_logging and _selects_changes(trail)
 
@@ -117,9 +117,9 @@ def _management_events_option(trail: Trail) -> str:
     """
     if advanced := trail.selectors.get("AdvancedEventSelectors"):
         added = {"FieldSelectors": [{"Field": "eventCategory", "Equals": ["Management"]}]}
-        return f"--advanced-event-selectors {json_word([*advanced, added])}"
+        return f"--advanced-event-selectors {json_argument([*advanced, added])}"
     plain = [*trail.selectors["EventSelectors"], {"ReadWriteType": "WriteOnly", "IncludeManagementEvents": True}]
-    return f"--event-selectors {json_word(plain)}"
+    return f"--event-selectors {json_argument(plain)}"
 
 
 def _create_trail_commands(facts: AccountFacts) -> str:
@@ -128,7 +128,7 @@ def _create_trail_commands(facts: AccountFacts) -> str:
     bucket = arn("s3", facts.region, "", name)
     trail = arn("cloudtrail", facts.region, facts.account, f"trail/{name}")
     from_this_trail = {"Principal": _CLOUDTRAIL_PRINCIPAL, "Condition": {"StringEquals": {"aws:SourceArn": trail}}}
-    policy = policy_word(
+    policy = policy_argument(
         {**from_this_trail, "Action": "s3:GetBucketAcl", "Resource": bucket},
         {**from_this_trail, "Action": "s3:PutObject", "Resource": f"{bucket}/AWSLogs/{facts.account}/*"},
     )
@@ -144,16 +144,16 @@ def _create_trail_commands(facts: AccountFacts) -> str:
 
 @account_rule(
     "LG-02",
-    Severity.MEDIUM,
+    RuleSeverity.MEDIUM,
     says="CloudTrail log file validation should be enabled",
     why="an attacker could edit the log files undetected",
     basis="CIS AWS 4.2 (v6.0); AWS FSBP CloudTrail.4",
     needs="trails",
 )
-def check_trail_validation(trails: Sequence[Trail], facts: AccountFacts) -> Iterator[Observation]:
+def check_trail_validation(trails: Sequence[Trail], facts: AccountFacts) -> Iterator[PostureFinding]:
     """Check that a trail has log file validation, and delivers its digest files (LG-02)."""
 
-    def judge_trail(trail: Trail) -> Observation:
+    def judge_trail(trail: Trail) -> PostureFinding:
         if not trail.is_validated:
             fix = _update_trail_command(trail, "--enable-log-file-validation")
             return broken(f"log file validation is disabled for {trail.name}", trail.name, fix)
@@ -167,16 +167,16 @@ def check_trail_validation(trails: Sequence[Trail], facts: AccountFacts) -> Iter
 
 @account_rule(
     "LG-03",
-    Severity.MEDIUM,
+    RuleSeverity.MEDIUM,
     says="CloudTrail logs should be kept for at least a year",
     why="older events cannot be investigated",
     basis="PCI DSS 10.5.1; NIST SP 800-53 AU-11",
     needs="trails",
 )
-def check_trail_retention(trails: Sequence[Trail], facts: AccountFacts) -> Iterator[Observation]:
+def check_trail_retention(trails: Sequence[Trail], facts: AccountFacts) -> Iterator[PostureFinding]:
     """Check that CloudTrail's logs are kept for a year (LG-03)."""
 
-    def judge_trail(trail: Trail) -> Observation:
+    def judge_trail(trail: Trail) -> PostureFinding:
         bucket = trail.bucket
         if bucket.is_foreign and trail.owner == facts.account:
             return not_applicable(f"bucket {bucket.name} belongs to another account, which S3 does not identify")
@@ -187,14 +187,14 @@ def check_trail_retention(trails: Sequence[Trail], facts: AccountFacts) -> Itera
             _expiry_days(rule, facts.at) if _covers(rule, trail, facts) else None for rule in bucket.life_cycle
         ]
         shortest = min((days for days in days_by_rule if days is not None), default=None)
-        if shortest is None or shortest >= LEAST_KEPT:
-            return kept(f"bucket {bucket.name} keeps files {how_long(shortest)}")
+        if shortest is None or shortest >= MIN_LOG_RETENTION_DAYS:
+            return kept(f"bucket {bucket.name} keeps files {retention_text(shortest)}")
         rules = [
-            rule if days is None or days >= LEAST_KEPT else {**rule, "Expiration": {"Days": 400}}
+            rule if days is None or days >= MIN_LOG_RETENTION_DAYS else {**rule, "Expiration": {"Days": 400}}
             for rule, days in zip(bucket.life_cycle, days_by_rule, strict=True)
         ]
         put = f"s3api put-bucket-lifecycle-configuration --bucket {bucket.name} --lifecycle-configuration"
-        fix = aws(trail.home_region, f"{put} {json_word({'Rules': rules})}")
+        fix = aws(trail.home_region, f"{put} {json_argument({'Rules': rules})}")
         return broken(f"bucket {bucket.name} deletes files after {shortest} days", trail.name, fix)
 
     return _judge_recording_trails(trails, facts, judge_trail)
@@ -221,21 +221,21 @@ def _expiry_days(rule: Mapping[str, Any], now: datetime) -> int | None:
 
 @account_rule(
     "LG-10",
-    Severity.LOW,
+    RuleSeverity.LOW,
     says="CloudTrail logs should be encrypted with a KMS key",
     why="access to the bucket is enough to read them",
     basis="AWS FSBP CloudTrail.2",
     needs="trails",
 )
-def check_trail_encryption(trails: Sequence[Trail], facts: AccountFacts) -> Iterator[Observation]:
+def check_trail_encryption(trails: Sequence[Trail], facts: AccountFacts) -> Iterator[PostureFinding]:
     """Check that a trail encrypts its log files with a KMS key (LG-10)."""
 
-    def judge_trail(trail: Trail) -> Observation:
+    def judge_trail(trail: Trail) -> PostureFinding:
         if trail.kms_key:
             return kept(f"the files of {trail.name} are encrypted with {trail.kms_key}")
         source = {"aws:SourceArn": arn("cloudtrail", trail.home_region, trail.owner, f"trail/{trail.name}")}
         actions = ["kms:GenerateDataKey*", "kms:Decrypt", "kms:DescribeKey"]
-        policy = policy_word(
+        policy = policy_argument(
             {"Principal": {"AWS": trail.owner}, "Action": "kms:*", "Resource": "*"},
             {
                 "Principal": _CLOUDTRAIL_PRINCIPAL,
@@ -262,15 +262,15 @@ def _update_trail_command(trail: Trail, option: str) -> str:
 
 
 def _judge_recording_trails(
-    trails: Sequence[Trail], facts: AccountFacts, judge: Callable[[Trail], Observation]
-) -> Iterator[Observation]:
+    trails: Sequence[Trail], facts: AccountFacts, judge: Callable[[Trail], PostureFinding]
+) -> Iterator[PostureFinding]:
     """Judge each trail that records and delivers, and yield only the good findings if there are any.
 
     Without such a trail the rule does not apply, because LG-01 already reports that.
     """
     findings = []
     for trail in trails:
-        if not trail.unread and (not records(trail) or trail.delivery_error):
+        if not trail.unread and (not is_recording(trail) or trail.delivery_error):
             continue
         finding = unknown(f"trail {trail.name}: {trail.unread}", trail.name) if trail.unread else judge(trail)
         if trail.owner != facts.account and finding.outcome is not PostureOutcome.KEPT:

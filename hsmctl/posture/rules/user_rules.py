@@ -12,17 +12,23 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
-from hsmctl.base.command import SAME_CLUSTER, Blank, Command, joined
+from hsmctl.base.command import SAME_CLUSTER, Blank, Command, join_text
 from hsmctl.base.evidence import Ok
-from hsmctl.base.findings import Severity
+from hsmctl.base.findings import RuleSeverity
 from hsmctl.base.settings.hints import ADD_CRYPTO_USER, PASSWORD_SOURCE
-from hsmctl.base.text_format import counted
+from hsmctl.base.text_format import pluralize
 from hsmctl.host.rules.client_check import certificate_command
 from hsmctl.host.rules.mtls import MtlsEnforcement
-from hsmctl.host.rules.quorum import QuorumTopic, approvers, disputed, largest, registration_command
-from hsmctl.host.rules.user import ADMIN_NAME, ENABLED, FULL, KMS_USER, HsmUser, Role, Trouble
+from hsmctl.host.rules.quorum import (
+    QuorumTopic,
+    approvers,
+    inconsistent_services,
+    largest_quorum_value,
+    registration_command,
+)
+from hsmctl.host.rules.user import ADMIN_NAME, ENABLED, FULL, KMS_USER, HsmUser, Role, UserDefect
 from hsmctl.posture.rules.facts import ClusterFacts
-from hsmctl.posture.rules.observation import Observation, broken, kept, not_applicable, or_kept, unknown
+from hsmctl.posture.rules.observation import PostureFinding, broken, kept, kept_if_empty, not_applicable, unknown
 from hsmctl.posture.rules.rule import cluster_rule
 from hsmctl.status.rules.problem import StatusSeverity, StatusTopic
 from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceKind, EvidenceLevel
@@ -37,20 +43,20 @@ _ADVISED_QUORUM = 2
 
 @cluster_rule(
     "US-01",
-    Severity.HIGH,
+    RuleSeverity.HIGH,
     says="there should be at least two admins",
     why="if the only admin is locked or lost, nobody can manage users, and AWS cannot help",
     fix=Command("user create", Blank("NAME"), cluster=SAME_CLUSTER, options={"--role": "admin"}),
     basis="CloudHSM user guide, best practices for HSM users",
     needs="policies",
 )
-def check_admin_count(report: CoverageReport, facts: ClusterFacts) -> Iterator[Observation]:
+def check_admin_count(report: CoverageReport, facts: ClusterFacts) -> Iterator[PostureFinding]:
     """Check that two admins can log in (US-01)."""
     if report.evidence.users is None:
         yield _unread_finding(report)
         return
     names = [user.name for user in _usable_users(report.evidence.users) if user.role == Role.ADMIN]
-    says = f"{'only ' if len(names) == 1 else ''}{counted(len(names), 'admin')} can log in on every HSM"
+    says = f"{'only ' if len(names) == 1 else ''}{pluralize(len(names), 'admin')} can log in on every HSM"
     if len(names) > 1:
         yield kept(f"{says}: {', '.join(names)}")
     else:
@@ -75,7 +81,7 @@ def _with_admin_options(command: Command, report: CoverageReport, facts: Cluster
     has_mfa = any(user.name == ADMIN_NAME and user.mfa for user in evidence.users or ())
     if has_mfa and ADMIN_NAME not in facts.admins_with_key:
         options = {"--admin-key": Blank("MFA_KEY"), **options}
-    return command.changed(cluster=evidence.cluster_id, options=options)
+    return command.with_changes(cluster=evidence.cluster_id, options=options)
 
 
 def _bundle(report: CoverageReport, topic: QuorumTopic, change_name: str) -> str:
@@ -125,13 +131,13 @@ def _enrol_mfa_command(user: HsmUser, report: CoverageReport, facts: ClusterFact
 
 @cluster_rule(
     "US-02",
-    Severity.HIGH,
+    RuleSeverity.HIGH,
     says="user and quorum changes should require approval by at least two admins",
     why="one person alone can create users and reset passwords",
     basis="CloudHSM user guide, quorum authentication; PCI DSS 3.7.6; NIST SP 800-53 AC-5",
     needs="policies",
 )
-def check_quorums(report: CoverageReport, facts: ClusterFacts) -> Iterator[Observation]:
+def check_quorums(report: CoverageReport, facts: ClusterFacts) -> Iterator[PostureFinding]:
     """Check that changes to users and to quorum values need approvals (US-02).
 
     The service `quorum` is reported first, because the value of `user` may never exceed its value.
@@ -163,23 +169,23 @@ def _quorum_step(topic: QuorumTopic, report: CoverageReport, facts: ClusterFacts
 
 @cluster_rule(
     "US-03",
-    Severity.HIGH,
+    RuleSeverity.HIGH,
     says="there should be at least one more approver than the largest quorum value",
     why="if one approver is lost, users can never be changed again",
     basis="CloudHSM user guide, best practices for HSM users",
     needs="policies",
 )
-def check_spare_approver(report: CoverageReport, facts: ClusterFacts) -> Iterator[Observation]:
+def check_spare_approver(report: CoverageReport, facts: ClusterFacts) -> Iterator[PostureFinding]:
     """Check that there are more approvers than the largest quorum value (US-03)."""
     users = report.evidence.users
     values = report.evidence.values
     if users is None or values is None:
         yield _unread_finding(report)
         return
-    needed = largest(values)
+    needed = largest_quorum_value(values)
     usable_approvers = approvers(_usable_users(users))
-    if disputed(values):
-        yield unknown(f"the quorum value for {', '.join(disputed(values))} differs between HSMs")
+    if inconsistent_services(values):
+        yield unknown(f"the quorum value for {', '.join(inconsistent_services(values))} differs between HSMs")
     elif not needed:
         yield not_applicable("no change needs approvals")
     elif len(usable_approvers) > needed:
@@ -191,7 +197,7 @@ def check_spare_approver(report: CoverageReport, facts: ClusterFacts) -> Iterato
 
 @cluster_rule(
     "US-04",
-    Severity.HIGH,
+    RuleSeverity.HIGH,
     says="admins should use MFA",
     why="a stolen password is enough to manage all users",
     basis="CloudHSM user guide, MFA for users; NIST SP 800-53 IA-2(1); PCI DSS 8.4",
@@ -199,7 +205,7 @@ def check_spare_approver(report: CoverageReport, facts: ClusterFacts) -> Iterato
     # Fixes are printed in this order. MFA comes before the quorum, which would have to approve each enrolment.
     listed_after="US-01",
 )
-def check_admin_mfa(report: CoverageReport, facts: ClusterFacts) -> Iterator[Observation]:
+def check_admin_mfa(report: CoverageReport, facts: ClusterFacts) -> Iterator[PostureFinding]:
     """Check that every admin has MFA on every HSM (US-04)."""
     if report.evidence.users is None:
         return iter((_unread_finding(report),))
@@ -217,18 +223,18 @@ def check_admin_mfa(report: CoverageReport, facts: ClusterFacts) -> Iterator[Obs
         )  # the admin who runs the fixes is last
         if user.mfa != ENABLED
     )
-    return or_kept(findings, f"all {len(admin_users)} admins have MFA")
+    return kept_if_empty(findings, f"all {len(admin_users)} admins have MFA")
 
 
 @cluster_rule(
     "US-05",
-    Severity.MEDIUM,
+    RuleSeverity.MEDIUM,
     says="no user should be locked",
     why="someone may be guessing passwords, or an application has a wrong one",
     basis="NIST SP 800-53 AC-2(3), AC-7",
     needs="policies",
 )
-def check_locked_users(report: CoverageReport, facts: ClusterFacts) -> Iterator[Observation]:
+def check_locked_users(report: CoverageReport, facts: ClusterFacts) -> Iterator[PostureFinding]:
     """Check that no user is locked on any HSM (US-05)."""
     if report.evidence.users is None:
         return iter((_unread_finding(report),))
@@ -237,7 +243,7 @@ def check_locked_users(report: CoverageReport, facts: ClusterFacts) -> Iterator[
     }
     findings = []
     for user in report.evidence.users:
-        if user.locked == "inconsistent" or Trouble.LOCKED in user.troubles:
+        if user.locked == "inconsistent" or UserDefect.LOCKED in user.troubles:
             says = f"user {user.name} is locked"
             if user.locked != "true":
                 says = sentence_by_user.get(user.name, says)
@@ -247,7 +253,7 @@ def check_locked_users(report: CoverageReport, facts: ClusterFacts) -> Iterator[
     unreported_names = (user.name for user in report.evidence.users if user.locked == "unknown")
     findings += (unknown(f"the HSMs do not report whether {name} is locked", name) for name in unreported_names)
     users_in_use = [user for user in report.evidence.users if not user.is_retired]
-    return or_kept(findings, f"none of {len(users_in_use)} users is locked")
+    return kept_if_empty(findings, f"none of {len(users_in_use)} users is locked")
 
 
 def _unlock_command(user: HsmUser, facts: ClusterFacts) -> Command:
@@ -270,14 +276,14 @@ def _may_have_key_store(facts: ClusterFacts) -> bool:
 
 @cluster_rule(
     "US-06",
-    Severity.LOW,
+    RuleSeverity.LOW,
     says="duties should be divided among several crypto users",
     why="one password gives access to all keys",
     fix=Command("user create", Blank("NAME"), cluster=SAME_CLUSTER, options={"--role": "crypto-user"}),
     basis="CloudHSM user guide, best practices for HSM users",
     needs="policies",
 )
-def check_crypto_users(report: CoverageReport, facts: ClusterFacts) -> Iterator[Observation]:
+def check_crypto_users(report: CoverageReport, facts: ClusterFacts) -> Iterator[PostureFinding]:
     """Check that there is more than one crypto user, not counting the user of KMS (US-06)."""
     if report.evidence.users is None:
         yield _unread_finding(report)
@@ -285,7 +291,9 @@ def check_crypto_users(report: CoverageReport, facts: ClusterFacts) -> Iterator[
     names = [user.name for user in report.evidence.users if user.role == Role.CRYPTO_USER and user.name != KMS_USER]
     if len(names) == 1:
         # Without its password, no check could list the new user's keys.
-        create = _create_user_command(Role.CRYPTO_USER).changed(options={"--sink": PASSWORD_SOURCE, "--save": True})
+        create = _create_user_command(Role.CRYPTO_USER).with_changes(
+            options={"--sink": PASSWORD_SOURCE, "--save": True}
+        )
         fix = _with_admin_options(create, report, facts, _later_user_bundle(report, "crypto-user"))
         yield broken(f"{names[0]} is the only crypto user", fix=fix)
     elif names:
@@ -303,18 +311,18 @@ def _mtls_steps(report: CoverageReport, facts: ClusterFacts) -> str:
         commands += map(certificate_command, facts.client_hosts)
     enforce = Command("mtls enforce", cluster=SAME_CLUSTER)
     commands.append(_with_admin_options(enforce, report, facts, _bundle(report, QuorumTopic.CLUSTER, "mtls")))
-    return joined(" && ", commands) + "  # hosts without a certificate, and KMS, can then no longer connect"
+    return join_text(" && ", commands) + "  # hosts without a certificate, and KMS, can then no longer connect"
 
 
 @cluster_rule(
     "CR-05",
-    Severity.MEDIUM,
+    RuleSeverity.MEDIUM,
     says="client certificates (mTLS) should be required",
     why="a stolen password is enough to use keys from any host that reaches the HSMs",
     basis="CloudHSM user guide, mutual TLS; NIST SP 800-53 IA-3",
     needs="policies",
 )
-def check_mutual_tls(report: CoverageReport, facts: ClusterFacts) -> Iterator[Observation]:
+def check_mutual_tls(report: CoverageReport, facts: ClusterFacts) -> Iterator[PostureFinding]:
     """Check that mutual TLS is enforced (CR-05)."""
     evidence = report.evidence
     if facts.cluster.hsm_type == _TYPE_WITHOUT_MTLS:
@@ -342,7 +350,7 @@ def _has_key_store(facts: ClusterFacts) -> bool:
     )
 
 
-def _unread_finding(report: CoverageReport) -> Observation:
+def _unread_finding(report: CoverageReport) -> PostureFinding:
     """Return the finding for a report that lacks the users or the quorum values."""
     why = report.evidence.failures.get(EvidenceLevel.HOST, "no answer")
     return unknown(

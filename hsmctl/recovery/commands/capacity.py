@@ -17,7 +17,7 @@ from hsmctl.cli.problem_text import with_next_steps
 from hsmctl.cli.session import Session
 from hsmctl.cli.table import Column, table
 from hsmctl.cli.verb import verb
-from hsmctl.cli.view import Check, Page, View
+from hsmctl.cli.view import MonitoringResult, Page, View
 from hsmctl.recovery.capacity import Capacities
 from hsmctl.recovery.commands.finding_output import check_of
 from hsmctl.recovery.rules.capacity import LimitUse
@@ -50,7 +50,7 @@ def capacity(session: Session, cluster: str | None) -> int:
     Exit code 1: 95 % of a limit are used, or it is reached within 30 days. 6: something is unknown.
     """
     session.check_account()
-    selected_cluster = session.connection.account.only(cluster)
+    selected_cluster = session.connection.account.cluster_or_only(cluster)
     session.end_if_parked(session, selected_cluster)
     limits = session.connection.use(Capacities).read(selected_cluster, seconds_left())
     code = worst(limit.finding for limit in limits).exit_code
@@ -69,7 +69,7 @@ def _capacity_lines(shown: ClusterCapacity, page: Page) -> Iterator[str]:
         yield from ("", *notes)
 
 
-def _monitoring_result(shown: ClusterCapacity) -> Check:
+def _monitoring_result(shown: ClusterCapacity) -> MonitoringResult:
     """Summarize the limits for the monitoring formats, with the used percentage of each as a metric."""
     percentages = {
         limit.name.lower().replace(" ", "_"): limit.percent for limit in shown.limits if limit.percent is not None

@@ -95,7 +95,7 @@ def _choose_backup(session: Session, cluster: str | None, name: str | None) -> B
 
     connection = session.connection
     if name is None:
-        return connection.use(Drills).newest(cluster or connection.account.only(None).cluster_id)
+        return connection.use(Drills).newest(cluster or connection.account.cluster_or_only(None).cluster_id)
     backup = connection.use(Backups).show(name)
     if cluster not in (None, origin(backup)):
         raise Conflict(name, f"it is a backup of {origin(backup)}", Command("backup list", cluster=cluster))

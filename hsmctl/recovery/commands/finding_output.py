@@ -9,9 +9,9 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator, Mapping, Sequence
 
 from hsmctl.base.command import advice_lines
-from hsmctl.base.text_format import counted
-from hsmctl.cli.table import wrapped
-from hsmctl.cli.view import Case, Check, Page
+from hsmctl.base.text_format import pluralize
+from hsmctl.cli.table import wrap_words
+from hsmctl.cli.view import Case, MonitoringResult, Page
 from hsmctl.recovery.rules.finding import OK, RecoveryFinding, worst
 
 _TOPIC_WIDTH = 20
@@ -26,15 +26,19 @@ def finding_lines(findings: Sequence[RecoveryFinding], page: Page, always_shown:
     shown = [finding for finding in findings if page.wide or finding.level is not OK or finding.topic in always_shown]
     indent = min(_TOPIC_WIDTH, max((len(finding.title) for finding in shown), default=0)) + 6
     for finding in shown:
-        yield from wrapped(f"  {finding.level.mark.glyph} {finding.title}  ", finding.says.split(), page.width, indent)
+        yield from wrap_words(
+            f"  {finding.level.mark.glyph} {finding.title}  ", finding.says.split(), page.width, indent
+        )
         yield from (f"{'':{indent}}{name}" for name in finding.names if page.wide)
         if finding.fix:
             yield from advice_lines("    next: ", finding.fix)
     if passed := len(findings) - len(shown):
-        yield f"  {OK.mark.glyph} {counted(passed, 'other check' if shown else 'check')} passed"
+        yield f"  {OK.mark.glyph} {pluralize(passed, 'other check' if shown else 'check')} passed"
 
 
-def check_of(groups: Mapping[str, Sequence[RecoveryFinding]], ok_message: str, figures: Mapping[str, int]) -> Check:
+def check_of(
+    groups: Mapping[str, Sequence[RecoveryFinding]], ok_message: str, figures: Mapping[str, int]
+) -> MonitoringResult:
     """Summarize findings for monitoring: the worst level, the first message with it, and a case for each finding.
 
     Args:
@@ -51,4 +55,6 @@ def check_of(groups: Mapping[str, Sequence[RecoveryFinding]], ok_message: str, f
         Case(labels={"scope": scope, "topic": finding.topic}, level=finding.level.level, says=finding.says)
         for scope, finding in scoped_findings
     ]
-    return Check(level=level.level, says=ok_message if level is OK else worst_message, figures=figures, cases=cases)
+    return MonitoringResult(
+        level=level.level, says=ok_message if level is OK else worst_message, figures=figures, cases=cases
+    )

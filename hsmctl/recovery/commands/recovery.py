@@ -19,14 +19,14 @@ from hsmctl.base.command import advice_lines
 from hsmctl.base.errors import ExitCode
 from hsmctl.base.marks import Mark
 from hsmctl.base.secret import Prompt, PromptKind
-from hsmctl.base.text_format import counted
+from hsmctl.base.text_format import pluralize
 from hsmctl.base.time_limit import seconds_left
 from hsmctl.cli.change import ChangeOptions, changes, run_change
 from hsmctl.cli.parameters import CLUSTER_NAME, Completed, OrClusterId, OutputPath, timeout_option
 from hsmctl.cli.session import Session
 from hsmctl.cli.time_options import Seconds
 from hsmctl.cli.verb import Noun, passphrase_file_option, verb
-from hsmctl.cli.view import Check, Page, View
+from hsmctl.cli.view import MonitoringResult, Page, View
 from hsmctl.recovery.commands.finding_output import check_of, finding_lines
 from hsmctl.recovery.output_kinds import MANIFEST_FILE
 from hsmctl.recovery.rules.finding import BAD, OK, UNKNOWN, WARN, worst
@@ -81,7 +81,7 @@ def report(session: Session, cluster: str | None, target: str | None, max_age: f
     session.check_account()
     connection = session.connection
     age_limit = timedelta(seconds=max_age)
-    selected_cluster = connection.account.only(cluster)
+    selected_cluster = connection.account.cluster_or_only(cluster)
     recovery_report = connection.use(RecoveryReports).report(
         selected_cluster, seconds=seconds_left(), region=target, most=age_limit
     )
@@ -119,9 +119,9 @@ def manifest(session: Session, cluster: str | None, key: str, copy: Path | None,
 
     session.check_account()
     connection = session.connection
-    selected_cluster = connection.account.only(cluster)
+    selected_cluster = connection.account.cluster_or_only(cluster)
     prompt = Prompt(PromptKind.PASSPHRASE, key)
-    signing_key = connection.use(SigningKeyOpener).open(key, lambda: connection.asked(prompt, None))
+    signing_key = connection.use(SigningKeyOpener).open(key, lambda: connection.secret_for_change(prompt, None))
     signed, scope = connection.use(Manifests).sign(
         selected_cluster, signing_key, host=client, copy=copy, seconds=seconds_left()
     )
@@ -169,7 +169,7 @@ def _report_lines(shown: RecoveryReport, page: Page) -> Iterator[str]:
     yield from finding_lines(shown.standby, page)
 
 
-def _monitoring_result(shown: RecoveryReport) -> Check:
+def _monitoring_result(shown: RecoveryReport) -> MonitoringResult:
     findings = (*shown.home, *shown.standby)
     ok_message = f"{_HOME_HEADLINES[OK]}, and {shown.standby_region} {_STANDBY_HEADLINES[OK]}"
     return check_of(
@@ -179,7 +179,7 @@ def _monitoring_result(shown: RecoveryReport) -> Check:
 
 def _manifest_lines(shown: ManifestWritten, _: Page) -> Iterator[str]:
     scope = shown.key_scope
-    contents = f"{counted(shown.keys, 'key')} and {counted(shown.users, 'user')}"
+    contents = f"{pluralize(shown.keys, 'key')} and {pluralize(shown.users, 'user')}"
     yield f"{Mark.REPORTED.glyph} manifest of {shown.cluster_id}: {contents}"
     yield f"  {scope.line}"
     yield from (f"  {failure}" for failure in scope.failures)

@@ -16,10 +16,10 @@ from hsmctl.base.time_limit import seconds_left
 from hsmctl.cli.parameters import CLUSTER_NAME, Completed, Rare, timeout_option
 from hsmctl.cli.session import Session
 from hsmctl.cli.verb import verb
-from hsmctl.cli.view import Check, Page, View
+from hsmctl.cli.view import MonitoringResult, Page, View
 from hsmctl.recovery.commands.finding_output import check_of, finding_lines
 from hsmctl.recovery.rules.finding import BAD, RecoveryFinding, worst
-from hsmctl.recovery.rules.what_if import Loss, LossOutcome, after, losses
+from hsmctl.recovery.rules.what_if import Loss, LossOutcome, losses, simulate_loss
 from hsmctl.recovery.what_if import WhatIfs
 
 
@@ -70,8 +70,8 @@ def what_if(
         raise UsageError("cluster what-if", "give either --zone or --hsm", f"--zone {zone}")
     session.check_account()
     if hsm is not None:
-        cluster = session.connection.account.with_hsm(hsm, cluster).cluster_id
-    selected_cluster = session.connection.account.only(cluster)
+        cluster = session.connection.account.cluster_of_hsm(hsm, cluster).cluster_id
+    selected_cluster = session.connection.account.cluster_or_only(cluster)
     if lost_region and lost_region != selected_cluster.region:
         raise UsageError(
             f"--region {lost_region}",
@@ -95,7 +95,7 @@ def _simulate_losses(
     session: Session, cluster: Cluster, assumed_losses: Sequence[Loss], via: str | None, seconds: float
 ) -> tuple[LossOutcome, ...]:
     facts = session.connection.use(WhatIfs).facts(cluster, seconds, via=via, may_prompt=True)
-    return tuple(after(facts, loss) for loss in assumed_losses)
+    return tuple(simulate_loss(facts, loss) for loss in assumed_losses)
 
 
 def _simulate_region_loss(session: Session, cluster: Cluster, seconds: float) -> tuple[LossOutcome, ...]:
@@ -105,7 +105,7 @@ def _simulate_region_loss(session: Session, cluster: Cluster, seconds: float) ->
     connection = session.connection
     facts = connection.use(WhatIfs).facts(cluster, seconds / 2, via="control")
     standby = connection.use(RecoveryReports).report(cluster, seconds=seconds / 2).standby
-    return (after(facts, Loss("region", cluster.region), standby),)
+    return (simulate_loss(facts, Loss("region", cluster.region), standby),)
 
 
 def _all_findings(outcomes: Sequence[LossOutcome]) -> list[RecoveryFinding]:
@@ -122,7 +122,7 @@ def _outcome_lines(outcomes: tuple[LossOutcome, ...], page: Page) -> Iterator[st
         yield from finding_lines(outcome.findings, page, _ALWAYS_SHOWN_TOPICS)
 
 
-def _monitoring_result(outcomes: tuple[LossOutcome, ...]) -> Check:
+def _monitoring_result(outcomes: tuple[LossOutcome, ...]) -> MonitoringResult:
     groups = {f"without {outcome.loss.name}": outcome.findings for outcome in outcomes}
     fewest = min(len(outcome.hsms_left) for outcome in outcomes)
     return check_of(groups, f"at least {fewest} HSMs would remain", {"hsms_left": fewest})

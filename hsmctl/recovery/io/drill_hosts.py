@@ -42,7 +42,7 @@ class HostDrillFiles(Service):
                 client, _PROBE_SCRIPT, f"{client.entry.cli or CLI}\n{_derive_configuration(client, 0, bad_settings)}"
             )
 
-    def write(self, host: str, cluster: Cluster, like: int) -> str:
+    def write(self, host: str, cluster: Cluster, template_index: int) -> str:
         """Write the configuration file for the temporary cluster, and return its path.
 
         Args:
@@ -56,7 +56,9 @@ class HostDrillFiles(Service):
         }
         with self._connect(host) as client:
             return _run_script(
-                client, _WRITE_SCRIPT, f"{cluster.cluster_id}\n{_derive_configuration(client, like, settings)}"
+                client,
+                _WRITE_SCRIPT,
+                f"{cluster.cluster_id}\n{_derive_configuration(client, template_index, settings)}",
             ).splitlines()[-1]
 
     def remove(self, host: str, cluster_id: str) -> None:
@@ -65,7 +67,7 @@ class HostDrillFiles(Service):
             _run_script(client, _REMOVE_SCRIPT, f"{cluster_id}\n")
 
     def _connect(self, host: str) -> AbstractContextManager[ConnectedClient]:
-        return ContextClients(self.connection.hosts, self.context.clients, self.clock).connected(host)
+        return ContextClients(self.connection.hosts, self.context.clients, self.clock).connect(host)
 
 
 def _derive_configuration(client: ConnectedClient, index: int, settings: Mapping[str, object]) -> str:

@@ -15,13 +15,13 @@ from pathlib import Path
 from typing import Any
 
 from hsmctl.base.documents import TooManyValues, json_document, reading_fault
-from hsmctl.base.errors import Conflict, UsageError, explained
-from hsmctl.base.json_encoding import indented
+from hsmctl.base.errors import Conflict, UsageError, file_errors
+from hsmctl.base.json_encoding import json_text
 from hsmctl.base.output_files import check_outputs, write_output
 from hsmctl.base.private_files import write_private
-from hsmctl.base.text_file import LARGEST_DOCUMENT, decoded, read_limited
+from hsmctl.base.text_file import LARGEST_DOCUMENT, decode_text, read_limited
 from hsmctl.host.approval import SigningKey
-from hsmctl.posture.io.detached_signature import key_fingerprint, signed_by
+from hsmctl.posture.io.detached_signature import is_signed_by, key_fingerprint
 from hsmctl.recovery.output_kinds import MANIFEST_FILE
 from hsmctl.recovery.rules.manifest import Manifest, ManifestEntry
 
@@ -40,7 +40,7 @@ class SignedManifest:
     @classmethod
     def of(cls, manifest: Manifest, key: SigningKey) -> SignedManifest:
         """Sign a manifest."""
-        data = f"{indented({'format': _FORMAT, 'manifest': manifest})}\n".encode()
+        data = f"{json_text({'format': _FORMAT, 'manifest': manifest})}\n".encode()
         return cls(data, key.sign_document(data), key.public_key)
 
     @classmethod
@@ -51,10 +51,10 @@ class SignedManifest:
         """
         key_file = signer or Path(f"{file}.pem")
         signed_manifest = cls(
-            _read_file(file), _read_file(Path(f"{file}.sig")), decoded(_read_file(key_file), str(key_file))
+            _read_file(file), _read_file(Path(f"{file}.sig")), decode_text(_read_file(key_file), str(key_file))
         )
         try:
-            is_valid = signed_by(signed_manifest.public_key, signed_manifest.signature, signed_manifest.data)
+            is_valid = is_signed_by(signed_manifest.public_key, signed_manifest.signature, signed_manifest.data)
         except UsageError as error:
             raise UsageError(str(key_file), error.why, _HINT) from error
         if not signed_manifest.signature:
@@ -88,7 +88,7 @@ class SignedManifest:
 
     def keep(self, file: Path) -> None:
         """Write the three files to a path in hsmctl's state folder, the manifest last."""
-        with explained(file, "written"):
+        with file_errors(file, "written"):
             for suffix, data in self._contents_by_suffix().items():
                 write_private(Path(f"{file}{suffix}"), data)
 
@@ -108,7 +108,7 @@ def read_manifest(file: Path, digest: str) -> Manifest:
         document = json_document(data)
         if document["format"] != _FORMAT:
             raise UsageError(str(file), f"its format is not {_FORMAT}", "update hsmctl")
-        return _manifest(document["manifest"])
+        return _parse_manifest(document["manifest"])
     except (ValueError, KeyError, TypeError) as error:
         raise UsageError(str(file), f"it is not a manifest: {reading_fault(error)}", _HINT) from error
 
@@ -124,7 +124,7 @@ def _describe_damage(data: bytes) -> str:
     return ""
 
 
-def _manifest(fields: Mapping[str, Any]) -> Manifest:
+def _parse_manifest(fields: Mapping[str, Any]) -> Manifest:
     """Parse a manifest. One from hsmctl 0.2.0 or earlier has no `listed_by`, and only the keys of `as_user`."""
     return Manifest(
         cluster_id=str(fields["cluster_id"]),

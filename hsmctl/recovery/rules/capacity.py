@@ -14,7 +14,7 @@ from typing import NamedTuple
 
 from hsmctl.aws.metrics import Sample
 from hsmctl.base.findings import FindingLevel
-from hsmctl.base.text_format import counted
+from hsmctl.base.text_format import pluralize
 from hsmctl.cluster.rules.creation_checks import Quota
 from hsmctl.recovery.rules.finding import BAD, OK, UNKNOWN, WARN, RecoveryFinding
 from hsmctl.token.rules.hsm_limits import FULL, NEARLY
@@ -60,10 +60,10 @@ class LimitUse:
         if self.history_days is None:
             return ""
         if self.per_day is None:
-            return f"forecast needs {counted(LEAST_DAYS - self.history_days, 'more day')}"
+            return f"forecast needs {pluralize(LEAST_DAYS - self.history_days, 'more day')}"
         if self.days_left is None:
             return f"no growth in {self.history_days} days"
-        when = "more than 2 years" if self.days_left > _FAR_DAYS else f"about {counted(self.days_left, 'day')}"
+        when = "more than 2 years" if self.days_left > _FAR_DAYS else f"about {pluralize(self.days_left, 'day')}"
         return f"{self.per_day:+,g} a day, full in {when}"
 
     @property
@@ -79,7 +79,7 @@ def by_day(samples: Iterable[Sample]) -> Days:
     return {sample.at.toordinal(): sample.value for sample in sorted(samples, key=lambda sample: sample.value)}
 
 
-def measured(limit: LimitUse, used: int, days: Days | None = None) -> LimitUse:
+def add_measurement(limit: LimitUse, used: int, days: Days | None = None) -> LimitUse:
     """Return the limit with its use and level, and with a forecast if a daily history is given."""
     percent = 100 * used // limit.limit if limit.limit else 100
     per_day = _growth_per_day(days or {})

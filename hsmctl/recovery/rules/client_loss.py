@@ -14,7 +14,7 @@ from hsmctl.aws.cluster import Cluster, Hsm
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.evidence import Failed, Ok, Outcome
 from hsmctl.base.settings.hints import HOST, INSTANCE, set_client
-from hsmctl.base.text_format import counted
+from hsmctl.base.text_format import pluralize
 from hsmctl.host.rules.client_check import ClientState, ConfiguredCluster
 from hsmctl.recovery.rules.finding import BAD, OK, UNKNOWN, WARN, RecoveryFinding, unread
 
@@ -45,22 +45,24 @@ class ClientFacts:
 def entries_for(state: ClientState, cluster: Cluster) -> dict[str, ConfiguredCluster]:
     """Return the cluster's entry in the configuration of each Client SDK component that uses it, by component."""
     entries = {
-        component.name: component.configuration.of(cluster.cluster_id)
+        component.name: component.configuration.entry_for(cluster.cluster_id)
         for component in state.components
         if component.configuration
     }
     return {
-        name: entry for name, entry in entries.items() if entry and (entry.cluster_id or knows(entry, cluster.hsms))
+        name: entry
+        for name, entry in entries.items()
+        if entry and (entry.cluster_id or has_address_of(entry, cluster.hsms))
     }
 
 
-def knows(entry: ConfiguredCluster, hsms: Iterable[Hsm]) -> bool:
+def has_address_of(entry: ConfiguredCluster, hsms: Iterable[Hsm]) -> bool:
     """Return whether the configuration has the address of one of these HSMs."""
     return any(address in entry.addresses for hsm in hsms for address in (hsm.address, hsm.address6))
 
 
-def client_after(
-    client: ClientFacts, cluster: Cluster, zone: str, remaining_hsms: Sequence[Hsm]
+def judge_client(
+    client: ClientFacts, cluster: Cluster, lost_zone: str, remaining_hsms: Sequence[Hsm]
 ) -> Iterator[RecoveryFinding]:
     """Yield a finding on what the loss means for a client; none if it is configured only for other clusters.
 
@@ -79,9 +81,9 @@ def client_after(
         return
     not_blocked = [hsm for hsm in remaining_hsms if hsm.hsm_id not in place.blocked]
     reachable = [hsm for hsm in not_blocked if hsm.hsm_id not in place.unknown]
-    if zone and place.zone == zone:
+    if lost_zone and place.zone == lost_zone:
         yield RecoveryFinding(
-            topic, WARN, f"runs in {zone} and fails with it", "also run the application in a second AZ"
+            topic, WARN, f"runs in {lost_zone} and fails with it", "also run the application in a second AZ"
         )
     elif stop_reason := _stop_reason(client.name, entries, not_blocked):
         yield RecoveryFinding(topic, BAD, *stop_reason)
@@ -95,7 +97,7 @@ def client_after(
             Command("net explain", cluster=SAME_CLUSTER),
         )
     else:
-        message = f"configured to continue with {counted(len(reachable), 'HSM')}"
+        message = f"configured to continue with {pluralize(len(reachable), 'HSM')}"
         if not client.place:
             message += "; to check its AZ and network too: " + set_client(client.name, source=INSTANCE)
         yield RecoveryFinding(topic, OK, message)
@@ -107,7 +109,7 @@ def _stop_reason(
     """Return why the client stops working with only these HSMs, and the fix; None if it keeps working."""
     if not reachable:
         return "the network blocks it from all remaining HSMs", Command("net explain", cluster=SAME_CLUSTER)
-    if stranded := [component for component, entry in entries.items() if not knows(entry, reachable)]:
+    if stranded := [component for component, entry in entries.items() if not has_address_of(entry, reachable)]:
         says = f"new processes cannot connect: no address of a remaining HSM in {', '.join(stranded)}"
         return says, Command("client configure", client_name, cluster=SAME_CLUSTER)
     if len(reachable) < 2 and any(entry.availability_check for entry in entries.values()):

@@ -18,11 +18,11 @@ from hsmctl.aws.cluster import Backup, BackupState
 from hsmctl.base.command import Blank, Command
 from hsmctl.base.errors import ExitCode
 from hsmctl.base.marks import Mark
-from hsmctl.base.scale import Level, Scale
+from hsmctl.base.scale import NagiosState, Scale
 from hsmctl.base.stored_commands import restore_advice, stored_commands
-from hsmctl.base.text_format import age, counted, printable, some, user_names
+from hsmctl.base.text_format import age, list_names, pluralize, printable, user_names
 from hsmctl.change.rules.operation import OperationFailed
-from hsmctl.cluster.rules.past_drills import RECORD
+from hsmctl.cluster.rules.past_drills import DRILL_RECORD_KIND
 from hsmctl.recovery.rules.interim import Blame, Interim, InterimEvidence
 from hsmctl.recovery.rules.manifest import USER, BackupDifference, Manifest, ManifestEntry, Mismatch, differences
 
@@ -33,8 +33,8 @@ class DrillVerdict(Scale):
     """Whether the backup restored the keys and users, with each verdict's symbol, monitoring level and exit code."""
 
     PASSED = "passed", Mark.REPORTED
-    FAILED = "failed", Mark.BAD, Level.CRITICAL, ExitCode.NO
-    UNKNOWN = "unknown", Mark.UNREADABLE, Level.UNKNOWN, ExitCode.UNKNOWN
+    FAILED = "failed", Mark.BAD, NagiosState.CRITICAL, ExitCode.NO
+    UNKNOWN = "unknown", Mark.UNREADABLE, NagiosState.UNKNOWN, ExitCode.UNKNOWN
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -136,7 +136,7 @@ def judge_drill(
 def _add_differences(base: DrillResult, reported: Sequence[BackupDifference]) -> DrillResult:
     says = str(reported[0])
     if len(reported) > 1:
-        says += f", and {counted(len(reported) - 1, 'more difference')}"
+        says += f", and {pluralize(len(reported) - 1, 'more difference')}"
     return replace(base, says=says, differences=tuple(reported[:_MOST_DIFFERENCES]))
 
 
@@ -150,7 +150,7 @@ def _judge_without_differences(
     if restored.unread:
         users = user_names([*restored.unread])
         fix = f"use the password that {users} had at the time of the backup, and repeat the restore test"
-        restored_keys = f" and {counted(key_count, 'key')}" if key_count else ""
+        restored_keys = f" and {pluralize(key_count, 'key')}" if key_count else ""
         return replace(
             base,
             says=f"the users{restored_keys} were restored, but {_describe_unread_keys(restored)}",
@@ -164,15 +164,17 @@ def _judge_without_differences(
         return _judge_by_count(base, manifest, restored.count, user_count)
     keys = manifest.scope.keys
     if key_count < len(manifest.keys):
-        keys = f"{key_count:,} of the manifest's {counted(len(manifest.keys), 'key')}; the rest did not exist then"
+        keys = f"{key_count:,} of the manifest's {pluralize(len(manifest.keys), 'key')}; the rest did not exist then"
     elif not manifest.scope.complete:
-        keys = f"the {counted(key_count, 'key')} of {user_names(manifest.listed_by)}"
-    return replace(base, verdict=DrillVerdict.PASSED, says=f"restored {counted(user_count, 'user')} and {keys}", fix="")
+        keys = f"the {pluralize(key_count, 'key')} of {user_names(manifest.listed_by)}"
+    return replace(
+        base, verdict=DrillVerdict.PASSED, says=f"restored {pluralize(user_count, 'user')} and {keys}", fix=""
+    )
 
 
 def _judge_by_count(base: DrillResult, manifest: Manifest, count: int | None, user_count: int) -> DrillResult:
     """Return the result for a cluster of which no key can be listed, such as one that serves only KMS."""
-    users = f"restored {counted(user_count, 'user')}"
+    users = f"restored {pluralize(user_count, 'user')}"
     if count is None:
         fix = "make sure that cloudwatch:GetMetricData is allowed, and repeat the restore test"
         return replace(base, says=f"{users}, but no key was listed or counted", fix=fix)
@@ -201,9 +203,11 @@ def _coverage_notes(manifest: Manifest, restored: RestoredContents, extra_count:
     scope = manifest.scope
     if not scope.complete:
         treatment = "not compared: CloudWatch had no count" if restored.count is None else "compared by count only"
-        yield f"Covers {scope.keys}. {scope.others(treatment)}"
+        yield f"Covers {scope.keys}. {scope.uncovered_sentence(treatment)}"
     if without_fingerprint := sum(not key.fingerprint for key in manifest.keys):
-        yield f"{counted(without_fingerprint, 'key')} without a check value: compared only by reference and attributes"
+        yield (
+            f"{pluralize(without_fingerprint, 'key')} without a check value: compared only by reference and attributes"
+        )
     if extra_count:
         yield f"keys and users in the backup that the manifest does not have: {extra_count:,}"
 
@@ -224,14 +228,14 @@ def _interim_notes(
         yield f"the manifest is {age(backup_at, manifest_at)} older than the backup"
     for blame, says in ((Blame.CHANGE, "created, changed or deleted"), (Blame.UNKNOWN, "may have changed")):
         if names := [printable(f"{difference.kind} {difference.name}") for difference in by_blame[blame]]:
-            yield f"{says} in between: {some(names)}"
+            yield f"{says} in between: {list_names(names)}"
 
 
 def drill_results(records: Iterable[Mapping[str, Any]]) -> dict[str, DrillResult]:
     """Return the results in the journal by the id of their drill; garbled records are left out."""
     results = {}
     for record in records:
-        if record.get("kind") == RECORD:
+        if record.get("kind") == DRILL_RECORD_KIND:
             with suppress(KeyError, TypeError, ValueError):
                 results[record["result"]["drill_id"]] = _parse_result(restore_advice(record)["result"])
     return results

@@ -17,7 +17,7 @@ from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.plan import Effect, Step
 from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.cluster.rules.backup import BackupAction
-from hsmctl.cluster.rules.cluster_steps import DESCRIBES
+from hsmctl.cluster.rules.cluster_steps import DESCRIBE_PERMISSIONS
 from hsmctl.cluster.rules.hsm_steps import add_steps
 
 
@@ -43,13 +43,13 @@ class DrillInputs(Inputs):
     temporary_cluster: str | None = None
     """The temporary cluster's id in a plan of `recovery clean`; None in a drill, which creates the cluster."""
 
-    def added_to(self, steps: Iterable[Step]) -> tuple[Step, ...]:
+    def add_to_steps(self, steps: Iterable[Step]) -> tuple[Step, ...]:
         """Return the steps with these inputs added to each."""
         return tuple(replace(step, inputs={**step.inputs, **self.stored()}) for step in steps)
 
 
 @dataclass(frozen=True, kw_only=True)
-class AdmissionInputs(Inputs):
+class DrillAdmissionInputs(Inputs):
     """The stored input of the step that opens the temporary cluster's security group to the client host."""
 
     peers: tuple[str, ...]
@@ -83,7 +83,7 @@ REMOVAL = (
         action=ClusterAction.DELETE_HSM,
         says="delete the HSMs of the temporary cluster",
         effect=Effect.DESTROY,
-        permissions=("cloudhsm:DeleteHsm", "ec2:DeleteNetworkInterface", *DESCRIBES),
+        permissions=("cloudhsm:DeleteHsm", "ec2:DeleteNetworkInterface", *DESCRIBE_PERMISSIONS),
         usual=timedelta(minutes=5),
     ),
     Step(
@@ -127,7 +127,7 @@ def drill_steps(client: DrillClient, zone: str, comparison: ComparisonInputs) ->
     admit = Step(
         action=DrillAction.ADMIT_CLIENT,
         says=f"allow {client.name} ({', '.join(client.peers)}) in the temporary cluster's security group",
-        inputs=AdmissionInputs(peers=client.peers).stored(),
+        inputs=DrillAdmissionInputs(peers=client.peers).stored(),
         permissions=("ec2:AuthorizeSecurityGroupIngress",),
     )
     compare = Step(

@@ -14,7 +14,7 @@ from dataclasses import dataclass, field
 from datetime import datetime
 from enum import Enum, auto
 
-from hsmctl.cluster.rules.audit_log import CREATES, SUCCESS, TOMBSTONE, AuditEntry, gaps
+from hsmctl.cluster.rules.audit_log import CREATES, SUCCESS, TOMBSTONE, AuditEntry, find_missing_entries
 from hsmctl.recovery.rules.manifest import USER, BackupDifference, Manifest, ManifestEntry, Mismatch, differences
 from hsmctl.sync.rules.evidence.key_events import CLOCK_DIFFERENCE, handle_of, without_session_keys
 from hsmctl.sync.rules.sightings import CLOCKS_APART
@@ -172,6 +172,6 @@ def _log_gap(logs: Mapping[str, Sequence[AuditEntry]], *times_to_cover: datetime
     times = [entry.at for log in logs.values() for entry in log]
     if not all(any(abs(time - required_time) <= CLOCKS_APART for time in times) for required_time in times_to_cover):
         return "the audit logs do not cover that time"
-    if any(any(gaps(log)) for log in logs.values()):
+    if any(any(find_missing_entries(log)) for log in logs.values()):
         return "the audit logs lack entries"
     return ""

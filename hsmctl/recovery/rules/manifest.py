@@ -14,7 +14,7 @@ from hashlib import sha256
 
 from hsmctl.base.marks import Mark
 from hsmctl.base.scale import Scale
-from hsmctl.base.text_format import brief, printable
+from hsmctl.base.text_format import printable, short_label
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import HsmUser, Role
 from hsmctl.sync.rules.key_scope import KeyScope, UnlistedReason, UnlistedUser
@@ -105,7 +105,7 @@ class BackupDifference:
 
     def __str__(self) -> str:
         reference = f" ({self.reference})" if self.reference else ""
-        return printable(f"{self.kind} {brief(self.name)}{reference}: {self.says}")
+        return printable(f"{self.kind} {short_label(self.name)}{reference}: {self.says}")
 
 
 def user_entries(users: Iterable[HsmUser]) -> tuple[ManifestEntry, ...]:

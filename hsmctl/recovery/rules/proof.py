@@ -16,9 +16,9 @@ from hsmctl.base.command import Blank, Command
 from hsmctl.base.evidence import Failed, Outcome
 from hsmctl.base.findings import FindingLevel
 from hsmctl.base.settings.repairs import customer_ca_hint
-from hsmctl.base.text_format import age, counted
-from hsmctl.cluster.rules.backup import Freshness, awaits_first_backup, checked, new_backup_fix
-from hsmctl.cluster.rules.past_drills import PastDrill, without_failed
+from hsmctl.base.text_format import age, pluralize
+from hsmctl.cluster.rules.backup import Freshness, awaits_first_backup, check_backup_age, new_backup_fix
+from hsmctl.cluster.rules.past_drills import PastDrill, without_failed_backups
 from hsmctl.cluster.rules.safety_checks import MOST_FRESH
 from hsmctl.recovery.rules.drill import DrillResult, DrillVerdict
 from hsmctl.recovery.rules.finding import BAD, OK, WARN, RecoveryFinding
@@ -43,7 +43,7 @@ class RecoveryReport:
     """The findings on whether another region could take over, also in that order."""
 
 
-def of_leftovers(leftovers: Iterable[DrillLeftover], running: Collection[str]) -> Iterator[RecoveryFinding]:
+def judge_leftovers(leftovers: Iterable[DrillLeftover], running: Collection[str]) -> Iterator[RecoveryFinding]:
     """Yield a finding for each temporary cluster of a drill, which is bad unless the drill is still running.
 
     Args:
@@ -55,7 +55,7 @@ def of_leftovers(leftovers: Iterable[DrillLeftover], running: Collection[str]) -
             yield RecoveryFinding(topic, OK, "temporary cluster of a running restore test")
             continue
         remains = (
-            f"the cluster with {counted(leftover.hsms, 'HSM')}, which is still billed"
+            f"the cluster with {pluralize(leftover.hsms, 'HSM')}, which is still billed"
             if leftover.hsms
             else "the cluster or its backups"
         )
@@ -63,16 +63,16 @@ def of_leftovers(leftovers: Iterable[DrillLeftover], running: Collection[str]) -
         yield RecoveryFinding(topic, BAD, f"an unfinished restore test left behind {remains}", fix)
 
 
-def of_customer_ca(located: Outcome[str]) -> RecoveryFinding:
+def judge_customer_ca(located: Outcome[str]) -> RecoveryFinding:
     """Check that the customer CA's certificate was found; without it no client connects to a restored cluster."""
     if isinstance(located, Failed):
         return RecoveryFinding("customer CA", BAD, str(located.error), customer_ca_hint(located.error))
     return RecoveryFinding("customer CA", OK, located.value)
 
 
-def of_backup(cluster: Cluster, backups: Sequence[Backup], now: datetime) -> RecoveryFinding:
+def judge_backup_age(cluster: Cluster, backups: Sequence[Backup], now: datetime) -> RecoveryFinding:
     """Check the age of the newest of these backups, as `backup check` does."""
-    backup_check = checked(cluster, backups, now, MOST_FRESH)
+    backup_check = check_backup_age(cluster, backups, now, MOST_FRESH)
     fix = str(new_backup_fix(cluster.cluster_id))
     if backup_check.freshness is Freshness.NOT_APPLICABLE:
         fix = Command("backup list", cluster=cluster.cluster_id)
@@ -86,11 +86,13 @@ def of_backup(cluster: Cluster, backups: Sequence[Backup], now: datetime) -> Rec
 
 def is_just_restored(cluster: Cluster, backups: Sequence[Backup], drills: Sequence[PastDrill], now: datetime) -> bool:
     """Return whether the cluster's first backup is not due yet, and its source backup is still usable."""
-    usable_ids = {backup.backup_id for backup in without_failed(backups, drills) if backup.state is BackupState.READY}
+    usable_ids = {
+        backup.backup_id for backup in without_failed_backups(backups, drills) if backup.state is BackupState.READY
+    }
     return cluster.source_backup_id in usable_ids and awaits_first_backup(cluster, backups, now)
 
 
-def before_first_backup(finding: RecoveryFinding, cluster: Cluster) -> RecoveryFinding:
+def soften_before_first_backup(finding: RecoveryFinding, cluster: Cluster) -> RecoveryFinding:
     """Lower a bad finding to a warning if it is only due to a just-restored cluster having no backup yet."""
     if finding.level is not BAD:
         return finding
@@ -102,7 +104,7 @@ def before_first_backup(finding: RecoveryFinding, cluster: Cluster) -> RecoveryF
     return finding
 
 
-def of_manifest(cluster_id: str, newest: datetime | None, now: datetime, max_age: timedelta) -> RecoveryFinding:
+def judge_manifest_age(cluster_id: str, newest: datetime | None, now: datetime, max_age: timedelta) -> RecoveryFinding:
     """Check that a recent manifest exists; `newest` is the time of the latest, or None if there is none."""
     fix = Command("recovery manifest", cluster=cluster_id, options={"--sign": Blank("KEY")})
     if newest is None:
@@ -116,7 +118,7 @@ def newest_proof(drills: Sequence[DrillResult]) -> DrillResult | None:
     return next((drill for drill in drills if drill.verdict is DrillVerdict.PASSED), None)
 
 
-def of_proof(cluster_id: str, proof: DrillResult | None, now: datetime, max_age: timedelta) -> RecoveryFinding:
+def judge_proof_age(cluster_id: str, proof: DrillResult | None, now: datetime, max_age: timedelta) -> RecoveryFinding:
     """Check that a drill has passed within `max_age`."""
     fix = Command("backup drill", cluster=cluster_id)
     if proof is None:
@@ -125,7 +127,9 @@ def of_proof(cluster_id: str, proof: DrillResult | None, now: datetime, max_age:
     return RecoveryFinding("proof", *((BAD, says, fix) if now - proof.at > max_age else (OK, says, "")))
 
 
-def of_bad_drills(drills: Sequence[DrillResult], failed: PastDrill | None, now: datetime) -> Iterator[RecoveryFinding]:
+def judge_unsuccessful_drills(
+    drills: Sequence[DrillResult], failed: PastDrill | None, now: datetime
+) -> Iterator[RecoveryFinding]:
     """Yield a finding for an unresolved failed drill, and one if the latest drill had no verdict.
 
     Args:

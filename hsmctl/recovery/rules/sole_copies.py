@@ -11,7 +11,7 @@ from collections.abc import Hashable, Iterator, Sequence
 
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.evidence import Ok
-from hsmctl.base.text_format import counted, some
+from hsmctl.base.text_format import list_names, pluralize
 from hsmctl.host.rules.user import FULL
 from hsmctl.recovery.rules.finding import BAD, OK, UNKNOWN, WARN, RecoveryFinding
 from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC, ClusterEvidence, EvidenceLevel
@@ -22,13 +22,15 @@ TOPIC = "keys"
 _SYNC_CHECK_COMMAND = Command("sync check", cluster=SAME_CLUSTER)
 
 
-def by_readings(readings: Sequence[Reading], lost: set[str], remaining: set[str]) -> Iterator[RecoveryFinding]:
+def judge_keys_by_inventory(
+    readings: Sequence[Reading], lost: set[str], remaining: set[str]
+) -> Iterator[RecoveryFinding]:
     """Report the keys that would have no copy, or only one, from the key list of each HSM."""
     inventories = {
         reading.replica.name: reading.outcome.value for reading in readings if isinstance(reading.outcome, Ok)
     }
     if unread_hsms := sorted((lost | remaining) - inventories.keys()):
-        yield RecoveryFinding(TOPIC, UNKNOWN, f"not read: {some(unread_hsms)}", _SYNC_CHECK_COMMAND)
+        yield RecoveryFinding(TOPIC, UNKNOWN, f"not read: {list_names(unread_hsms)}", _SYNC_CHECK_COMMAND)
         return
     hsms_by_key: dict[tuple[str, Hashable], set[str]] = {}
     for name, inventory in inventories.items():
@@ -39,15 +41,17 @@ def by_readings(readings: Sequence[Reading], lost: set[str], remaining: set[str]
         tuple(sorted({label for label, count in remaining_copies if count == copy_count})) for copy_count in (0, 1)
     )
     if lost_keys:
-        yield RecoveryFinding(TOPIC, BAD, f"no other HSM has {some(lost_keys)}", _SYNC_CHECK_COMMAND, lost_keys)
+        yield RecoveryFinding(TOPIC, BAD, f"no other HSM has {list_names(lost_keys)}", _SYNC_CHECK_COMMAND, lost_keys)
     else:
-        yield RecoveryFinding(TOPIC, OK, f"{counted(len(hsms_by_key), 'visible key')}: none would be lost")
+        yield RecoveryFinding(TOPIC, OK, f"{pluralize(len(hsms_by_key), 'visible key')}: none would be lost")
     if single_copy_keys and len(remaining) > 1:
-        says = f"one copy remains of {some(single_copy_keys)}; clients need two to use a key"
+        says = f"one copy remains of {list_names(single_copy_keys)}; clients need two to use a key"
         yield RecoveryFinding("single copies", WARN, says, _SYNC_CHECK_COMMAND, single_copy_keys)
 
 
-def by_evidence(evidence: ClusterEvidence, lost: set[str], remaining: set[str], *, needs_list: bool) -> RecoveryFinding:
+def judge_keys_by_evidence(
+    evidence: ClusterEvidence, lost: set[str], remaining: set[str], *, needs_list: bool
+) -> RecoveryFinding:
     """Judge from key coverage and from each HSM's key count whether a key could be lost.
 
     Args:
@@ -57,9 +61,9 @@ def by_evidence(evidence: ClusterEvidence, lost: set[str], remaining: set[str], 
     counts = {name: count for name, count in evidence.counts.get(KEY_METRIC, {}).items() if name in lost | remaining}
     uneven_keys = [key for key in evidence.known_keys if key.token and key.coverage != FULL]
     uneven_names = tuple(sorted({key.label or key.reference or "an unnamed key" for key in uneven_keys}))
-    uneven_text = f"not on every HSM: {some(uneven_names)}" if uneven_names else ""
+    uneven_text = f"not on every HSM: {list_names(uneven_names)}" if uneven_names else ""
     if remaining <= counts.keys() and (surplus := max(counts.values()) - max(counts[name] for name in remaining)):
-        says = f"a failed HSM holds {counted(surplus, 'key')} more than any remaining one (from key counts)"
+        says = f"a failed HSM holds {pluralize(surplus, 'key')} more than any remaining one (from key counts)"
         return RecoveryFinding(
             TOPIC, BAD, "; ".join(filter(None, (says, uneven_text))), _SYNC_CHECK_COMMAND, uneven_names
         )
@@ -94,7 +98,7 @@ def _judge_without_differences(
 
 def _judge_listed_keys(scope: KeyScope, *, are_others_counted: bool, needs_list: bool) -> RecoveryFinding:
     """Return the finding when every HSM has all listed keys; it depends on what is known of the unlisted ones."""
-    others = scope.others("compared by count" if are_others_counted else "not listed")
+    others = scope.uncovered_sentence("compared by count" if are_others_counted else "not listed")
     says = "; ".join((f"every HSM has {scope.keys}. {others}".rstrip(". "), *scope.failures))
     if scope.complete or (are_others_counted and (scope.is_enough or not needs_list)):
         return RecoveryFinding(TOPIC, OK, says, scope.fix)

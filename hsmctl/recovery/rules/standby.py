@@ -15,8 +15,8 @@ from hsmctl.aws.cluster import Backup, Cluster, ClusterState
 from hsmctl.base.command import Blank, Command, OptionValue
 from hsmctl.base.evidence import Failed, Ok, Outcome
 from hsmctl.base.settings.hints import INSTANCE, NAME, set_client
-from hsmctl.base.text_format import age, counted, some
-from hsmctl.cluster.rules.past_drills import PastDrill, failure_of
+from hsmctl.base.text_format import age, list_names, pluralize
+from hsmctl.cluster.rules.past_drills import PastDrill, last_drill_if_failed
 from hsmctl.cluster.rules.safety_checks import existing_hsms
 from hsmctl.posture.rules.backup_rules import OLDEST_COPY
 from hsmctl.recovery.rules.capacity import RegionQuotas
@@ -64,7 +64,7 @@ def standby_region(
     return StandbyRegion(name=name, copy=copy, clone=clone, clusters=existing)
 
 
-def best(regions: Mapping[str, Outcome[StandbyRegion]], wanted: str | None) -> StandbyRegion | None:
+def choose_region(regions: Mapping[str, Outcome[StandbyRegion]], wanted: str | None) -> StandbyRegion | None:
     """Return the wanted region, or else one with a clone, or else the one with the newest copy; None if none."""
     readable = (outcome.value for _, outcome in sorted(regions.items()) if isinstance(outcome, Ok))
     candidates = (region for region in readable if region.copy or region.clone or region.name == wanted)
@@ -75,7 +75,7 @@ def best(regions: Mapping[str, Outcome[StandbyRegion]], wanted: str | None) -> S
     )
 
 
-def of_no_region(regions: Mapping[str, Outcome[StandbyRegion]], backup: str) -> RecoveryFinding:
+def judge_missing_standby(regions: Mapping[str, Outcome[StandbyRegion]], backup: str) -> RecoveryFinding:
     """Return the finding when no copy or clone was found: bad, or unknown if some region could not be read.
 
     Args:
@@ -83,7 +83,7 @@ def of_no_region(regions: Mapping[str, Outcome[StandbyRegion]], backup: str) -> 
     """
     errors = {name: outcome.error for name, outcome in sorted(regions.items()) if isinstance(outcome, Failed)}
     for error in errors.values():
-        says = f"none found, but could not read {some(list(errors))}: {error}"
+        says = f"none found, but could not read {list_names(list(errors))}: {error}"
         return RecoveryFinding(_COPY_TOPIC, UNKNOWN, says, error.hint, tuple(errors))
     return RecoveryFinding(
         _COPY_TOPIC,
@@ -93,7 +93,7 @@ def of_no_region(regions: Mapping[str, Outcome[StandbyRegion]], backup: str) -> 
     )
 
 
-def of_copy(region: StandbyRegion, backup: str, drills: Sequence[PastDrill], now: datetime) -> RecoveryFinding:
+def judge_copy(region: StandbyRegion, backup: str, drills: Sequence[PastDrill], now: datetime) -> RecoveryFinding:
     """Check that the region has a recent backup copy that has not failed a drill.
 
     Args:
@@ -104,13 +104,13 @@ def of_copy(region: StandbyRegion, backup: str, drills: Sequence[PastDrill], now
     if copy is None:
         return RecoveryFinding(_COPY_TOPIC, WARN if region.clone else BAD, f"none in {region.name}", fix)
     says = f"{copy.backup_id} in {region.name} contains the keys as of {age(now, copy.created)} ago"
-    if failure_of(copy, drills):
+    if last_drill_if_failed(copy, drills):
         return RecoveryFinding(_COPY_TOPIC, BAD, f"{says}; it failed a restore test", fix)
     fresh = copy.source_backup == backup or (copy.created and now - copy.created <= OLDEST_COPY)
     return RecoveryFinding(_COPY_TOPIC, *((OK, says, "") if fresh else (BAD, says, fix)))
 
 
-def of_quotas(region: StandbyRegion, hsm_count: int, quotas: Outcome[RegionQuotas]) -> Iterator[RecoveryFinding]:
+def judge_quotas(region: StandbyRegion, hsm_count: int, quotas: Outcome[RegionQuotas]) -> Iterator[RecoveryFinding]:
     """Check that the region's quotas allow a cluster with this number of HSMs."""
     if isinstance(quotas, Failed):
         yield unread("quotas", quotas)
@@ -132,12 +132,12 @@ def of_quotas(region: StandbyRegion, hsm_count: int, quotas: Outcome[RegionQuota
         yield RecoveryFinding(f"{name} quota", level, says, "" if level is OK else MORE_QUOTA)
 
 
-def of_clone(region: StandbyRegion, hsm_count: int, drills: Sequence[PastDrill], now: datetime) -> RecoveryFinding:
+def judge_clone(region: StandbyRegion, hsm_count: int, drills: Sequence[PastDrill], now: datetime) -> RecoveryFinding:
     """Check that the region has a clone with this number of active HSMs."""
     clone = region.clone
     in_region = {"--region": region.name}
     if clone is None:
-        copy = region.copy.backup_id if region.copy and not failure_of(region.copy, drills) else Blank("COPY")
+        copy = region.copy.backup_id if region.copy and not last_drill_if_failed(region.copy, drills) else Blank("COPY")
         options: dict[str, OptionValue] = {
             "--from-backup": copy,
             "--subnet": (Blank("SUBNET"), Blank("SUBNET")),
@@ -145,13 +145,13 @@ def of_clone(region: StandbyRegion, hsm_count: int, drills: Sequence[PastDrill],
         }
         fix = Command("cluster create", cluster=None, options=options)
         return RecoveryFinding("clone", WARN, f"none in {region.name}; failover would start with a restore", fix)
-    size_text = f"{clone.cluster_id} has {len(clone.active_hsms)} of {counted(hsm_count, 'HSM')}"
+    size_text = f"{clone.cluster_id} has {len(clone.active_hsms)} of {pluralize(hsm_count, 'HSM')}"
     says = f"{size_text}; restored {age(now, clone.created)} ago, and newer keys are not copied to it"
     fix = Command("cluster scale", cluster=clone.cluster_id, options={"--to": str(hsm_count), **in_region})
     return RecoveryFinding("clone", *((OK, says, "") if len(clone.active_hsms) >= hsm_count else (WARN, says, fix)))
 
 
-def of_clients(region: StandbyRegion, ready: Mapping[str, Outcome[bool]]) -> RecoveryFinding:
+def judge_clients(region: StandbyRegion, ready: Mapping[str, Outcome[bool]]) -> RecoveryFinding:
     """Check that some client host is ready for the failover.
 
     Args:
@@ -165,6 +165,6 @@ def of_clients(region: StandbyRegion, ready: Mapping[str, Outcome[bool]]) -> Rec
         condition = f"configured for {clone.cluster_id}"
         fix = Command("client configure", Blank("HOST"), cluster=clone.cluster_id, options={"--region": region.name})
     if names := tuple(name for name, outcome in sorted(ready.items()) if isinstance(outcome, Ok) and outcome.value):
-        return RecoveryFinding(topic, OK, f"{condition}: {some(names)}", "", names)
+        return RecoveryFinding(topic, OK, f"{condition}: {list_names(names)}", "", names)
     unread_findings = (unread(topic, outcome) for outcome in ready.values() if isinstance(outcome, Failed))
     return next(unread_findings, RecoveryFinding(topic, WARN, f"no client of the context is {condition}", fix))

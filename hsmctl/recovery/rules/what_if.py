@@ -16,12 +16,12 @@ from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import Conflict
 from hsmctl.base.evidence import Failed, Ok, Outcome
 from hsmctl.base.findings import FindingLevel
-from hsmctl.base.text_format import counted, instant, some
+from hsmctl.base.text_format import instant, list_names, pluralize
 from hsmctl.cluster.rules.hsm_steps import find_hsm
 from hsmctl.cluster.rules.safety_checks import newest_ready
-from hsmctl.recovery.rules.client_loss import ClientFacts, client_after
+from hsmctl.recovery.rules.client_loss import ClientFacts, judge_client
 from hsmctl.recovery.rules.finding import BAD, OK, WARN, RecoveryFinding, unread, worst
-from hsmctl.recovery.rules.sole_copies import TOPIC, by_evidence, by_readings
+from hsmctl.recovery.rules.sole_copies import TOPIC, judge_keys_by_evidence, judge_keys_by_inventory
 from hsmctl.sync.rules.evidence.cluster_evidence import ClusterEvidence
 from hsmctl.sync.rules.key_scope import KeyScope
 from hsmctl.token.rules.replica import Reading
@@ -38,7 +38,7 @@ class Loss:
     """hsm, zone or region."""
     name: str
 
-    def takes(self, hsm: Hsm) -> bool:
+    def includes(self, hsm: Hsm) -> bool:
         """Return whether the HSM is among what is lost."""
         return self.kind == "region" or self.name in (hsm.hsm_id, hsm.zone)
 
@@ -83,7 +83,7 @@ def losses(cluster: Cluster, zone: str | None = None, hsm: str | None = None) ->
     return zone_losses
 
 
-def after(facts: LossFacts, loss: Loss, standby: Sequence[RecoveryFinding] = ()) -> LossOutcome:
+def simulate_loss(facts: LossFacts, loss: Loss, standby: Sequence[RecoveryFinding] = ()) -> LossOutcome:
     """Return the outcome of a loss.
 
     Args:
@@ -91,8 +91,8 @@ def after(facts: LossFacts, loss: Loss, standby: Sequence[RecoveryFinding] = ())
     """
     unhealthy_ids = facts.unhealthy.value if isinstance(facts.unhealthy, Ok) else frozenset()
     working = [hsm for hsm in facts.cluster.active_hsms if hsm.hsm_id not in unhealthy_ids]
-    lost = [hsm for hsm in working if loss.takes(hsm)]
-    remaining = [hsm for hsm in working if not loss.takes(hsm)]
+    lost = [hsm for hsm in working if loss.includes(hsm)]
+    remaining = [hsm for hsm in working if not loss.includes(hsm)]
     effects = _partial_loss_findings(facts, loss, lost, remaining) if remaining else _outage_findings(facts, loss)
     findings = (*effects, *_key_store_findings(facts, remaining), *standby)
     return LossOutcome(
@@ -134,7 +134,7 @@ def _partial_loss_findings(
     """Yield the findings for a loss that leaves at least one HSM."""
     hsm_count = len(lost) + len(remaining)
     fix = _add_hsm_fix(facts.cluster, loss)
-    says = f"{len(remaining)} of {hsm_count} remain, in {counted(len({hsm.zone for hsm in remaining}), 'AZ')}"
+    says = f"{len(remaining)} of {hsm_count} remain, in {pluralize(len({hsm.zone for hsm in remaining}), 'AZ')}"
     yield RecoveryFinding("HSMs", OK, says) if remaining[1:] else RecoveryFinding("HSMs", WARN, says, fix)
     if isinstance(facts.unhealthy, Failed):
         yield unread("HSM health", facts.unhealthy)
@@ -143,19 +143,19 @@ def _partial_loss_findings(
         f"the load per HSM is {hsm_count / len(remaining):.2f} times as high"
     )
     yield RecoveryFinding("capacity", *((OK, says, "") if len(remaining) > len(lost) else (WARN, says, fix)))
-    yield from _keys(facts, set(_sorted_ids(lost)), set(_sorted_ids(remaining)))
+    yield from _key_findings(facts, set(_sorted_ids(lost)), set(_sorted_ids(remaining)))
     for client in facts.clients:
-        yield from client_after(client, facts.cluster, loss.name if loss.kind == "zone" else "", remaining)
+        yield from judge_client(client, facts.cluster, loss.name if loss.kind == "zone" else "", remaining)
 
 
-def _keys(facts: LossFacts, lost: set[str], remaining: set[str]) -> Iterator[RecoveryFinding]:
+def _key_findings(facts: LossFacts, lost: set[str], remaining: set[str]) -> Iterator[RecoveryFinding]:
     keys = facts.keys
     if isinstance(keys, Failed):
         yield unread(TOPIC, keys)
     elif isinstance(keys.value, ClusterEvidence):
-        yield by_evidence(keys.value, lost, remaining, needs_list=facts.needs_key_list)
+        yield judge_keys_by_evidence(keys.value, lost, remaining, needs_list=facts.needs_key_list)
     else:
-        yield from by_readings(keys.value, lost, remaining)
+        yield from judge_keys_by_inventory(keys.value, lost, remaining)
 
 
 def _outage_findings(facts: LossFacts, loss: Loss) -> Iterator[RecoveryFinding]:
@@ -164,7 +164,7 @@ def _outage_findings(facts: LossFacts, loss: Loss) -> Iterator[RecoveryFinding]:
     names = tuple(client.name for client in facts.clients)
     yield RecoveryFinding("HSMs", BAD, "none left", "" if is_region_lost else _add_hsm_fix(facts.cluster, loss))
     yield RecoveryFinding(
-        "clients", BAD, "no client can use the cluster" + (f": {some(names)}" if names else ""), "", names
+        "clients", BAD, "no client can use the cluster" + (f": {list_names(names)}" if names else ""), "", names
     )
     if is_region_lost:
         yield RecoveryFinding(TOPIC, BAD, "only keys in a backup copy or clone in another region survive")

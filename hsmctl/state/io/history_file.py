@@ -28,7 +28,7 @@ from hsmctl.base.private_files import private_folder
 from hsmctl.state.rules.earlier_releases import ProblemRow
 from hsmctl.state.rules.memory_file import pack_memory, unpack_memory
 from hsmctl.state.rules.observation import Memory
-from hsmctl.state.rules.past_check import Cell, PastCheck, PastProblem, PastReplica
+from hsmctl.state.rules.past_check import Cell, PastCheck, PastDifference, PastReplica
 from hsmctl.token.rules.key import Identity, ObjectClass
 
 MEMORY = timedelta(days=400)
@@ -253,7 +253,7 @@ def _load_check(database: sqlite3.Connection, row: tuple[int, str, str, str, str
         keys=keys,
         replicas=tuple(PastReplica(name=name, keys=key_count, wrong=wrong) for name, key_count, wrong in replicas),
         troubles=tuple(
-            PastProblem(
+            PastDifference(
                 identity=_identity(*difference_row[:3]), replica=difference_row[3], cell=Cell(difference_row[4])
             )
             for difference_row in troubles

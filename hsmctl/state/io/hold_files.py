@@ -15,7 +15,7 @@ from pathlib import Path
 
 from hsmctl.base.command import Command
 from hsmctl.base.documents import json_document, reading_fault
-from hsmctl.base.errors import Conflict, explained
+from hsmctl.base.errors import Conflict, file_errors
 from hsmctl.base.private_files import write_private
 from hsmctl.change.storage import Hold
 
@@ -57,13 +57,13 @@ class FileHolds:
     def put(self, hold: Hold) -> None:
         """Set the hold; an earlier one is replaced."""
         path = self._path(hold.cluster_id)
-        with explained(path, "written"):
+        with file_errors(path, "written"):
             write_private(path, hold_text(hold).encode())
 
     def release(self, cluster_id: str) -> None:
         """Delete the hold, if there is one."""
         path = self._path(cluster_id)
-        with explained(path, "deleted"):
+        with file_errors(path, "deleted"):
             path.unlink(missing_ok=True)
 
     def _path(self, cluster_id: str) -> Path:

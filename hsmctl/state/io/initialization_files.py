@@ -22,9 +22,9 @@ from pathlib import Path
 from hsmctl.base.clock import Clock
 from hsmctl.base.command import Command
 from hsmctl.base.documents import json_document, reading_fault
-from hsmctl.base.errors import Conflict, explained
+from hsmctl.base.errors import Conflict, file_errors
 from hsmctl.base.private_files import private_folder, write_private
-from hsmctl.state.rules.initialization import Initialization, Statement
+from hsmctl.state.rules.initialization import HardwareStatement, Initialization
 
 VERSION = 1
 TRANSCRIPT = "transcript.txt"
@@ -52,7 +52,7 @@ class InitializationStore:
                 )
             submitted_at = fields["submitted_at"]
             fields["submitted_at"] = None if submitted_at is None else datetime.fromisoformat(submitted_at)
-            fields["statements"] = tuple(map(Statement.from_stored, fields["statements"]))
+            fields["statements"] = tuple(map(HardwareStatement.from_stored, fields["statements"]))
             return Initialization(**fields)
         except FileNotFoundError:
             return Initialization(cluster_id=cluster_id)
@@ -80,7 +80,7 @@ class InitializationStore:
     def document(self, cluster_id: str, name: str) -> str | None:
         """Return the text of the document with this file name, or None if there is none."""
         path = self._path(cluster_id, name)
-        with explained(path, "read"):
+        with file_errors(path, "read"):
             try:
                 return self._stored(cluster_id, name)
             except FileNotFoundError:
@@ -93,7 +93,7 @@ class InitializationStore:
 
     def _extend_transcript(self, cluster_id: str, text: str) -> None:
         path = self._path(cluster_id, TRANSCRIPT)
-        with explained(path, "written"):
+        with file_errors(path, "written"):
             private_folder(path.parent)
             descriptor = os.open(path, os.O_WRONLY | os.O_APPEND | os.O_CREAT | os.O_CLOEXEC, 0o600)
             try:
@@ -112,7 +112,7 @@ class InitializationStore:
 
     def _write(self, cluster_id: str, name: str, text: str) -> None:
         path = self._path(cluster_id, name)
-        with explained(path, "written"):
+        with file_errors(path, "written"):
             write_private(path, text.encode())
 
     def _path(self, cluster_id: str, name: str) -> Path:

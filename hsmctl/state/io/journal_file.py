@@ -24,10 +24,10 @@ from decimal import Decimal
 from pathlib import Path
 
 from hsmctl.base.clock import Clock
-from hsmctl.base.errors import explained
+from hsmctl.base.errors import file_errors
 from hsmctl.base.private_files import private_folder
 from hsmctl.base.stored_commands import store_advice
-from hsmctl.change.rules.summary import Summary
+from hsmctl.change.rules.summary import JournalSummary
 from hsmctl.state.io.journal_lines import DAMAGE_ACCEPTED, VERSION, line_digest, open_journal, parse_line
 from hsmctl.state.io.journal_summary_file import JournalSummaryFile
 
@@ -49,7 +49,7 @@ class FileJournal:
             TypeError: a field holds a secret, or a type that the journal cannot store.
             Conflict: the journal was written by a newer hsmctl.
         """
-        encoded = {name: plain(value) for name, value in fields.items()}
+        encoded = {name: to_json_value(value) for name, value in fields.items()}
         with self._open_locked() as descriptor:
             last_line = _last_line(descriptor)
             if last_line and not last_line.endswith(b"\n"):
@@ -61,7 +61,7 @@ class FileJournal:
             self._write(descriptor, b"", last_line, kind, encoded)
             os.fsync(descriptor)
 
-    def summary(self) -> Summary:
+    def summary(self) -> JournalSummary:
         """Return the journal's summary: its open operations, and the other records that still matter.
 
         Raises Conflict if a record was written by a newer hsmctl.
@@ -88,7 +88,7 @@ class FileJournal:
 
     def size(self) -> int:
         """Return the size of the file in bytes; 0 if it does not exist."""
-        with explained(self.path, "read"):
+        with file_errors(self.path, "read"):
             if self.path.exists():
                 return self.path.stat().st_size
             return 0
@@ -122,7 +122,7 @@ class FileJournal:
     @contextmanager
     def _open_locked(self) -> Iterator[int]:
         """Open the file for appending, and yield its descriptor under an exclusive lock."""
-        with explained(self.path, "written"):
+        with file_errors(self.path, "written"):
             private_folder(self.path.parent)
             descriptor = os.open(self.path, os.O_RDWR | os.O_APPEND | os.O_CREAT | os.O_CLOEXEC, 0o600)
             try:
@@ -154,8 +154,8 @@ def new_record(kind: str, fields: Mapping[str, object], clock: Clock, **links: o
     Args:
         links: Further fields of the stamp, such as `previous`, the hash of the line before.
     """
-    stamp = {"v": VERSION, "kind": kind, "at": plain(clock.now()), **_author_fields(), **links}
-    return {**stamp, **store_advice({name: plain(value) for name, value in fields.items()}), **stamp}
+    stamp = {"v": VERSION, "kind": kind, "at": to_json_value(clock.now()), **_author_fields(), **links}
+    return {**stamp, **store_advice({name: to_json_value(value) for name, value in fields.items()}), **stamp}
 
 
 def operator_name() -> str:
@@ -184,7 +184,7 @@ def _user_name(uid: int) -> str:
         return str(uid)
 
 
-def plain(value: object) -> object:
+def to_json_value(value: object) -> object:
     """Convert a value, with all that it contains, to types that JSON can store.
 
     Only known types are converted, which is what keeps a secret out of the journal. A dataclass field with the metadata
@@ -206,14 +206,14 @@ def plain(value: object) -> object:
         case Path() | Decimal():
             return str(value)
         case Mapping():
-            return {str(name): plain(member) for name, member in value.items()}
+            return {str(name): to_json_value(member) for name, member in value.items()}
         case frozenset() | set():
-            return sorted(str(plain(member)) for member in value)
+            return sorted(str(to_json_value(member)) for member in value)
         case list() | tuple():
-            return [plain(member) for member in value]
+            return [to_json_value(member) for member in value]
     if is_dataclass(value) and not isinstance(value, type):
         return {
-            data_field.metadata.get("stored as", data_field.name): plain(getattr(value, data_field.name))
+            data_field.metadata.get("stored as", data_field.name): to_json_value(getattr(value, data_field.name))
             for data_field in fields_of(value)
         }
     raise TypeError(f"the journal cannot store a {type(value).__name__}")

@@ -20,7 +20,7 @@ from io import BytesIO
 from pathlib import Path
 from typing import BinaryIO
 
-from hsmctl.base.errors import Conflict, explained
+from hsmctl.base.errors import Conflict, file_errors
 from hsmctl.base.text_file import MIB
 
 VERSION = 1
@@ -37,7 +37,7 @@ def open_journal(path: Path) -> Iterator[BinaryIO]:
     Raises:
         HsmctlError: it cannot be read, or is too large.
     """
-    with explained(path, "read"):
+    with file_errors(path, "read"):
         try:
             stream = path.open("rb")
         except FileNotFoundError:

@@ -23,7 +23,7 @@ from typing import Any, BinaryIO
 
 from hsmctl.base.private_files import write_private
 from hsmctl.base.text_file import MIB
-from hsmctl.change.rules.summary import Summarizer, Summary
+from hsmctl.change.rules.summary import JournalSummary, Summarizer
 from hsmctl.state.io.journal_lines import LineDamage, open_journal, parse_line
 from hsmctl.state.rules.summary_file import pack_summary, unpack_summary
 
@@ -69,7 +69,7 @@ class JournalSummaryFile:
         self._lock = Lock()
         self._progress: _Progress | None = None
 
-    def read(self) -> tuple[Summary, LineDamage]:
+    def read(self) -> tuple[JournalSummary, LineDamage]:
         """Return the summary of the journal as it is now, and its damage."""
         with self._lock:
             progress, incomplete_line = self._catch_up()

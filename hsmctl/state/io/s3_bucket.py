@@ -18,7 +18,7 @@ from email.utils import parsedate_to_datetime
 from functools import cached_property
 from typing import Any, Protocol
 
-from hsmctl.aws.errors import translated
+from hsmctl.aws.errors import aws_errors
 from hsmctl.base.clock import Clock
 from hsmctl.base.command import AwsCommand
 from hsmctl.base.errors import Conflict, Denied
@@ -94,7 +94,7 @@ class S3Bucket:
         etags_by_key = dict[str, str]()
         start = {"StartAfter": prefix + after} if after else {}
         while True:
-            with translated("s3:ListBucket"):
+            with aws_errors("s3:ListBucket"):
                 page = self._call("list_objects_v2", Prefix=prefix + folder, **start)
             etags_by_key |= {
                 s3_object["Key"].removeprefix(prefix): s3_object["ETag"] for s3_object in page.get("Contents", ())
@@ -105,7 +105,7 @@ class S3Bucket:
 
     def get(self, key: str) -> BucketObject | None:
         """Return the object, or None if there is none. One that is too large gets an empty body, as if damaged."""
-        with translated("s3:GetObject"):
+        with aws_errors("s3:GetObject"):
             answer = self._call("get_object", "NoSuchKey", Key=self._url.prefix + key)
             if not answer:
                 return None
@@ -126,7 +126,7 @@ class S3Bucket:
         options = {**self._write_options(), **({"IfMatch": replaces} if replaces else {"IfNoneMatch": "*"})}
         # A bucket with Object Lock needs a checksum, and the SDK's own can be switched off.
         options["ContentMD5"] = base64.b64encode(hashlib.md5(body, usedforsecurity=False).digest()).decode()
-        with translated("s3:PutObject"):
+        with aws_errors("s3:PutObject"):
             answer = self._call("put_object", *_WRITE_CONFLICT_CODES, Key=self._url.prefix + key, Body=body, **options)
         if answer:
             return str(answer["ETag"])
@@ -147,12 +147,12 @@ class S3Bucket:
 
     def _refuse_public(self) -> None:
         name = self._url.bucket
-        with translated("s3:GetBucketPolicyStatus"):
+        with aws_errors("s3:GetBucketPolicyStatus"):
             policy = self._call("get_bucket_policy_status", "NoSuchBucketPolicy")
         if policy.get("PolicyStatus", {}).get("IsPublic"):
             hint = "remove the public statements from: " + AwsCommand(f"s3api get-bucket-policy --bucket {name}")
             raise Denied("the bucket is public", "its policy allows public access", hint)
-        with translated("s3:GetBucketAcl"):
+        with aws_errors("s3:GetBucketAcl"):
             grants = self._call("get_bucket_acl").get("Grants", ())
         if any(grant.get("Grantee", {}).get("URI", "").endswith(_PUBLIC_GRANTEES) for grant in grants):
             hint = AwsCommand(f"s3api put-bucket-acl --bucket {name} --acl private")
@@ -160,7 +160,7 @@ class S3Bucket:
 
     def _read_default_encryption(self) -> Mapping[str, str]:
         """Return the bucket's default KMS encryption as options of PutObject; raise Denied if it has none."""
-        with translated("s3:GetEncryptionConfiguration"):
+        with aws_errors("s3:GetEncryptionConfiguration"):
             answer = self._call("get_bucket_encryption", "ServerSideEncryptionConfigurationNotFoundError")
         for rule in answer.get("ServerSideEncryptionConfiguration", {}).get("Rules", ()):
             default = rule.get("ApplyServerSideEncryptionByDefault", {})

@@ -23,7 +23,7 @@ from hsmctl.base.clock import Clock
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.documents import json_document, reading_fault
 from hsmctl.base.errors import HsmctlError, reason
-from hsmctl.base.text_format import numbered
+from hsmctl.base.text_format import list_numbers
 from hsmctl.state.io.journal_file import FileJournal
 
 JOURNAL = "journal.jsonl"
@@ -128,7 +128,7 @@ def _check_journal(journal: FileJournal, path: Path) -> Iterator[StateProblem]:
         return
     if damaged:
         yield StateProblem(
-            says=f"{numbered('line', damaged)} of {path} cannot be read: an open operation may be missing",
+            says=f"{list_numbers('line', damaged)} of {path} cannot be read: an open operation may be missing",
             next_step="check the last change with "
             + Command("hsm list", cluster=SAME_CLUSTER)
             + ", then run "
@@ -137,7 +137,7 @@ def _check_journal(journal: FileJournal, path: Path) -> Iterator[StateProblem]:
         )
     elif changed:
         yield StateProblem(
-            says=f"{path} was changed before {numbered('line', changed)}",
+            says=f"{path} was changed before {list_numbers('line', changed)}",
             next_step="compare open operations with "
             + Command("operation show", Blank("ID"), cluster=None)
             + ", then "

@@ -101,7 +101,7 @@ class StateCopy:
         with self._transaction() as database:
             database.execute("INSERT OR REPLACE INTO notes VALUES (?, ?)", (name, value))
 
-    def first_note(self, name: str, value: str) -> str:
+    def set_note_if_absent(self, name: str, value: str) -> str:
         """Store a note unless one with this name exists, and return the value that is then stored."""
         with self._transaction() as database:
             database.execute("INSERT OR IGNORE INTO notes VALUES (?, ?)", (name, value))

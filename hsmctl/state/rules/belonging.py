@@ -52,7 +52,7 @@ class ContextNames:
         )
 
 
-def joining_records(
+def records_to_upload(
     local: Sequence[Mapping[str, Any]],
     read_shared: Callable[[datetime], Iterable[Mapping[str, Any]]],
     context: ContextNames,

@@ -108,7 +108,7 @@ def certificate_readings(observations: Iterable[Observation]) -> dict[tuple[Cert
     readings = {}
     for observation in filter(has_certificates, observations):
         for fields in observation.details.values():
-            if reading := _reading(observation.at, fields):
+            if reading := _parse_reading(observation.at, fields):
                 readings[reading.kind, reading.host] = reading
     return readings
 
@@ -140,7 +140,7 @@ def _certificate_fields(certificate: SeenCertificate) -> dict[str, object]:
     return {**asdict(certificate), **times}
 
 
-def _reading(read_at: datetime, fields: Any) -> CertificateReading | None:  # noqa: ANN401 - stored JSON
+def _parse_reading(read_at: datetime, fields: Any) -> CertificateReading | None:  # noqa: ANN401 - stored JSON
     """Return a stored reading; None if it is damaged, so that its kind counts as never read."""
     try:
         return CertificateReading(

@@ -198,7 +198,7 @@ class Chain:
 
     def _add(self, entry: SharedEntry) -> None:
         self.ids[entry.entry_id] = None
-        for record in stamped(entry):
+        for record in records_with_machine(entry):
             self.summarizer.add(self.last, record)
         for name, text in entry.documents.items():
             self._set_document(name, text)
@@ -250,7 +250,7 @@ def are_linked(bodies: Sequence[bytes]) -> bool:
     return True
 
 
-def stamped(entry: SharedEntry) -> list[Mapping[str, Any]]:
+def records_with_machine(entry: SharedEntry) -> list[Mapping[str, Any]]:
     """Return the records of an entry, each with the name of its machine added."""
     return [{**record, "machine": entry.machine} for record in entry.records]
 

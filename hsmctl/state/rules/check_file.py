@@ -16,8 +16,8 @@ from hashlib import sha256
 from typing import Any
 
 from hsmctl.base.documents import json_document
-from hsmctl.base.json_encoding import encoded
-from hsmctl.state.rules.past_check import Cell, PastCheck, PastProblem, PastReplica
+from hsmctl.base.json_encoding import json_value
+from hsmctl.state.rules.past_check import Cell, PastCheck, PastDifference, PastReplica
 from hsmctl.token.rules.key import Identity, ObjectClass
 
 CHECKS = "checks/"
@@ -37,12 +37,12 @@ def scope_file(scope: str | None) -> str:
     return f"{'*' if scope is None else sha256(scope.encode(errors='replace')).hexdigest()[:16]}.jsonl.gz"
 
 
-def packed(lines: Iterable[bytes]) -> bytes:
+def compress_lines(lines: Iterable[bytes]) -> bytes:
     """Return the compressed content of a file with these lines, sorted."""
     return zlib.compress(b"".join(line + b"\n" for line in sorted(lines)), wbits=_GZIP)
 
 
-def unpacked(body: bytes) -> list[bytes]:
+def decompress_lines(body: bytes) -> list[bytes]:
     """Return the lines of a compressed file. A damaged file gives one empty line, which fails to parse."""
     try:
         return zlib.decompressobj(_GZIP).decompress(body, _MAX_UNPACKED_BYTES).splitlines() or [b""]
@@ -63,7 +63,7 @@ def check_line(check: PastCheck) -> bytes:
         )
         for difference in check.troubles
     ]
-    return json.dumps(encoded({**fields, "troubles": troubles})).encode()
+    return json.dumps(json_value({**fields, "troubles": troubles})).encode()
 
 
 def parse_check(line: bytes) -> PastCheck | None:
@@ -89,6 +89,6 @@ def _parse_replica(fields: Mapping[str, Any]) -> PastReplica:
     return PastReplica(name=str(fields["name"]), keys=keys, wrong=int(fields["wrong"]))
 
 
-def _parse_difference(object_class: str, key_id: str, label: str, replica: str, cell: str) -> PastProblem:
+def _parse_difference(object_class: str, key_id: str, label: str, replica: str, cell: str) -> PastDifference:
     identity = Identity(ObjectClass(object_class), bytes.fromhex(key_id), bytes.fromhex(label))
-    return PastProblem(identity=identity, replica=str(replica), cell=Cell(cell))
+    return PastDifference(identity=identity, replica=str(replica), cell=Cell(cell))

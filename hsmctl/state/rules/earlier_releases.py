@@ -17,16 +17,16 @@ from dataclasses import replace
 from datetime import datetime, timedelta
 from typing import Any, NamedTuple
 
-from hsmctl.base.text_format import brief, some
+from hsmctl.base.text_format import list_names, short_label
 from hsmctl.state.rules.observation import (
     UNATTRIBUTED_KEYS,
     UNEXPLAINED_VERDICT,
-    Finding,
     Memory,
     Method,
     Observation,
     Scope,
     SeenKey,
+    StoredFinding,
     Subject,
     Topic,
     sentence_finding,
@@ -103,7 +103,7 @@ def _convert_check(check: PastCheck, rows: Sequence[ProblemRow]) -> Observation:
     )
 
 
-def _key_findings(check: PastCheck) -> Iterator[Finding]:
+def _key_findings(check: PastCheck) -> Iterator[StoredFinding]:
     """Yield a finding for each key that differed in a check which read each HSM separately."""
     hsm_ids = [replica.name for replica in check.replicas if replica.keys is not None]
     cells_by_key: dict[Identity, dict[str, Cell]] = defaultdict(dict)
@@ -113,10 +113,10 @@ def _key_findings(check: PastCheck) -> Iterator[Finding]:
         worst = min(cells.values(), key=lambda cell: cell.rank)
         wrong_on = tuple(name for name, cell in cells.items() if cell is worst)
         cause = _COPYING if worst is Cell.HEALING else worst
-        yield Finding(
+        yield StoredFinding(
             subject=UNATTRIBUTED_KEYS,
             problem_id=f"keys {identity.object_class} {identity}",
-            says=f"sync check: key {brief(str(identity))} differs on {some(wrong_on)}: {cause}",
+            says=f"sync check: key {short_label(str(identity))} differs on {list_names(wrong_on)}: {cause}",
             name=str(identity),
             cause=cause,
             is_partial=cause in _PARTIAL_CAUSES,
@@ -129,7 +129,7 @@ def _key_findings(check: PastCheck) -> Iterator[Finding]:
 def _convert_rows(stored_at: datetime, rows: Sequence[ProblemRow]) -> Iterator[Observation]:
     """Convert the rows that were stored at one time: one observation for each connection test, one for the rest."""
     observation = Observation(at=stored_at, position=stored_at, scope=Scope())
-    findings: list[Finding] = []
+    findings: list[StoredFinding] = []
     details = {}
     for row in rows:
         topic_word, _, name = row.subject.partition(" ")
@@ -157,7 +157,7 @@ def _convert_probe(subject: Subject, row: ProblemRow, template: Observation) -> 
     return replace(template, scope=Scope(subjects=frozenset({subject})), details=row.details, is_private=True)
 
 
-def _findings_of_row(subject: Subject, row: ProblemRow) -> Iterator[Finding]:
+def _findings_of_row(subject: Subject, row: ProblemRow) -> Iterator[StoredFinding]:
     """Yield the findings of a row; a row about keys gives one for each key reference."""
     details = row.details
     if not isinstance(details, dict):
@@ -165,7 +165,7 @@ def _findings_of_row(subject: Subject, row: ProblemRow) -> Iterator[Finding]:
         return
     if subject == UNATTRIBUTED_KEYS and details["kind"] != "key":
         subject = Subject(Topic.ENFORCEMENT)
-    finding = Finding(
+    finding = StoredFinding(
         subject=subject,
         problem_id=" ".join((*subject, details["kind"], details["name"])),
         says=row.says or details["headline"] or details["says"],

@@ -20,7 +20,7 @@ _WARNING_TAG = "warning: "
 _FINGERPRINT_TAG = ", SHA-256 "
 
 
-class Statement(str):
+class HardwareStatement(str):
     """One result of verifying the hardware, as a string whose parts are also attributes.
 
     The string is `[warning: ]SENTENCE[, SHA-256 FINGERPRINT]`. It is the stored format, so the two tags must never
@@ -59,7 +59,7 @@ class Initialization:
     """SHA-256 of the CSR that was fetched."""
     verified_sha256: str = ""
     """SHA-256 of the CSR whose hardware was verified, or accepted without verification."""
-    statements: tuple[Statement, ...] = ()
+    statements: tuple[HardwareStatement, ...] = ()
     """What was verified, one sentence each."""
     unverified: str = ""
     """Why the hardware was not verified; the cluster stays marked UNVERIFIED."""

@@ -16,16 +16,16 @@ from typing import Any
 
 from hsmctl.base.documents import json_document
 from hsmctl.base.errors import Conflict
-from hsmctl.state.rules.check_file import CHECKS, packed, unpacked
+from hsmctl.state.rules.check_file import CHECKS, compress_lines, decompress_lines
 from hsmctl.state.rules.observation import (
-    Finding,
-    KeyCount,
+    ListedKeyCount,
     Memory,
     Method,
     Observation,
     Scope,
     SeenKey,
     Sighting,
+    StoredFinding,
     Subject,
     Topic,
 )
@@ -50,7 +50,7 @@ def pack_memory(memory: Memory) -> bytes:
         "check_times": sorted(memory.check_times),
         "rows_until": memory.rows_until,
     }
-    return packed([json.dumps(document, default=datetime.isoformat).encode()])
+    return compress_lines([json.dumps(document, default=datetime.isoformat).encode()])
 
 
 def unpack_memory(body: bytes) -> Memory:
@@ -61,7 +61,7 @@ def unpack_memory(body: bytes) -> Memory:
     Raises Conflict if a newer hsmctl wrote it.
     """
     try:
-        document = json_document(unpacked(body)[0])
+        document = json_document(decompress_lines(body)[0])
         if document["format"] > FORMAT:
             why = f"their format is {document['format']}; this hsmctl reads up to {FORMAT}"
             raise Conflict("the stored observations", why, "update hsmctl")
@@ -105,7 +105,7 @@ def _parse_observation(fields: Mapping[str, Any]) -> Observation:
         sightings={problem_id: Sighting(word) for problem_id, word in dict(fields["sightings"]).items()},
         verdict=fields["verdict"],
         says=fields["says"],
-        key_count=fields["key_count"] and KeyCount(*fields["key_count"]),
+        key_count=fields["key_count"] and ListedKeyCount(*fields["key_count"]),
         unlisted_users=tuple(fields.get("unlisted_users", ())),
         details=dict(fields["details"]),
         is_private=fields["private"],
@@ -113,7 +113,7 @@ def _parse_observation(fields: Mapping[str, Any]) -> Observation:
     )
 
 
-def _finding_fields(finding: Finding) -> dict[str, object]:
+def _finding_fields(finding: StoredFinding) -> dict[str, object]:
     key = finding.key
     return {
         "subject": finding.subject,
@@ -130,13 +130,13 @@ def _finding_fields(finding: Finding) -> dict[str, object]:
     }
 
 
-def _parse_finding(fields: Mapping[str, Any]) -> Finding:
+def _parse_finding(fields: Mapping[str, Any]) -> StoredFinding:
     topic, name = fields["subject"]
     key = None
     if fields["key"]:
         label, reference, object_class, check_value, owner = fields["key"]
         key = SeenKey(label=label, reference=reference, object_class=object_class, check_value=check_value, owner=owner)
-    return Finding(
+    return StoredFinding(
         subject=Subject(Topic(topic), name),
         problem_id=fields["id"],
         says=fields["says"],

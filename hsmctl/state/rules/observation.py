@@ -110,7 +110,7 @@ class SeenKey:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Finding:
+class StoredFinding:
     """One thing that an observation found wrong, as it is stored. Each half of a key pair has its own.
 
     It has only what is needed to recognize it in later observations. A sync check keeps the rest in `details`.
@@ -154,7 +154,7 @@ class Finding:
         return self.key is not None or (self.subject.topic is Topic.USERS and bool(self.name))
 
 
-class KeyCount(NamedTuple):
+class ListedKeyCount(NamedTuple):
     """The number of token keys that a check listed, over all its crypto users."""
 
     total: int
@@ -167,7 +167,7 @@ class Observation:
 
     at: datetime
     scope: Scope
-    findings: tuple[Finding, ...] = ()
+    findings: tuple[StoredFinding, ...] = ()
     sightings: Mapping[str, Sighting] = field(default_factory=dict)
     """What became of keys and users that were reported earlier, by problem id."""
     position: datetime = NEVER
@@ -179,7 +179,7 @@ class Observation:
     verdict: str = ""
     """The overall result of a sync check; empty for other observations."""
     says: str = ""
-    key_count: KeyCount | None = None
+    key_count: ListedKeyCount | None = None
     unlisted_users: tuple[str, ...] = ()
     """The crypto users who may have keys that a sync check did not list."""
     details: Mapping[str, object] = field(default_factory=dict)
@@ -263,7 +263,7 @@ def keys_of(user: str) -> Subject:
     return Subject(Topic.KEYS, user.lower())
 
 
-def sentence_finding(subject: Subject, says: str, cause: str = "") -> Finding:
+def sentence_finding(subject: Subject, says: str, cause: str = "") -> StoredFinding:
     """Return a finding that consists of a sentence only. The sentence is part of its problem id."""
     name = subject.name if subject.topic in (Topic.CLIENT, Topic.ADDRESSES, Topic.AVAILABILITY) else ""
-    return Finding(subject=subject, problem_id=" ".join((*subject, says)), says=says, name=name, cause=cause)
+    return StoredFinding(subject=subject, problem_id=" ".join((*subject, says)), says=says, name=name, cause=cause)

@@ -24,13 +24,13 @@ from enum import StrEnum
 
 from hsmctl.aws.cluster import Cluster, ClusterState, HsmState
 from hsmctl.state.rules.certificates import has_certificates
-from hsmctl.state.rules.observation import RECENT, Finding, Memory, Method, Observation, Sighting, Topic
+from hsmctl.state.rules.observation import RECENT, Memory, Method, Observation, Sighting, StoredFinding, Topic
 
 _RETENTION = timedelta(days=30)
 """How long the newest observation of a scope is kept if it has no keys or certificates, and no problem needs it."""
 
 
-class Standing(StrEnum):
+class ProblemStanding(StrEnum):
     """How much is still known about an open problem: whether it was seen recently, and what has changed since."""
 
     CURRENT = "current"
@@ -51,11 +51,11 @@ class OpenProblem:
     The guards read these directly; `status` converts them to `Problem`.
     """
 
-    finding: Finding
+    finding: StoredFinding
     """The finding as it was last reported, in the observation `found_in`."""
     found_in: Observation
-    standing: Standing = Standing.CURRENT
-    reading: Finding | None = None
+    standing: ProblemStanding = ProblemStanding.CURRENT
+    reading: StoredFinding | None = None
     """The finding as it was last reported by reading each HSM separately, in `read_in`; None if it never was."""
     read_in: Observation | None = None
     deleted_in: Observation | None = None
@@ -75,14 +75,14 @@ def open_problems(observations: Sequence[Observation], cluster: Cluster, now: da
         return ()
     hsm_ids = {hsm.hsm_id for hsm in cluster.hsms if hsm.state is not HsmState.DELETED}
     problems = []
-    for problem in unclosed(observations):
+    for problem in unclosed_problems(observations):
         needs_its_hsm = problem.finding.subject.topic is Topic.PROBE
         if not needs_its_hsm or hsm_ids.issuperset(problem.finding.hsms):
             problems.append(replace(problem, standing=_judge_standing(problem, hsm_ids, now)))
     return tuple(problems)
 
 
-def unclosed(observations: Iterable[Observation]) -> list[OpenProblem]:
+def unclosed_problems(observations: Iterable[Observation]) -> list[OpenProblem]:
     """Replay the observations, and return the problems that none closes. Their `standing` is not computed."""
     problems: dict[str, OpenProblem] = {}
     for observation in sorted(observations, key=lambda observation: observation.position):
@@ -97,7 +97,7 @@ def unclosed(observations: Iterable[Observation]) -> list[OpenProblem]:
     return list(problems.values())
 
 
-def _problem_when_found(finding: Finding, observation: Observation, earlier: OpenProblem | None) -> OpenProblem:
+def _problem_when_found(finding: StoredFinding, observation: Observation, earlier: OpenProblem | None) -> OpenProblem:
     """Return the open problem after an observation has reported `finding`.
 
     An earlier reading of each HSM is carried over if the new finding agrees with it.
@@ -138,17 +138,17 @@ def _problem_when_not_found(problem: OpenProblem, observation: Observation) -> O
     return replace(problem, vanished_in=problem.vanished_in or observation)
 
 
-def _judge_standing(problem: OpenProblem, hsm_ids: set[str], now: datetime) -> Standing:
+def _judge_standing(problem: OpenProblem, hsm_ids: set[str], now: datetime) -> ProblemStanding:
     if problem.lost_in:
-        return Standing.LOST
+        return ProblemStanding.LOST
     if problem.vanished_in:
-        return Standing.VANISHED
+        return ProblemStanding.VANISHED
     is_read_on_present_hsms = problem.reading is not None and hsm_ids.issuperset(problem.reading.hsms)
     if not is_read_on_present_hsms and not hsm_ids.issuperset(problem.finding.hsms):
-        return Standing.HSM_GONE
+        return ProblemStanding.HSM_GONE
     if now - problem.found_in.at > RECENT:
-        return Standing.OLD
-    return Standing.CURRENT
+        return ProblemStanding.OLD
+    return ProblemStanding.CURRENT
 
 
 def compact(memory: Memory) -> Memory:
@@ -162,7 +162,7 @@ def compact(memory: Memory) -> Memory:
     now = observations[-1].at
     problem_ids_by_source: dict[int, set[str]] = defaultdict(set)
     positions_by_problem = {}
-    for problem in unclosed(observations):
+    for problem in unclosed_problems(observations):
         positions_by_problem[problem.finding.problem_id] = problem.found_in.position
         for source in (problem.found_in, problem.read_in, problem.deleted_in, problem.vanished_in, problem.lost_in):
             problem_ids_by_source[id(source)].add(problem.finding.problem_id)

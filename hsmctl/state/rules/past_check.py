@@ -47,7 +47,7 @@ class PastReplica:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class PastProblem:
+class PastDifference:
     """One key that differed on one replica in an earlier check."""
 
     identity: Identity
@@ -71,7 +71,7 @@ class PastCheck:
     """The number of keys that it compared."""
     replicas: tuple[PastReplica, ...]
     """Empty if the cluster was checked by what AWS and a client host report."""
-    troubles: tuple[PastProblem, ...] = ()
+    troubles: tuple[PastDifference, ...] = ()
     """Each key that differed, once for each replica on which it did."""
 
     @property

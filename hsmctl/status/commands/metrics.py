@@ -27,12 +27,12 @@ from types import FrameType
 import click
 
 from hsmctl.base.clock import Clock
-from hsmctl.base.command import Command, joined
+from hsmctl.base.command import Command, join_text
 from hsmctl.base.errors import Denied, ExitCode, HsmctlError, UsageError
 from hsmctl.base.output_files import STANDARD_OUTPUT
 from hsmctl.base.settings import Settings
-from hsmctl.base.text_format import counted
-from hsmctl.base.time_limit import TimeLimit, current_limit, end_of_limit, limited_by, seconds_left
+from hsmctl.base.text_format import pluralize
+from hsmctl.base.time_limit import TimeLimit, apply_limit, current_limit, end_of_limit, seconds_left
 from hsmctl.cli.parameters import OutputPath, Rare, timeout_option
 from hsmctl.cli.session import Session, split_names
 from hsmctl.cli.time_options import Seconds
@@ -48,12 +48,12 @@ from hsmctl.status.commands.targets import (
     EXPORTERS,
     RATE,
     REGIONS,
-    places_of,
+    build_probes,
     print_targets,
-    probes_of,
+    selected_places,
 )
 from hsmctl.status.io.cloudwatch import MetricPublisher
-from hsmctl.status.io.prometheus import METRICS_FILE, serving, write_file
+from hsmctl.status.io.prometheus import METRICS_FILE, serve_in_background, write_file
 from hsmctl.status.metrics import MetricsCollector, context_label
 from hsmctl.status.periodic_sync import PeriodicSyncChecks
 from hsmctl.status.probes import Probes
@@ -151,14 +151,14 @@ def serve_metrics(
     log = _log_function(session, log_format)
     options = StatusOptions(oldest_backup=timedelta(seconds=max_age), host=host)
     collector = _build_collector(session, regions, contexts, options, clusters=not probe_only)
-    places = places_of(session, regions, contexts)
-    probes = probes_of(session, places, options, exporters, every=every, rate=rate)
-    sync_checks = [session.connected(place).use(PeriodicSyncChecks) for place in places if sync_every]
+    places = selected_places(session, regions, contexts)
+    probes = build_probes(session, places, options, exporters, every=every, rate=rate)
+    sync_checks = [session.open_connection(place).use(PeriodicSyncChecks) for place in places if sync_every]
     sync_limit = _sync_limit()
     sync_thread: Thread | None = None
 
     def check_keys() -> None:
-        with limited_by(sync_limit):
+        with apply_limit(sync_limit):
             for text in _run_due_checks(sync_checks, timedelta(seconds=sync_every), probes if probe_only else None):
                 log(logging.WARNING, text)
 
@@ -167,7 +167,11 @@ def serve_metrics(
             return *collector.unfinished_families(), *probes.families()
         return *collector.families(), *probes.families()
 
-    with _until_sigterm(), closing(probes), serving(address, port, families, probes) as (bound_address, bound_port):
+    with (
+        _until_sigterm(),
+        closing(probes),
+        serve_in_background(address, port, families, probes) as (bound_address, bound_port),
+    ):
         log(logging.INFO, f"metrics at http://{bound_address}:{bound_port}/metrics, collected every {every:g} s")
         for _ in _rounds(session.without_context.clock, every, count):
             collection = collector.collect()
@@ -177,7 +181,7 @@ def serve_metrics(
                 _publish(publishers, collection)
                 code = ExitCode.OK
             except HsmctlError as error:
-                failure = joined("; ", ("metrics were not published: " + str(error), error.hint))
+                failure = join_text("; ", ("metrics were not published: " + str(error), error.hint))
                 log(logging.ERROR, session.out.runnable(failure))
                 code = error.exit_code
             if sync_checks and not (sync_thread and sync_thread.is_alive()):
@@ -232,9 +236,9 @@ def write_metrics(
     seconds = max(1.0, seconds_left())
     not_checked: list[str] = []
     if sync_every:
-        not_checked = _check_before_writing(session, places_of(session, regions, contexts), sync_every)
+        not_checked = _check_before_writing(session, selected_places(session, regions, contexts), sync_every)
     options = StatusOptions(oldest_backup=timedelta(seconds=max_age), host=host, seconds=seconds)
-    with limited_by(collection_limit):
+    with apply_limit(collection_limit):
         collector = _build_collector(session, regions, contexts, options)
         collection = collector.collect()
     series = 0
@@ -244,7 +248,7 @@ def write_metrics(
             series = write_file(out, collector.families())
     finally:
         if cloudwatch:
-            with limited_by(TimeLimit()):  # also if the collection has used up --timeout
+            with apply_limit(TimeLimit()):  # also if the collection has used up --timeout
                 published = _publish(_build_publishers(session, contexts), collection)
     written = MetricsWritten(
         file=str(out or ""),
@@ -285,18 +289,18 @@ def _run_due_checks(
         probes: If given, only the clusters that this exporter is probed for are checked; other exporters have the rest.
     """
     for index, checks in enumerate(sync_checks):
-        only = probes.regions[index].asked_for() if probes else None
+        only = probes.regions[index].probed_cluster_ids() if probes else None
         yield from checks.run_due(every, math.inf, only)
 
 
 def _check_before_writing(session: Session, places: Sequence[Settings], every: float) -> list[str]:
     """Run as many due sync checks as there is time for, and return a message for each that could not run."""
-    with limited_by(_sync_limit()):
+    with apply_limit(_sync_limit()):
         until = end_of_limit(session.connection.clock)
         return [
             text
             for place in places
-            for text in session.connected(place).use(PeriodicSyncChecks).run_due(timedelta(seconds=every), until)
+            for text in session.open_connection(place).use(PeriodicSyncChecks).run_due(timedelta(seconds=every), until)
         ]
 
 
@@ -348,9 +352,11 @@ def _rounds(clock: Clock, every: float, count: int | None) -> Iterator[int]:
 
 def _build_publishers(session: Session, contexts: str | None) -> dict[str, MetricPublisher]:
     """Return a CloudWatch publisher for each context, by the value of the metrics' label `context`."""
-    connections = {name: session.elsewhere(name) for name in split_names(contexts)}
+    connections = {name: session.connection_to(name) for name in split_names(contexts)}
     if not connections:
-        connections[context_label(session.connection.context.name)] = session.connected(session.connection.settings)
+        connections[context_label(session.connection.context.name)] = session.open_connection(
+            session.connection.settings
+        )
     return {name: connection.use(MetricPublisher) for name, connection in connections.items()}
 
 
@@ -434,10 +440,10 @@ def _lines(written: MetricsWritten, _: Page) -> list[str]:
     if written.file:
         outputs.append(f"{written.file}: {written.series:,} series")
     if written.published or not written.file:
-        outputs.append(f"CloudWatch: {counted(written.published, 'value')}")
-    line = f"{', '.join(outputs)} for {counted(written.clusters, 'cluster')}"
+        outputs.append(f"CloudWatch: {pluralize(written.published, 'value')}")
+    line = f"{', '.join(outputs)} for {pluralize(written.clusters, 'cluster')}"
     if unread_regions := written.places - written.places_read:
-        line += f"; {counted(unread_regions, 'region')} not read"
+        line += f"; {pluralize(unread_regions, 'region')} not read"
     return [line]
 
 

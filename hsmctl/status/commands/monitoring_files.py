@@ -20,9 +20,9 @@ import click
 from hsmctl.aws.cluster import ClusterState
 from hsmctl.base.command import AwsCommand
 from hsmctl.base.errors import Conflict, ExitCode, HsmctlError, UsageError
-from hsmctl.base.json_encoding import indented
+from hsmctl.base.json_encoding import json_text
 from hsmctl.base.output_files import STANDARD_OUTPUT, FileKind, write_output
-from hsmctl.base.settings.loader import chosen, load
+from hsmctl.base.settings.loader import load, selected_context
 from hsmctl.base.text_format import shell_word
 from hsmctl.cli.parameters import Completed, OutputPath, Rare
 from hsmctl.cli.session import Session
@@ -184,7 +184,7 @@ def print_rules(
     if sns_topic is not None:
         cluster_ids = _clusters_for_alarms(session, sns_topic, clusters)
         template = alarm_template(cluster_ids, sns_topic, sync_max_age, runbook or "hsmctl help runbook")
-        text = indented(session.out.runnable(template)) + "\n"
+        text = json_text(session.out.runnable(template)) + "\n"
         return show_file(session, text, out, warnings=_template_warnings(text, out))
     if clusters:
         raise UsageError(
@@ -229,7 +229,7 @@ def _clusters_for_alarms(session: Session, topic_arn: str, names: Sequence[str])
 @OUT
 def print_dashboard(session: Session, out: Path | None) -> int:
     """Print a dashboard to import into Grafana."""
-    return show_file(session, indented(dashboard()) + "\n", out)
+    return show_file(session, json_text(dashboard()) + "\n", out)
 
 
 @verb("container", "hsmctl metrics container --out Containerfile", rare=True)
@@ -303,7 +303,7 @@ def _job_selection(session: Session) -> list[str]:
     words = context_words(session)
     with suppress(HsmctlError):  # the context may exist only in the job's Secret
         context = load(session.flags, session.environ).context
-        if context.name and not chosen(session.flags, session.environ):
+        if context.name and not selected_context(session.flags, session.environ):
             words = ["--context", context.name, *words]
         region = session.environ.get("AWS_REGION") or session.environ.get("AWS_DEFAULT_REGION")
         if region and not context.region:

@@ -44,13 +44,13 @@ def region_readers(
         every_check: Whether to check keys and client hosts too (`--all`). Passwords are prompted for now, and only if
             no region is named.
     """
-    connections = {name: session.elsewhere(name) for name in split_names(contexts)} or {"": session.connection}
+    connections = {name: session.connection_to(name) for name in split_names(contexts)} or {"": session.connection}
     readers = []
     for context, connection in connections.items():
         for region in _region_names(connection, regions):
             regional_connection = connection
             if region:
-                regional_connection = session.in_region(connection, region)
+                regional_connection = session.connection_in_region(connection, region)
             account = regional_connection.account  # made here, not in the worker threads
             if session.reads_once:
                 account.keep_answers()
@@ -59,13 +59,13 @@ def region_readers(
             if clusters:
                 if options.reach and not region:  # the clients are in the context's own region
                     regional_connection.use(NetCollector).read_ahead()
-                read_statuses = partial(regional_connection.use(StatusChecks).look, options)
+                read_statuses = partial(regional_connection.use(StatusChecks).read_statuses, options)
                 if every_check:
                     read_statuses = _prepare_every_check(session, regional_connection, options, may_prompt=not region)
                 read_unfinished = partial(finder.read, options.seconds)
             else:
                 read_statuses = tuple
-                read_unfinished = partial(finder.beside_probes, options.seconds)
+                read_unfinished = partial(finder.read_unprobed, options.seconds)
             flags = replace(session.shell_flags, region=region or session.flags.region)
             if context:
                 flags = replace(flags, context=context, lab=False)
@@ -83,7 +83,7 @@ def _prepare_every_check(
     checks = connection.use(EveryCheck)
     if may_prompt:
         checks.ask_passwords(options.ids)
-    return partial(checks.look, options, session.check_clients, may_prompt=may_prompt)
+    return partial(checks.read_statuses, options, session.check_clients, may_prompt=may_prompt)
 
 
 def _region_names(connection: Connection, regions: str | None) -> Sequence[str]:

@@ -24,7 +24,7 @@ from hsmctl.cli.parameters import Completed, Rare, timeout_option
 from hsmctl.cli.session import Session
 from hsmctl.cli.time_options import Seconds
 from hsmctl.cli.verb import verb
-from hsmctl.cluster.rules.takeover import risk_of
+from hsmctl.cluster.rules.takeover import takeover_warning
 from hsmctl.status.commands.region_options import GRACE_SECONDS, HOST, region_readers
 from hsmctl.status.commands.status_document import status_document
 from hsmctl.status.commands.status_view import VIEW
@@ -119,7 +119,7 @@ def _takeover_warning(results: Sequence[RegionStatus]) -> str:
     risks: list[str] = []
     for result in results:
         if isinstance(result.outcome, Ok):
-            risks += (risk_of(status.cluster) for status in result.outcome.value)
+            risks += (takeover_warning(status.cluster) for status in result.outcome.value)
     return ". ".join(dict.fromkeys(filter(None, risks)))
 
 

@@ -18,7 +18,7 @@ from typing import TypeVar
 
 from hsmctl.base.errors import Conflict, HsmctlError
 from hsmctl.base.evidence import Ok
-from hsmctl.base.text_format import counted, some
+from hsmctl.base.text_format import list_names, pluralize
 from hsmctl.cli.suggestions import with_runnable_commands
 from hsmctl.state.rules.certificate_list import ListedCertificate
 from hsmctl.state.rules.certificates import CertificateKind
@@ -255,7 +255,9 @@ def _unlisted_keys_note(statuses: Sequence[ClusterStatus]) -> str:
     if owners:
         sentences.append(f"The keys of {owner_names(owners)} were only counted")
     if unserved_ids:
-        sentences.append(f"Without a usable client host, the keys and users of {some(unserved_ids)} were not listed")
+        sentences.append(
+            f"Without a usable client host, the keys and users of {list_names(unserved_ids)} were not listed"
+        )
     return ". ".join(sentences)
 
 
@@ -293,10 +295,10 @@ def _summary_sentence(
     if unread:
         only_not_found = all(isinstance(error, Conflict) for error in errors)
         action = "find the cluster in" if only_not_found else "read"
-        sentences.append(f"Could not {action} {some(unread)}")
-    problems = ", ".join(counted(counts[severity], noun) for severity, noun in nouns.items() if counts[severity])
+        sentences.append(f"Could not {action} {list_names(unread)}")
+    problems = ", ".join(pluralize(counts[severity], noun) for severity, noun in nouns.items() if counts[severity])
     if clusters:
-        sentences.append(f"{problems or 'No problems'} in {counted(clusters, 'cluster')}")
+        sentences.append(f"{problems or 'No problems'} in {pluralize(clusters, 'cluster')}")
     elif problems:
         sentences.append(problems)
     return ". ".join(sentences) or "No clusters found"

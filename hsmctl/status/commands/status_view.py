@@ -15,14 +15,15 @@ from datetime import timedelta
 from typing import NamedTuple
 
 from hsmctl.base.cluster_names import ClusterNames
-from hsmctl.base.command import Command, joined, parts_of
+from hsmctl.base.command import Command, join_text, parts_of
 from hsmctl.base.evidence import Grade
 from hsmctl.base.fix import Fix
 from hsmctl.base.marks import Mark
+from hsmctl.base.scale import NagiosState
 from hsmctl.base.text_format import age
 from hsmctl.cli.problem_text import MORE_IN_WIDE, ProblemText, problem_lines
 from hsmctl.cli.table import Column, table
-from hsmctl.cli.view import Case, Check, Level, Page, View
+from hsmctl.cli.view import Case, MonitoringResult, Page, View
 from hsmctl.state.rules.certificates import CertificateKind
 from hsmctl.status.commands.status_document import (
     CertificateRow,
@@ -34,7 +35,7 @@ from hsmctl.status.commands.status_document import (
 from hsmctl.status.rules.certificate_findings import kinds_text
 from hsmctl.status.rules.problem import Cause, StatusSeverity, StatusTopic
 from hsmctl.sync.commands.finding_text import all_notes, current_steps, duration_note, further_keys_note, short_note
-from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC, USER_METRIC, minute
+from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC, USER_METRIC, format_minute
 
 _MAX_NAMED = 5
 """Most problems to name in a monitoring line, beside unfinished work."""
@@ -72,7 +73,7 @@ def _lines(shown: StatusShown, page: Page) -> Iterator[str]:
     sign = StatusSeverity(shown.severity).mark
     listed = [row for row in _all_findings(shown) if page.wide or _is_noteworthy(row.finding)]
     if shown.severity == StatusSeverity.OK and shown.clusters and not listed:
-        yield f"{sign.glyph} " + joined(". ", (shown.says, shown.not_asked or "")) + "."
+        yield f"{sign.glyph} " + join_text(". ", (shown.says, shown.not_asked or "")) + "."
         return
     yield f"{sign.glyph} {shown.says}"
     if len(shown.clusters) > 1 or (shown.clusters and page.wide):
@@ -200,7 +201,7 @@ def _times_note(finding: StatusFindingRow, page: Page) -> str:
         return duration_note(since, page.now)
     times = []
     if since:
-        times.append(f"since {minute(since)}")
+        times.append(f"since {format_minute(since)}")
     if seen_at:
         times.append(f"seen {age(page.now, seen_at)} ago")
     if not times:
@@ -282,7 +283,7 @@ def _finding_table(rows: Sequence[_ClusterFinding], page: Page, *, is_single_clu
     return table(columns, rows, wide=page.wide, width=page.width)
 
 
-def _monitoring_result(shown: StatusShown) -> Check:
+def _monitoring_result(shown: StatusShown) -> MonitoringResult:
     """Convert the status for a monitoring system; only critical ranks above unknown."""
     figures = {
         "clusters": len(shown.clusters),
@@ -292,8 +293,12 @@ def _monitoring_result(shown: StatusShown) -> Check:
     }
     cases = [_finding_case(cluster, finding) for cluster, finding in _all_findings(shown)]
     cases += [_work_case(work) for work in shown.unfinished]
-    cases += [Case(labels={"place": region.place}, level=Level.UNKNOWN, says=region.why) for region in shown.unread]
-    return Check(level=StatusSeverity(shown.severity).level, says=_monitoring_line(shown), figures=figures, cases=cases)
+    cases += [
+        Case(labels={"place": region.place}, level=NagiosState.UNKNOWN, says=region.why) for region in shown.unread
+    ]
+    return MonitoringResult(
+        level=StatusSeverity(shown.severity).level, says=_monitoring_line(shown), figures=figures, cases=cases
+    )
 
 
 def _monitoring_line(shown: StatusShown) -> str:
@@ -330,7 +335,7 @@ def _finding_case(row: ClusterStatusRow, finding: StatusFindingRow) -> Case:
 
 def _sentence_with_date(finding: StatusFindingRow) -> str:
     if finding.since:
-        return f"{finding.says}, since {minute(finding.since)}"
+        return f"{finding.says}, since {format_minute(finding.since)}"
     return finding.says
 
 

@@ -20,7 +20,7 @@ from hsmctl.base.output_files import FileKind, check_outputs, write_output
 from hsmctl.cli.output import Format
 from hsmctl.cli.session import Session
 from hsmctl.cli.time_options import Seconds
-from hsmctl.cli.verb import typed, verb
+from hsmctl.cli.verb import verb, was_typed
 from hsmctl.cli.view import Page, View
 from hsmctl.status.rules.cloudwatch import PERIOD_SECONDS
 
@@ -130,7 +130,7 @@ def print_units(
         raise UsageError(f"--file {file}", "a service needs an absolute path", f"--file {_FILE}")
     if cloudwatch:
         check_publishing_interval(every, probe_only="--probe-only" in options)
-    writes_file = not serve and (typed("file") or not cloudwatch)
+    writes_file = not serve and (was_typed("file") or not cloudwatch)
     metrics_file = file if writes_file else None
     if user in _WITHOUT_HOME:
         _check_outside_home(Path(sys.argv[0]))

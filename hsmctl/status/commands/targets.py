@@ -15,7 +15,7 @@ from pathlib import Path
 import click
 
 from hsmctl.base.errors import ExitCode, UsageError
-from hsmctl.base.json_encoding import indented
+from hsmctl.base.json_encoding import json_text
 from hsmctl.base.settings import Settings
 from hsmctl.base.time_limit import current_limit, seconds_left
 from hsmctl.cli.parameters import Completed, Rare, timeout_option
@@ -67,9 +67,9 @@ def print_targets(
     A region that cannot be listed becomes one target for all its clusters. The exit code is then 6, or 3 if no region
     was listed.
     """
-    places = places_of(session, regions, contexts)
+    places = selected_places(session, regions, contexts)
     options = StatusOptions()
-    with closing(probes_of(session, places, options, exporters, every=current_limit().seconds, rate=RATE)) as probes:
+    with closing(build_probes(session, places, options, exporters, every=current_limit().seconds, rate=RATE)) as probes:
         targets = probes.targets(ADDRESS, max(1.0, seconds_left()))
     unlisted_regions = [target.labels["instance"] for target in targets if "__param_cluster" not in target.labels]
     for name in unlisted_regions:
@@ -80,24 +80,24 @@ def print_targets(
         code = ExitCode.PARTIAL
     else:
         code = ExitCode.UNKNOWN
-    return show_file(session, indented(targets) + "\n", out, code)
+    return show_file(session, json_text(targets) + "\n", out, code)
 
 
-def places_of(session: Session, regions: str | None, contexts: str | None) -> list[Settings]:
+def selected_places(session: Session, regions: str | None, contexts: str | None) -> list[Settings]:
     """Return the settings for each selected region of each selected context; by default only the current one."""
     named_regions = list(dict.fromkeys(split_names(regions)))
-    connections = [session.elsewhere(name) for name in dict.fromkeys(split_names(contexts))] or [session.connection]
+    connections = [session.connection_to(name) for name in dict.fromkeys(split_names(contexts))] or [session.connection]
     places = []
     for connection in connections:
         if named_regions == [ALL]:
             region_names = list(connection.aws.regions())
         else:
             region_names = named_regions or [connection.aws.plane.region]
-        places += [session.in_region(connection, region).settings for region in region_names]
+        places += [session.connection_in_region(connection, region).settings for region in region_names]
     return places
 
 
-def probes_of(
+def build_probes(
     session: Session,
     places: list[Settings],
     options: StatusOptions,
@@ -146,7 +146,7 @@ def exporter_addresses(text: str | None) -> tuple[str, ...]:
 
 def _paced_reader(session: Session, place: Settings, options: StatusOptions, pacing: Pacing) -> BatchReader:
     """Return a reader for one region whose requests to AWS wait for their turn in `pacing`."""
-    connection = session.connected(place)
+    connection = session.open_connection(place)
     context = place.context
     reader = BatchReader(connection, options)
 

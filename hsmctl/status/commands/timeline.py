@@ -16,9 +16,9 @@ import click
 
 from hsmctl.base.command import Command, OptionValue, advice_lines
 from hsmctl.base.errors import Conflict, Denied, ExitCode, UsageError
-from hsmctl.base.fanout import within
+from hsmctl.base.fanout import run_within
 from hsmctl.base.marks import Mark
-from hsmctl.base.text_format import counted, instant, shortened, some
+from hsmctl.base.text_format import instant, list_names, pluralize, shorten
 from hsmctl.base.time_limit import end_of_limit
 from hsmctl.cli.parameters import CLUSTER_NAME, timeout_option
 from hsmctl.cli.session import Session
@@ -26,7 +26,7 @@ from hsmctl.cli.table import Column, table
 from hsmctl.cli.time_options import TimeOption
 from hsmctl.cli.verb import verb
 from hsmctl.cli.view import Page, View
-from hsmctl.status.rules.event_groups import EventGroup, folded, where
+from hsmctl.status.rules.event_groups import EventGroup, group_repeated_events, resource_text
 from hsmctl.status.rules.timeline import EventSource, Importance, SourceRead, Timeline, TimelineEvent
 from hsmctl.status.timeline import Timelines
 
@@ -130,7 +130,7 @@ def noun(
     if begin >= end:
         raise UsageError("--since", f"{instant(begin)} is not before {instant(end)}", "--since 24h")
     give_up_at = end_of_limit(connection.clock)
-    cluster_id = within(lambda: _cluster_id(session, cluster), "AWS", clock=connection.clock, deadline=give_up_at)
+    cluster_id = run_within(lambda: _cluster_id(session, cluster), "AWS", clock=connection.clock, deadline=give_up_at)
     wanted = _least_important(sessions=sessions, alarms=alarms)
     seconds = give_up_at - connection.clock.monotonic()
     timeline = connection.use(Timelines).collect(cluster_id, begin, end, seconds, wanted=wanted)
@@ -150,7 +150,7 @@ def _least_important(*, sessions: bool, alarms: bool) -> Importance:
 def _cluster_id(session: Session, cluster: str | None) -> str:
     """Check that the AWS account is the context's, and return the given cluster, or else the only one."""
     session.check_account(cluster)
-    return cluster or session.connection.account.only(None).cluster_id
+    return cluster or session.connection.account.cluster_or_only(None).cluster_id
 
 
 def _exit_code(timeline: Timeline) -> ExitCode:
@@ -245,7 +245,7 @@ def _lines(shown: TimelineShown, page: Page) -> Iterator[str]:
     if page.wide:
         lines = [EventGroup((row,)) for row in shown.happenings]
     else:
-        lines = list(folded(shown.happenings))
+        lines = list(group_repeated_events(shown.happenings))
     if lines:
         yield from table(columns, lines, wide=page.wide, width=page.width)
     else:
@@ -253,7 +253,7 @@ def _lines(shown: TimelineShown, page: Page) -> Iterator[str]:
     if note := max((row.note or "" for row in shown.looked), default=""):
         yield note
     elif shown.left_out:
-        yield f"{counted(shown.left_out, 'login or session event')} hidden (add --sessions)"
+        yield f"{pluralize(shown.left_out, 'login or session event')} hidden (add --sessions)"
     yield from _incomplete_sources(shown.looked)
 
 
@@ -273,7 +273,7 @@ def _event_text(line: EventGroup[TimelineEventRow]) -> str:
     if len(line.members) > 1:
         text = f"{len(line.members)} × {line.kind}"
         if labels := list(dict.fromkeys(event.key_label for event in line.members if event.key_label)):
-            text += f": {some(labels)}"
+            text += f": {list_names(labels)}"
         return text
     event = line.first
     if event.failed:
@@ -284,14 +284,14 @@ def _event_text(line: EventGroup[TimelineEventRow]) -> str:
 def _resource_cell(line: EventGroup[TimelineEventRow], *, wide: bool) -> str:
     if wide:
         return " ".join(line.first.on)
-    return shortened(where(line.first.on), _MAX_NAME)
+    return shorten(resource_text(line.first.on), _MAX_NAME)
 
 
 def _caller_cell(line: EventGroup[TimelineEventRow], *, wide: bool) -> str:
     """Return the caller's ARN, or unless `wide` only its last part: the user, or the session of a role."""
     caller = line.first.who or ""
     if not wide:
-        caller = shortened(caller.rpartition("/")[2] or caller, _MAX_NAME)
+        caller = shorten(caller.rpartition("/")[2] or caller, _MAX_NAME)
     if any(event.who_is_inferred for event in line.members):
         return f"probably {caller}"
     return caller

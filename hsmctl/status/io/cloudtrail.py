@@ -14,7 +14,7 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 from typing import Any
 
-from hsmctl.aws.errors import translated
+from hsmctl.aws.errors import aws_errors
 from hsmctl.connection import Connection, Service
 from hsmctl.status.rules.timeline import CloudTrailEvent
 
@@ -51,7 +51,7 @@ class AwsCloudTrail(Service):
         self._region = region
         self._pages = pages
 
-    def of_service(self, since: datetime, until: datetime) -> CloudTrailEvents:
+    def cloudhsm_changes(self, since: datetime, until: datetime) -> CloudTrailEvents:
         """Return the CloudHSM events of a period that are not reads.
 
         A lookup takes one attribute, so "CloudHSM and not read-only" cannot be asked for. This first tries the changes
@@ -67,15 +67,15 @@ class AwsCloudTrail(Service):
                 return _changes_of_cloudhsm([lookup])
         return _changes_of_cloudhsm([self._lookup("EventName", name, since, until) for name in _CHANGE_EVENT_NAMES])
 
-    def of_operation(self, name: str, since: datetime, until: datetime) -> CloudTrailEvents:
+    def operation_events(self, name: str, since: datetime, until: datetime) -> CloudTrailEvents:
         """Return the newest calls of one API operation, in any service that has it."""
         return self._lookup("EventName", name, since, until, if_few=True)
 
-    def of_kms(self, since: datetime, until: datetime) -> CloudTrailEvents:
+    def kms_events(self, since: datetime, until: datetime) -> CloudTrailEvents:
         """Return the KMS events of a period."""
         return self._lookup("EventSource", "kms.amazonaws.com", since, until)
 
-    def of_resource(self, name: str, since: datetime, until: datetime) -> CloudTrailEvents:
+    def resource_events(self, name: str, since: datetime, until: datetime) -> CloudTrailEvents:
         """Return the events that name a resource, such as a network interface or a security group."""
         return self._lookup("ResourceName", name, since, until)
 
@@ -94,7 +94,7 @@ class AwsCloudTrail(Service):
             "EndTime": until,
         }
         events: list[CloudTrailEvent] = []
-        with translated("cloudtrail:LookupEvents"):
+        with aws_errors("cloudtrail:LookupEvents"):
             for count in range(1, self._pages + 1):
                 page = self.aws.client("cloudtrail", self._region).lookup_events(**request)
                 events += map(_parse_event, page["Events"])

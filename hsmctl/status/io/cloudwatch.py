@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 
-from hsmctl.aws.errors import translated
+from hsmctl.aws.errors import aws_errors
 from hsmctl.aws.metrics import OWN_NAMESPACE
 from hsmctl.connection import Service
 
@@ -22,5 +22,5 @@ class MetricPublisher(Service):
         """Send the values; raises an HsmctlError if CloudWatch refuses or does not answer."""
         for start in range(0, len(metric_data), _MOST_VALUES):
             batch = metric_data[start : start + _MOST_VALUES]
-            with translated("cloudwatch:PutMetricData"):
+            with aws_errors("cloudwatch:PutMetricData"):
                 self.aws.client("cloudwatch", region).put_metric_data(Namespace=OWN_NAMESPACE, MetricData=batch)

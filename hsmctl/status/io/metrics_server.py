@@ -25,7 +25,7 @@ from wsgiref.simple_server import WSGIRequestHandler, WSGIServer
 from wsgiref.types import StartResponse, WSGIApplication, WSGIEnvironment
 
 from hsmctl.base.errors import UsageError
-from hsmctl.base.json_encoding import encoded
+from hsmctl.base.json_encoding import json_value
 from hsmctl.base.manual_pages import manual_text
 from hsmctl.status.probes import Probes
 from hsmctl.status.rules.metrics import MetricFamily
@@ -57,7 +57,7 @@ class LimitedServer(ThreadingMixIn, WSGIServer):
     connections = CONNECTIONS
 
     def __init__(self, address: tuple[str, int], handler: type[WSGIRequestHandler]) -> None:
-        self._began: dict[object, float] = {}
+        self._start_times: dict[object, float] = {}
         super().__init__(address, handler)
 
     @contextmanager
@@ -74,20 +74,20 @@ class LimitedServer(ThreadingMixIn, WSGIServer):
 
     def verify_request(self, request: Any, client_address: Any) -> bool:  # noqa: ANN401, ARG002 - the library's
         """Accept a connection and note its start, or return False if too many are open."""
-        if len(self._began) >= self.connections:
+        if len(self._start_times) >= self.connections:
             return False
-        self._began[request] = time.monotonic()
+        self._start_times[request] = time.monotonic()
         return True
 
     def shutdown_request(self, request: Any) -> None:  # noqa: ANN401 - the library's signature
         """Close a connection."""
-        self._began.pop(request, None)
+        self._start_times.pop(request, None)
         super().shutdown_request(request)
 
     def service_actions(self) -> None:
         """End the connections that reached the time limit; the library calls this every half second."""
         cutoff = time.monotonic() - self.seconds
-        for request in [request for request, began in list(self._began.items()) if began < cutoff]:
+        for request in [request for request, began in list(self._start_times.items()) if began < cutoff]:
             if isinstance(request, socket.socket):
                 with suppress(OSError):
                     request.shutdown(socket.SHUT_RDWR)
@@ -143,7 +143,7 @@ class ProbePages:
             case "/targets":
                 address = environ.get("HTTP_HOST") or f"{environ['SERVER_NAME']}:{environ['SERVER_PORT']}"
                 targets = self.probes.targets(address, _WAIT_SECONDS, again=True)
-                return "application/json", json.dumps(encoded(targets)).encode()
+                return "application/json", json.dumps(json_value(targets)).encode()
             case "/runbook":
                 return "text/html; charset=utf-8", _runbook_html().encode()
             case _:

@@ -16,7 +16,7 @@ from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.base.output_files import STANDARD_OUTPUT, FileKind, write_output
 from hsmctl.base.text_file import LARGEST_DOCUMENT, read_text
 from hsmctl.status.probes import WAITING, Probes
-from hsmctl.status.rules.metrics import MetricFamily, apart_from
+from hsmctl.status.rules.metrics import MetricFamily, add_file_label
 
 if TYPE_CHECKING:
     from prometheus_client import CollectorRegistry, Metric
@@ -27,7 +27,7 @@ METRICS_FILE = FileKind(earlier=rb"(#[^\n]*\n)*(# HELP )?hsmctl_", mode=0o644, f
 
 
 @contextmanager
-def serving(
+def serve_in_background(
     address: str, port: int, read: Callable[[], Sequence[MetricFamily]], probes: Probes | None = None
 ) -> Iterator[tuple[str, int]]:
     """Serve metrics until the context ends; each scrape gets what `read` returns. Yields the address and port.
@@ -62,7 +62,7 @@ def write_file(path: Path, families: Sequence[MetricFamily]) -> int:
     Raises UsageError if the file cannot be written.
     """
     if path != STANDARD_OUTPUT and (other_regions := list(_regions_in_other_files(path))):
-        families = apart_from(families, path.name, other_regions)
+        families = add_file_label(families, path.name, other_regions)
     write_output(path, METRICS_FILE, _exposition(families))
     return sum(len(family.samples) for family in families)
 

@@ -17,14 +17,14 @@ from datetime import datetime
 
 from hsmctl.aws.cluster import ClusterState
 from hsmctl.base.marks import Mark
-from hsmctl.base.text_format import some
+from hsmctl.base.text_format import list_names
 from hsmctl.change.rules.plan import Plan
 from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.host.rules.mtls import ANCHOR_EXPIRED, CERTIFICATE_EXPIRED
 from hsmctl.state.rules.certificates import CertificateKind
 from hsmctl.state.rules.observation import RECENT
 from hsmctl.status.rules.facts import Facts
-from hsmctl.status.rules.problem import Cause, Problem, StatusSeverity, StatusTopic, ranked
+from hsmctl.status.rules.problem import Cause, Problem, StatusSeverity, StatusTopic, rank_problems
 from hsmctl.status.rules.sync_findings import LAST_CHECK
 from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceKind
 
@@ -66,7 +66,7 @@ def _with_consequences(problem: Problem, consequences: tuple[Problem, ...]) -> P
         return problem
     problem = replace(problem, consequences=consequences)
     if blocked_clients := [consequence.client for consequence in consequences if consequence.path.cut_off_hsms]:
-        return replace(problem, summary=f"{problem.summary}. The same blocks {some(blocked_clients)}")
+        return replace(problem, summary=f"{problem.summary}. The same blocks {list_names(blocked_clients)}")
     return problem
 
 
@@ -144,7 +144,7 @@ def _is_hold_for(problem: Problem, key_problem: Problem, facts: Facts) -> bool:
     return facts.actions.is_hold_for_keys or bool(since and problem.as_of and problem.as_of >= since)
 
 
-def during_repairs(
+def adjust_for_repairs(
     problems: Iterable[Problem], now: datetime, running: Sequence[Plan] = (), *, is_checking: bool = False
 ) -> tuple[Problem, ...]:
     """Return the problems as they are shown to an operator who is repairing the cluster.
@@ -164,8 +164,8 @@ def during_repairs(
     for cause in adjusted_problems:
         repair = cause.remedy.repair
         if repair and repair.title and (repair.is_running or repair.awaits_last_check):
-            return ranked(_link_to_repair(problem, cause) for problem in adjusted_problems)
-    return ranked(adjusted_problems)
+            return rank_problems(_link_to_repair(problem, cause) for problem in adjusted_problems)
+    return rank_problems(adjusted_problems)
 
 
 def _link_to_repair(problem: Problem, cause: Problem) -> Problem:
@@ -181,7 +181,7 @@ def _link_to_repair(problem: Problem, cause: Problem) -> Problem:
 
 def _apply_repair_progress(problem: Problem, running_verbs: Sequence[str], now: datetime) -> Problem:
     repair = problem.remedy.repair
-    if repair and repair.is_done_by(*running_verbs):
+    if repair and repair.due_command_is(*running_verbs):
         problem = replace(problem, remedy=replace(problem.remedy, repair=replace(repair, is_running=True)))
     if repair and repair.awaits_last_check and now - (problem.as_of or now) <= RECENT:
         summary = f"{repair.title}: the HSM is replaced, but not yet checked"

@@ -14,7 +14,7 @@ from datetime import datetime
 from hsmctl.base.command import Blank, Command, OptionValue
 from hsmctl.base.evidence import Ok, value_or
 from hsmctl.base.fix import Fix
-from hsmctl.base.text_format import counted
+from hsmctl.base.text_format import pluralize
 from hsmctl.cluster.rules.safety_checks import has_keys
 from hsmctl.host.rules.probe import LOCAL
 from hsmctl.state.rules.certificate_list import CertificateStanding, ListedCertificate, list_certificates, standing_at
@@ -89,7 +89,7 @@ def kinds_text(kinds: Iterable[CertificateKind]) -> str:
     return f"{last_name} certificates"
 
 
-def of_certificates(facts: Facts) -> Iterator[Problem]:
+def judge_certificates(facts: Facts) -> Iterator[Problem]:
     """Yield a problem for each certificate that has expired or expires soon, or else the next expiry as OK."""
     in_use = [certificate for certificate in known_certificates(facts) if certificate.is_in_use]
     expiring = [certificate for certificate in in_use if certificate.needs_renewal]
@@ -98,7 +98,9 @@ def of_certificates(facts: Facts) -> Iterator[Problem]:
     if in_use and not expiring and isinstance(facts.expiries, Ok):
         first = in_use[0]
         day = f"{first.expires:%Y-%m-%d}"
-        says = f"{counted(len(in_use), 'valid certificate')}; next expiry: {first.title.removeprefix('the ')}, on {day}"
+        says = (
+            f"{pluralize(len(in_use), 'valid certificate')}; next expiry: {first.title.removeprefix('the ')}, on {day}"
+        )
         if kinds := unread_kinds(facts):
             says += f"; never read: {kinds_text(kinds)}"
         yield Problem(

@@ -16,7 +16,7 @@ from dataclasses import replace
 from hsmctl.base.command import Command, OptionValue
 from hsmctl.base.evidence import Grade, Ok
 from hsmctl.base.fix import Fix
-from hsmctl.base.text_format import some
+from hsmctl.base.text_format import list_names
 from hsmctl.cluster.rules.client_ownership import STRANDED
 from hsmctl.cluster.rules.safety_checks import existing_hsms
 from hsmctl.host.rules.probe import LOCAL
@@ -25,13 +25,13 @@ from hsmctl.net.rules.finding import NetVerdict
 from hsmctl.net.rules.links import LINK_FAULTS, LinkState, links_verdict
 from hsmctl.net.rules.past_probe import PastProbe, past_probes
 from hsmctl.state.rules.observation import RECENT, Topic
-from hsmctl.state.rules.open_problems import Standing
+from hsmctl.state.rules.open_problems import ProblemStanding
 from hsmctl.status.rules.facts import ClientReach, Facts
 from hsmctl.status.rules.problem import Cause, PathFault, Problem, Remedy, StatusSeverity, StatusTopic
 from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel, some_hsms
 
 
-def of_reach(cluster_id: str, reach: ClientReach) -> Iterator[Problem]:
+def judge_reach(cluster_id: str, reach: ClientReach) -> Iterator[Problem]:
     """Yield a finding for each client: whether the AWS network configuration lets it reach the HSMs."""
     for client, verdict_text in reach.verdicts.items():
         verdict = NetVerdict(verdict_text)
@@ -85,7 +85,7 @@ def _lost_link_problems(reach: ClientReach, client: str, fix: Fix) -> Iterator[P
             severity=StatusSeverity.WARNING,
             cause=Cause.LINK_DOWN if down else Cause.PATH,
             brief="link down" if down else "route missing",
-            says=f"{len(names)} of the {len(links)} links of {client} {state_text}: {some(names)}",
+            says=f"{len(names)} of the {len(links)} links of {client} {state_text}: {list_names(names)}",
             about=f"links {client}",
             client=client,
             remedy=Remedy(fix=fix),
@@ -101,7 +101,7 @@ def _path_sentence(reach: ClientReach, client: str, verdict: NetVerdict) -> str:
     return f"{client} cannot reach {len(blocked)} of {reach.hsms} HSMs"
 
 
-def of_probes(facts: Facts) -> Iterator[Problem]:
+def judge_probes(facts: Facts) -> Iterator[Problem]:
     """Report each client whose last probe failed, unless a blocked path or a failed HSM explains that."""
     failed_by_client: dict[str, list[PastProbe]] = {}
     for probe in failed_probes(facts):
@@ -159,7 +159,7 @@ def _is_explained(probe: PastProbe, facts: Facts) -> bool:
     return isinstance(facts.reach, Ok) and probe.hsm_id in facts.reach.value.blocked.get(probe.client, ())
 
 
-def of_addresses(facts: Facts) -> Iterator[Problem]:
+def judge_addresses(facts: Facts) -> Iterator[Problem]:
     """Report the client hosts whose SDK configuration has outdated HSM addresses.
 
     It is critical if a host is *stranded*: none of its addresses is valid, so no application can start there.
@@ -188,7 +188,7 @@ def of_addresses(facts: Facts) -> Iterator[Problem]:
                 fix=Fix(command=configure_command(facts.cluster.cluster_id, client, has_other_hosts=has_other_hosts))
             ),
         )
-        if open_problem.standing is Standing.OLD:
+        if open_problem.standing is ProblemStanding.OLD:
             problem = replace(problem, severity=StatusSeverity.UNKNOWN, remedy=Remedy(fix=check_fix(facts, client)))
         yield problem
 
@@ -199,7 +199,7 @@ def check_fix(facts: Facts, client: str) -> Fix:
     return Fix(command=Command("client check", *hosts, cluster=facts.cluster.cluster_id))
 
 
-def of_skipped_hosts(facts: Facts) -> Iterator[Problem]:
+def judge_skipped_hosts(facts: Facts) -> Iterator[Problem]:
     """Report the broken client hosts that this run's check had to skip, unless another problem names them.
 
     A host that may only be stopped raises no alarm if another host was used. It would not have been noticed either if
@@ -222,11 +222,11 @@ def of_skipped_hosts(facts: Facts) -> Iterator[Problem]:
                 about=host.name,
                 client=host.name,
                 grade=None,
-                remedy=Remedy(fix=Fix.of_hint(host.fix)),
+                remedy=Remedy(fix=Fix.from_hint(host.fix)),
             )
 
 
-def of_availability(facts: Facts) -> Iterator[Problem]:
+def judge_availability(facts: Facts) -> Iterator[Problem]:
     """Report the client hosts that refuse every key because the cluster has only one HSM.
 
     The SDK's key availability check requires each key on two HSMs, so the problem ends once there is a second.
@@ -249,7 +249,7 @@ def of_availability(facts: Facts) -> Iterator[Problem]:
             as_of=open_problem.found_in.at,
             remedy=Remedy(fix=check_fix(facts, client)),
         )
-        if open_problem.standing is not Standing.OLD:
+        if open_problem.standing is not ProblemStanding.OLD:
             problem = replace(problem, severity=StatusSeverity.CRITICAL)
             if facts.size.hsms > 1:
                 add_hsm = Command("hsm add", cluster=facts.cluster.cluster_id)

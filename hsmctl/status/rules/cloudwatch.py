@@ -14,8 +14,8 @@ from typing import Any
 
 from hsmctl.aws.metrics import OWN_NAMESPACE
 from hsmctl.base.command import Command
-from hsmctl.base.scale import Level
-from hsmctl.status.rules.key_check import differences, is_unchecked, key_check_age, needs_key_check
+from hsmctl.base.scale import NagiosState
+from hsmctl.status.rules.key_check import difference_problems, is_unchecked, key_check_age, needs_key_check
 from hsmctl.status.rules.problem import StatusTopic
 from hsmctl.status.rules.status import ClusterStatus
 
@@ -43,8 +43,8 @@ def metric_data(status: ClusterStatus) -> Iterator[dict[str, Any]]:
     problems = status.problems
     if not needs_key_check(status.cluster):
         problems = tuple(problem for problem in problems if not is_unchecked(problem))
-    level = problems[0].severity.level if problems else Level.OK
-    differing = sum(problem.topic is StatusTopic.KEYS for problem in differences(status))
+    level = problems[0].severity.level if problems else NagiosState.OK
+    differing = sum(problem.topic is StatusTopic.KEYS for problem in difference_problems(status))
     values = [(_LEVEL, int(level), "None"), (_DIFFERING, differing, "Count")]
     if (age := key_check_age(status)) is not None:
         values.append((_AGE, round(age.total_seconds()), "Seconds"))
@@ -60,7 +60,7 @@ def alarm_template(cluster_ids: Sequence[str], topic_arn: str, sync_max_age: flo
         runbook: The URL or command that each alarm's description refers to.
     """
     alarms = (
-        _Alarm(_LEVEL, "A problem is critical, or something cannot be checked", int(Level.CRITICAL), 3),
+        _Alarm(_LEVEL, "A problem is critical, or something cannot be checked", int(NagiosState.CRITICAL), 3),
         _Alarm(_DIFFERING, "Keys differ between HSMs", 1, 2),
         _Alarm(_AGE, "No recent check has listed all keys", round(sync_max_age), 3),
     )

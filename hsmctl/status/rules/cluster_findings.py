@@ -16,9 +16,9 @@ from hsmctl.aws.cluster import Cluster, ClusterState, Hsm, HsmState
 from hsmctl.base.command import Command, OptionValue
 from hsmctl.base.evidence import value_or
 from hsmctl.base.fix import Fix
-from hsmctl.base.text_format import counted, duration
+from hsmctl.base.text_format import duration, pluralize
 from hsmctl.cluster.rules.intended_size import IntendedSize
-from hsmctl.cluster.rules.offline_ca import continuation
+from hsmctl.cluster.rules.offline_ca import continuation_command
 from hsmctl.cluster.rules.parking import Parking
 from hsmctl.cluster.rules.safety_checks import existing_hsms
 from hsmctl.status.rules.facts import Facts
@@ -30,7 +30,7 @@ HSM1_ENDS = datetime(2026, 3, 31, tzinfo=UTC)
 _UNKNOWN_STATE_ADVICE = Fix(says="this version of hsmctl does not know the state; see the CloudHSM console, or upgrade")
 
 
-def of_state(cluster: Cluster) -> Problem:
+def judge_state(cluster: Cluster) -> Problem:
     """Return the finding about the cluster's state."""
     state = cluster.state
     words = state.replace("_", " ")
@@ -70,7 +70,7 @@ def of_state(cluster: Cluster) -> Problem:
     return replace(finding, remedy=Remedy(suggestion=_wait_advice(cluster)))
 
 
-def continue_as_begun(state_finding: Problem, facts: Facts) -> Problem:
+def with_continuation_advice(state_finding: Problem, facts: Facts) -> Problem:
     """Adapt the advice for a cluster that is not yet activated to the work that was already begun on it.
 
     That is to resume an interrupted operation, or to continue an initialization that waits for an offline CA.
@@ -82,7 +82,7 @@ def continue_as_begun(state_finding: Problem, facts: Facts) -> Problem:
         resume = Command("operation resume", operation_ids[0], cluster=None)
         return replace(state_finding, remedy=Remedy(fix=Fix(command=resume)))
     operations = value_or(facts.operations, ())
-    command = continuation(cluster, operations)
+    command = continuation_command(cluster, operations)
     if command and cluster.state is ClusterState.UNINITIALIZED:
         says = "the cluster waits for its certificate from your offline CA"
         return replace(state_finding, says=says, remedy=Remedy(suggestion=Fix(command=command)))
@@ -99,7 +99,7 @@ def _wait_advice(cluster: Cluster) -> Fix:
     return Fix(command=Command("timeline", cluster=cluster.cluster_id), says="wait, or see who started the change")
 
 
-def of_parking(cluster: Cluster, parking: Parking, *, has_client_hosts: bool) -> Iterator[Problem]:
+def judge_parking(cluster: Cluster, parking: Parking, *, has_client_hosts: bool) -> Iterator[Problem]:
     """Judge a parked cluster. This replaces the findings about its state, its size and the age of its backups."""
     options: dict[str, OptionValue] = {"--to": "2", "--update-clients": has_client_hosts}
     yield Problem(
@@ -128,7 +128,7 @@ def of_parking(cluster: Cluster, parking: Parking, *, has_client_hosts: bool) ->
         yield replace(problem, severity=StatusSeverity.WARNING, cause=Cause.EXPIRY, brief="expires")
 
 
-def of_restore_test(cluster: Cluster) -> Problem:
+def restore_test_finding(cluster: Cluster) -> Problem:
     """Return the only finding about the temporary cluster of a restore test; the test itself checks that cluster."""
     return Problem(
         topic=StatusTopic.STATE,
@@ -140,7 +140,7 @@ def of_restore_test(cluster: Cluster) -> Problem:
     )
 
 
-def of_hsms(cluster: Cluster, size: IntendedSize) -> Iterator[Problem]:
+def judge_hsms(cluster: Cluster, size: IntendedSize) -> Iterator[Problem]:
     """Judge the state of each HSM, and whether enough of them work."""
     for hsm in cluster.hsms:
         if hsm.state is not HsmState.ACTIVE:
@@ -200,13 +200,13 @@ def _inactive_hsm_problem(cluster: Cluster, hsm: Hsm) -> Problem:
     return problem
 
 
-def of_zones(cluster: Cluster, size: IntendedSize) -> Iterator[Problem]:
+def judge_zones(cluster: Cluster, size: IntendedSize) -> Iterator[Problem]:
     """Judge whether the HSMs are in enough AZs. An unintended single HSM is left to `judge_hsms`."""
     zones = cluster.active_zones
     lacks_second_hsm = len(cluster.active_hsms) == 1 and size.hsms > 1
     if not cluster.state.in_service or not zones or lacks_second_hsm:
         return
-    brief = counted(len(zones), "AZ")
+    brief = pluralize(len(zones), "AZ")
     finding = Problem(topic=StatusTopic.ZONES, severity=StatusSeverity.OK, brief=brief, says=f"active HSMs in {brief}")
     problem = replace(finding, severity=StatusSeverity.WARNING, cause=Cause.TOO_FEW)
     if len(zones) >= size.zones:
@@ -218,7 +218,7 @@ def of_zones(cluster: Cluster, size: IntendedSize) -> Iterator[Problem]:
         yield replace(problem, brief="too few AZs", says=f"active HSMs in only {brief} (min_azs is {size.zones})")
 
 
-def of_type(cluster: Cluster, now: datetime) -> Iterator[Problem]:
+def judge_hsm_type(cluster: Cluster, now: datetime) -> Iterator[Problem]:
     """Report the end of support of hsm1.medium, or the rollback deadline of a migration to another type.
 
     See "hsm1-to-hsm2-migration" in the CloudHSM user guide.

@@ -96,7 +96,7 @@ def _unreadable_problems(report: Report) -> Iterator[Problem]:
         names = tuple(errors)
         error = errors[names[0]]
         verb = "is" if len(names) == 1 else "are"
-        fix = Fix.of_hint(error.hint)
+        fix = Fix.from_hint(error.hint)
         if isinstance(error, TimedOut):
             fix = _TEST_CONNECTION
         yield Problem(

@@ -71,7 +71,7 @@ class DrillLeftover:
         return Command("operation resume", self.operation.operation_id, cluster=None)
 
 
-def leftovers(
+def find_leftovers(
     clusters: Sequence[Cluster], backups: Sequence[Backup], operations: Iterable[Operation]
 ) -> tuple[DrillLeftover, ...]:
     """Return what drills left in a region: clusters by their tag, and backups of clusters that a drill has deleted."""

@@ -47,7 +47,9 @@ KEY_GENERATED = "key-generated"
 """The kind of the journal's record of a new key. It has the key's label; the audit log has only its handle."""
 
 
-def actions(events: Sequence[TimelineEvent], operations: Iterable[Operation], since: datetime) -> list[TimelineEvent]:
+def join_into_actions(
+    events: Sequence[TimelineEvent], operations: Iterable[Operation], since: datetime
+) -> list[TimelineEvent]:
     """Return one event for each action, oldest first.
 
     Args:

@@ -64,7 +64,7 @@ class EventGroup(Generic[Event]):
         return OPCODES.get(self.first.what, self.first.what)
 
 
-def folded(events: Iterable[Event]) -> Iterator[EventGroup[Event]]:
+def group_repeated_events(events: Iterable[Event]) -> Iterator[EventGroup[Event]]:
     """Yield the events in groups, oldest first. Only entries of the HSMs' audit logs are grouped.
 
     Within a run of entries with the same HSMs, importance and result, those of one kind and user make a group even if
@@ -80,9 +80,9 @@ def folded(events: Iterable[Event]) -> Iterator[EventGroup[Event]]:
         yield from (EventGroup(tuple(members)) for members in events_by_kind.values())
 
 
-def where(on: Sequence[str]) -> str:
+def resource_text(resource_ids: Sequence[str]) -> str:
     """Return a short name for the resources of an event: one id, or the number of HSMs if there are several."""
-    hsms = [name for name in on if name.startswith("hsm-")]
+    hsms = [name for name in resource_ids if name.startswith("hsm-")]
     if len(hsms) > 1:
         return f"{len(hsms)} HSMs"
-    return next(iter(hsms or on), "")
+    return next(iter(hsms or resource_ids), "")

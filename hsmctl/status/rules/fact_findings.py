@@ -22,18 +22,18 @@ from hsmctl.base.evidence import Failed, Ok, Outcome, value_or
 from hsmctl.base.fix import Fix
 from hsmctl.base.text_format import duration
 from hsmctl.change.storage import Hold
-from hsmctl.cluster.rules.backup import Freshness, checked, new_backup_fix
+from hsmctl.cluster.rules.backup import Freshness, check_backup_age, new_backup_fix
 from hsmctl.cluster.rules.past_drills import PastDrill, next_drill, unresolved_failure
 from hsmctl.cluster.rules.safety_checks import newest_ready
 from hsmctl.state.rules.observation import RECENT
 from hsmctl.status.rules.asymmetric_keys import AsymmetricKeys, count_asymmetric
 from hsmctl.status.rules.facts import Facts
-from hsmctl.status.rules.problem import Cause, Measurement, Problem, Remedy, StatusSeverity, StatusTopic, of_error
+from hsmctl.status.rules.problem import Cause, Measurement, Problem, Remedy, StatusSeverity, StatusTopic, unread_problem
 from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC, USER_METRIC
 from hsmctl.token.rules.hsm_limits import FULL, HSMS, SESSIONS, is_nearly_full, limits
 
 
-def of_health(cluster: Cluster, samples: Samples) -> Iterator[Problem]:
+def judge_health(cluster: Cluster, samples: Samples) -> Iterator[Problem]:
     """Judge each active HSM by the metric HsmUnhealthy; no value does not mean 0 (user guide, hsm-metrics-cw)."""
     healthy_at: list[datetime] = []
     for hsm in cluster.active_hsms:
@@ -79,7 +79,7 @@ def _missing_health_problem(cluster: Cluster, hsm_id: str) -> Problem:
     )
 
 
-def of_key_stores(cluster: Cluster, stores: Sequence[KeyStore]) -> Iterator[Problem]:
+def judge_key_stores(cluster: Cluster, stores: Sequence[KeyStore]) -> Iterator[Problem]:
     """Judge the KMS key stores that use the cluster, and whether it meets the requirements of KMS."""
     cluster_stores = [store for store in stores if store.cluster_id == cluster.cluster_id]
     if not cluster_stores:
@@ -118,9 +118,9 @@ def _judge_key_store(store: KeyStore) -> Problem:
     return replace(finding, cause=Cause.STATE, remedy=Remedy(suggestion=suggestion))
 
 
-def of_backup(facts: Facts, oldest_allowed: timedelta, backups: Sequence[Backup]) -> Iterator[Problem]:
+def judge_backup(facts: Facts, oldest_allowed: timedelta, backups: Sequence[Backup]) -> Iterator[Problem]:
     """Judge the age of the newest READY backup."""
-    backup_check = checked(facts.cluster, backups, facts.at, oldest_allowed)
+    backup_check = check_backup_age(facts.cluster, backups, facts.at, oldest_allowed)
     created = backup_check.newest.created if backup_check.newest else None
     seconds = None
     if backup_check.age:
@@ -150,7 +150,7 @@ def of_backup(facts: Facts, oldest_allowed: timedelta, backups: Sequence[Backup]
         yield replace(finding, severity=StatusSeverity.PENDING, cause=Cause.MISSING, brief="restored", says=says)
 
 
-def of_drills(facts: Facts, drills: Sequence[PastDrill]) -> Iterator[Problem]:
+def judge_drills(facts: Facts, drills: Sequence[PastDrill]) -> Iterator[Problem]:
     """Report a failed restore drill, until the same backup or a newer one passes."""
     cluster_id = facts.cluster.cluster_id
     failed = unresolved_failure(cluster_id, drills)
@@ -165,11 +165,11 @@ def of_drills(facts: Facts, drills: Sequence[PastDrill]) -> Iterator[Problem]:
         says=str(failed),
         about="drill",
         as_of=failed.at,
-        remedy=Remedy(fix=Fix.of_hint(next_drill(failed, newest))),
+        remedy=Remedy(fix=Fix.from_hint(next_drill(failed, newest))),
     )
 
 
-def of_sessions(cluster: Cluster, samples: Samples) -> Iterator[Problem]:
+def judge_sessions(cluster: Cluster, samples: Samples) -> Iterator[Problem]:
     """Judge the open sessions of the busiest HSM against the limit. `judge_health` reports HSMs without values."""
     counts = {hsm.hsm_id: int(samples[hsm.hsm_id][-1].value) for hsm in cluster.active_hsms if samples.get(hsm.hsm_id)}
     if counts:
@@ -177,7 +177,7 @@ def of_sessions(cluster: Cluster, samples: Samples) -> Iterator[Problem]:
         yield _judge_limit("sessions", counts[busiest], SESSIONS, where=f" on {busiest}")
 
 
-def of_capacity(facts: Facts) -> Iterator[Problem]:
+def judge_capacity(facts: Facts) -> Iterator[Problem]:
     """Judge how much of each limit of this HSM type is used; none of these limits can be raised."""
     if facts.cluster.hsms:
         yield _judge_hsm_limit(facts)
@@ -260,11 +260,11 @@ def _judge_limit(what: str, used: int, limit: int, where: str = "") -> Problem:
     )
 
 
-def of_hold(outcome: Outcome[Hold | None] | None) -> Iterator[Problem]:
+def judge_hold(outcome: Outcome[Hold | None] | None) -> Iterator[Problem]:
     """Warn if the cluster is on hold; a hold that could not be read is unknown, not absent."""
     if isinstance(outcome, Failed):
         says = f"cannot tell whether it is on hold: {outcome.error}"
-        yield replace(of_error(StatusTopic.HOLD, "holds", outcome.error), says=says)
+        yield replace(unread_problem(StatusTopic.HOLD, "holds", outcome.error), says=says)
         return
     if hold := value_or(outcome, None):
         yield Problem(
@@ -277,7 +277,7 @@ def of_hold(outcome: Outcome[Hold | None] | None) -> Iterator[Problem]:
         )
 
 
-def of_operations(operation_ids: Sequence[str]) -> Iterator[Problem]:
+def interrupted_operation_problems(operation_ids: Sequence[str]) -> Iterator[Problem]:
     """Warn of every interrupted operation."""
     for operation_id in operation_ids:
         yield Problem(
@@ -291,7 +291,7 @@ def of_operations(operation_ids: Sequence[str]) -> Iterator[Problem]:
         )
 
 
-def of_journal_losses(losses: Sequence[str]) -> Iterator[Problem]:
+def journal_damage_problems(losses: Sequence[str]) -> Iterator[Problem]:
     """Report damage to the journal, which leaves it unknown whether an operation is open."""
     for number, says in enumerate(losses):
         yield Problem(

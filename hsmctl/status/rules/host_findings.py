@@ -17,19 +17,19 @@ from hsmctl.base.findings import FindingLevel
 from hsmctl.base.fix import Fix
 from hsmctl.host.rules.client_check import AVAILABILITY, CERTIFICATE_EXPIRY, TUNNEL, ClientFinding
 from hsmctl.status.rules.facts import Facts
-from hsmctl.status.rules.problem import Cause, Problem, Remedy, StatusSeverity, StatusTopic, of_error
+from hsmctl.status.rules.problem import Cause, Problem, Remedy, StatusSeverity, StatusTopic, unread_problem
 from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel
 
 _MAY_BE_INTENDED = (AVAILABILITY, TUNNEL)
 """Aspects whose warnings count as OK: they can be deliberate, and no setting could say so."""
 
 
-def read_hosts(facts: Facts) -> set[str]:
+def freshly_checked_hosts(facts: Facts) -> set[str]:
     """Return the hosts that were just checked successfully; stored problems with their set-up are outdated."""
     return {host for host, outcome in (facts.client_checks or {}).items() if isinstance(outcome, Ok)}
 
 
-def of_client_checks(facts: Facts, blocked_hosts: Collection[str]) -> Iterator[Problem]:
+def judge_client_checks(facts: Facts, blocked_hosts: Collection[str]) -> Iterator[Problem]:
     """Yield the problems of each checked host.
 
     Args:
@@ -59,10 +59,10 @@ def follows_from_hosts(problem: Problem, facts: Facts, hosts_with_problems: Coll
 def _unchecked_host_problem(facts: Facts, host: str, error: HsmctlError) -> Problem:
     check = Command("client check", host, cluster=facts.cluster.cluster_id)
     return replace(
-        of_error(StatusTopic.REACH, f"client {host}", error),
+        unread_problem(StatusTopic.REACH, f"client {host}", error),
         says=f"client {host} was not checked: " + str(error).removeprefix(f"{host}: "),
         client=host,
-        remedy=Remedy(fix=Fix.of_hint(error.hint or check)),
+        remedy=Remedy(fix=Fix.from_hint(error.hint or check)),
     )
 
 
@@ -91,5 +91,5 @@ def _host_problems(host: str, findings: Sequence[ClientFinding]) -> Iterator[Pro
             about=f"client {host}",
             discriminator=(finding.what, *components),
             client=host,
-            remedy=Remedy(fix=Fix.of_hint(finding.fix)),
+            remedy=Remedy(fix=Fix.from_hint(finding.fix)),
         )

@@ -18,7 +18,7 @@ from hsmctl.state.rules.observation import Memory
 from hsmctl.status.rules.problem import Cause, Problem, StatusSeverity, StatusTopic
 from hsmctl.status.rules.status import ClusterStatus
 from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceKind
-from hsmctl.sync.rules.required_keys import accept_command, unaccepted, why_unaccepted
+from hsmctl.sync.rules.required_keys import accept_command, unaccepted_users, why_unaccepted
 
 _DIFFERENCES = (Cause.MISSING, Cause.DIFFERS, Cause.LASTING_GAP, Cause.CHECK_FAILED)
 _TOPICS = (StatusTopic.KEYS, StatusTopic.USERS)
@@ -53,7 +53,7 @@ def _unlisted_users(status: ClusterStatus) -> list[str]:
     if status.facts is None:
         return []
     check = value_or(status.facts.memory, Memory()).last_sufficient_check()
-    return unaccepted(check.unlisted_users, status.facts.accepted_users) if check else []
+    return unaccepted_users(check.unlisted_users, status.facts.accepted_users) if check else []
 
 
 def key_check_age(status: ClusterStatus) -> timedelta | None:
@@ -65,7 +65,7 @@ def key_check_age(status: ClusterStatus) -> timedelta | None:
     return None
 
 
-def differences(status: ClusterStatus) -> list[Problem]:
+def difference_problems(status: ClusterStatus) -> list[Problem]:
     """Return the problems which say that keys, users or policies are known to differ between HSMs."""
     return [
         problem
@@ -86,7 +86,7 @@ def key_check_failure(status: ClusterStatus, max_age: timedelta) -> tuple[ExitCo
     """
     if not needs_key_check(status.cluster):
         return None
-    for problem in differences(status):
+    for problem in difference_problems(status):
         return ExitCode.NO, problem.says
     for problem in filter(is_unchecked, status.problems):
         if not (problem.sync_finding and problem.sync_finding.kind is EvidenceKind.COUNT):

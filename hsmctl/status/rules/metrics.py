@@ -95,7 +95,7 @@ def families(collection: MetricsCollection, now: datetime) -> tuple[MetricFamily
     regions = collection.places
     metrics = [
         *_collection_families(collection, now),
-        _family("hsmctl_place_read", "Whether the clusters of a region could be listed.", _read(regions)),
+        _family("hsmctl_place_read", "Whether the clusters of a region could be listed.", _region_read_series(regions)),
         _family(
             "hsmctl_cluster_level", f"The worst finding about a cluster: {_SCALE}.", _cluster_level_series(regions)
         ),
@@ -151,7 +151,7 @@ def finding_families(regions: Sequence[RegionMetrics]) -> tuple[MetricFamily, ..
     return tuple(metric for metric in (levels, unfinished) if metric.samples)
 
 
-def apart_from(
+def add_file_label(
     metrics: Sequence[MetricFamily], file: str, other_regions: Sequence[Mapping[str, str]]
 ) -> list[MetricFamily]:
     """Add the label `file` to the series that another metrics file in the same folder could have too.
@@ -212,7 +212,7 @@ def _labelled_findings(regions: Iterable[RegionMetrics]) -> Iterator[tuple[dict[
             yield labels, finding
 
 
-def _read(regions: Iterable[RegionMetrics]) -> Iterator[Series]:
+def _region_read_series(regions: Iterable[RegionMetrics]) -> Iterator[Series]:
     for region in regions:
         yield region.labels, float(region.read)
 

@@ -16,7 +16,7 @@ from datetime import datetime
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.evidence import Ok, Outcome, value_or
 from hsmctl.state.rules.observation import Memory, Topic
-from hsmctl.state.rules.open_problems import unclosed
+from hsmctl.state.rules.open_problems import unclosed_problems
 from hsmctl.status.rules.facts import Facts
 from hsmctl.sync.rules.evidence.cluster_evidence import ClusterEvidence, EvidenceLevel
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport, judge
@@ -69,12 +69,12 @@ def has_other_problems(before: Outcome[Memory] | None, present: Outcome[Memory])
 
 
 def _open_problem_ids(memory: Memory) -> set[str]:
-    return {problem.finding.problem_id for problem in unclosed(memory.observations)}
+    return {problem.finding.problem_id for problem in unclosed_problems(memory.observations)}
 
 
 def _sync_problem_ids(memory: Memory) -> set[str]:
     """Return the ids of the open problems with keys, users and policies, without keys that are being copied."""
-    findings = (problem.finding for problem in unclosed(memory.observations) if not problem.finding.is_new)
+    findings = (problem.finding for problem in unclosed_problems(memory.observations) if not problem.finding.is_new)
     topics = (Topic.KEYS, Topic.USERS, Topic.POLICIES)
     return {finding.problem_id for finding in findings if finding.subject.topic in topics}
 

@@ -20,11 +20,11 @@ from hsmctl.base.errors import ExitCode, HsmctlError
 from hsmctl.base.evidence import Grade
 from hsmctl.base.fix import NO_FIX, Fix
 from hsmctl.base.marks import Mark
-from hsmctl.base.scale import Level, Scale
+from hsmctl.base.scale import NagiosState, Scale
 
 if TYPE_CHECKING:
     from hsmctl.aws.cluster import Cluster
-    from hsmctl.sync.rules.evidence.cluster_evidence import CoverageFinding, NextStep
+    from hsmctl.sync.rules.evidence.cluster_evidence import NextStep, SyncFinding
     from hsmctl.sync.rules.repair_list import Repair
 
 
@@ -34,9 +34,9 @@ class StatusSeverity(Scale):
     Other scales, such as the states of an HSM, are converted with `of`, so that all problems can be sorted in one list.
     """
 
-    CRITICAL = "critical", Mark.BAD, Level.CRITICAL, ExitCode.NO
-    UNKNOWN = "unknown", Mark.UNREADABLE, Level.UNKNOWN, ExitCode.PARTIAL
-    WARNING = "warning", Mark.ATTENTION, Level.WARNING, ExitCode.NO
+    CRITICAL = "critical", Mark.BAD, NagiosState.CRITICAL, ExitCode.NO
+    UNKNOWN = "unknown", Mark.UNREADABLE, NagiosState.UNKNOWN, ExitCode.PARTIAL
+    WARNING = "warning", Mark.ATTENTION, NagiosState.WARNING, ExitCode.NO
     PENDING = "pending", Mark.PENDING
     """In progress; no action is needed."""
     OK = "ok", Mark.REPORTED
@@ -201,7 +201,7 @@ class Problem:
     """The time of the evidence; None if it was read just now."""
     measurement: Measurement = Measurement()
     path: PathFault = PathFault()
-    sync_finding: CoverageFinding | None = None
+    sync_finding: SyncFinding | None = None
     """The finding of a sync check from which it was made."""
     error: HsmctlError | None = None
     """Why something could not be read."""
@@ -242,7 +242,7 @@ class Problem:
         return self.remedy.suggestion or self.remedy.fix
 
 
-def of_error(topic: StatusTopic, about: str, error: HsmctlError) -> Problem:
+def unread_problem(topic: StatusTopic, about: str, error: HsmctlError) -> Problem:
     """Return the problem that something could not be read."""
     return Problem(
         topic=topic,
@@ -252,12 +252,12 @@ def of_error(topic: StatusTopic, about: str, error: HsmctlError) -> Problem:
         says=f"{about}: {error}",
         about=about,
         grade=None,
-        remedy=Remedy(fix=Fix.of_hint(error.hint)),
+        remedy=Remedy(fix=Fix.from_hint(error.hint)),
         error=error,
     )
 
 
-def ranked(problems: Iterable[Problem]) -> tuple[Problem, ...]:
+def rank_problems(problems: Iterable[Problem]) -> tuple[Problem, ...]:
     """Sort problems worst first. Of several with one identity, keep the worst, and among equals the first."""
     by_identity: dict[ProblemIdentity, Problem] = {}
     for problem in sorted(problems, key=lambda problem: problem.severity.rank):

@@ -32,7 +32,7 @@ from hsmctl.sync.rules.next_steps import (
     with_next_steps,
     with_resumption,
 )
-from hsmctl.sync.rules.repair_list import Repair, listed_steps, repair_of_finding, repair_of_hsm
+from hsmctl.sync.rules.repair_list import Repair, checklist_of_steps, repair_of_finding, repair_of_hsm
 from hsmctl.sync.rules.situation import Situation
 
 
@@ -129,7 +129,7 @@ def _with_steps(problem: Problem, steps: Sequence[NextStep], repair: Repair | No
         problem,
         remedy=Remedy(
             steps=tuple(steps),
-            repair=repair or listed_steps(steps),
+            repair=repair or checklist_of_steps(steps),
             fix=next((step.fix for step in due_steps if step.action is not StepAction.REPLACE), NO_FIX),
             suggestion=next((step.fix for step in due_steps if step.action is StepAction.REPLACE), NO_FIX),
         ),

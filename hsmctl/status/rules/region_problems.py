@@ -10,10 +10,10 @@ from dataclasses import replace
 
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.fix import Fix
-from hsmctl.status.rules.problem import Cause, Problem, Remedy, StatusSeverity, StatusTopic, of_error
+from hsmctl.status.rules.problem import Cause, Problem, Remedy, StatusSeverity, StatusTopic, unread_problem
 
 
-def of_unread_region(error: HsmctlError, where: str = "") -> Problem:
+def unread_region_problem(error: HsmctlError, where: str = "") -> Problem:
     """Return the problem that a region's clusters, or their status, could not be read.
 
     Args:
@@ -22,10 +22,10 @@ def of_unread_region(error: HsmctlError, where: str = "") -> Problem:
     says = str(error)
     if where:
         says = f"could not be read: {error}"
-    return replace(of_error(StatusTopic.STATE, "", error), brief="not read", says=says, location=where)
+    return replace(unread_problem(StatusTopic.STATE, "", error), brief="not read", says=says, location=where)
 
 
-def of_slow_aws(seconds: float) -> Problem:
+def slow_aws_problem(seconds: float) -> Problem:
     """Return the warning that listing the clusters took this many seconds."""
     return Problem(
         topic=StatusTopic.STATE,

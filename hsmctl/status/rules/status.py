@@ -22,35 +22,41 @@ from hsmctl.base.errors import Denied, ExitCode, HsmctlError
 from hsmctl.base.evidence import Failed, Ok, Outcome, value_or
 from hsmctl.state.rules.observation import Memory, Method, Topic, cut_off_id
 from hsmctl.status.rules.causes import link_consequences
-from hsmctl.status.rules.certificate_findings import of_certificates
-from hsmctl.status.rules.client_findings import of_addresses, of_availability, of_probes, of_reach, of_skipped_hosts
+from hsmctl.status.rules.certificate_findings import judge_certificates
+from hsmctl.status.rules.client_findings import (
+    judge_addresses,
+    judge_availability,
+    judge_probes,
+    judge_reach,
+    judge_skipped_hosts,
+)
 from hsmctl.status.rules.cluster_findings import (
-    continue_as_begun,
-    of_hsms,
-    of_parking,
-    of_restore_test,
-    of_state,
-    of_type,
-    of_zones,
+    judge_hsm_type,
+    judge_hsms,
+    judge_parking,
+    judge_state,
+    judge_zones,
+    restore_test_finding,
+    with_continuation_advice,
 )
 from hsmctl.status.rules.drill_leftovers import is_being_tested
 from hsmctl.status.rules.fact_findings import (
-    of_backup,
-    of_capacity,
-    of_drills,
-    of_health,
-    of_hold,
-    of_journal_losses,
-    of_key_stores,
-    of_operations,
-    of_sessions,
+    interrupted_operation_problems,
+    journal_damage_problems,
+    judge_backup,
+    judge_capacity,
+    judge_drills,
+    judge_health,
+    judge_hold,
+    judge_key_stores,
+    judge_sessions,
 )
 from hsmctl.status.rules.facts import Comparison, Facts
-from hsmctl.status.rules.host_findings import follows_from_hosts, of_client_checks, read_hosts
-from hsmctl.status.rules.problem import Cause, Problem, StatusSeverity, StatusTopic, of_error, ranked
+from hsmctl.status.rules.host_findings import follows_from_hosts, freshly_checked_hosts, judge_client_checks
+from hsmctl.status.rules.problem import Cause, Problem, StatusSeverity, StatusTopic, rank_problems, unread_problem
 from hsmctl.status.rules.problem_steps import add_steps
 from hsmctl.status.rules.starting import allow_time_to_start
-from hsmctl.status.rules.sync_findings import LAST_CHECK, of_coverage, of_last_check, of_open_problems
+from hsmctl.status.rules.sync_findings import LAST_CHECK, judge_coverage, judge_last_check, judge_open_problems
 from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC, EvidenceKind
 from hsmctl.sync.rules.evidence.cluster_verdict import HsmCounts
 
@@ -88,7 +94,7 @@ class ClusterStatus:
         """Return the findings that are not ok."""
         return tuple(finding for finding in self.findings if finding.severity is not StatusSeverity.OK)
 
-    def on(self, topic: StatusTopic) -> Problem | None:
+    def worst_finding(self, topic: StatusTopic) -> Problem | None:
         """Return the worst finding about a topic."""
         return next((finding for finding in self.findings if finding.topic is topic), None)
 
@@ -100,7 +106,9 @@ def cluster_status(facts: Facts, oldest_backup: timedelta = OLDEST_BACKUP) -> Cl
     )
     return ClusterStatus(
         cluster=facts.cluster,
-        findings=link_consequences(ranked(replace(finding, cluster=facts.cluster) for finding in findings), facts),
+        findings=link_consequences(
+            rank_problems(replace(finding, cluster=facts.cluster) for finding in findings), facts
+        ),
         errors=_fact_errors(facts),
         not_asked=_topics_not_read(facts),
         hsm_counts=_hsm_counts(facts),
@@ -147,16 +155,16 @@ def _collect_findings(facts: Facts, oldest_backup: timedelta) -> Iterator[Proble
     """Yield all findings. Within one severity, their order here is the order in which they are shown."""
     cluster = facts.cluster
     if is_being_tested(cluster, facts.at):
-        yield of_restore_test(cluster)
+        yield restore_test_finding(cluster)
         return
-    stored_problems = list(of_open_problems(facts))
-    path_findings = _judge_source(facts.reach, StatusTopic.REACH, "reach", partial(of_reach, cluster.cluster_id))
+    stored_problems = list(judge_open_problems(facts))
+    path_findings = _judge_source(facts.reach, StatusTopic.REACH, "reach", partial(judge_reach, cluster.cluster_id))
     blocked_hosts = {path.client for path in path_findings if path.severity is StatusSeverity.CRITICAL}
     stored_problems = _drop_rechecked_hosts(stored_problems, facts)
     client_problems = [
-        *of_probes(facts),
-        *_drop_rechecked_hosts(of_addresses(facts), facts),
-        *of_client_checks(facts, blocked_hosts),
+        *judge_probes(facts),
+        *_drop_rechecked_hosts(judge_addresses(facts), facts),
+        *judge_client_checks(facts, blocked_hosts),
     ]
     # A client that misses HSMs is a symptom if one of these says why.
     clients_with_problems = blocked_hosts | {
@@ -167,51 +175,53 @@ def _collect_findings(facts: Facts, oldest_backup: timedelta) -> Iterator[Proble
 
     parking = facts.parking
     if parking:
-        yield from of_parking(cluster, parking, has_client_hosts=facts.has_client_hosts)
+        yield from judge_parking(cluster, parking, has_client_hosts=facts.has_client_hosts)
     else:
-        yield continue_as_begun(of_state(cluster), facts)
-        yield from of_hsms(cluster, facts.size)
-    yield from of_zones(cluster, facts.size)
-    yield from _judge_source(facts.unhealthy, StatusTopic.HSM, "health", partial(of_health, cluster))
+        yield with_continuation_advice(judge_state(cluster), facts)
+        yield from judge_hsms(cluster, facts.size)
+    yield from judge_zones(cluster, facts.size)
+    yield from _judge_source(facts.unhealthy, StatusTopic.HSM, "health", partial(judge_health, cluster))
     for finding in _judge_source(
-        facts.coverage, StatusTopic.KEYS, "keys", partial(of_coverage, facts, stored_problems)
+        facts.coverage, StatusTopic.KEYS, "keys", partial(judge_coverage, facts, stored_problems)
     ):
         if finding.client not in clients_with_problems and not follows_from_hosts(
             finding, facts, clients_with_problems
         ):
             yield finding
     yield from _judge_source(
-        facts.memory, StatusTopic.KEYS, "last check", lambda _: of_last_check(facts, clients_with_problems)
+        facts.memory, StatusTopic.KEYS, "last check", lambda _: judge_last_check(facts, clients_with_problems)
     )
-    yield from _judge_source(facts.stores, StatusTopic.KMS, "KMS stores", partial(of_key_stores, cluster))
+    yield from _judge_source(facts.stores, StatusTopic.KMS, "KMS stores", partial(judge_key_stores, cluster))
     if not parking or isinstance(facts.backups, Failed):
-        yield from _judge_source(facts.backups, StatusTopic.BACKUP, "backups", partial(of_backup, facts, oldest_backup))
-    yield from _judge_source(facts.drills, StatusTopic.BACKUP, "drills", partial(of_drills, facts))
+        yield from _judge_source(
+            facts.backups, StatusTopic.BACKUP, "backups", partial(judge_backup, facts, oldest_backup)
+        )
+    yield from _judge_source(facts.drills, StatusTopic.BACKUP, "drills", partial(judge_drills, facts))
     yield from _judge_source(facts.expiries, StatusTopic.CERTIFICATE, "certificates", lambda _: ())
-    yield from of_certificates(facts)
+    yield from judge_certificates(facts)
     yield from path_findings
     # Before the clients: an interrupted removal has taken an address off them, which configuring would put back.
-    yield from of_operations(value_or(facts.open_operations, ()))
+    yield from interrupted_operation_problems(value_or(facts.open_operations, ()))
     yield from client_problems
     explained_clients = clients_with_problems | {problem.client for problem in stored_problems}
-    yield from (problem for problem in of_skipped_hosts(facts) if problem.client not in explained_clients)
-    yield from _drop_rechecked_hosts(of_availability(facts), facts)
-    yield from _judge_source(facts.sessions, StatusTopic.CAPACITY, "sessions", partial(of_sessions, cluster))
-    yield from of_capacity(facts)
-    yield from of_type(cluster, facts.at)
-    yield from of_hold(facts.hold)
+    yield from (problem for problem in judge_skipped_hosts(facts) if problem.client not in explained_clients)
+    yield from _drop_rechecked_hosts(judge_availability(facts), facts)
+    yield from _judge_source(facts.sessions, StatusTopic.CAPACITY, "sessions", partial(judge_sessions, cluster))
+    yield from judge_capacity(facts)
+    yield from judge_hsm_type(cluster, facts.at)
+    yield from judge_hold(facts.hold)
     # Of the whole journal, only that it could not be read is a finding.
     yield from _judge_source(facts.operations, StatusTopic.OPERATION, "operations", lambda _: ())
     yield from _judge_source(facts.open_operations, StatusTopic.OPERATION, "operations", lambda _: ())
-    yield from _judge_source(facts.journal_losses, StatusTopic.OPERATION, "operations", of_journal_losses)
+    yield from _judge_source(facts.journal_losses, StatusTopic.OPERATION, "operations", journal_damage_problems)
     yield from stored_problems
     if facts.own_check:
-        yield replace(of_error(StatusTopic.KEYS, "keys not checked", facts.own_check.error), brief="not checked")
+        yield replace(unread_problem(StatusTopic.KEYS, "keys not checked", facts.own_check.error), brief="not checked")
 
 
 def _drop_rechecked_hosts(problems: Iterable[Problem], facts: Facts) -> list[Problem]:
     """Leave out the stored problems with the set-up of client hosts that have just been checked again."""
-    hosts = read_hosts(facts)
+    hosts = freshly_checked_hosts(facts)
     return [problem for problem in problems if not (problem.cause is Cause.CLIENT_SETUP and problem.client in hosts)]
 
 
@@ -222,7 +232,7 @@ def _judge_source(
     if isinstance(outcome, Ok):
         return list(judge(outcome.value))
     if isinstance(outcome, Failed):
-        return [of_error(topic, about, outcome.error)]
+        return [unread_problem(topic, about, outcome.error)]
     return []
 
 

@@ -19,13 +19,13 @@ from hsmctl.aws.cluster import HsmState
 from hsmctl.base.command import Command
 from hsmctl.base.evidence import Grade, Ok, value_or
 from hsmctl.base.fix import Fix
-from hsmctl.base.text_format import brief as shortened
-from hsmctl.base.text_format import counted, duration, some
-from hsmctl.cluster.rules.count_gaps import SETTLED, latest_together
-from hsmctl.host.rules.user import Trouble
+from hsmctl.base.text_format import duration, list_names, pluralize
+from hsmctl.base.text_format import short_label as shortened
+from hsmctl.cluster.rules.count_gaps import SETTLED, latest_common_counts
+from hsmctl.host.rules.user import UserDefect
 from hsmctl.state.rules.earlier_releases import UNFINISHED_VERDICTS
 from hsmctl.state.rules.observation import Method, Topic
-from hsmctl.state.rules.open_problems import OpenProblem, Standing
+from hsmctl.state.rules.open_problems import OpenProblem, ProblemStanding
 from hsmctl.status.rules.client_findings import check_fix
 from hsmctl.status.rules.facts import Facts
 from hsmctl.status.rules.host_findings import follows_from_hosts
@@ -37,10 +37,10 @@ from hsmctl.sync.rules.evidence.cluster_evidence import (
     LASTING_GAP,
     USER_METRIC,
     ClusterEvidence,
-    CoverageFinding,
     EvidenceKind,
     EvidenceLevel,
-    EvidenceSeverity,
+    SyncFinding,
+    SyncSeverity,
 )
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
 from hsmctl.sync.rules.evidence.key_location import HALF_DELETED, LOST, MISSING, is_newer_than_gap
@@ -55,7 +55,7 @@ _ABSENT_CAUSES = (MISSING, LOST, HALF_DELETED)
 _TOPICS = {Topic.USERS: StatusTopic.USERS, Topic.POLICIES: StatusTopic.USERS, Topic.CLIENT: StatusTopic.REACH}
 
 
-def of_coverage(facts: Facts, stored: Sequence[Problem], report: CoverageReport) -> Iterator[Problem]:
+def judge_coverage(facts: Facts, stored: Sequence[Problem], report: CoverageReport) -> Iterator[Problem]:
     """Yield the findings of this run's evidence, except differences in counts that the `stored` problems explain."""
     evidence = report.evidence
     partly_read = {
@@ -77,23 +77,23 @@ def of_coverage(facts: Facts, stored: Sequence[Problem], report: CoverageReport)
     yield from _equal_count_findings(facts, report)
 
 
-def _counts_are_explained(finding: CoverageFinding, report: CoverageReport, stored: Sequence[Problem]) -> bool:
+def _counts_are_explained(finding: SyncFinding, report: CoverageReport, stored: Sequence[Problem]) -> bool:
     """Return whether counts differ by no more than the keys or users that are known to be missing."""
-    is_new_gap_of_users = finding.name == USER_METRIC and finding.severity is EvidenceSeverity.NOTE
+    is_new_gap_of_users = finding.name == USER_METRIC and finding.severity is SyncSeverity.NOTE
     if finding.kind is not EvidenceKind.COUNT or not (finding.hsms or is_new_gap_of_users):
         return False
     counts = report.evidence.counts.get(finding.name, {}).values()
     gap = max(counts, default=0) - min(counts, default=0)
     if finding.name == USER_METRIC:
         return gap <= sum(
-            Trouble.COVERAGE in problem.sync_finding.troubles for problem in stored if problem.sync_finding
+            UserDefect.COVERAGE in problem.sync_finding.troubles for problem in stored if problem.sync_finding
         )
     if finding.cause == LASTING_GAP:
         gap = max(report.key_trend.lasting[hsm_id].size for hsm_id in finding.hsms)
     return gap <= sum(_count_explained_keys(problem, finding) for problem in stored)
 
 
-def _count_explained_keys(problem: Problem, gap: CoverageFinding) -> int:
+def _count_explained_keys(problem: Problem, gap: SyncFinding) -> int:
     """Return how many keys of a difference in counts (`gap`) a stored problem explains.
 
     A key that is newer than a lasting gap cannot be its cause.
@@ -108,7 +108,7 @@ def _count_explained_keys(problem: Problem, gap: CoverageFinding) -> int:
     return len(key_finding.references) or 1
 
 
-def _convert_finding(finding: CoverageFinding, seen_at: datetime | None = None) -> Problem:
+def _convert_finding(finding: SyncFinding, seen_at: datetime | None = None) -> Problem:
     """Convert a finding of a sync check to a problem; `seen_at` is when an earlier check saw it."""
     topic = _topic_of(finding)
     cause = _cause_of(finding)
@@ -118,7 +118,7 @@ def _convert_finding(finding: CoverageFinding, seen_at: datetime | None = None) 
     brief = str(finding.kind)
     if finding.cause == GONE:
         brief = f"{finding.kind} gone"
-    elif finding.severity is EvidenceSeverity.DRIFT:
+    elif finding.severity is SyncSeverity.DRIFT:
         brief = f"{topic} differ"
     elif cause is Cause.COPYING:
         brief = "new key"
@@ -139,22 +139,22 @@ def _convert_finding(finding: CoverageFinding, seen_at: datetime | None = None) 
     )
 
 
-def _topic_of(finding: CoverageFinding) -> StatusTopic:
+def _topic_of(finding: SyncFinding) -> StatusTopic:
     if finding.kind in (EvidenceKind.USER, EvidenceKind.QUORUM, EvidenceKind.ANCHOR) or finding.name == USER_METRIC:
         return StatusTopic.USERS
     return StatusTopic.KEYS
 
 
-def _cause_of(finding: CoverageFinding) -> Cause:
+def _cause_of(finding: SyncFinding) -> Cause:
     if finding.kind is EvidenceKind.CONNECTION and finding.source is not EvidenceLevel.CONTROL:
         return Cause.LOGIN_REFUSED if finding.listed_by else Cause.NOT_CONNECTED
-    if finding.severity is EvidenceSeverity.UNSEEN:
+    if finding.severity is SyncSeverity.UNSEEN:
         return Cause.NOT_SEEN
     if finding.cause == COPYING:
         return Cause.COPYING
     if finding.cause == LASTING_GAP:
         return Cause.LASTING_GAP
-    if finding.severity is EvidenceSeverity.NOTE:
+    if finding.severity is SyncSeverity.NOTE:
         # Counts differ for a while after a key was created. The other note is about too few approvers.
         return Cause.CHANGING if finding.kind is EvidenceKind.COUNT else Cause.TOO_FEW
     if finding.cause in (MISSING, LOST, GONE):
@@ -194,7 +194,7 @@ def _common_count(facts: Facts, evidence: ClusterEvidence, metric: str) -> int |
     """Return the count that every active HSM reports; None if one is missing or differs."""
     series = evidence.series.get(metric, {})
     working_series = {hsm_id: samples for hsm_id, samples in series.items() if not facts.is_unhealthy(hsm_id)}
-    if len(working_series) < len(series) and len(set(latest_together(working_series).values())) > 1:
+    if len(working_series) < len(series) and len(set(latest_common_counts(working_series).values())) > 1:
         return None  # the counts of all HSMs are from before the failure
     counts = evidence.counts.get(metric, {})
     numbers = set(counts.values())
@@ -215,7 +215,7 @@ def _count_finding(topic: StatusTopic, metric: str, count: int, noun: str, evide
     )
 
 
-def of_last_check(facts: Facts, clients_with_problems: set[str]) -> Iterator[Problem]:
+def judge_last_check(facts: Facts, clients_with_problems: set[str]) -> Iterator[Problem]:
     """Yield at most one finding about the sync checks themselves: the last one's result, or what they missed.
 
     If a check could not see something, or stored only its verdict, and no other problem covers that, the worst such
@@ -229,7 +229,7 @@ def of_last_check(facts: Facts, clients_with_problems: set[str]) -> Iterator[Pro
     results = []
     for problem in filter(_is_about_check, facts.open_problems):
         unseen = from_details(problem.finding.details)
-        if unseen and problem.standing is Standing.OLD and not (facts.clients and facts.cluster.hsms):
+        if unseen and problem.standing is ProblemStanding.OLD and not (facts.clients and facts.cluster.hsms):
             continue  # the host or the HSMs that it could not read are gone
         if unseen and (facts.parking or facts.is_only_counted):
             continue  # there is nothing to read
@@ -277,7 +277,7 @@ def _is_about_check(problem: OpenProblem) -> bool:
     return topic in (Topic.CHECK, Topic.TOKENS)
 
 
-def _has_own_problem(unseen: CoverageFinding, facts: Facts, clients_with_problems: set[str]) -> bool:
+def _has_own_problem(unseen: SyncFinding, facts: Facts, clients_with_problems: set[str]) -> bool:
     """Return whether what a check could not see is listed as a problem of its own now."""
     if unseen.kind is EvidenceKind.HSM:
         return facts.is_unhealthy(unseen.name)
@@ -290,7 +290,7 @@ def _has_own_problem(unseen: CoverageFinding, facts: Facts, clients_with_problem
     return any(finding.identity == unseen.identity for finding in facts.coverage.value.findings)
 
 
-def of_open_problems(facts: Facts) -> Iterator[Problem]:
+def judge_open_problems(facts: Facts) -> Iterator[Problem]:
     """Yield the stored problems with keys, users, policies and client set-ups.
 
     The two halves of a key pair are one problem. Keys for which no details were stored are summed up in one further
@@ -305,7 +305,7 @@ def of_open_problems(facts: Facts) -> Iterator[Problem]:
         if stored.subject.topic is Topic.CLIENT and facts.is_host_gone(stored.name, problem.found_in.at):
             continue
         finding = current_finding(problem, facts.cluster, value_or(facts.backups, ()))
-        if finding and finding.troubles == (Trouble.LOCKED,) and finding.name.lower() in facts.retired_users:
+        if finding and finding.troubles == (UserDefect.LOCKED,) and finding.name.lower() in facts.retired_users:
             continue
         if finding is None and stored.key:
             further_keys.append(problem)
@@ -319,11 +319,11 @@ def of_open_problems(facts: Facts) -> Iterator[Problem]:
                 yield _convert_finding(finding, problem.found_in.at)
     if differing := [problem for problem in further_keys if not problem.finding.is_new]:
         names = [shortened(problem.finding.name) for problem in differing]
-        says = f"{counted(len(names), 'more problem')} with keys: {some(names)}"
+        says = f"{pluralize(len(names), 'more problem')} with keys: {list_names(names)}"
         yield replace(_convert_sentence(differing[0], facts), says=says, discriminator=None)
 
 
-def _judge_earlier_copy(finding: CoverageFinding, facts: Facts, seen_at: datetime) -> Iterator[Problem]:
+def _judge_earlier_copy(finding: SyncFinding, facts: Facts, seen_at: datetime) -> Iterator[Problem]:
     """Report a key that an earlier check saw while it was being copied to the other HSMs.
 
     It is pending while it is new. After that its arrival is unknown, unless later counts agree.
@@ -369,7 +369,7 @@ def _convert_sentence(open_problem: OpenProblem, facts: Facts) -> Problem:
     )
     if stored.is_new and facts.at - seen_at < SETTLED:
         return replace(problem, severity=StatusSeverity.PENDING, cause=Cause.COPYING, brief="new key")
-    if open_problem.standing is not Standing.CURRENT or open_problem.found_in.verdict in UNFINISHED_VERDICTS:
+    if open_problem.standing is not ProblemStanding.CURRENT or open_problem.found_in.verdict in UNFINISHED_VERDICTS:
         problem = replace(problem, severity=StatusSeverity.UNKNOWN, cause=Cause.NOT_SEEN)
     if stored.subject.topic is not Topic.CLIENT:
         return problem

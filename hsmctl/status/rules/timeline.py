@@ -32,7 +32,7 @@ from hsmctl.cluster.rules.audit_log import (
     SUCCESS,
     AuditEntry,
     MissingEntries,
-    gaps,
+    find_missing_entries,
 )
 from hsmctl.cluster.rules.hsm_log import HsmLog
 from hsmctl.cluster.rules.session_keys import session_key_entries
@@ -193,18 +193,18 @@ class Timeline:
         return tuple(read for read in self.looked if not read.whole)
 
 
-def timeline(
-    cluster_id: str, since: datetime, until: datetime, happenings: Iterable[TimelineEvent], looked: Iterable[SourceRead]
+def build_timeline(
+    cluster_id: str, since: datetime, until: datetime, events: Iterable[TimelineEvent], sources: Iterable[SourceRead]
 ) -> Timeline:
     """Build a timeline: keep the period's events, sort them, and join those that several HSMs have logged."""
-    in_period = dict.fromkeys(event for event in happenings if since <= event.at <= until)
+    in_period = dict.fromkeys(event for event in events if since <= event.at <= until)
     ordered = sorted(in_period, key=_order_of_event)
     return Timeline(
         cluster_id=cluster_id,
         since=since,
         until=until,
         happenings=tuple(join_same_events(ordered)),
-        looked=tuple(sorted(looked, key=_order_of_source)),
+        looked=tuple(sorted(sources, key=_order_of_source)),
     )
 
 
@@ -217,7 +217,7 @@ def _order_of_source(read: SourceRead) -> tuple[int, str]:
     return list(EventSource).index(read.source), read.name
 
 
-def of_trail(event: CloudTrailEvent, cluster_id: str, source: EventSource) -> TimelineEvent:
+def convert_trail_event(event: CloudTrailEvent, cluster_id: str, source: EventSource) -> TimelineEvent:
     """Convert a CloudTrail event. It is an alarm if it failed, or if a caller deleted something or changed access."""
     if source is EventSource.NETWORK:
         id_prefixes = ("eni-", "sg-")
@@ -251,7 +251,7 @@ def of_trail(event: CloudTrailEvent, cluster_id: str, source: EventSource) -> Ti
     )
 
 
-def of_stream(
+def audit_log_events(
     hsm_id: str, entries: Sequence[AuditEntry], now: datetime, *, has_other_hsms: bool = False
 ) -> Iterator[TimelineEvent]:
     """Yield an event for each entry of an HSM's audit log, and for each gap in their sequence numbers.
@@ -263,7 +263,7 @@ def of_stream(
     about_session_keys = session_key_entries(entries, has_other_hsms=has_other_hsms)
     for entry in entries:
         yield _convert_entry(hsm_id, entry, is_about_session_key=entry in about_session_keys)
-    for gap in gaps(entries):
+    for gap in find_missing_entries(entries):
         yield _convert_gap(hsm_id, gap, now)
 
 
@@ -271,9 +271,9 @@ def log_remark(log: HsmLog, wanted: Importance) -> str:
     """Return why a log may lack events that are at least as important as `wanted`; empty if it has them all."""
     left_out = dict(log.left_out)
     if wanted is Importance.ALARM:
-        left_out = log.left_out_of(ALARMING)
+        left_out = log.left_out_opcodes(ALARMING)
     elif wanted is Importance.CHANGE:
-        left_out = log.left_out_of(log.left_out.keys() - SESSIONS - {DESTROY_SESSION_KEY})
+        left_out = log.left_out_opcodes(log.left_out.keys() - SESSIONS - {DESTROY_SESSION_KEY})
     if left_out:
         kinds = ", ".join(sorted({f'"{OPCODES.get(opcode, opcode)}"' for opcode in left_out}))
         return f"too many events, so only the newest of {kinds} are shown; choose a shorter period"
@@ -327,7 +327,7 @@ def changes_by_others(events: Iterable[CloudTrailEvent], cluster_id: str, arn: s
     return tuple(event for event in calls if cluster_id in event.mentions and event.who != arn)
 
 
-def is_about(event: CloudTrailEvent, cluster_id: str, events: Iterable[CloudTrailEvent]) -> bool:
+def is_about_cluster(event: CloudTrailEvent, cluster_id: str, events: Iterable[CloudTrailEvent]) -> bool:
     """Return whether an event changed this cluster or one of its backups.
 
     An event of CloudHSM itself, such as a deletion by the retention policy, may name only a backup. The other `events`
@@ -405,7 +405,7 @@ def _convert_gap(hsm_id: str, gap: MissingEntries, now: datetime) -> TimelineEve
     )
 
 
-def of_journal(records: Iterable[Mapping[str, Any]], cluster_id: str) -> Iterator[TimelineEvent]:
+def journal_events(records: Iterable[Mapping[str, Any]], cluster_id: str) -> Iterator[TimelineEvent]:
     """Yield the events of a cluster from hsmctl's journal: operations, initializations and holds."""
     entries = [dict(record) for record in records]
     cluster_operations = {

@@ -20,10 +20,18 @@ from hsmctl.aws.iam_policy import DRILL_TAG
 from hsmctl.base.command import Command
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.fix import Fix
-from hsmctl.base.text_format import clipped, counted
+from hsmctl.base.text_format import clip_long_words, pluralize
 from hsmctl.change.rules.operation import Operation
 from hsmctl.status.rules.drill_leftovers import LONGEST_DRILL, drill_of
-from hsmctl.status.rules.problem import Cause, Problem, Remedy, StatusSeverity, StatusTopic, of_error, ranked
+from hsmctl.status.rules.problem import (
+    Cause,
+    Problem,
+    Remedy,
+    StatusSeverity,
+    StatusTopic,
+    rank_problems,
+    unread_problem,
+)
 from hsmctl.status.rules.status import ClusterStatus
 
 
@@ -55,14 +63,14 @@ class UnfinishedWork:
         return _STATES.get(self.problem.cause, WorkState.UNKNOWN)
 
 
-def of_interrupted(operation: Operation) -> UnfinishedWork:
+def interrupted_work(operation: Operation) -> UnfinishedWork:
     """Report an open operation that no process is running."""
     problem = Problem(
         topic=StatusTopic.OPERATION,
         severity=StatusSeverity.WARNING,
         cause=Cause.INTERRUPTED,
         brief="interrupted",
-        says=f"interrupted: {clipped(operation.plan.title)} (operation {operation.operation_id})",
+        says=f"interrupted: {clip_long_words(operation.plan.title)} (operation {operation.operation_id})",
         about=operation.operation_id,
         as_of=operation.updated_at,
         remedy=Remedy(fix=Fix(command=Command("operation resume", operation.operation_id, cluster=None))),
@@ -70,12 +78,12 @@ def of_interrupted(operation: Operation) -> UnfinishedWork:
     return UnfinishedWork(problem=problem, target=operation.target, drill=drill_of(operation))
 
 
-def of_remains(cluster_id: str, drill: str, cluster: Cluster | None, since: datetime | None) -> UnfinishedWork:
+def leftover_work(cluster_id: str, drill: str, cluster: Cluster | None, since: datetime | None) -> UnfinishedWork:
     """Report a temporary cluster whose drill has ended; `cluster` is None if only its backups are left."""
     if cluster is None or cluster.state is ClusterState.DELETED:
         says = f"a restore test left backups of its temporary cluster {cluster_id}; they contain all your keys"
     elif cluster.hsms:
-        hsms = counted(len(cluster.hsms), "HSM")
+        hsms = pluralize(len(cluster.hsms), "HSM")
         says = f"a restore test left {hsms}, {hsm_cost(None)}, in its temporary cluster {cluster_id}"
     else:
         says = f"a restore test left its temporary cluster {cluster_id}"
@@ -92,36 +100,38 @@ def of_remains(cluster_id: str, drill: str, cluster: Cluster | None, since: date
     return UnfinishedWork(problem=problem, drill=drill)
 
 
-def of_unread_work(about: str, error: HsmctlError) -> UnfinishedWork:
+def unread_work(about: str, error: HsmctlError) -> UnfinishedWork:
     """Return an entry which says that a kind of unfinished work, named by `about`, could not be read."""
-    return UnfinishedWork(problem=of_error(StatusTopic.OPERATION, about, error))
+    return UnfinishedWork(problem=unread_problem(StatusTopic.OPERATION, about, error))
 
 
-def named_by(statuses: Iterable[ClusterStatus]) -> set[str]:
+def reported_operation_ids(statuses: Iterable[ClusterStatus]) -> set[str]:
     """Return the ids of the operations that the problems of these clusters already name."""
     problems = (problem for status in statuses for problem in status.problems)
     return {problem.about for problem in problems if problem.topic is StatusTopic.OPERATION}
 
 
-def beside(statuses: Sequence[ClusterStatus], all_work: Sequence[UnfinishedWork]) -> Iterator[UnfinishedWork]:
+def work_beside_clusters(
+    statuses: Sequence[ClusterStatus], all_work: Sequence[UnfinishedWork]
+) -> Iterator[UnfinishedWork]:
     """Yield the unfinished work that no problem of these clusters names.
 
     That includes temporary clusters that are too old for a running drill, and whose drill is not among `all_work`, for
     example because another machine ran it.
     """
-    listed_ids = named_by(statuses)
+    listed_ids = reported_operation_ids(statuses)
     yield from (work for work in all_work if work.problem.about not in listed_ids)
     reported_drills = {work.drill for work in all_work}
     for status in statuses:
         cluster = status.cluster
         drill = cluster.tags.get(DRILL_TAG, "")
         if drill and drill not in reported_drills and status.facts and _outlived_its_drill(cluster, status.facts.at):
-            yield of_remains(cluster.cluster_id, drill, cluster, cluster.created)
+            yield leftover_work(cluster.cluster_id, drill, cluster, cluster.created)
 
 
 def work_problems(statuses: Sequence[ClusterStatus], all_work: Sequence[UnfinishedWork]) -> tuple[Problem, ...]:
     """Return the problems of all unfinished work, including that which the status of a cluster names too."""
-    return ranked(work.problem for work in (*all_work, *beside(statuses, all_work)))
+    return rank_problems(work.problem for work in (*all_work, *work_beside_clusters(statuses, all_work)))
 
 
 def _outlived_its_drill(cluster: Cluster, now: datetime) -> bool:
@@ -130,7 +140,7 @@ def _outlived_its_drill(cluster: Cluster, now: datetime) -> bool:
     return now - cluster.created > LONGEST_DRILL
 
 
-def once_each(all_work: Iterable[UnfinishedWork], listed_ids: set[str]) -> tuple[UnfinishedWork, ...]:
+def take_unreported(all_work: Iterable[UnfinishedWork], listed_ids: set[str]) -> tuple[UnfinishedWork, ...]:
     """Return the work whose id is not in `listed_ids`, and add its ids to that set.
 
     Operations on tokens and hosts are found for every region, and should be shown for the first only. Entries about a

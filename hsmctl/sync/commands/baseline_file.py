@@ -17,7 +17,7 @@ from typing import Any
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.documents import json_document, reading_fault
 from hsmctl.base.errors import Conflict, Denied, UsageError
-from hsmctl.base.json_encoding import encoded
+from hsmctl.base.json_encoding import json_value
 from hsmctl.base.output_files import FileKind, write_output
 from hsmctl.base.text_file import LARGEST_DOCUMENT, read_text
 from hsmctl.base.text_format import shell_word
@@ -32,7 +32,7 @@ BASELINE_FILE = FileKind(
 """How the file is written. `earlier` recognizes an older baseline, which may be replaced."""
 
 
-def load(path: Path) -> Baseline:
+def load_baseline(path: Path) -> Baseline:
     """Read a baseline file.
 
     Raises:
@@ -59,7 +59,7 @@ def load(path: Path) -> Baseline:
         raise UsageError(str(path), f"not a valid baseline file: {reading_fault(error)}", _HINT) from error
 
 
-def save(path: Path, baseline: Baseline) -> None:
+def save_baseline(path: Path, baseline: Baseline) -> None:
     """Write a baseline file, readable only by its owner.
 
     Raises:
@@ -67,7 +67,7 @@ def save(path: Path, baseline: Baseline) -> None:
     """
     document = {
         "schema": _SCHEMA,
-        "taken_at": encoded(baseline.taken_at),
+        "taken_at": json_value(baseline.taken_at),
         "user": baseline.user,
         "keys": list(_key_entries(baseline.keys)),
         "further_keys": {user: list(_key_entries(keys)) for user, keys in baseline.further_keys.items()},

@@ -14,17 +14,18 @@ import click
 
 from hsmctl.base.errors import Denied, ExitCode
 from hsmctl.base.marks import Mark
+from hsmctl.base.scale import NagiosState
 from hsmctl.base.settings.hints import config_set
-from hsmctl.base.text_format import counted
-from hsmctl.base.time_limit import TimeLimit, current_limit, limited_by, seconds_left
+from hsmctl.base.text_format import pluralize
+from hsmctl.base.time_limit import TimeLimit, apply_limit, current_limit, seconds_left
 from hsmctl.cli.key_tokens import key_replicas
 from hsmctl.cli.parameters import CLUSTER_NAME, crypto_user_option, timeout_option
 from hsmctl.cli.session import Session
 from hsmctl.cli.table import Column, table
 from hsmctl.cli.verb import verb
-from hsmctl.cli.view import Case, Check, Level, Page, View
+from hsmctl.cli.view import Case, MonitoringResult, Page, View
 from hsmctl.sync.canary import MAX_KEYS, Canaries, Canary, CanaryRun
-from hsmctl.token.replicas import as_crypto_user
+from hsmctl.token.replicas import with_crypto_user
 from hsmctl.token.rules.cloudhsm import is_cloudhsm
 from hsmctl.token.rules.replica import Replica
 
@@ -64,9 +65,9 @@ def canary_sync(session: Session, cluster: str | None, count: int, crypto_user: 
     session.check_account(cluster)
     replicas = key_replicas(session, cluster, crypto_user)
     cluster_replicas = [replica for replica in replicas if replica.cluster_id == cluster] or replicas
-    with limited_by(TimeLimit(typed=current_limit().typed)):  # each key has the whole limit
+    with apply_limit(TimeLimit(typed=current_limit().typed)):  # each key has the whole limit
         run = connection.use(Canaries).run(
-            as_crypto_user(cluster_replicas, crypto_user), count=count, seconds=seconds_left()
+            with_crypto_user(cluster_replicas, crypto_user), count=count, seconds=seconds_left()
         )
     answer = _document(run, cluster_replicas)
     return session.show(CANARY, answer, code=answer.exit)
@@ -86,7 +87,7 @@ def _document(run: CanaryRun, replicas: Sequence[Replica]) -> SyncCanary:
         code = ExitCode.PARTIAL
     else:
         code = ExitCode.OK
-    phrases = [f"{counted(len(run.canaries), 'test key')} created"]
+    phrases = [f"{pluralize(len(run.canaries), 'test key')} created"]
     if late_canaries:
         phrases.append(f"{len(late_canaries)} did not reach every {'HSM' if has_hsms else 'token'} in time")
     elif unknown_coverages:
@@ -144,23 +145,25 @@ def _duration(canary: Canary) -> str:
     return f"{canary.seconds:.1f} s"
 
 
-def _monitoring_check(answer: SyncCanary) -> Check:
+def _monitoring_check(answer: SyncCanary) -> MonitoringResult:
     """Return the result for a monitoring system, with one case for each test key."""
-    level = {ExitCode.OK: Level.OK, ExitCode.NO: Level.CRITICAL}.get(ExitCode(answer.exit), Level.WARNING)
+    level = {ExitCode.OK: NagiosState.OK, ExitCode.NO: NagiosState.CRITICAL}.get(
+        ExitCode(answer.exit), NagiosState.WARNING
+    )
     figures = {"canaries": len(answer.canaries), "left": len(answer.left)}
     cases = [_case(number, canary, level) for number, canary in enumerate(answer.canaries, 1)]
-    return Check(level=level, says=answer.says, figures=figures, cases=cases)
+    return MonitoringResult(level=level, says=answer.says, figures=figures, cases=cases)
 
 
-def _case(number: int, canary: Canary, run_level: Level) -> Case:
+def _case(number: int, canary: Canary, run_level: NagiosState) -> Case:
     """Return the monitoring case of one test key. If its replication time is unknown, it gets the run's level."""
     level = run_level
     seconds = {}
     if canary.seconds is not None:
-        level = Level.OK
+        level = NagiosState.OK
         seconds["everywhere"] = canary.seconds
     if canary.late:
-        level = Level.CRITICAL
+        level = NagiosState.CRITICAL
     says = ", ".join(canary.missing_on)
     if canary.coverage:
         says = canary.coverage.says

@@ -2,7 +2,7 @@
 
 A cluster is either skipped, or failed with an error, or has one of two kinds of result. `coverage` is the usual one,
 which is judged from CloudWatch's counts and cloudhsm-cli's reports. `comparison` exists if the HSMs were read one by
-one. The view `CLUSTERS` renders the report as text, as JSON, or as a `Check` for Nagios and JUnit.
+one. The view `CLUSTERS` renders the report as text, as JSON, or as a `MonitoringResult` for Nagios and JUnit.
 """
 
 from __future__ import annotations
@@ -15,20 +15,21 @@ from hsmctl.base.cluster_names import ClusterNames
 from hsmctl.base.command import advice_lines
 from hsmctl.base.errors import ExitCode, HsmctlError
 from hsmctl.base.marks import Mark, Tone
-from hsmctl.base.text_format import counted
+from hsmctl.base.scale import NagiosState
+from hsmctl.base.text_format import pluralize
 from hsmctl.cli.problem_text import MORE_IN_WIDE
-from hsmctl.cli.view import Case, Check, Level, Page, View
+from hsmctl.cli.view import Case, MonitoringResult, Page, View
 from hsmctl.sync.all_clusters import ClusterOutcome, Skipped
 from hsmctl.sync.commands.evidence_report import (
-    Coverage,
+    CoverageDocument,
     coverage_check,
     coverage_document,
     coverage_lines,
     coverage_problem_lines,
     has_evidence,
-    unchecked_keys,
+    unchecked_keys_note,
 )
-from hsmctl.sync.commands.replica_report import CHECK, SyncReport, comparison_check, document
+from hsmctl.sync.commands.replica_report import CHECK, SyncReport, comparison_check, comparison_document
 from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceKind
 from hsmctl.sync.rules.result import EvidenceResult
 from hsmctl.sync.rules.verdict import SyncVerdict
@@ -36,13 +37,13 @@ from hsmctl.sync.rules.verdict import SyncVerdict
 _SKIPPED = "skipped"
 _NOT_COMPARED = (SyncVerdict.PARKED, _SKIPPED)
 _WORST_VERDICT_FIRST = (*(verdict for verdict in SyncVerdict if verdict not in _NOT_COMPARED), *_NOT_COMPARED)
-_WORST_LEVEL_FIRST = (Level.CRITICAL, Level.UNKNOWN, Level.WARNING, Level.OK)
+_WORST_LEVEL_FIRST = (NagiosState.CRITICAL, NagiosState.UNKNOWN, NagiosState.WARNING, NagiosState.OK)
 _MOST_IN_LINE = 5
 """How many clusters the line for a monitoring system names."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class ClusterRow:
+class ClusterSyncRow:
     """Holds the result of one cluster."""
 
     cluster_id: str
@@ -54,7 +55,7 @@ class ClusterRow:
     """The result as a sentence."""
     hint: str | None = None
     """What to do if the check could not run."""
-    coverage: Coverage | None = None
+    coverage: CoverageDocument | None = None
     """The cluster's evidence, in the format sync.coverage@1; null unless it was judged by that."""
     comparison: SyncReport | None = None
     """The comparison of its HSMs, in the format sync.check@1; null unless they were read one by one."""
@@ -69,7 +70,7 @@ class ClustersReport:
     exit: int
     says: str
     """How many clusters passed, failed or were skipped."""
-    clusters: tuple[ClusterRow, ...]
+    clusters: tuple[ClusterSyncRow, ...]
     """Worst first."""
 
 
@@ -78,11 +79,11 @@ def clusters_document(outcomes: Mapping[str, ClusterOutcome], names: ClusterName
     rows = [_row(cluster_id, outcome, names, aws_requests) for cluster_id, outcome in outcomes.items()]
     rows.sort(key=lambda row: (not row.exit, _WORST_VERDICT_FIRST.index(row.verdict), row.name or "", row.cluster_id))
     tally = Counter(map(_outcome_word, rows))
-    says = f"{counted(len(rows), 'cluster')}: " + ", ".join(f"{count} {word}" for word, count in tally.items())
+    says = f"{pluralize(len(rows), 'cluster')}: " + ", ".join(f"{count} {word}" for word, count in tally.items())
     return ClustersReport(verdict=rows[0].verdict, exit=rows[0].exit, says=says, clusters=tuple(rows))
 
 
-def _outcome_word(row: ClusterRow) -> str:
+def _outcome_word(row: ClusterSyncRow) -> str:
     if row.exit:
         return "failed"
     if row.verdict in _NOT_COMPARED:
@@ -90,9 +91,9 @@ def _outcome_word(row: ClusterRow) -> str:
     return "passed"
 
 
-def _row(cluster_id: str, outcome: ClusterOutcome, names: ClusterNames, aws_requests: int) -> ClusterRow:
+def _row(cluster_id: str, outcome: ClusterOutcome, names: ClusterNames, aws_requests: int) -> ClusterSyncRow:
     name = names.by_id.get(cluster_id) or None
-    row = ClusterRow(cluster_id=cluster_id, name=name, verdict=SyncVerdict.UNKNOWN, exit=ExitCode.UNKNOWN, says="")
+    row = ClusterSyncRow(cluster_id=cluster_id, name=name, verdict=SyncVerdict.UNKNOWN, exit=ExitCode.UNKNOWN, says="")
     if isinstance(outcome, Skipped):
         return replace(row, verdict=_SKIPPED, exit=ExitCode.OK, says=f"Skipped: {outcome.why}")
     if isinstance(outcome, HsmctlError):
@@ -103,7 +104,9 @@ def _row(cluster_id: str, outcome: ClusterOutcome, names: ClusterNames, aws_requ
         coverage = coverage_document(outcome, aws_requests)
         says = f"{coverage.says}. {coverage.not_checked or ''}".removesuffix(" ").removesuffix(".")
         return replace(row, verdict=coverage.verdict, says=says, coverage=coverage)
-    return replace(row, verdict=outcome.verdict, says=outcome.says, comparison=document(outcome, aws_requests))
+    return replace(
+        row, verdict=outcome.verdict, says=outcome.says, comparison=comparison_document(outcome, aws_requests)
+    )
 
 
 def _lines(report: ClustersReport, page: Page) -> Iterator[str]:
@@ -118,7 +121,7 @@ def _lines(report: ClustersReport, page: Page) -> Iterator[str]:
         yield MORE_IN_WIDE
 
 
-def _cluster_lines(row: ClusterRow, page: Page) -> Iterator[str]:
+def _cluster_lines(row: ClusterSyncRow, page: Page) -> Iterator[str]:
     """Yield the default output for one cluster: one line if it passed, else its problems."""
     name = page.clusters.short(row.cluster_id)
     if row.coverage is None:
@@ -127,7 +130,7 @@ def _cluster_lines(row: ClusterRow, page: Page) -> Iterator[str]:
         else:
             yield from _result_lines(row, page)
         return
-    unchecked_note = unchecked_keys(row.coverage)
+    unchecked_note = unchecked_keys_note(row.coverage)
     has_problems = bool(row.exit and row.coverage.findings)
     if not has_problems:
         yield f"{_mark(row).glyph} {name}: {row.coverage.says}. {unchecked_note}".strip()
@@ -137,7 +140,7 @@ def _cluster_lines(row: ClusterRow, page: Page) -> Iterator[str]:
         yield f"{Mark.UNPROVEN.glyph} {name}: {unchecked_note}"
 
 
-def _result_lines(row: ClusterRow, page: Page) -> Iterator[str]:
+def _result_lines(row: ClusterSyncRow, page: Page) -> Iterator[str]:
     """Yield a cluster's result in one line, and the next step if the check could not run."""
     yield f"{_mark(row).glyph} {page.clusters.short(row.cluster_id)}: " + row.says + "."
     if row.hint:
@@ -157,11 +160,11 @@ def _wide_lines(report: ClustersReport, page: Page) -> Iterator[str]:
             yield from (*heading, *CHECK.lines(row.comparison, page))
 
 
-def _has_unequal_counts(row: ClusterRow) -> bool:
+def _has_unequal_counts(row: ClusterSyncRow) -> bool:
     return row.coverage is not None and any(finding.kind == EvidenceKind.COUNT for finding in row.coverage.findings)
 
 
-def _mark(row: ClusterRow) -> Mark:
+def _mark(row: ClusterSyncRow) -> Mark:
     """Return the symbol of a row. A good verdict loses its tick if an unmet requirement made the check fail."""
     if row.verdict == _SKIPPED:
         return Mark.UNPROVEN
@@ -171,19 +174,19 @@ def _mark(row: ClusterRow) -> Mark:
     return mark
 
 
-def _row_check(row: ClusterRow) -> Check:
+def _row_check(row: ClusterSyncRow) -> MonitoringResult:
     """Convert a cluster's result for a monitoring system. It is OK exactly if its exit code is 0."""
-    check = Check(level=Level.UNKNOWN, says=row.says, figures={})
+    check = MonitoringResult(level=NagiosState.UNKNOWN, says=row.says, figures={})
     if row.coverage:
         check = coverage_check(row.coverage)
     elif row.comparison:
         check = comparison_check(row.comparison)
     if row.exit == ExitCode.OK:
         return replace(check.as_passed(), says=row.says)
-    return replace(check, level=max(check.level, Level.WARNING))
+    return replace(check, level=max(check.level, NagiosState.WARNING))
 
 
-def _monitoring_check(report: ClustersReport) -> Check:
+def _monitoring_check(report: ClustersReport) -> MonitoringResult:
     """Return one result for a monitoring system: the worst level, and the cases of all clusters."""
     cases = []
     levels = []
@@ -197,10 +200,10 @@ def _monitoring_check(report: ClustersReport) -> Check:
         key_count += check.figures.get("keys", 0)
         if row.exit or not report.exit:
             sentences.append(f"{row.name or row.cluster_id}: {check.says}")
-    return Check(
+    return MonitoringResult(
         level=min(levels, key=_WORST_LEVEL_FIRST.index),
         says="; ".join((report.says, *sentences[:_MOST_IN_LINE])),
-        figures={"clusters": len(levels), "failed": len(levels) - levels.count(Level.OK), "keys": key_count},
+        figures={"clusters": len(levels), "failed": len(levels) - levels.count(NagiosState.OK), "keys": key_count},
         cases=cases,
     )
 

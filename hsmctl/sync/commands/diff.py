@@ -19,9 +19,9 @@ import click
 from hsmctl.base.command import Command
 from hsmctl.base.errors import ExitCode
 from hsmctl.base.evidence import Failed
-from hsmctl.base.fanout import each
+from hsmctl.base.fanout import fan_out
 from hsmctl.base.marks import Mark
-from hsmctl.base.text_format import brief, counted, some, user_names
+from hsmctl.base.text_format import list_names, pluralize, short_label, user_names
 from hsmctl.base.time_limit import current_limit
 from hsmctl.cli.key_tokens import token_or_cluster
 from hsmctl.cli.parameters import Completed, Rare, timeout_option
@@ -44,7 +44,7 @@ from hsmctl.sync.rules.evidence.cluster_settings import (
 from hsmctl.sync.rules.key_scope import KeyScope
 from hsmctl.sync.rules.replicas.compared_key import ComparedKey
 from hsmctl.sync.rules.replicas.comparison import Report
-from hsmctl.sync.rules.replicas.difference import Difference, compare_sides, grade
+from hsmctl.sync.rules.replicas.difference import Difference, compare_sides, grade_of_difference
 from hsmctl.sync.rules.request import SyncRequest
 from hsmctl.token.rules.key import text
 from hsmctl.token.rules.replica import Reading
@@ -206,12 +206,12 @@ def _compare_cluster_settings(
     settings: dict[str, ClusterSettings] = {first: {}, second: {}}
 
     def read(cluster_id: str) -> tuple[ClusterSettings, tuple[str, ...]]:
-        cluster = connection.account.anywhere(cluster_id)
+        cluster = connection.account.find_in_any_region(cluster_id)
         policies = connection.use(EvidenceChecks).policies(cluster)
         return settings_of(cluster, policies), tuple(policies.failures.values())
 
     deadline = connection.clock.monotonic() + current_limit().seconds  # the keys may have used it up
-    for cluster_id, outcome in each(tuple(settings), read, clock=connection.clock, deadline=deadline):
+    for cluster_id, outcome in fan_out(tuple(settings), read, clock=connection.clock, deadline=deadline):
         if isinstance(outcome, Failed):
             warnings.append(f"{cluster_id}: {outcome.error}")
         else:
@@ -283,15 +283,15 @@ def _summary(difference: Difference, different_settings: int, unknown_settings: 
         f"only on {second}": len(difference.only_second),
         "different": len(difference.unlike),
     }
-    phrases = [f"{counted(count, 'key')} {words}" for words, count in counts.items() if count]
+    phrases = [f"{pluralize(count, 'key')} {words}" for words, count in counts.items() if count]
     if different_settings:
-        phrases.append(f"{counted(different_settings, 'other setting')} different")
+        phrases.append(f"{pluralize(different_settings, 'other setting')} different")
     if unknown_settings:
-        phrases.append(f"{counted(unknown_settings, 'other setting')} unknown")
+        phrases.append(f"{pluralize(unknown_settings, 'other setting')} unknown")
     if difference.same:
-        phrases.append(f"{counted(len(difference.same), 'key')} the same")
+        phrases.append(f"{pluralize(len(difference.same), 'key')} the same")
     if difference.uncompared:
-        phrases.append(f"{counted(len(difference.uncompared), 'key')} not compared")
+        phrases.append(f"{pluralize(len(difference.uncompared), 'key')} not compared")
     return "; ".join(phrases) or "no keys on either side"
 
 
@@ -332,7 +332,7 @@ def _different_key_row(row: ComparedKey) -> DifferentKeyRow:
         found=_difference_word(row),
         drift=row.drift,
         renamed=renamed,
-        grade=grade(row),
+        grade=grade_of_difference(row),
     )
 
 
@@ -395,14 +395,14 @@ def _uncompared_lines(diff: SyncDiff, page: Page) -> Iterator[str]:
     """Yield the keys that were not compared, one line for each reason."""
     for why, count in Counter(row.why for row in diff.not_compared).most_common():
         names = [_key_name(row) for row in diff.not_compared if row.why == why]
-        shown_names = ", ".join(names) if page.wide else some(names)
+        shown_names = ", ".join(names) if page.wide else list_names(names)
         yield f"  {count:,} not compared ({shown_names}): {why}"
     if diff.not_compared and not diff.deep:
         yield "  To compare them by using each key once, add --deep"
 
 
 def _key_name(row: DifferentKeyRow | UncomparedKeyRow) -> str:
-    return brief(row.label) or f"id:{row.key_id.hex()}"
+    return short_label(row.label) or f"id:{row.key_id.hex()}"
 
 
 def _key_table(diff: SyncDiff, page: Page) -> list[str]:
@@ -424,7 +424,7 @@ def _difference_text(row: DifferentKeyRow, sides: Mapping[str, str]) -> str:
         return f"different {', '.join(row.drift)}"
     says = sides.get(row.found, row.found)
     if row.renamed:
-        says += f", where it is named {brief(row.renamed)}"
+        says += f", where it is named {short_label(row.renamed)}"
     return says
 
 

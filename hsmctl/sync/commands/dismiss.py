@@ -42,7 +42,7 @@ def dismiss(session: Session, name: str, cluster: str | None, reason: str, break
     A stored certificate that expires is named by its label, or by the fingerprint in `status`. It stays dismissed.
     """
     session.connection.break_glass = break_glass
-    target = session.connection.account.only(cluster)
+    target = session.connection.account.cluster_or_only(cluster)
     problems = session.connection.use(Dismissals).dismiss(target, name, reason)
     dismissal = Dismissal(cluster_id=target.cluster_id, problems=problems, reason=reason)
     return session.show(DISMISSED, dismissal, region=target.region)

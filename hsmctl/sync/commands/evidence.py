@@ -15,9 +15,9 @@ import click
 
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import HsmctlError
-from hsmctl.base.fanout import within
+from hsmctl.base.fanout import run_within
 from hsmctl.base.marks import Mark
-from hsmctl.base.text_format import counted
+from hsmctl.base.text_format import pluralize
 from hsmctl.base.time_limit import seconds_left
 from hsmctl.cli.parameters import CLUSTER_NAME, OutputPath, timeout_option
 from hsmctl.cli.session import Session
@@ -92,7 +92,7 @@ def evidence_sync(session: Session, cluster: str | None, file: Path, via: str | 
     else:
         cluster_ids = {reading.replica.cluster_id for reading in result.report.readings} | {cluster}
         clusters = [candidate for candidate in all_clusters if candidate.cluster_id in cluster_ids]
-    evidence_file = write(file, report, _collect_facts(session, clusters), names=with_names)
+    evidence_file = write(file, report, _collect_facts(session, clusters), with_names=with_names)
     answer = SyncEvidence(
         file=str(file), sha256=evidence_file.sha256, verdict=report.verdict, keys=evidence_file.keys, names=with_names
     )
@@ -122,7 +122,7 @@ def _describe_clusters(session: Session, seconds: float) -> Sequence[Cluster]:
         return ()
     clock = session.connection.clock
     try:
-        return within(session.connection.account.clusters, "AWS", clock=clock, deadline=clock.monotonic() + seconds)
+        return run_within(session.connection.account.clusters, "AWS", clock=clock, deadline=clock.monotonic() + seconds)
     except HsmctlError as error:
         session.out.say(f"warning: the file does not include the cluster state: {error}")
         return ()
@@ -133,7 +133,7 @@ def _lines(written: SyncEvidence, _: Page) -> Iterator[str]:
     if written.verdict == SyncVerdict.UNKNOWN:
         yield f"{Mark.UNREADABLE.glyph} Wrote {written.file}: the keys could not be read, {names}"
     else:
-        yield f"{Mark.REPORTED.glyph} Wrote {written.file}: {counted(written.keys, 'differing key')}, {names}"
+        yield f"{Mark.REPORTED.glyph} Wrote {written.file}: {pluralize(written.keys, 'differing key')}, {names}"
     if written.key_scope:
         yield f"  {written.key_scope.line}"
     yield f"  SHA-256 {written.sha256}"

@@ -2,7 +2,7 @@
 
 The HSMs of a real cluster cannot be listed one by one, so it is judged by evidence in three levels: `control`
 (CloudWatch's counts), `host` (users and policies from cloudhsm-cli on a client host) and `login` (the keys of crypto
-users). The document is called `Coverage` after cloudhsm-cli's word for whether an object is on every HSM.
+users). The document is called `CoverageDocument` after cloudhsm-cli's word for whether an object is on every HSM.
 `coverage_document` builds it from the check's result, and everything else here renders that document.
 """
 
@@ -15,11 +15,12 @@ from datetime import datetime
 from hsmctl.base.command import advice_lines
 from hsmctl.base.fix import Fix
 from hsmctl.base.marks import Mark
-from hsmctl.base.text_format import counted
+from hsmctl.base.scale import NagiosState
+from hsmctl.base.text_format import pluralize
 from hsmctl.cli.problem_text import MORE_IN_WIDE, ProblemText, problem_lines
 from hsmctl.cli.table import Column, table
-from hsmctl.cli.view import Case, Check, Level, Page, View
-from hsmctl.cluster.rules.count_gaps import odd_ones
+from hsmctl.cli.view import Case, MonitoringResult, Page, View
+from hsmctl.cluster.rules.count_gaps import describe_counts
 from hsmctl.sync.commands.finding_text import (
     all_notes,
     current_steps,
@@ -31,12 +32,12 @@ from hsmctl.sync.commands.finding_text import (
 from hsmctl.sync.rules.evidence.cluster_evidence import (
     KEY_METRIC,
     Clue,
-    CoverageFinding,
     EvidenceKind,
     EvidenceLevel,
-    EvidenceSeverity,
     NextStep,
-    minute,
+    SyncFinding,
+    SyncSeverity,
+    format_minute,
 )
 from hsmctl.sync.rules.evidence.cluster_verdict import ComparedItem, HsmCounts
 from hsmctl.sync.rules.evidence.key_location import LOST, MISSING
@@ -91,7 +92,7 @@ class EvidenceRow:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Coverage:
+class CoverageDocument:
     """The result of a check of a real cluster."""
 
     cluster_id: str
@@ -136,12 +137,12 @@ class Coverage:
     hsms: tuple[HsmCounts, ...]
 
 
-def coverage_document(result: EvidenceResult, aws_requests: int) -> Coverage:
+def coverage_document(result: EvidenceResult, aws_requests: int) -> CoverageDocument:
     """Return the document of a cluster's evidence."""
     report = result.report
     evidence = report.evidence
     skipped_hosts = evidence.skipped_hosts if evidence.host else ()
-    return Coverage(
+    return CoverageDocument(
         cluster_id=evidence.cluster_id,
         verdict=report.verdict,
         scope=report.scope,
@@ -174,7 +175,7 @@ def _length(listing: Sized | None) -> int | None:
     return len(listing)
 
 
-def _row(finding: CoverageFinding) -> EvidenceRow:
+def _row(finding: SyncFinding) -> EvidenceRow:
     return EvidenceRow(
         kind=finding.kind,
         name=finding.name,
@@ -197,16 +198,16 @@ def _row(finding: CoverageFinding) -> EvidenceRow:
     )
 
 
-def coverage_lines(coverage: Coverage, page: Page) -> Iterator[str]:
+def coverage_lines(coverage: CoverageDocument, page: Page) -> Iterator[str]:
     """Yield the result as text."""
     has_passed = coverage.verdict in (SyncVerdict.NO_DIFFERENCE_SEEN, SyncVerdict.PARKED)
     if has_passed:
-        not_checked = coverage.not_checked if page.wide else unchecked_keys(coverage)
+        not_checked = coverage.not_checked if page.wide else unchecked_keys_note(coverage)
         yield f"{SyncVerdict(coverage.verdict).mark.glyph} {coverage.says}. {not_checked or ''}".strip()
     yield from coverage_problem_lines(coverage, page)
     if not has_passed:
         yield ""
-        checked = coverage.checked if page.wide else unchecked_keys(coverage)
+        checked = coverage.checked if page.wide else unchecked_keys_note(coverage)
         yield f"{coverage.verdict.capitalize()}. {checked}".strip()
         if not page.wide and has_evidence(coverage):
             yield MORE_IN_WIDE
@@ -219,10 +220,12 @@ def coverage_lines(coverage: Coverage, page: Page) -> Iterator[str]:
         )
         yield ""
         yield from table(columns, coverage.hsms, wide=True, width=page.width)
-        yield f"{coverage.scope}; {counted(coverage.aws_requests, 'AWS request')}; as reported by AWS and cloudhsm-cli"
+        yield (
+            f"{coverage.scope}; {pluralize(coverage.aws_requests, 'AWS request')}; as reported by AWS and cloudhsm-cli"
+        )
 
 
-def coverage_problem_lines(coverage: Coverage, page: Page) -> Iterator[str]:
+def coverage_problem_lines(coverage: CoverageDocument, page: Page) -> Iterator[str]:
     """Yield the findings and the client hosts that were skipped, each with its next step."""
     yield from problem_lines(_problems(coverage, page))
     yield from (
@@ -232,12 +235,12 @@ def coverage_problem_lines(coverage: Coverage, page: Page) -> Iterator[str]:
         yield from advice_lines("  next: ", step)
 
 
-def has_evidence(coverage: Coverage) -> bool:
+def has_evidence(coverage: CoverageDocument) -> bool:
     """Return whether a finding has evidence or steps, so that `-o wide` shows more."""
     return any(row.evidence or row.next_steps for row in coverage.findings)
 
 
-def unchecked_keys(coverage: Coverage) -> str:
+def unchecked_keys_note(coverage: CoverageDocument) -> str:
     """Return one sentence on which keys were not listed; empty if there is nothing to add.
 
     A user whose listing failed is left out if a finding says so already.
@@ -264,7 +267,7 @@ def count_cell(count: int | None) -> str:
     return f"{count:,}"
 
 
-def _problems(coverage: Coverage, page: Page) -> Iterator[ProblemText]:
+def _problems(coverage: CoverageDocument, page: Page) -> Iterator[ProblemText]:
     """Yield the text of each finding. Except with `-o wide`, keys that the same HSMs lack become one problem."""
     rows_by_cause: dict[Hashable, list[EvidenceRow]] = {}
     for row in coverage.findings:
@@ -278,11 +281,11 @@ def _problems(coverage: Coverage, page: Page) -> Iterator[ProblemText]:
         notes = [further_keys_note([further_row.name for further_row in further_rows])]
         if page.wide:
             notes += all_notes(row.evidence, row.effect, row.caution, row.next_steps)
-        elif row.headline in explained_headlines and row.severity != EvidenceSeverity.NOTE:
+        elif row.headline in explained_headlines and row.severity != SyncSeverity.NOTE:
             notes.append(_partial_counts_note(row, coverage))
             notes.append(short_note(row.effect, row.caution))
         yield ProblemText(
-            mark=EvidenceSeverity(row.severity).mark,
+            mark=SyncSeverity(row.severity).mark,
             places=(page.clusters.short(coverage.cluster_id),),
             says=row.headline + _time_note(row, page),
             notes=tuple(notes),
@@ -290,7 +293,7 @@ def _problems(coverage: Coverage, page: Page) -> Iterator[ProblemText]:
         )
 
 
-def _partial_counts_note(row: EvidenceRow, coverage: Coverage) -> str:
+def _partial_counts_note(row: EvidenceRow, coverage: CoverageDocument) -> str:
     """Return a note with the differing key counts, if a key's finding names no HSM and an HSM has no count.
 
     The missing count may be the reason why the HSM could not be named.
@@ -298,13 +301,13 @@ def _partial_counts_note(row: EvidenceRow, coverage: Coverage) -> str:
     counts = coverage.counts.get(KEY_METRIC, {})
     is_unlocated_key = row.kind == EvidenceKind.KEY and not row.hsms
     if is_unlocated_key and len(counts) < coverage.active and len(set(counts.values())) > 1:
-        return f"Not every HSM has a key count. The others have {odd_ones(counts)}."
+        return f"Not every HSM has a key count. The others have {describe_counts(counts)}."
     return ""
 
 
 def _time_note(row: EvidenceRow, page: Page) -> str:
     if row.since and page.wide:
-        return f" (since {minute(row.since)})"
+        return f" (since {format_minute(row.since)})"
     return duration_note(row.since, page.now)
 
 
@@ -312,17 +315,22 @@ def _one_line(row: EvidenceRow) -> str:
     """Format a finding for the monitoring line: its headline, since when, and the next command."""
     line = row.headline
     if row.since:
-        line += f", since {minute(row.since)}"
+        line += f", since {format_minute(row.since)}"
     command = next((step.command for step in row.next_steps if step.command and not step.done), row.repair)
     if command:
         line += f", next: {command}"
     return line
 
 
-def coverage_check(coverage: Coverage) -> Check:
+def coverage_check(coverage: CoverageDocument) -> MonitoringResult:
     """Return the result for a monitoring system."""
     first_findings = "; ".join(map(_one_line, coverage.findings[:5]))
-    severities = {"drift": Level.CRITICAL, "attributes": Level.WARNING, "unseen": Level.UNKNOWN, "note": Level.OK}
+    severities = {
+        "drift": NagiosState.CRITICAL,
+        "attributes": NagiosState.WARNING,
+        "unseen": NagiosState.UNKNOWN,
+        "note": NagiosState.OK,
+    }
     cases = [
         Case(
             labels={"kind": row.kind, "name": row.name, "says": row.says},
@@ -337,12 +345,12 @@ def coverage_check(coverage: Coverage) -> Check:
     says = f"{coverage.says}. {coverage.checked}"
     if first_findings:
         says = f"{coverage.verdict}: {first_findings}"
-    return Check(level=SyncVerdict(coverage.verdict).level, says=says, figures=figures, cases=cases)
+    return MonitoringResult(level=SyncVerdict(coverage.verdict).level, says=says, figures=figures, cases=cases)
 
 
-COVERAGE: View[Coverage] = View(
+COVERAGE: View[CoverageDocument] = View(
     schema="sync.coverage@1",
-    document=Coverage,
+    document=CoverageDocument,
     lines=coverage_lines,
     names=lambda coverage: dict.fromkeys(row.name for row in coverage.findings),
     items=lambda coverage: coverage.findings,

@@ -18,14 +18,14 @@ import click
 from hsmctl.base.command import Command
 from hsmctl.base.errors import Conflict, HsmctlError
 from hsmctl.base.marks import Mark
-from hsmctl.base.text_format import age, counted, instant
+from hsmctl.base.text_format import age, instant, pluralize
 from hsmctl.cli.parameters import Completed, OrCluster
 from hsmctl.cli.session import Session
 from hsmctl.cli.table import Column, table
 from hsmctl.cli.verb import verb
 from hsmctl.cli.view import Page, View
 from hsmctl.state.rules.past_check import PastCheck
-from hsmctl.sync.rules.history import Summary, sparks, summary
+from hsmctl.sync.rules.history import HistorySummary, sparks, summarize_checks
 from hsmctl.sync.rules.verdict import SyncVerdict
 
 _MOST_NAMED = 10
@@ -116,7 +116,7 @@ def _load_checks(session: Session, scope: str | None, since: str) -> tuple[PastC
 
     Raises Conflict if there are checks in that period, but none of this scope.
     """
-    history = session.stored.history
+    history = session.state_connection.history
     begin = session.without_context.clock.now() - _parse_age(since)
     checks = history.checks(scope, begin)
     if checks or not scope:
@@ -154,7 +154,7 @@ def _check_row(check: PastCheck) -> CheckRow:
 
 
 def _report_row(checks: Sequence[PastCheck]) -> ReportRow:
-    totals: Summary = summary(checks)
+    totals: HistorySummary = summarize_checks(checks)
     seconds = [duration.total_seconds() for duration in totals.healed]
     median_seconds = median(seconds) if seconds else None
     return ReportRow(
@@ -198,13 +198,13 @@ def _report_lines(rows: Sequence[ReportRow], page: Page) -> Iterator[str]:
         if index:
             yield ""
         mark = Mark.BAD if row.open_since else Mark.REPORTED
-        passed = f"{row.well:,} of {counted(row.checks, 'check')} passed"
+        passed = f"{row.well:,} of {pluralize(row.checks, 'check')} passed"
         yield f"{mark.glyph} {row.scope}: {passed} since {instant(row.first)}"
         if row.open_since:
             yield f"  failing for {age(page.now, row.open_since)}"
         if row.median_seconds is not None and row.longest_seconds is not None:
             lasted = f"median {_duration_text(row.median_seconds)}, longest {_duration_text(row.longest_seconds)}"
-            yield f"  {counted(row.healed, 'earlier problem')}: {lasted}"
+            yield f"  {pluralize(row.healed, 'earlier problem')}: {lasted}"
         for key, times in list(row.flapping.items())[:_MOST_NAMED]:
             yield f"  {Mark.ATTENTION.glyph} {key} went out of sync {times:,} times"
         yield ""

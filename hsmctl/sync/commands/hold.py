@@ -48,7 +48,7 @@ def put(session: Session, cluster: str, reason: str) -> int:
 
     Use it when an HSM may hold the only copy of a key.
     """
-    return session.show_local(SET, _row(session.stored.use(ClusterHolds).put(cluster, reason)))
+    return session.show_local(SET, _row(session.state_connection.use(ClusterHolds).put(cluster, reason)))
 
 
 @verb("list", "hsmctl sync hold list", "hsmctl sync hold list -o json")
@@ -56,7 +56,7 @@ def put(session: Session, cluster: str, reason: str) -> int:
 def list_holds(session: Session, only_cluster: str | None) -> int:
     """List the clusters that are on hold."""
     try:
-        holds = session.stored.use(ClusterHolds).all()
+        holds = session.state_connection.use(ClusterHolds).all()
     except HoldsUnread as error:
         if not error.known:
             raise
@@ -75,7 +75,7 @@ def _rows(holds: Iterable[Hold], only_cluster: str | None) -> tuple[HoldRow, ...
 @_REASON
 def release(session: Session, cluster: str, reason: str) -> int:
     """Release the hold of a cluster."""
-    return session.show_local(RELEASED, _row(session.stored.use(ClusterHolds).release(cluster, reason)))
+    return session.show_local(RELEASED, _row(session.state_connection.use(ClusterHolds).release(cluster, reason)))
 
 
 noun = Noun("hold", "Block deletions on a cluster until the hold is released.", put, list_holds, release)

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Collection
 
 from hsmctl.aws.cluster import Cluster
-from hsmctl.base.command import Command, joined
+from hsmctl.base.command import Command, join_text
 from hsmctl.base.errors import Conflict, Unreachable
 from hsmctl.base.text_format import age
 from hsmctl.cli.session import Session
@@ -45,4 +45,4 @@ def other_findings(session: Session, cluster: Cluster, shown_subjects: Collectio
             finding = current_finding(problem, cluster)
             says = finding.sentence if finding else problem.finding.says
             unresolved[says] = f"unresolved, last seen {age(now, problem.found_in.at)} ago: {says}"
-    return joined("; ", [last_check, *list(unresolved.values())[:_MOST_NAMED]])
+    return join_text("; ", [last_check, *list(unresolved.values())[:_MOST_NAMED]])

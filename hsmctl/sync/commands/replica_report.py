@@ -4,8 +4,8 @@ A replica is an HSM or PKCS#11 token whose keys were read separately. The compar
 and a `Cell` for each replica, which says whether the key is missing, different or equal there. An equal key is proved
 if that was verified cryptographically, and unproven if only metadata was compared.
 
-`comparison_document` builds the JSON document `SyncReport`. Everything else renders it as text, or as a `Check` for
-monitoring systems.
+`comparison_document` builds the JSON document `SyncReport`. Everything else renders it as text, or as a
+`MonitoringResult` for monitoring systems.
 """
 
 from __future__ import annotations
@@ -18,11 +18,18 @@ from datetime import datetime
 from hsmctl.base.errors import ExitCode
 from hsmctl.base.evidence import Failed
 from hsmctl.base.marks import Mark, Tone
-from hsmctl.base.text_format import brief, counted, counted_of, instant, user_names
+from hsmctl.base.scale import NagiosState
+from hsmctl.base.text_format import count_of_total, instant, pluralize, short_label, user_names
 from hsmctl.cli.table import Column, table
-from hsmctl.cli.view import Case, Check, Level, Page, View
+from hsmctl.cli.view import Case, MonitoringResult, Page, View
 from hsmctl.state.rules.past_check import Cell
-from hsmctl.sync.commands.evidence_report import Coverage, count_cell, coverage_check, coverage_document, coverage_lines
+from hsmctl.sync.commands.evidence_report import (
+    CoverageDocument,
+    count_cell,
+    coverage_check,
+    coverage_document,
+    coverage_lines,
+)
 from hsmctl.sync.replica_check import MAX_READS
 from hsmctl.sync.rules.copies import ScarceKey
 from hsmctl.sync.rules.key_scope import KeyScope
@@ -168,7 +175,7 @@ class SyncReport:
     """How often `--deep` used a key, on all replicas together."""
     aws_requests: int
     """Requests sent to AWS, including retries."""
-    clusters: tuple[Coverage, ...] = ()
+    clusters: tuple[CoverageDocument, ...] = ()
     """The evidence of the clusters behind the tokens, as in sync.coverage@1; verdict and exit code include it."""
 
     @property
@@ -177,7 +184,7 @@ class SyncReport:
         return (*_hidden_warning(self.scope), *map(_remark_line, self.remarks))
 
 
-def document(result: ComparisonResult, aws_requests: int) -> SyncReport:
+def comparison_document(result: ComparisonResult, aws_requests: int) -> SyncReport:
     """Return the JSON document of a comparison."""
     report = result.report
     names = [reading.replica.name for reading in report.readings]
@@ -248,7 +255,7 @@ def _hidden_warning(scope: VisibleScope) -> tuple[str, ...]:
     if scope.total is None or scope.total <= scope.visible:
         return ()
     return (
-        f"{counted(scope.total - scope.visible, 'object')} not visible to {user_names(scope.users)} and not checked",
+        f"{pluralize(scope.total - scope.visible, 'object')} not visible to {user_names(scope.users)} and not checked",
     )
 
 
@@ -303,10 +310,10 @@ def _unproven_row(row: ComparedKey) -> UnprovenRow:
     )
 
 
-def progress(reading: Reading) -> str:
+def progress_line(reading: Reading) -> str:
     """Return the result of reading one replica, printed while the check runs."""
     row = replica_row(reading)
-    return f"{_replica_mark(row).glyph} {row.name} {row.error or counted(row.keys or 0, 'key')}"
+    return f"{_replica_mark(row).glyph} {row.name} {row.error or pluralize(row.keys or 0, 'key')}"
 
 
 def _lines(report: SyncReport, page: Page) -> Iterator[str]:
@@ -354,9 +361,9 @@ def _scope_sentence(report: SyncReport, page: Page) -> str:
     """
     scope = report.scope
     if scope.visible == scope.total:
-        objects = f"all {counted(scope.visible, 'object')}"
+        objects = f"all {pluralize(scope.visible, 'object')}"
     else:
-        objects = counted_of(scope.visible, scope.total, "object")
+        objects = count_of_total(scope.visible, scope.total, "object")
     says = f"Checked {objects} as {user_names(scope.users)}"
     readable_count = sum(row.error is None for row in report.replicas)
     if readable_count < len(report.replicas):
@@ -368,10 +375,10 @@ def _scope_sentence(report: SyncReport, page: Page) -> str:
 
 def _cost_line(report: SyncReport) -> str:
     """Return how many logins, key uses and AWS requests the check made."""
-    parts = [f"{counted(report.reads, 'login')} (at most {report.reads_limit:,})"]
+    parts = [f"{pluralize(report.reads, 'login')} (at most {report.reads_limit:,})"]
     if report.uses:
-        parts.append(f"{counted(report.uses, 'key')} used")
-    parts.append(counted(report.aws_requests, "AWS request"))
+        parts.append(f"{pluralize(report.uses, 'key')} used")
+    parts.append(pluralize(report.aws_requests, "AWS request"))
     return ", ".join(parts)
 
 
@@ -383,7 +390,9 @@ def _replica_table(report: SyncReport, page: Page) -> list[str]:
         return next((cell.mark for cell in wrong_keys[row.name]), _replica_mark(row))
 
     def details(row: ReplicaRow) -> str:
-        phrases = [f"{counted(count, 'key')} {_WRONG_KEY_WORDS[cell]}" for cell, count in wrong_keys[row.name].items()]
+        phrases = [
+            f"{pluralize(count, 'key')} {_WRONG_KEY_WORDS[cell]}" for cell, count in wrong_keys[row.name].items()
+        ]
         return row.error or ", ".join(phrases)
 
     columns: tuple[Column[ReplicaRow], ...] = (
@@ -436,8 +445,8 @@ def _baseline_lines(baseline: BaselineRow) -> Iterator[str]:
     if baseline.not_compared:
         counts += f", {baseline.not_compared:,} compared by name only"
     yield f"since the baseline of {instant(baseline.taken_at)}: {counts}"
-    yield from (f"{Mark.BAD.glyph} {brief(name)} is missing" for name in baseline.gone)
-    yield from (f"{Mark.DIFFERENT.glyph} {brief(name)} has a different key value" for name in baseline.changed)
+    yield from (f"{Mark.BAD.glyph} {short_label(name)} is missing" for name in baseline.gone)
+    yield from (f"{Mark.DIFFERENT.glyph} {short_label(name)} has a different key value" for name in baseline.changed)
 
 
 def _unproven_table(unproven: Sequence[UnprovenRow], page: Page) -> list[str]:
@@ -453,7 +462,7 @@ def _unproven_table(unproven: Sequence[UnprovenRow], page: Page) -> list[str]:
 
 
 def _key_name(row: DifferenceRow | UnprovenRow | ScarceRow) -> str:
-    return brief(row.label) or f"id:{row.key_id.hex()}"
+    return short_label(row.label) or f"id:{row.key_id.hex()}"
 
 
 def _differences_in_words(row: DifferenceRow) -> Iterator[str]:
@@ -467,12 +476,12 @@ def _differences_in_words(row: DifferenceRow) -> Iterator[str]:
         if cell is Cell.ATTRIBUTES:
             yield f"different {', '.join(row.drift) or 'attributes'} on {replica_names}"
         elif cell is Cell.MISSING and row.renamed:
-            yield f"{cell} on {replica_names}, where it is named {brief(row.renamed)}"
+            yield f"{cell} on {replica_names}, where it is named {short_label(row.renamed)}"
         else:
             yield f"{cell} on {replica_names}"
 
 
-def comparison_check(report: SyncReport) -> Check:
+def comparison_check(report: SyncReport) -> MonitoringResult:
     """Return the result for a monitoring system."""
     differences = [
         f"{_key_name(row)} {'; '.join(_differences_in_words(row))}" for row in report.differences[:_MOST_NAMED]
@@ -482,17 +491,19 @@ def comparison_check(report: SyncReport) -> Check:
     unreadable = sum(row.keys is None for row in report.replicas)
     figures = {"keys": report.keys, "replicas": len(report.replicas), "unreadable": unreadable}
     says = f"{report.says}: {', '.join(differences)}".rstrip(": ")
-    return Check(level=_level(report), says=says, figures=figures, cases=[*_cases(report)])
+    return MonitoringResult(level=_level(report), says=says, figures=figures, cases=[*_cases(report)])
 
 
-def _level(report: SyncReport) -> Level:
+def _level(report: SyncReport) -> NagiosState:
     """Return the monitoring level: the verdict's, or the exit code's if a requirement was not met."""
     verdict_level = SyncVerdict(report.verdict).level
-    exit_level = {ExitCode.NO: Level.CRITICAL, ExitCode.PARTIAL: Level.WARNING}.get(ExitCode(report.exit), Level.OK)
+    exit_level = {ExitCode.NO: NagiosState.CRITICAL, ExitCode.PARTIAL: NagiosState.WARNING}.get(
+        ExitCode(report.exit), NagiosState.OK
+    )
     baseline_broken = report.baseline is not None and bool(report.baseline.gone or report.baseline.changed)
     if report.scarce or baseline_broken:
         return max(verdict_level, exit_level)
-    if verdict_level is Level.OK:
+    if verdict_level is NagiosState.OK:
         return exit_level
     return verdict_level
 
@@ -500,10 +511,10 @@ def _level(report: SyncReport) -> Level:
 def _cases(report: SyncReport) -> Iterator[Case]:
     """Yield one case for each replica, for each key that differs, and for each finding about a cluster."""
     for replica in report.replicas:
-        level = Level.UNKNOWN if replica.keys is None else Level.OK
+        level = NagiosState.UNKNOWN if replica.keys is None else NagiosState.OK
         yield Case(labels={"replica": replica.name}, level=level, says=replica.error or "")
     for row in report.differences:
-        level = Level.WARNING if row.worst == Cell.ATTRIBUTES else Level.CRITICAL
+        level = NagiosState.WARNING if row.worst == Cell.ATTRIBUTES else NagiosState.CRITICAL
         labels = {"key": _key_name(row), "class": row.object_class, "id": row.key_id.hex()}
         yield Case(labels=labels, level=level, says="; ".join(_differences_in_words(row)))
     for cluster in report.clusters:

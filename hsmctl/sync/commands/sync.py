@@ -18,11 +18,11 @@ import click
 from hsmctl.aws.cluster_section import unmatched_sections
 from hsmctl.base.command import Command
 from hsmctl.base.errors import ExitCode, Unreachable, UsageError
-from hsmctl.base.fanout import within
+from hsmctl.base.fanout import run_within
 from hsmctl.base.fix import Fix
 from hsmctl.base.settings.clients import client_hint, has_client_host
 from hsmctl.base.settings.hints import config_set
-from hsmctl.base.text_format import some
+from hsmctl.base.text_format import list_names
 from hsmctl.cli.parameters import CLUSTER_NAME, Completed, OutputPath, Rare, timeout_option
 from hsmctl.cli.session import Session
 from hsmctl.cli.verb import Noun, verb
@@ -32,13 +32,13 @@ from hsmctl.password.places import PasswordPlaces
 from hsmctl.sync.all_clusters import AllClusterChecks, ClusterOutcome
 from hsmctl.sync.check_sources import has_evidence
 from hsmctl.sync.checks import SyncChecks
-from hsmctl.sync.commands.baseline_file import BASELINE_FILE, load, save
+from hsmctl.sync.commands.baseline_file import BASELINE_FILE, load_baseline, save_baseline
 from hsmctl.sync.commands.clusters_report import CLUSTERS, clusters_document
 from hsmctl.sync.commands.evidence_report import COVERAGE, coverage_document
-from hsmctl.sync.commands.replica_report import CHECK, document
+from hsmctl.sync.commands.replica_report import CHECK, comparison_document
 from hsmctl.sync.commands.typed_target import TypedTarget
 from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel
-from hsmctl.sync.rules.replicas.baseline import baseline
+from hsmctl.sync.rules.replicas.baseline import make_baseline
 from hsmctl.sync.rules.replicas.comparison import only_cluster
 from hsmctl.sync.rules.request import EACH_HSM, LAB_NODE, Requirements, SyncRequest
 from hsmctl.sync.rules.result import ComparisonResult, EvidenceResult
@@ -159,7 +159,7 @@ def check_sync(
             proved=bool(require),
             full_scope=bool(require_scope),
             copies=min_copies or 0,
-            baseline=load(baseline_file) if baseline_file else None,
+            baseline=load_baseline(baseline_file) if baseline_file else None,
         ),
     )
     if all_clusters and cluster:
@@ -208,7 +208,7 @@ def _check_all_clusters(session: Session, request: SyncRequest) -> int:
         session.check_account()
         session.account().clusters()
 
-    within(read_clusters, "AWS", clock=connection.clock)
+    run_within(read_clusters, "AWS", clock=connection.clock)
     outcomes = connection.use(AllClusterChecks).check(request)
     warnings = unmatched_sections(connection.context, connection.account.listed_so_far())
     if len(connection.context.tokens) > 1:
@@ -230,7 +230,7 @@ def _advise_set_up(session: Session, outcomes: Mapping[str, ClusterOutcome]) -> 
     cluster_ids = sorted(cluster_id for cluster_id, outcome in outcomes.items() if _lacks_set_up(session, outcome))
     if not cluster_ids:
         return
-    names = some([session.cluster_names().short(cluster_id) for cluster_id in cluster_ids])
+    names = list_names([session.cluster_names().short(cluster_id) for cluster_id in cluster_ids])
     session.out.advise(f"to give {names} a client host and a crypto user: " + Command("config setup", cluster=None))
     if other_ids := sorted(outcomes.keys() - cluster_ids):
         session.out.advise(f"to leave {names} out of this context: " + config_set({"clusters": ",".join(other_ids)}))
@@ -289,14 +289,14 @@ def _advise_setting(session: Session, result: EvidenceResult) -> None:
     elif EvidenceLevel.LOGIN in result.levels and not any(entry.user for entry in context.tokens):
         failed_without_terminal = EvidenceLevel.LOGIN in evidence.failures and not session.out.interactive
         if not (context.user and context.password) or (failed_without_terminal and not is_stored(context.password)):
-            owners = some([other.user for other in evidence.unlisted if not other.accepted]) or "crypto users"
+            owners = list_names([other.user for other in evidence.unlisted if not other.accepted]) or "crypto users"
             hint = session.connection.use(PasswordPlaces).missing_login_hint(evidence.cluster_id)
             session.out.advise(f"to check the keys of {owners} too, " + hint)
 
 
 def _show_comparison(session: Session, result: ComparisonResult, request: SyncRequest) -> int:
     """Print a comparison of HSMs or tokens, suggest the next check, and return the exit code."""
-    answer = document(result, session.connection.aws_requests)
+    answer = comparison_document(result, session.connection.aws_requests)
     vanished = [finding.sentence for finding in result.vanished if finding.sentence not in result.says]
     warnings = (*answer.warnings, *vanished)
     region = None
@@ -333,13 +333,13 @@ def _suggest_next_check(session: Session, result: ComparisonResult, request: Syn
     if result.each_hsm_of:
         check = Command("sync check", cluster=result.each_hsm_of.cluster_id, options={"--client": request.client or ""})
         if report.differences:
-            session.suggest(check.changed(options={"--via": "login"}))
+            session.suggest(check.with_changes(options={"--via": "login"}))
         elif report.unsettled:
-            session.suggest(check.changed(options={"--via": EACH_HSM}))
+            session.suggest(check.with_changes(options={"--via": EACH_HSM}))
     elif request.via == LAB_NODE and report.verdict in (SyncVerdict.INCOMPLETE, SyncVerdict.UNKNOWN):
         check = Command("sync check", cluster=only_cluster(reading.replica for reading in report.readings))
         if report.unsettled and not report.unreadable:
-            check = check.changed(options={"--via": LAB_NODE})
+            check = check.with_changes(options={"--via": LAB_NODE})
         session.suggest(check)
 
 
@@ -364,4 +364,4 @@ def _save_baseline(session: Session, result: ComparisonResult, file: Path, earli
         )
     if report.unread_keys:
         raise Unreachable("--save-baseline", report.unread_keys[0], "try again when every key can be read")
-    save(file, baseline(report.readings, session.connection.clock.now()))
+    save_baseline(file, make_baseline(report.readings, session.connection.clock.now()))

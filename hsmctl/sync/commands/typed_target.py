@@ -14,7 +14,7 @@ from hsmctl.aws.cluster import Cluster
 from hsmctl.cli.key_tokens import key_replicas
 from hsmctl.cli.session import Session
 from hsmctl.sync.checks import Progress
-from hsmctl.sync.commands.replica_report import progress
+from hsmctl.sync.commands.replica_report import progress_line
 from hsmctl.token.rules.replica import Reading, Replica
 
 
@@ -35,7 +35,7 @@ class TypedTarget:
         if cluster_id is None and len(context.tokens) == 1 and len(context.clusters) != 1:
             cluster_id = context.tokens[0].cluster or None
         self.session.check_account(cluster_id)
-        return self.session.connection.account.only(cluster_id)
+        return self.session.connection.account.cluster_or_only(cluster_id)
 
     def clusters(self) -> Sequence[Cluster]:
         """Return the named cluster; else the context's clusters; else the clusters of its tokens."""
@@ -60,4 +60,4 @@ class TypedTarget:
     def show_progress(self, event: Progress) -> None:
         """On a terminal, print a line when a replica has been read for the first time."""
         if isinstance(event, Reading) and self.session.out.interactive:
-            self.session.out.say(progress(event))
+            self.session.out.say(progress_line(event))

@@ -30,8 +30,8 @@ from hsmctl.state.rules.past_check import Cell
 from hsmctl.sync.check_sources import choose_sources
 from hsmctl.sync.checks import SyncChecks
 from hsmctl.sync.commands.typed_target import TypedTarget
-from hsmctl.sync.rules.changes import FINE, SyncChange, SyncChangeKind, changes
-from hsmctl.sync.rules.evidence.cluster_evidence import CoverageFinding, EvidenceKind, EvidenceLevel, EvidenceSeverity
+from hsmctl.sync.rules.changes import FINE, SyncChange, SyncChangeKind, report_changes
+from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceKind, EvidenceLevel, SyncFinding, SyncSeverity
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
 from hsmctl.sync.rules.request import LAB_NODE, SyncRequest
 from hsmctl.sync.rules.result import ComparisonResult, EvidenceResult, SyncResult
@@ -75,7 +75,7 @@ def _unlisted_users(report: CoverageReport) -> list[str]:
     return [other.user for other in report.evidence.unlisted]
 
 
-def _is_unchanged(old: CoverageFinding, new: CoverageFinding) -> bool:
+def _is_unchanged(old: SyncFinding, new: SyncFinding) -> bool:
     """Return whether a finding is the same as in the previous check.
 
     For counts that differ only the HSMs are compared, because on a busy cluster the numbers change at every check.
@@ -85,18 +85,18 @@ def _is_unchanged(old: CoverageFinding, new: CoverageFinding) -> bool:
     return (old.severity, old.sentence) == (new.severity, new.sentence)
 
 
-def _findings_by_identity(report: CoverageReport | None) -> dict[tuple[str, str, str], CoverageFinding]:
+def _findings_by_identity(report: CoverageReport | None) -> dict[tuple[str, str, str], SyncFinding]:
     if report is None:
         return {}
     return {finding.identity: finding for finding in report.findings}
 
 
-def _state(finding: CoverageFinding | None) -> str:
+def _state(finding: SyncFinding | None) -> str:
     """Return the severity of a finding, or `fine` if there is none."""
     return finding.severity if finding else FINE
 
 
-def _finding_sentence(finding: CoverageFinding | None) -> str:
+def _finding_sentence(finding: SyncFinding | None) -> str:
     if finding is None:
         return ""
     if fix := str(finding.fix):
@@ -116,7 +116,7 @@ def _comparison_changes(before: ComparisonResult | None, after: ComparisonResult
 
     The subject of a cluster's change begins with the cluster's id.
     """
-    all_changes = list(changes(before.report if before else None, after.report))
+    all_changes = list(report_changes(before.report if before else None, after.report))
     earlier_reports = {result.cluster.cluster_id: result.report for result in before.clusters} if before else {}
     for result in after.clusters:
         cluster_id = result.cluster.cluster_id
@@ -199,7 +199,7 @@ def watch_sync(
     def check() -> SyncResult:
         return session.connection.use(SyncChecks).check(target, request, target.show_progress)
 
-    for outcome, round_changes in watched(check, session.connection.clock, every=every, count=count):
+    for outcome, round_changes in repeat_check(check, session.connection.clock, every=every, count=count):
         now = session.connection.clock.now()
         code = outcome.exit_code
         rows: tuple[ChangeRow, ...]
@@ -214,7 +214,7 @@ def watch_sync(
     return code
 
 
-def watched(
+def repeat_check(
     check: Callable[[], SyncResult], clock: Clock, *, every: float, count: int | None = None
 ) -> Iterator[tuple[SyncResult | HsmctlError, tuple[SyncChange, ...]]]:
     """Repeat a check, and yield each result with its changes since the previous result.
@@ -316,8 +316,8 @@ def _details_cell(row: ChangeRow) -> str:
 def _mark(row: ChangeRow) -> Mark:
     if row.kind == SyncChangeKind.VERDICT:
         return SyncVerdict(row.after).mark
-    if row.kind == SyncChangeKind.FINDING and row.after in tuple(EvidenceSeverity):
-        return EvidenceSeverity(row.after).mark
+    if row.kind == SyncChangeKind.FINDING and row.after in tuple(SyncSeverity):
+        return SyncSeverity(row.after).mark
     if row.after in tuple(Cell):
         return Cell(row.after).mark
     if row.after in ("absent", "not seen", _NOT_CHECKED):

@@ -48,12 +48,12 @@ class SyncChange:
     """Details as a sentence; may be empty."""
 
 
-def changes(before: Report | None, after: Report) -> tuple[SyncChange, ...]:
+def report_changes(before: Report | None, after: Report) -> tuple[SyncChange, ...]:
     """Return the changes since the previous check. For a first check, return the verdict and every difference."""
-    return (*_verdict(before, after), *_replica_changes(before, after), *_key_changes(before, after))
+    return (*_verdict_changes(before, after), *_replica_changes(before, after), *_key_changes(before, after))
 
 
-def _verdict(before: Report | None, after: Report) -> Iterator[SyncChange]:
+def _verdict_changes(before: Report | None, after: Report) -> Iterator[SyncChange]:
     old_verdict = None if before is None else str(before.verdict)
     if old_verdict != after.verdict:
         yield SyncChange(

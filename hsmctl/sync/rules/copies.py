@@ -33,7 +33,7 @@ def tokens_to_count(replicas: Sequence[Replica], min_copies: int) -> list[Replic
     return [replica for replica in replicas if _is_cluster_token(replica)]
 
 
-def scarce(report: Report, min_copies: int, clusters: Sequence[CoverageReport] = ()) -> tuple[ScarceKey, ...]:
+def find_scarce_keys(report: Report, min_copies: int, clusters: Sequence[CoverageReport] = ()) -> tuple[ScarceKey, ...]:
     """Return the keys with fewer than `min_copies` copies; none if that is 0.
 
     The token of one of the `clusters` counts once for each HSM that has the key.

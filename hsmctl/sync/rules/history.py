@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from datetime import datetime, timedelta
 
 from hsmctl.base.evidence import Ok
-from hsmctl.state.rules.past_check import Cell, PastCheck, PastProblem, PastReplica
+from hsmctl.state.rules.past_check import Cell, PastCheck, PastDifference, PastReplica
 from hsmctl.sync.rules.evidence.cluster_evidence import COPYING
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
 from hsmctl.sync.rules.replicas.compared_key import ERRORS, UNSETTLED
@@ -28,7 +28,7 @@ NEWEST = 40
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Summary:
+class HistorySummary:
     """The summary of the checks of one scope."""
 
     checks: int
@@ -53,7 +53,7 @@ class Spark:
     """Number of wrong keys in each check; None if it could not be read."""
 
 
-def scope(report: Report) -> str:
+def history_scope(report: Report) -> str:
     """Return the name under which a comparison is stored: its cluster ids, and the names of other tokens."""
     replicas = [reading.replica for reading in report.readings]
     return " ".join(sorted({replica.cluster_id or replica.name for replica in replicas}))
@@ -74,7 +74,7 @@ def past_evidence(report: CoverageReport, at: datetime) -> PastCheck:
         exit=report.exit_code,
         keys=len(report.evidence.keys or ()),
         replicas=(),
-        troubles=tuple(PastProblem(identity=identity, replica="", cell=Cell.HEALING) for identity in identities),
+        troubles=tuple(PastDifference(identity=identity, replica="", cell=Cell.HEALING) for identity in identities),
     )
 
 
@@ -84,7 +84,7 @@ def past_comparison(report: Report, at: datetime) -> PastCheck:
     wrong_counts = Counter(problem.replica for problem in problems)
     return PastCheck(
         at=at,
-        scope=scope(report),
+        scope=history_scope(report),
         verdict=report.verdict,
         says=report.words,
         exit=report.exit_code,
@@ -101,7 +101,7 @@ def past_comparison(report: Report, at: datetime) -> PastCheck:
     )
 
 
-def summary(checks: Sequence[PastCheck]) -> Summary:
+def summarize_checks(checks: Sequence[PastCheck]) -> HistorySummary:
     """Summarize checks, given oldest first."""
     began: datetime | None = None
     durations = []
@@ -111,7 +111,7 @@ def summary(checks: Sequence[PastCheck]) -> Summary:
         elif began is not None:
             durations.append(check.at - began)
             began = None
-    return Summary(
+    return HistorySummary(
         checks=len(checks),
         well=sum(check.passed for check in checks),
         open_since=began,
@@ -158,13 +158,13 @@ def _mark(replica: PastReplica | None, max_wrong: int) -> str:
     return _SPARKS[max(1, round(replica.wrong / max_wrong * (len(_SPARKS) - 1)))]
 
 
-def _key_problems(report: Report) -> Iterator[PastProblem]:
+def _key_problems(report: Report) -> Iterator[PastDifference]:
     """Yield an entry for each key and replica on which the key differs or is still changing."""
     names = [reading.replica.name for reading in report.readings]
     for row in (*report.differences, *report.unsettled):
         for name, cell in zip(names, row.cells, strict=True):
             if cell in (*ERRORS, *UNSETTLED):
-                yield PastProblem(identity=row.identity, replica=name, cell=cell)
+                yield PastDifference(identity=row.identity, replica=name, cell=cell)
 
 
 def _flapping_keys(checks: Sequence[PastCheck]) -> Iterator[tuple[str, int]]:

@@ -16,14 +16,14 @@ from hsmctl.cluster.rules.count_gaps import SETTLED
 
 
 @dataclass(frozen=True, slots=True)
-class KeyCount:
+class HighestKeyCount:
     """The number of token keys on the HSM that has the most; `keys` is None if it is unknown."""
 
     keys: int | None = None
     is_changing: bool = False
     """Whether the count keeps changing, or the audit logs show a newer key that was not listed."""
 
-    def beside(self, listed_keys: int) -> int | None:
+    def comparable_count(self, listed_keys: int) -> int | None:
         """Return the count to compare with a listing of this many keys; None if it shows nothing.
 
         A changing count equals the listing only by chance, and must not make the listing look complete.

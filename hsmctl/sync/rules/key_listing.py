@@ -13,7 +13,7 @@ from dataclasses import dataclass, field, replace
 
 from hsmctl.base.errors import HsmctlError
 from hsmctl.host.rules.reported import ReportedKey
-from hsmctl.sync.rules.key_count import KeyCount
+from hsmctl.sync.rules.key_count import HighestKeyCount
 from hsmctl.sync.rules.key_scope import KeyScope, UnlistedReason, UnlistedUser
 
 
@@ -33,7 +33,7 @@ class ClusterKeyListing:
     """What failed, by user; also for a user that the context names and the cluster does not have."""
     missed_keys: int = 0
     """How many keys the cluster announced to these users and did not list."""
-    count: KeyCount = field(default_factory=KeyCount)
+    count: HighestKeyCount = field(default_factory=HighestKeyCount)
     """CloudWatch's count of token keys, which shows whether unlisted users have any."""
     accepted_users: frozenset[str] = frozenset()
     """The users whose keys need not be listed: `kmsuser`, and those that the settings exempt."""
@@ -42,7 +42,7 @@ class ClusterKeyListing:
     def scope(self) -> KeyScope:
         """Return what the listing covers."""
         listed_keys = sum(key.token for key in self.keys)
-        return KeyScope.of(listed_keys, self.listed_by, self.unlisted, self.count.beside(listed_keys))
+        return KeyScope.of(listed_keys, self.listed_by, self.unlisted, self.count.comparable_count(listed_keys))
 
     @property
     def needs_no_login(self) -> bool:

@@ -14,7 +14,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from enum import StrEnum
 
-from hsmctl.base.text_format import counted, printable
+from hsmctl.base.text_format import pluralize, printable
 
 _MOST_NAMED = 5
 """The most users that a sentence names."""
@@ -140,12 +140,12 @@ class KeyScope:
         elif self.listed_by:
             owners = f" of {printable(self.listed_by[0])}"
         if self.complete and self.listed_keys > 1:
-            return f"all {counted(self.listed_keys, 'key')}{owners}"
+            return f"all {pluralize(self.listed_keys, 'key')}{owners}"
         if self.unseen_keys and not self.complete:
-            return f"{self.listed_keys:,} of {counted(self.listed_keys + self.unseen_keys, 'key')}"
-        return counted(self.listed_keys, "key") + owners
+            return f"{self.listed_keys:,} of {pluralize(self.listed_keys + self.unseen_keys, 'key')}"
+        return pluralize(self.listed_keys, "key") + owners
 
-    def others(self, fate: str = "not listed") -> str:
+    def uncovered_sentence(self, fate: str = "not listed") -> str:
         """Return a sentence about the keys that are left out; empty if there are none.
 
         It also mentions certificates: AWS does not say whether its count includes stored certificates, which no listing
@@ -156,7 +156,7 @@ class KeyScope:
         """
         if self.complete:
             return ""
-        owners = _names(self.unlisted_users, "or") or "other crypto users"
+        owners = _join_names(self.unlisted_users, "or") or "other crypto users"
         if self.unseen_keys == 1:
             return f"The other one, a certificate or a key of {owners}, was {fate}."
         if self.unseen_keys:
@@ -165,12 +165,12 @@ class KeyScope:
             return f"Any keys of other crypto users were {fate}."
         if any(other.reason is UnlistedReason.PARTLY_LISTED for other in self.unlisted):
             return f"Further keys of {owners} were {fate}."
-        return f"The keys of {_names(self.unlisted_users, 'and')} were {fate}."
+        return f"The keys of {_join_names(self.unlisted_users, 'and')} were {fate}."
 
     @property
     def line(self) -> str:
         """Return the one line that says what a result covers."""
-        return f"Covers {self.keys}. {self.others()}".rstrip()
+        return f"Covers {self.keys}. {self.uncovered_sentence()}".rstrip()
 
     @property
     def failures(self) -> tuple[str, ...]:
@@ -189,7 +189,7 @@ class KeyScope:
         return next((other.fix for other in failures_first if other.fix), "")
 
 
-def _names(users: Sequence[str], conjunction: str) -> str:
+def _join_names(users: Sequence[str], conjunction: str) -> str:
     """Join names as in `ann, bob or cy`; of many users only the first are named."""
     names = [printable(user) for user in users]
     if len(names) > _MOST_NAMED:

@@ -24,16 +24,16 @@ from dataclasses import dataclass, replace
 from datetime import datetime
 from urllib.parse import quote
 
-from hsmctl.base.command import SAME_CLUSTER, Command, joined, waive
+from hsmctl.base.command import SAME_CLUSTER, Command, join_text, waive
 from hsmctl.base.evidence import Grade
-from hsmctl.base.text_format import instant, printable, some
+from hsmctl.base.text_format import instant, list_names, printable
 from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.interlock import LAST_COPY_WAIVER, UNCHECKED_WAIVER, SafetyCheck
 from hsmctl.change.rules.plan import Precondition
 from hsmctl.change.rules.precondition import LIMIT
 from hsmctl.cluster.rules.count_gaps import FRESH
-from hsmctl.host.rules.user import FULL, HsmUser, Trouble
-from hsmctl.state.rules.observation import RECENT, Finding, Observation, SeenKey, Subject, Topic, keys_of
+from hsmctl.host.rules.user import FULL, HsmUser, UserDefect
+from hsmctl.state.rules.observation import RECENT, Observation, SeenKey, StoredFinding, Subject, Topic, keys_of
 from hsmctl.state.rules.open_problems import OpenProblem
 from hsmctl.sync.rules.evidence.cluster_evidence import (
     KEY_METRIC,
@@ -42,7 +42,7 @@ from hsmctl.sync.rules.evidence.cluster_evidence import (
     ClusterEvidence,
     EvidenceKind,
     EvidenceLevel,
-    EvidenceSeverity,
+    SyncSeverity,
 )
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
 from hsmctl.sync.rules.evidence.key_location import MISSING
@@ -115,9 +115,9 @@ def uneven_copies(problems: Sequence[OpenProblem], evidence: ClusterEvidence, le
     even_keys = _even_keys(evidence)
     even_users = {user.name for user in evidence.users or () if not user.troubles}
 
-    def is_uneven(finding: Finding) -> bool:
+    def is_uneven(finding: StoredFinding) -> bool:
         if finding.subject.topic is Topic.USERS:
-            return finding.cause == Trouble.ROLE or (finding.is_partial and finding.name not in even_users)
+            return finding.cause == UserDefect.ROLE or (finding.is_partial and finding.name not in even_users)
         if finding.is_partial and finding.key and finding.key.reference:
             return not even_keys.same_as(finding.key)
         return finding.subject.topic is Topic.KEYS and finding.cause not in _SAME_VALUE
@@ -188,7 +188,7 @@ def _remaining(evidence: ClusterEvidence, leaving: Collection[str]) -> set[str]:
     return {*evidence.active} - {*leaving, *evidence.unhealthy}
 
 
-def allowed_pauses(finding: Finding, report: CoverageReport) -> int:
+def allowed_pauses(finding: StoredFinding, report: CoverageReport) -> int:
     """Return for how many pauses AWS may still copy a key that is at risk, before the removal is refused."""
     age = report.evidence.ages.get(finding.key.reference) if finding.key else None
     if age is None or age.was_everywhere:
@@ -313,11 +313,7 @@ def why_incomplete(report: CoverageReport) -> str:
     if not evidence.reaches_all:
         return f"{evidence.host} is connected to {evidence.connected} of {evidence.members} HSMs"
     for finding in report.findings:
-        if (
-            finding.kind is EvidenceKind.KEY
-            and finding.severity is EvidenceSeverity.UNSEEN
-            and finding.cause != MISSING
-        ):
+        if finding.kind is EvidenceKind.KEY and finding.severity is SyncSeverity.UNSEEN and finding.cause != MISSING:
             return finding.sentence
     return ""
 
@@ -346,7 +342,7 @@ def no_last_copy(cluster_id: str, risks: RemovalRisks, inputs: LastCopyInputs) -
         why = "; ".join(sentences)
         if not any(copy.is_unlisted for copy in risks.copies):
             why = _with_unlisted(why, risks)
-        fix = joined("; or ", _ways_forward(cluster_id, risks))
+        fix = join_text("; or ", _ways_forward(cluster_id, risks))
         return replace(base, why=why, fix=fix, waiver=LAST_COPY_WAIVER)
     if risks.failure:
         unknown = replace(
@@ -370,7 +366,7 @@ def no_last_copy(cluster_id: str, risks: RemovalRisks, inputs: LastCopyInputs) -
 def _with_unlisted(why: str, risks: RemovalRisks) -> str:
     if not risks.unlisted_owners:
         return why
-    return joined("; ", (why, f"the keys of {printable(', '.join(sorted(risks.unlisted_owners)))} were not listed"))
+    return join_text("; ", (why, f"the keys of {printable(', '.join(sorted(risks.unlisted_owners)))} were not listed"))
 
 
 def with_earlier_waiver(repeated: Precondition, planned: Precondition) -> Precondition:
@@ -410,10 +406,10 @@ def _ways_forward(cluster_id: str, risks: RemovalRisks) -> Iterator[str]:
     elif len(repairs) < sum(not copy.is_out_of_reach for copy in risks.copies):
         repairs.append("follow the steps of " + Command("sync check", cluster=cluster_id))
     if repairs:
-        yield joined(", then ", repairs)
+        yield join_text(", then ", repairs)
     if not has_unlisted and not all(copy.is_user for copy in risks.copies):
         if risks.password_command:
-            yield f"let hsmctl list the keys of {some(risks.owners_to_list)}: " + risks.password_command
+            yield f"let hsmctl list the keys of {list_names(risks.owners_to_list)}: " + risks.password_command
         if risks.obstacle:
             yield "let hsmctl read each HSM (" + risks.obstacle + ")"
         yield "ask AWS Support: " + Command("sync evidence", cluster=cluster_id, options={"--out": "case.json"})

@@ -22,11 +22,11 @@ from hsmctl.aws.cluster import Hsm, HsmState
 from hsmctl.base.command import Blank, Command, OptionValue
 from hsmctl.base.fix import Fix
 from hsmctl.base.settings.hints import ClusterSection
-from hsmctl.base.text_format import brief, counted, printable
+from hsmctl.base.text_format import pluralize, printable, short_label
 from hsmctl.change.rules.interlock import LAST_COPY_WAIVER
 from hsmctl.cluster.rules.count_gaps import SETTLED
 from hsmctl.cluster.rules.intended_size import IntendedSize
-from hsmctl.host.rules.user import KMS_USER, Trouble
+from hsmctl.host.rules.user import KMS_USER, UserDefect
 from hsmctl.net.rules.finding import NetVerdict
 from hsmctl.net.rules.past_probe import past_probes
 from hsmctl.state.rules.observation import RECENT, Topic
@@ -34,12 +34,12 @@ from hsmctl.sync.rules.evidence.cluster_evidence import (
     COPYING,
     KEY_METRIC,
     LASTING_GAP,
-    CoverageFinding,
     EvidenceKind,
     EvidenceLevel,
-    EvidenceSeverity,
     NextStep,
     StepAction,
+    SyncFinding,
+    SyncSeverity,
     some_hsms,
 )
 from hsmctl.sync.rules.evidence.key_location import LOST, MISSING
@@ -59,7 +59,7 @@ _AWS_COPIES_KEYS = "AWS copies keys in the background."
 _REPLACEMENT_DID_NOT_HELP = "An HSM was added for this already, and that did not repair it."
 
 
-def with_next_steps(findings: Sequence[CoverageFinding], situation: Situation) -> tuple[CoverageFinding, ...]:
+def with_next_steps(findings: Sequence[SyncFinding], situation: Situation) -> tuple[SyncFinding, ...]:
     """Return the findings, each with its steps: those that are done, those due now, and later ones.
 
     After the first `MOST_DETAILED` findings, keys that the same HSMs lack share one list of steps, which saves time.
@@ -69,7 +69,7 @@ def with_next_steps(findings: Sequence[CoverageFinding], situation: Situation) -
     for number, finding in enumerate(findings):
         group = finding.kind, finding.cause, finding.hsms
         if number < MOST_DETAILED or finding.cause not in (MISSING, LOST) or group not in steps_by_group:
-            steps_by_group[group] = _steps(finding, situation)
+            steps_by_group[group] = _steps_for_finding(finding, situation)
         advised_findings.append(replace(finding, steps=steps_by_group[group]))
     # Between the release of a hold and the removal that it was released for, no new hold is advised.
     all_steps = (changing_cluster_steps(situation), *(finding.steps for finding in advised_findings))
@@ -102,7 +102,7 @@ def _due_verbs(steps: Steps) -> list[str]:
     return [step.command.verb for step in steps if step.due and isinstance(step.command, Command)]
 
 
-def _steps(finding: CoverageFinding, situation: Situation) -> Steps:
+def _steps_for_finding(finding: SyncFinding, situation: Situation) -> Steps:
     """Return the steps for one finding, by its kind and cause. The fallback is to check again in 15 minutes."""
     hsm = next((hsm for hsm in situation.cluster.hsms if hsm.hsm_id == finding.name), None)
     if hsm and finding.kind is EvidenceKind.HSM:
@@ -113,12 +113,12 @@ def _steps(finding: CoverageFinding, situation: Situation) -> Steps:
         made_at = finding.made_after or finding.since or situation.now
         return _mark_due(_check_later_step(made_at + SETTLED, situation, _AWS_COPIES_KEYS))
     is_cut_off = finding.kind is EvidenceKind.CONNECTION and finding.source is not EvidenceLevel.CONTROL
-    if is_cut_off and not finding.listed_by and situation.failed_hsms and len(situation.remaining(())) < 2:
+    if is_cut_off and not finding.listed_by and situation.failed_hsms and len(situation.remaining_hsms(())) < 2:
         return changing_cluster_steps(situation)
     if isinstance(finding.repair, Command) and finding.repair.verb == "net probe":
         return (unconnected_step(str(finding.repair.options["--client"]), finding.repair, situation),)
     finding_steps = finding.steps
-    is_wrong = finding.severity in (EvidenceSeverity.DRIFT, EvidenceSeverity.ATTRIBUTES)
+    is_wrong = finding.severity in (SyncSeverity.DRIFT, SyncSeverity.ATTRIBUTES)
     if (
         finding.kind is EvidenceKind.KEY
         and is_wrong
@@ -129,13 +129,13 @@ def _steps(finding: CoverageFinding, situation: Situation) -> Steps:
         return _differing_key_steps(finding, situation)
     if finding.name == KEY_METRIC and finding.cause == LASTING_GAP and _were_keys_checked_since(finding, situation):
         return _MissingKeyAdvice(finding, situation).steps()
-    if finding.troubles == (Trouble.LOCKED,) and finding_steps:
+    if finding.troubles == (UserDefect.LOCKED,) and finding_steps:
         finding_steps = (
             *(step for step in finding_steps if step.title != _KEEP_LOCKED_TITLE),
             *_keep_locked_steps(finding.name, situation),
         )
     if not finding_steps and finding.repair:
-        fix = Fix.of_hint(finding.repair)
+        fix = Fix.from_hint(finding.repair)
         finding_steps = (NextStep(StepAction.REPAIR, "", fix.says, fix.command),)
     return _mark_due(*finding_steps or (_check_later_step(situation.now + SETTLED, situation),))
 
@@ -160,7 +160,7 @@ def _mark_due(*steps: NextStep) -> Steps:
     )
 
 
-def _were_keys_checked_since(gap: CoverageFinding, situation: Situation) -> bool:
+def _were_keys_checked_since(gap: SyncFinding, situation: Situation) -> bool:
     """Return whether a check has looked at the keys since a gap in the counts began.
 
     If so, the listing has not explained the gap, and it is treated as a missing key of an unlisted user.
@@ -171,12 +171,12 @@ def _were_keys_checked_since(gap: CoverageFinding, situation: Situation) -> bool
     )
 
 
-def _differing_key_steps(finding: CoverageFinding, situation: Situation) -> Steps:
+def _differing_key_steps(finding: SyncFinding, situation: Situation) -> Steps:
     """Return the steps for a key that differs and for which no repair is known.
 
     If only the HSM is known but not the attribute, another check finds that out. Otherwise: hold, and ask AWS Support.
     """
-    if finding.severity is EvidenceSeverity.ATTRIBUTES and finding.hsms and not finding.clues:
+    if finding.severity is SyncSeverity.ATTRIBUTES and finding.hsms and not finding.clues:
         return _mark_due(_check_step(situation, "Find out which attribute differs", {"--via": "login"}))
     return _mark_due(
         _set_hold_step(finding, situation),
@@ -195,13 +195,13 @@ class _MissingKeyAdvice:
     whose password hsmctl lacks. Only counts can then verify the new HSM.
     """
 
-    def __init__(self, finding: CoverageFinding, situation: Situation) -> None:
+    def __init__(self, finding: SyncFinding, situation: Situation) -> None:
         self._finding = finding
         self._situation = situation
         self._is_listed = finding.kind is EvidenceKind.KEY
         self._since = finding.since or situation.now
         self._faulty_ids = finding.hsms
-        self._remaining_hsms = situation.remaining(self._faulty_ids)
+        self._remaining_hsms = situation.remaining_hsms(self._faulty_ids)
         self._key_problems = [
             problem
             for problem in situation.problems
@@ -434,7 +434,8 @@ def growth_step(situation: Situation, size: IntendedSize) -> NextStep:
         return NextStep(StepAction.REPLACE, "Add an HSM", "It is billed by the hour.", command, due=True)
     if len(cluster.subnets) < size.zones:
         says = (
-            f"The cluster has {counted(len(cluster.subnets), 'subnet')} and none can be added, so only a restore to a "
+            f"The cluster has {pluralize(len(cluster.subnets), 'subnet')} and none can be added, "
+            "so only a restore to a "
             "new cluster reaches another AZ; see hsmctl help recovery"
         )
         return NextStep(StepAction.REPLACE, "", says, due=True)
@@ -470,9 +471,9 @@ def failed_hsm_steps(hsm: Hsm, situation: Situation) -> Steps:
         remove = Command("hsm remove", hsm.hsm_id, cluster=situation.cluster.cluster_id)
         return _mark_due(NextStep(StepAction.REPLACE, f"Remove {hsm.hsm_id}", "It holds no keys.", remove))
     add = _add_hsm_step(situation, leaving_ids, "AWS may do that itself.")
-    remaining_hsms = situation.remaining(leaving_ids)
+    remaining_hsms = situation.remaining_hsms(leaving_ids)
     remaining_ids = {other.hsm_id for other in remaining_hsms}
-    bought_ids = replacements(hsm, situation)
+    bought_ids = replacement_ids(hsm, situation)
     has_enough_hsms = len(remaining_hsms) >= 2 or len(situation.failed_hsms) == 1
     is_replaced = has_enough_hsms and bool(bought_ids & remaining_ids)
     add = replace(add, done=is_replaced or situation.has_spare(leaving_ids))
@@ -490,7 +491,7 @@ def failed_hsm_steps(hsm: Hsm, situation: Situation) -> Steps:
     return _mark_due(add, check, *([release] if situation.hold else []), *removal)
 
 
-def replacements(failed: Hsm, situation: Situation) -> set[str]:
+def replacement_ids(failed: Hsm, situation: Situation) -> set[str]:
     """Return the ids of the HSMs that were ordered to replace this failed HSM."""
     return {purchase.hsm_id for purchase in situation.actions.purchases if _replaces(purchase, failed, situation)}
 
@@ -526,10 +527,10 @@ def hold_step(situation: Situation, key_steps: Sequence[Steps]) -> NextStep:
     return replace(_release_step(situation, "a check has passed"), due=True)
 
 
-def _set_hold_step(finding: CoverageFinding, situation: Situation) -> NextStep:
+def _set_hold_step(finding: SyncFinding, situation: Situation) -> NextStep:
     reason = "an HSM has fewer keys"
     if finding.kind is EvidenceKind.KEY:
-        reason = f"key {printable(brief(finding.name))} differs between HSMs"
+        reason = f"key {printable(short_label(finding.name))} differs between HSMs"
     command = Command("sync hold set", cluster=situation.cluster.cluster_id, options={"--reason": reason})
     says = "Sets a hold: hsmctl will not remove HSMs or keys from this cluster."
     return NextStep(StepAction.HOLD, "Block deletions", says, command, done=situation.hold is not None)
@@ -607,7 +608,7 @@ def _add_hsm_step(situation: Situation, faulty: Collection[str], caveat: str) ->
 def addition_title(zones: Sequence[str]) -> str:
     """Return the title of the step that adds an HSM in each of these AZs."""
     if len(zones) > 1:
-        return f"Add {counted(len(zones), 'HSM')}"
+        return f"Add {pluralize(len(zones), 'HSM')}"
     if zones:
         return f"Add an HSM in {zones[0]}"
     return "Add an HSM"
@@ -615,9 +616,9 @@ def addition_title(zones: Sequence[str]) -> str:
 
 def _is_sole_replacement_left(situation: Situation, faulty: Collection[str]) -> bool:
     """Return whether the only other working HSM was ordered to replace one of these, so the cluster had one HSM."""
-    remaining = situation.remaining(faulty)
+    remaining = situation.remaining_hsms(faulty)
     failed_hsms = [hsm for hsm in situation.failed_hsms if hsm.hsm_id in faulty]
-    return len(remaining) == 1 and any(remaining[0].hsm_id in replacements(hsm, situation) for hsm in failed_hsms)
+    return len(remaining) == 1 and any(remaining[0].hsm_id in replacement_ids(hsm, situation) for hsm in failed_hsms)
 
 
 def _removal_steps(situation: Situation, faulty: Sequence[str], reason: str) -> Steps:

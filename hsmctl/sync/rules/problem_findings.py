@@ -17,29 +17,29 @@ from datetime import datetime
 
 from hsmctl.aws.cluster import Backup, BackupState, Cluster
 from hsmctl.base.command import Command
-from hsmctl.base.text_format import brief, some
-from hsmctl.state.rules.open_problems import OpenProblem, Standing
+from hsmctl.base.text_format import list_names, short_label
+from hsmctl.state.rules.open_problems import OpenProblem, ProblemStanding
 from hsmctl.sync.rules.evidence.cluster_evidence import (
     GONE,
     Certainty,
     Clue,
-    CoverageFinding,
     EvidenceKind,
     EvidenceLevel,
-    EvidenceSeverity,
     NextStep,
     StepAction,
-    minute,
+    SyncFinding,
+    SyncSeverity,
+    format_minute,
     some_hsms,
 )
 from hsmctl.sync.rules.evidence.key_findings import NO_SUSPECT
 from hsmctl.sync.rules.evidence.key_location import HALF_DELETED, LOST, MISSING
-from hsmctl.sync.rules.evidence.observed import is_kept
+from hsmctl.sync.rules.evidence.observed import is_cluster_problem
 from hsmctl.sync.rules.evidence.stored_findings import from_details
 from hsmctl.sync.rules.sightings import CLOCKS_APART
 
 
-def current_finding(problem: OpenProblem, cluster: Cluster, backups: Sequence[Backup] = ()) -> CoverageFinding | None:
+def current_finding(problem: OpenProblem, cluster: Cluster, backups: Sequence[Backup] = ()) -> SyncFinding | None:
     """Return an open problem as a finding, worded for the present; None if only its sentence was stored.
 
     A problem that was not checked for a day, or since an HSM was removed, names no HSM, and its step is to check again.
@@ -52,17 +52,17 @@ def current_finding(problem: OpenProblem, cluster: Cluster, backups: Sequence[Ba
     finding = from_details(problem.finding.details)
     if finding is None:
         return None
-    if problem.standing is Standing.CURRENT:
+    if problem.standing is ProblemStanding.CURRENT:
         return _prefer_read_hsms(finding, problem, cluster)
-    found_at = minute(problem.found_in.at)
+    found_at = format_minute(problem.found_in.at)
     headline = f"{finding.sentence} (not checked since {found_at})"
-    if problem.standing is Standing.HSM_GONE:
-        kind_and_name = f"{finding.kind.capitalize()} {brief(finding.name)}"
+    if problem.standing is ProblemStanding.HSM_GONE:
+        kind_and_name = f"{finding.kind.capitalize()} {short_label(finding.name)}"
         headline = f"{kind_and_name} differed between HSMs at {found_at}, and was not checked since an HSM was removed"
     steps = (_check_step(cluster.cluster_id, finding.listed_by),)
     return replace(
         finding,
-        severity=EvidenceSeverity.UNSEEN,
+        severity=SyncSeverity.UNSEEN,
         headline=headline,
         hsms=(),
         candidates=(),
@@ -72,9 +72,9 @@ def current_finding(problem: OpenProblem, cluster: Cluster, backups: Sequence[Ba
     )
 
 
-def with_earlier_looks(
-    findings: Sequence[CoverageFinding], problems: Sequence[OpenProblem], cluster: Cluster, now: datetime
-) -> tuple[CoverageFinding, ...]:
+def merge_with_earlier_checks(
+    findings: Sequence[SyncFinding], problems: Sequence[OpenProblem], cluster: Cluster, now: datetime
+) -> tuple[SyncFinding, ...]:
     """Return fresh findings, each dated from the first check that found it and with the HSMs known from then.
 
     A finding that continues no open problem gets the cluster's present HSMs as `first_hsms`.
@@ -90,7 +90,7 @@ def with_earlier_looks(
         earlier_match = next(
             (earlier_by_name[lookup_key] for lookup_key in lookup_keys if lookup_key in earlier_by_name), None
         )
-        if not is_kept(finding):
+        if not is_cluster_problem(finding):
             merged_findings.append(finding)
         elif earlier_match:
             merged_findings.append(_merge_with_earlier(finding, *earlier_match, cluster, now))
@@ -100,8 +100,8 @@ def with_earlier_looks(
 
 
 def _merge_with_earlier(
-    finding: CoverageFinding, earlier: CoverageFinding, problem: OpenProblem, cluster: Cluster, now: datetime
-) -> CoverageFinding:
+    finding: SyncFinding, earlier: SyncFinding, problem: OpenProblem, cluster: Cluster, now: datetime
+) -> SyncFinding:
     """Merge a fresh finding with the earlier one of the same problem.
 
     The earlier start is kept, unless the key was created after it and so is another key. A command that only lists
@@ -109,7 +109,7 @@ def _merge_with_earlier(
     """
     same_user_troubles = bool(finding.troubles) and finding.troubles == earlier.troubles
     only_listed = len(finding.clues) <= 1
-    if same_user_troubles and only_listed and problem.standing is not Standing.HSM_GONE:
+    if same_user_troubles and only_listed and problem.standing is not ProblemStanding.HSM_GONE:
         finding = replace(earlier, effect=finding.effect)
     since = finding.since or now
     is_of_older_key = earlier.since and finding.made_after and earlier.since < finding.made_after
@@ -121,7 +121,7 @@ def _merge_with_earlier(
     return _prefer_read_hsms(finding, problem, cluster)
 
 
-def _with_earlier_suspects(finding: CoverageFinding, named_ids: tuple[str, ...], cluster: Cluster) -> CoverageFinding:
+def _with_earlier_suspects(finding: SyncFinding, named_ids: tuple[str, ...], cluster: Cluster) -> SyncFinding:
     """Mention the HSMs that an earlier check named, while the counts name none, as when a new HSM has none yet."""
     finding = replace(finding, named_before=named_ids)
     suspects = [hsm_id for hsm_id in _hsm_ids(cluster) if hsm_id in named_ids and hsm_id not in finding.holders]
@@ -136,7 +136,7 @@ def _hsm_ids(cluster: Cluster) -> tuple[str, ...]:
     return tuple(hsm.hsm_id for hsm in cluster.hsms)
 
 
-def _prefer_read_hsms(finding: CoverageFinding, problem: OpenProblem, cluster: Cluster) -> CoverageFinding:
+def _prefer_read_hsms(finding: SyncFinding, problem: OpenProblem, cluster: Cluster) -> SyncFinding:
     """Return the finding with the HSMs that a reading of each HSM showed, instead of the inferred ones.
 
     This applies only if the reading found the same cause, and its HSMs are still in the cluster.
@@ -148,11 +148,11 @@ def _prefer_read_hsms(finding: CoverageFinding, problem: OpenProblem, cluster: C
         return finding
     if not reading.hsms or not {*reading.hsms} <= {hsm.hsm_id for hsm in cluster.hsms}:
         return finding
-    says = f"{reading.says} (read at {minute(problem.read_in.at)})"
+    says = f"{reading.says} (read at {format_minute(problem.read_in.at)})"
     return replace(
         finding,
         says=says,
-        headline=f"Key {brief(finding.name)} {says}",
+        headline=f"Key {short_label(finding.name)} {says}",
         hsms=reading.hsms,
         candidates=(),
         certainty=reading.certainty,
@@ -162,7 +162,7 @@ def _prefer_read_hsms(finding: CoverageFinding, problem: OpenProblem, cluster: C
 
 def _vanished_finding(
     problem: OpenProblem, missed_at: datetime, cluster_id: str, backups: Sequence[Backup]
-) -> CoverageFinding:
+) -> SyncFinding:
     """Return the finding for a key or user that had a problem and is now on no HSM.
 
     It is lost if the audit logs show no deletion. While the logs may be late or unreadable, it only may be lost.
@@ -171,11 +171,11 @@ def _vanished_finding(
         missed_at: When a check first did not list it.
     """
     stored_finding = problem.finding
-    finding = from_details(stored_finding.details) or CoverageFinding(
+    finding = from_details(stored_finding.details) or SyncFinding(
         EvidenceKind.KEY,
         stored_finding.name,
         "",
-        EvidenceSeverity.DRIFT,
+        SyncSeverity.DRIFT,
         EvidenceLevel.LOGIN,
         listed_by=stored_finding.subject.name,
     )
@@ -188,23 +188,23 @@ def _vanished_finding(
         NextStep(StepAction.REPAIR, "Find a backup that has it", advice, Command("backup list", cluster=cluster_id)),
         NextStep(StepAction.RELEASE, "Dismiss the problem", "Only if it is no longer needed.", dismiss),
     ]
-    severity = EvidenceSeverity.DRIFT
+    severity = SyncSeverity.DRIFT
     says = "is lost: no HSM has it, and none logged its deletion"
-    if problem.standing is Standing.VANISHED:
-        severity = EvidenceSeverity.UNSEEN
+    if problem.standing is ProblemStanding.VANISHED:
+        severity = SyncSeverity.UNSEEN
         says = "is no longer on any HSM and may be lost: its deletion is not confirmed"
         says += "; the audit logs may be late or unreadable"
         steps.insert(0, _check_step(cluster_id, finding.listed_by))
     if backup_ids := _backups_between(backups, finding.made_after, missed_at):
-        says += f" (backups that may have it: {some(backup_ids)})"
-    listing_sentence = f"It was listed at {minute(problem.found_in.at)}, and not at {minute(missed_at)}."
-    return CoverageFinding(
+        says += f" (backups that may have it: {list_names(backup_ids)})"
+    listing_sentence = f"It was listed at {format_minute(problem.found_in.at)}, and not at {format_minute(missed_at)}."
+    return SyncFinding(
         finding.kind,
         finding.name,
         says,
         severity,
         finding.source,
-        headline=f"{finding.kind.capitalize()} {brief(finding.name)} {says}",
+        headline=f"{finding.kind.capitalize()} {short_label(finding.name)} {says}",
         cause=GONE,
         since=missed_at,
         effect="Applications that need it fail. It can be restored only while a backup has it.",

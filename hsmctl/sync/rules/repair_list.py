@@ -18,22 +18,22 @@ from typing import NamedTuple
 
 from hsmctl.aws.cluster import Hsm, HsmState
 from hsmctl.base.command import Command
-from hsmctl.base.text_format import age, brief
+from hsmctl.base.text_format import age, short_label
 from hsmctl.cluster.rules.count_gaps import SETTLED
-from hsmctl.state.rules.open_problems import Standing
+from hsmctl.state.rules.open_problems import ProblemStanding
 from hsmctl.sync.rules.evidence.cluster_evidence import (
     KEY_METRIC,
     LASTING_GAP,
     Certainty,
-    CoverageFinding,
     EvidenceKind,
     NextStep,
     StepAction,
+    SyncFinding,
     due_step,
     some_hsms,
 )
 from hsmctl.sync.rules.evidence.key_location import LOST, MISSING
-from hsmctl.sync.rules.next_steps import addition_title, replacements
+from hsmctl.sync.rules.next_steps import addition_title, replacement_ids
 from hsmctl.sync.rules.situation import Situation
 
 _HOLD, _WAIT, _FIND, _ADD, _VERIFY, _RELEASE, _REMOVE, _CHECK = range(8)
@@ -95,7 +95,7 @@ class Repair:
         present_ids = {hsm.hsm_id for hsm in situation.cluster.hsms if hsm.state is not HsmState.DELETED}
         return bool(self.faulty_ids) and present_ids.isdisjoint(self.faulty_ids)
 
-    def is_done_by(self, *verbs: str) -> bool:
+    def due_command_is(self, *verbs: str) -> bool:
         """Return whether the due step's command begins with one of these names, such as `hsm wait`."""
         return _verb(self.due).startswith(verbs)
 
@@ -144,7 +144,7 @@ def awaiting_release(repair: Repair, finished: FinishedRepair, release: NextStep
     return Repair(subject=repair.subject, rows=finished.rows, current=_RELEASE, due=release)
 
 
-def listed_steps(steps: Sequence[NextStep]) -> Repair | None:
+def checklist_of_steps(steps: Sequence[NextStep]) -> Repair | None:
     """Return a plain checklist with a row for each step, but none for alternatives; None if no step is due."""
     due = due_step(steps)
     if due is None:
@@ -155,9 +155,9 @@ def listed_steps(steps: Sequence[NextStep]) -> Repair | None:
     return Repair(rows=rows, current=row_steps.index(due), due=due, alternatives=alternatives)
 
 
-def repair_of_finding(finding: CoverageFinding, situation: Situation) -> Repair | None:
+def repair_of_finding(finding: SyncFinding, situation: Situation) -> Repair | None:
     """Return the checklist for a finding whose steps have been derived; None if no step is due."""
-    repair = listed_steps(finding.steps)
+    repair = checklist_of_steps(finding.steps)
     if repair is None:
         return None
     for hsm in situation.cluster.hsms:
@@ -175,13 +175,13 @@ def repair_of_hsm(hsm: Hsm, steps: Sequence[NextStep], situation: Situation) -> 
 
     Its rows are: add an HSM, check the keys, and remove the HSM. Any other HSM gets a plain list of its steps.
     """
-    repair = listed_steps(steps)
-    bought_ids = replacements(hsm, situation)
+    repair = checklist_of_steps(steps)
+    bought_ids = replacement_ids(hsm, situation)
     is_leaving = hsm.state is HsmState.DELETE_IN_PROGRESS and bool(bought_ids)
     if repair is None or hsm.creation_failed or not (hsm in situation.failed_hsms or is_leaving):
         return repair
-    is_added = any(other.hsm_id in bought_ids for other in situation.remaining((hsm.hsm_id,)))
-    is_checked = situation.were_checked(situation.remaining((hsm.hsm_id,)))
+    is_added = any(other.hsm_id in bought_ids for other in situation.remaining_hsms((hsm.hsm_id,)))
+    is_checked = situation.were_checked(situation.remaining_hsms((hsm.hsm_id,)))
     is_waiting_for_hsm = _row_verb(repair.due, steps) in ("hsm add", "hsm wait") and not (is_leaving or is_added)
     if is_waiting_for_hsm or (bought_ids and not is_added):
         current = 0
@@ -194,7 +194,7 @@ def repair_of_hsm(hsm: Hsm, steps: Sequence[NextStep], situation: Situation) -> 
         RepairRow("Check the keys of the other HSMs", is_checked and current == 2),
         RepairRow(f"Remove {hsm.hsm_id}", is_done=False),
     )
-    is_running = is_leaving or (current == 0 and _is_adding(situation) and repair.is_done_by("hsm wait"))
+    is_running = is_leaving or (current == 0 and _is_adding(situation) and repair.due_command_is("hsm wait"))
     ordered_at = [purchase.began for purchase in situation.actions.purchases if purchase.hsm_id in bought_ids]
     repair = replace(repair, subject=hsm.hsm_id, faulty_ids=(hsm.hsm_id,), began=min(ordered_at, default=None))
     return replace(repair, rows=rows, current=current, is_running=is_running)
@@ -203,7 +203,7 @@ def repair_of_hsm(hsm: Hsm, steps: Sequence[NextStep], situation: Situation) -> 
 class _MissingKeyRows:
     """Builds the eight rows for a key that an HSM lacks, from the plain list of the finding's steps."""
 
-    def __init__(self, finding: CoverageFinding, situation: Situation, plain_list: Repair) -> None:
+    def __init__(self, finding: SyncFinding, situation: Situation, plain_list: Repair) -> None:
         self._finding = finding
         self._situation = situation
         self._plain_list = plain_list
@@ -216,7 +216,7 @@ class _MissingKeyRows:
             (
                 problem.finding.hsms
                 for problem in situation.problems
-                if problem.standing is Standing.HSM_GONE and problem.finding.name == finding.name
+                if problem.standing is ProblemStanding.HSM_GONE and problem.finding.name == finding.name
             ),
             (),
         )
@@ -235,11 +235,13 @@ class _MissingKeyRows:
             for position, (title, is_done) in enumerate(self._rows(current))
         )
         due = checklist.due
-        comes_first = due.action in (StepAction.WAIT, StepAction.EVIDENCE) or checklist.is_done_by("operation resume")
+        comes_first = due.action in (StepAction.WAIT, StepAction.EVIDENCE) or checklist.due_command_is(
+            "operation resume"
+        )
         if not comes_first and current != _WAIT:
             due = replace(due, title=rows[current].title)
-        name = "the key counts" if self._finding.name == KEY_METRIC else brief(self._finding.name)
-        is_running = checklist.is_done_by("hsm wait") and (current == _REMOVE or _is_adding(self._situation))
+        name = "the key counts" if self._finding.name == KEY_METRIC else short_label(self._finding.name)
+        is_running = checklist.due_command_is("hsm wait") and (current == _REMOVE or _is_adding(self._situation))
         checklist = replace(checklist, subject=name, faulty_ids=self._faulty_ids, began=self._first_step_time())
         return replace(checklist, rows=rows, current=current, due=due, is_running=is_running)
 
@@ -308,7 +310,7 @@ class _MissingKeyRows:
         If hsmctl is advising the removal, it was. Once the removal has begun, the operator may have skipped ahead, so a
         check must have covered the new HSMs.
         """
-        was_advised = current != _CHECK and not self._plain_list.is_done_by("hsm wait")
+        was_advised = current != _CHECK and not self._plain_list.due_command_is("hsm wait")
         return was_advised or self._situation.were_checked(self._joined_hsms)
 
 

@@ -22,12 +22,12 @@ from hsmctl.base.text_format import user_names
 from hsmctl.host.rules.user import KMS_USER
 from hsmctl.sync.rules.evidence.cluster_evidence import (
     COPYING,
-    CoverageFinding,
     EvidenceKind,
     EvidenceLevel,
-    EvidenceSeverity,
     NextStep,
     StepAction,
+    SyncFinding,
+    SyncSeverity,
 )
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
 from hsmctl.sync.rules.key_listing import ClusterKeyListing
@@ -62,7 +62,7 @@ def user_failures(listing: ClusterKeyListing) -> list[str]:
     return [f"the keys of {user} were not read ({errors[user]})" for user in sorted(errors)]
 
 
-def unaccepted(users: Collection[str], accepted: Collection[str]) -> list[str]:
+def unaccepted_users(users: Collection[str], accepted: Collection[str]) -> list[str]:
     """Return the users who are not among the `accepted` ones, sorted."""
     return sorted(user for user in users if user not in accepted)
 
@@ -79,14 +79,14 @@ def accept_command(users: Sequence[str], section: ClusterSection | None) -> Comm
     return config_set_in(section, values, add=True)
 
 
-def listing_gap(scope: KeyScope | None, required: RequiredUsers) -> CoverageFinding | None:
+def listing_gap(scope: KeyScope | None, required: RequiredUsers) -> SyncFinding | None:
     """Return a finding that says why the listing of a cluster's keys is not enough; None if it is.
 
     Args:
         scope: Whose keys were listed; None if no crypto user logged in.
     """
     listed_by = scope.listed_by if scope else ()
-    if named_users := unaccepted(required.named, listed_by):
+    if named_users := unaccepted_users(required.named, listed_by):
         return _gap_finding(f"The keys of {user_names(named_users)} were not listed")
     if scope is None:
         return _gap_finding("No keys were listed, because no crypto user logged in")
@@ -99,7 +99,7 @@ def listing_gap(scope: KeyScope | None, required: RequiredUsers) -> CoverageFind
             return _gap_finding(f"The listing of {unlisted_user.user} is incomplete: {unlisted_user.why}")
     users = [unlisted_user.user for unlisted_user in scope.missing]
     fixes = [
-        Fix.of_hint(unlisted_user.fix)
+        Fix.from_hint(unlisted_user.fix)
         for unlisted_user in scope.unlisted
         if unlisted_user.user == users[0] and unlisted_user.fix
     ]
@@ -109,9 +109,9 @@ def listing_gap(scope: KeyScope | None, required: RequiredUsers) -> CoverageFind
     return replace(_gap_finding(why_unaccepted(users)), steps=tuple(steps))
 
 
-def _gap_finding(says: str) -> CoverageFinding:
+def _gap_finding(says: str) -> SyncFinding:
     level = EvidenceLevel.LOGIN
-    return CoverageFinding(EvidenceKind.CONNECTION, level, says, EvidenceSeverity.UNSEEN, level, headline=says)
+    return SyncFinding(EvidenceKind.CONNECTION, level, says, SyncSeverity.UNSEEN, level, headline=says)
 
 
 def require_keys(report: CoverageReport, required: RequiredUsers) -> CoverageReport:

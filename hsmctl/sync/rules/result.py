@@ -15,11 +15,11 @@ from dataclasses import dataclass, replace
 
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import ExitCode, HsmctlError
-from hsmctl.base.text_format import counted, user_names
-from hsmctl.sync.rules.copies import ScarceKey, scarce
-from hsmctl.sync.rules.evidence.cluster_evidence import CoverageFinding, EvidenceLevel
+from hsmctl.base.text_format import pluralize, user_names
+from hsmctl.sync.rules.copies import ScarceKey, find_scarce_keys
+from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel, SyncFinding
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
-from hsmctl.sync.rules.replicas.baseline import Baseline, BaselineChanges, since
+from hsmctl.sync.rules.replicas.baseline import Baseline, BaselineChanges, changes_since
 from hsmctl.sync.rules.replicas.comparison import Report
 from hsmctl.sync.rules.request import Requirements
 from hsmctl.sync.rules.required_keys import RequiredUsers, comparison_exit, listing_gap, require_keys, settled_exit
@@ -53,9 +53,9 @@ class ComparisonResult:
     exit_code: ExitCode
     each_hsm_of: Cluster | None = None
     """The cluster whose HSMs were read through a client host; None if PKCS#11 was used."""
-    vanished: tuple[CoverageFinding, ...] = ()
+    vanished: tuple[SyncFinding, ...] = ()
     """The keys and users that had a problem earlier, and are now gone without a logged deletion."""
-    gaps: tuple[CoverageFinding, ...] = ()
+    gaps: tuple[SyncFinding, ...] = ()
     """Why the keys that were listed are not enough for --require-keys."""
     scarce: tuple[ScarceKey, ...] = ()
     """The keys with fewer copies than --min-copies demands."""
@@ -89,7 +89,7 @@ def evidence_result(
     return EvidenceResult(cluster=cluster, levels=levels, report=report, exit_code=code)
 
 
-def comparison_result(report: Report, vanished: Sequence[CoverageFinding] = ()) -> ComparisonResult:
+def comparison_result(report: Report, vanished: Sequence[SyncFinding] = ()) -> ComparisonResult:
     """Return the result of a comparison.
 
     HSMs that agree do not pass if a key or user has `vanished`: they may agree only because the last copy is gone.
@@ -127,9 +127,9 @@ def with_requirements(result: ComparisonResult, requirements: Requirements) -> C
         result = _with_baseline(result, requirements.baseline, missing_code)
     if requirements.copies and not result.clusters_error:
         clusters = [cluster.report for cluster in result.clusters]
-        result = replace(result, scarce=scarce(report, requirements.copies, clusters))
+        result = replace(result, scarce=find_scarce_keys(report, requirements.copies, clusters))
         if result.scarce:
-            says = f"{counted(len(result.scarce), 'key')} with fewer than {requirements.copies} copies"
+            says = f"{pluralize(len(result.scarce), 'key')} with fewer than {requirements.copies} copies"
             result = _add_failure(result, [says], missing_code)
         elif clusters and result.exit_code is ExitCode.OK:
             result = replace(result, says=f"No key has fewer than {requirements.copies} copies. {result.says}")
@@ -153,7 +153,7 @@ def _with_baseline(result: ComparisonResult, baseline: Baseline, missing_code: E
         if scope.unlisted is None and not scope.complete:
             unlisted_users |= baseline.further_keys.keys() - {*scope.listed_by}
         unlisted_users.update(scope.open_users)
-    changes = since(baseline, result.report.readings, unlisted_users)
+    changes = changes_since(baseline, result.report.readings, unlisted_users)
     result = replace(result, baseline=changes)
     if changes.unread_users:
         says = f"The keys of {user_names(changes.unread_users)} were not compared with the baseline"

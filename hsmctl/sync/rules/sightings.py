@@ -16,11 +16,11 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from datetime import datetime, timedelta
 
-from hsmctl.cluster.rules.audit_log import CREATES, INSERT, SUCCESS, TOMBSTONE, AuditEntry, gaps
+from hsmctl.cluster.rules.audit_log import CREATES, INSERT, SUCCESS, TOMBSTONE, AuditEntry, find_missing_entries
 from hsmctl.cluster.rules.hsm_log import HsmLog
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import INCONSISTENT
-from hsmctl.state.rules.observation import Finding, Observation, SeenKey, Sighting, Subject, keys_of
+from hsmctl.state.rules.observation import Observation, SeenKey, Sighting, StoredFinding, Subject, keys_of
 from hsmctl.state.rules.open_problems import OpenProblem
 from hsmctl.sync.rules.evidence.key_events import CLOCK_DIFFERENCE, handle_of
 from hsmctl.sync.rules.evidence.key_location import HALF_DELETED
@@ -91,7 +91,7 @@ def _is_same(first: SeenKey, second: SeenKey) -> bool:
     return first.label == second.label or not (first.label and second.label)
 
 
-def with_problem_ids(findings: Iterable[Finding], problems: Sequence[OpenProblem]) -> Iterator[Finding]:
+def with_problem_ids(findings: Iterable[StoredFinding], problems: Sequence[OpenProblem]) -> Iterator[StoredFinding]:
     """Yield the findings, giving each finding about a key the id of the open problem that it continues.
 
     A key without an open problem gets a new id. A key with several open problems is yielded once for each.
@@ -161,7 +161,9 @@ def logged_sighting(problem: OpenProblem, logs: Mapping[str, HsmLog], observatio
     ):
         # Its owner may only have stopped sharing it.
         return None if hsms_then.issubset(observation.scope.hsms) else Sighting.ABSENT
-    complete_log_ids = {hsm_id for hsm_id, log in logs.items() if not log.doubt and not any(gaps(log.entries))}
+    complete_log_ids = {
+        hsm_id for hsm_id, log in logs.items() if not log.doubt and not any(find_missing_entries(log.entries))
+    }
     are_all_logs_complete = complete_log_ids >= {*hsms_then, *observation.scope.hsms}
     is_deletion_overdue = problem.vanished_in is not None and observation.at - problem.vanished_in.at >= LOG_DELAY
     if (

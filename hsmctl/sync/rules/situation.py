@@ -190,7 +190,7 @@ class Situation:
         )
         return any(hsm_ids <= {*observation.scope.hsms} for observation in checks)
 
-    def remaining(self, leaving: Collection[str]) -> list[Hsm]:
+    def remaining_hsms(self, leaving: Collection[str]) -> list[Hsm]:
         """Return the ACTIVE, healthy HSMs that would remain without the `leaving` ones."""
         return [hsm for hsm in self.cluster.active_hsms if hsm.hsm_id not in (*leaving, *self.unhealthy)]
 
@@ -200,7 +200,7 @@ class Situation:
         Two working HSMs must remain, and no AZ may be left with more HSMs than the AZ of a leaving one. For example, of
         two HSMs in AZ a and one in AZ b, one in a can be spared.
         """
-        counts = Counter(hsm.zone for hsm in self.remaining(leaving))
+        counts = Counter(hsm.zone for hsm in self.remaining_hsms(leaving))
         zones = [hsm.zone for hsm in self.cluster.hsms if hsm.hsm_id in leaving]
         return counts.total() >= 2 and all(counts[zone] == max(counts.values()) for zone in zones)
 
@@ -213,7 +213,7 @@ class Situation:
 
         New keys are left out, because the removal itself waits for them to be copied.
         """
-        remaining = self.remaining(leaving)
+        remaining = self.remaining_hsms(leaving)
         unevenly_copied = uneven_copies(self.problems, self._evidence(remaining), len(leaving))
         overdue = (problem for problem in unevenly_copied if not problem.finding.is_new)
         return [problem for problem in overdue if not self.is_shown_on(problem, remaining, leaving)]

@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Collection, Sequence
 from datetime import datetime
 
-from hsmctl.base.text_format import printable, some
+from hsmctl.base.text_format import list_names, printable
 from hsmctl.state.rules.observation import RECENT, Method, Observation, keys_of
 from hsmctl.state.rules.open_problems import OpenProblem
 
@@ -61,4 +61,4 @@ def hsms_that_missed_keys(problems: Sequence[OpenProblem]) -> set[str]:
 
 def owner_names(owners: Collection[str]) -> str:
     """Name these users in a sentence; without any, the cluster's users are unknown."""
-    return printable(some(sorted(owners))) or "any crypto user"
+    return printable(list_names(sorted(owners))) or "any crypto user"

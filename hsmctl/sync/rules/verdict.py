@@ -9,17 +9,17 @@ from __future__ import annotations
 
 from hsmctl.base.errors import ExitCode
 from hsmctl.base.marks import Mark
-from hsmctl.base.scale import Level, OpenScale
+from hsmctl.base.scale import NagiosState, OpenScale
 
 
 class SyncVerdict(OpenScale):
     """The verdict of a check, worst first. Scripts read these words."""
 
-    NOT_IN_SYNC = "not in sync", Mark.BAD, Level.CRITICAL, ExitCode.NO
-    ATTRIBUTES_DIFFER = "attributes differ", Mark.ATTRIBUTES, Level.WARNING, ExitCode.NO
-    INCOMPLETE = "incomplete", Mark.UNREADABLE, Level.WARNING, ExitCode.PARTIAL
+    NOT_IN_SYNC = "not in sync", Mark.BAD, NagiosState.CRITICAL, ExitCode.NO
+    ATTRIBUTES_DIFFER = "attributes differ", Mark.ATTRIBUTES, NagiosState.WARNING, ExitCode.NO
+    INCOMPLETE = "incomplete", Mark.UNREADABLE, NagiosState.WARNING, ExitCode.PARTIAL
     """No difference is known, but something could not be checked, or keys are still being copied."""
-    UNKNOWN = "unknown", Mark.UNREADABLE, Level.UNKNOWN, ExitCode.UNKNOWN
+    UNKNOWN = "unknown", Mark.UNREADABLE, NagiosState.UNKNOWN, ExitCode.UNKNOWN
     """Neither keys nor users could be read."""
     PARKED = "parked", Mark.UNPROVEN
     """The cluster has no HSM on purpose, so nothing was compared."""

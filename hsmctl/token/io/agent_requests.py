@@ -297,7 +297,7 @@ def _material(kind: str, digest: str, vendor: str) -> Material:
 
 def _with_proof(key: Key, kind: str, value: str, how: str, reason: str) -> Key:
     """Return the key with the result of its challenge. Mechanisms and reasons repeat, so they are interned."""
-    return key.answering(Proof(_PROOF_KINDS[kind], bytes.fromhex(value), sys.intern(how), sys.intern(reason)))
+    return key.with_proof(Proof(_PROOF_KINDS[kind], bytes.fromhex(value), sys.intern(how), sys.intern(reason)))
 
 
 _with_shared_proof = lru_cache(maxsize=20_000)(_with_proof)

@@ -23,7 +23,7 @@ from hsmctl.agent.frame import LIMIT, LOGIN_LIMIT, PRIVATE_CONFIGURATION, PROTOC
 from hsmctl.base.clock import Clock
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict, DeviceError, PinRefused, TimedOut, Unreachable, UsageError, reason
-from hsmctl.base.progress import awaited, reported_if_slow, tallied
+from hsmctl.base.progress import report_if_slow, track_listing, waiting_on
 from hsmctl.base.secret import Secret, redact
 from hsmctl.base.settings.hints import ADD_CLIENT
 from hsmctl.base.text_format import printable
@@ -45,7 +45,7 @@ from hsmctl.token.rules.key_availability import one_hsm_fix, waiting_for, with_l
 from hsmctl.token.rules.library_setup import LibrarySetup, NotInitialized, SlotInfo, check_named_slot, only_slot
 from hsmctl.token.rules.replica import Inventory, Replica
 from hsmctl.token.rules.return_values import RETRIED
-from hsmctl.token.rules.token_errors import Library, library_lines, library_of, token_error
+from hsmctl.token.rules.token_errors import LibraryKind, library_lines, library_of, token_error
 
 if TYPE_CHECKING:
     from hsmctl.token.io.remote_agent import Hosts
@@ -191,7 +191,7 @@ class Tokens:
         try:
             token.log_in(login.user, login.password, wanted)
         except PinRefused:
-            if not login.user or library_of(replica) is not Library.SOFTHSM:
+            if not login.user or library_of(replica) is not LibraryKind.SOFTHSM:
                 raise
             token.log_in("", login.password, wanted)
 
@@ -363,7 +363,7 @@ class Token:
         if self._setup.refuses_every_key:
             raise DeviceError(f"cannot create or use keys on {self._name}", _ONE_HSM, one_hsm_fix("pkcs11"))
         try:
-            with reported_if_slow(waiting_for("the PKCS#11 library")):
+            with report_if_slow(waiting_for("the PKCS#11 library")):
                 yield
         except TimedOut as error:
             raise with_likely_cause(error) from error
@@ -379,7 +379,7 @@ class Token:
         keys: list[Key] = []
         unreadable: list[str] = []
         total: int | None = None
-        with tallied("object", self._clock) as tally, self._close_on_error():
+        with track_listing("object", self._clock) as tally, self._close_on_error():
             for part in self._replies(op, args):
                 if page := parse_keys(part, self._vendor):
                     keys += page
@@ -440,7 +440,7 @@ class Token:
         give_up_at = deadline_for_answer(self._deadline, silence)
         self._channel.set_deadline(give_up_at)
         with (
-            awaited(f"the PKCS#11 library of {self._name}"),
+            waiting_on(f"the PKCS#11 library of {self._name}"),
             _connection_errors(self._name, silence if give_up_at < self._deadline else None),
         ):
             return read_frame(self._channel.read_exactly, self._frame_limit)

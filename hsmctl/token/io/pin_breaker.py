@@ -48,7 +48,7 @@ KEY_BYTES = 32
 
 
 @dataclass(frozen=True, slots=True)
-class _Attempt:
+class _LoginIdentity:
     """Identifies a login: where, as which user, and with which PIN."""
 
     cluster_or_token: str
@@ -69,7 +69,7 @@ class FileBreaker:
         self._path = folder / "breaker.json"
         self._clock = clock
         self._turn_seconds = turn
-        self._accepted: dict[_Attempt, float] = {}
+        self._accepted: dict[_LoginIdentity, float] = {}
 
     @contextmanager
     def gate(self, replica: Replica, login: Login, deadline: float) -> Iterator[None]:
@@ -79,7 +79,7 @@ class FileBreaker:
         deadline.
         """
         cluster_or_token = replica.cluster_id or replica.name
-        attempt = _Attempt(cluster_or_token, login.user, login.password.fingerprint(self._fingerprint_key))
+        attempt = _LoginIdentity(cluster_or_token, login.user, login.password.fingerprint(self._fingerprint_key))
         with self._user_lock(attempt, deadline):
             self._raise_if_refused(attempt, login)
             try:
@@ -91,7 +91,7 @@ class FileBreaker:
             self._accepted[attempt] = self._clock.monotonic()
             self.outdate_others(cluster_or_token, login)
 
-    def refused(self) -> tuple[RefusedLogin, ...]:
+    def refused_logins(self) -> tuple[RefusedLogin, ...]:
         """Return the refused logins, oldest first.
 
         Raises Conflict if a newer hsmctl wrote the file, or if it is damaged.
@@ -103,7 +103,7 @@ class FileBreaker:
     def reset(self, logins: Sequence[RefusedLogin]) -> None:
         """Forget these refusals: each PIN may be tried once more."""
         with self._files_lock():
-            self._write(tuple(refusal for refusal in self.refused() if refusal not in logins))
+            self._write(tuple(refusal for refusal in self.refused_logins() if refusal not in logins))
 
     def has_refused(self, cluster_id: str, login: Login) -> bool:
         """Return whether the cluster has refused this password of the user."""
@@ -127,12 +127,17 @@ class FileBreaker:
             return
         with suppress(Unreachable), self._files_lock():  # a full disk must not undo a login
             self._write(
-                [replace(refusal, is_outdated=True) if refusal in others else refusal for refusal in self.refused()]
+                [
+                    replace(refusal, is_outdated=True) if refusal in others else refusal
+                    for refusal in self.refused_logins()
+                ]
             )
 
     def _refusals_of_user(self, cluster_or_token: str, user: str) -> list[RefusedLogin]:
         owner = (cluster_or_token, user.lower())
-        return [refusal for refusal in self.refused() if (refusal.cluster_or_token, refusal.user.lower()) == owner]
+        return [
+            refusal for refusal in self.refused_logins() if (refusal.cluster_or_token, refusal.user.lower()) == owner
+        ]
 
     def _refusals_of_pin(self, cluster_id: str, login: Login) -> list[RefusedLogin]:
         refusals = self._refusals_of_user(cluster_id, login.user)
@@ -150,7 +155,7 @@ class FileBreaker:
         with self._files_lock():
             if path.exists() and len(key := path.read_bytes()) == KEY_BYTES:
                 return key
-            if refused := self.refused():
+            if refused := self.refused_logins():
                 why = "it is missing or damaged, so hsmctl cannot tell which PINs failed before"
                 raise Conflict(
                     str(path), why, "correct the PIN, then run " + Command("login reset", refused[0].user, cluster=None)
@@ -160,10 +165,10 @@ class FileBreaker:
             write_private(path, key := secrets.token_bytes(KEY_BYTES))
             return key
 
-    def _raise_if_refused(self, attempt: _Attempt, login: Login) -> None:
+    def _raise_if_refused(self, attempt: _LoginIdentity, login: Login) -> None:
         """Raise Denied if this PIN was refused before."""
-        for refusal in self.refused():
-            if _Attempt(refusal.cluster_or_token, refusal.user, refusal.fingerprint) == attempt:
+        for refusal in self.refused_logins():
+            if _LoginIdentity(refusal.cluster_or_token, refusal.user, refusal.fingerprint) == attempt:
                 login.password.was_refused = True
                 raise LoginBlocked(
                     f"user {refusal.user}",
@@ -172,7 +177,7 @@ class FileBreaker:
                     "correct the PIN, or allow a retry with " + Command("login reset", refusal.user, cluster=None),
                 )
 
-    def _store_refusal(self, attempt: _Attempt, replica: Replica) -> None:
+    def _store_refusal(self, attempt: _LoginIdentity, replica: Replica) -> None:
         """Store a refusal. On a full disk it goes into the name of an empty marker file instead."""
         refusal = RefusedLogin(
             cluster_or_token=attempt.cluster_or_token,
@@ -183,7 +188,7 @@ class FileBreaker:
         )
         with self._files_lock():
             try:
-                self._write((*self.refused(), refusal))
+                self._write((*self.refused_logins(), refusal))
             except OSError:
                 parts = (
                     quote(part, safe="")
@@ -205,7 +210,7 @@ class FileBreaker:
             marker.unlink()
 
     @contextmanager
-    def _user_lock(self, attempt: _Attempt, deadline: float) -> Iterator[None]:
+    def _user_lock(self, attempt: _LoginIdentity, deadline: float) -> Iterator[None]:
         """Lock the user's logins, unless this process has just seen the same login accepted."""
         with self._lock_file(attempt.lock) as descriptor:
             while not self._is_accepted(attempt) and not _try_lock(descriptor):
@@ -217,7 +222,7 @@ class FileBreaker:
             with _unlock_after(self._turn_seconds, descriptor):
                 yield
 
-    def _is_accepted(self, attempt: _Attempt) -> bool:
+    def _is_accepted(self, attempt: _LoginIdentity) -> bool:
         accepted_at = self._accepted.get(attempt)
         return accepted_at is not None and self._clock.monotonic() - accepted_at < FRESH_SECONDS
 

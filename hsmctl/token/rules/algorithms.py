@@ -17,7 +17,7 @@ from dataclasses import dataclass
 
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import Conflict, UsageError
-from hsmctl.base.text_file import decoded
+from hsmctl.base.text_file import decode_text
 from hsmctl.token.rules.key import Key, ObjectClass
 from hsmctl.token.rules.mechanism import Mechanism
 
@@ -73,7 +73,7 @@ def signing_algorithms(key: Key) -> tuple[str, ...]:
     return _SIGNING_BY_KEY_TYPE.get(key.key_type, ("hmac",) if _is_secret(key) else ())
 
 
-def fitting_hash(curve: str | None) -> str:
+def default_hash(curve: str | None) -> str:
     """Return the usual hash of a key: SHA-256, unless its curve is stronger."""
     return {"P-384": "sha384", "P-521": "sha512"}.get(curve or "", "sha256")
 
@@ -124,7 +124,7 @@ def signature_input(how: Signing, parts: Iterable[bytes], *, prehashed: bool) ->
     """
     if prehashed:
         digest_size = hashlib.new(how.hash, usedforsecurity=False).digest_size
-        digest = _parse_digest(at_most(parts, _DIGEST_FILE_BYTES))
+        digest = _parse_digest(read_at_most(parts, _DIGEST_FILE_BYTES))
         if len(digest) != digest_size:
             raise UsageError(
                 "invalid digest" + f" of {len(digest)} bytes" * (len(digest) <= _DIGEST_FILE_BYTES),
@@ -138,7 +138,7 @@ def signature_input(how: Signing, parts: Iterable[bytes], *, prehashed: bool) ->
     return how.prefix + hasher.digest()
 
 
-def at_most(parts: Iterable[bytes], most: int) -> bytes:
+def read_at_most(parts: Iterable[bytes], most: int) -> bytes:
     """Return all of the data, or one byte more than `most` if it is longer; the rest is not read."""
     data = b""
     for part in parts:
@@ -150,7 +150,7 @@ def at_most(parts: Iterable[bytes], most: int) -> bytes:
 
 def _parse_digest(data: bytes) -> bytes:
     """Return the digest in a line of sha256sum or `openssl dgst`, or in hex alone; other data unchanged."""
-    text = decoded(data, "the digest", strict=False).strip()
+    text = decode_text(data, "the digest", strict=False).strip()
     match = re.fullmatch(r"(?:.*= )?((?:[0-9a-fA-F]{2}){20,})(?: [ *].+)?", text)
     if match:
         return bytes.fromhex(match[1])
@@ -171,7 +171,7 @@ Piece = Callable[[bytes, Mechanism], bytes]
 """Sends one piece of data to the token with a mechanism, and returns the result."""
 
 
-def cbc_encrypted(parts: Iterable[bytes], iv: bytes, call_token: Piece) -> Iterator[bytes]:
+def encrypt_cbc(parts: Iterable[bytes], iv: bytes, call_token: Piece) -> Iterator[bytes]:
     """Encrypt with CBC and PKCS#7 padding in pieces; the last block of one piece is the IV of the next."""
     for piece, is_last in _pieces(parts):
         padding_size = BLOCK - len(piece) % BLOCK
@@ -182,7 +182,7 @@ def cbc_encrypted(parts: Iterable[bytes], iv: bytes, call_token: Piece) -> Itera
         yield data
 
 
-def cbc_decrypted(parts: Iterable[bytes], iv: bytes, call_token: Piece) -> Iterator[bytes]:
+def decrypt_cbc(parts: Iterable[bytes], iv: bytes, call_token: Piece) -> Iterator[bytes]:
     """Decrypt the output of `encrypt_cbc` in pieces, and remove the padding.
 
     Raises Conflict if the data is not valid ciphertext, or was made with another key or IV.
@@ -197,7 +197,7 @@ def cbc_decrypted(parts: Iterable[bytes], iv: bytes, call_token: Piece) -> Itera
         yield _remove_padding(data) if is_last else data
 
 
-def ctr_crypted(parts: Iterable[bytes], counter: bytes, call_token: Piece) -> Iterator[bytes]:
+def crypt_ctr(parts: Iterable[bytes], counter: bytes, call_token: Piece) -> Iterator[bytes]:
     """Encrypt or decrypt with CTR and a 128-bit counter, in pieces."""
     for piece, _ in _pieces(parts):
         if not piece:

@@ -27,7 +27,7 @@ class Bench:
     bytes: int
     """Data in each operation, in bytes."""
 
-    def offered(self, facts: TokenFacts) -> bool:
+    def is_offered(self, facts: TokenFacts) -> bool:
         """Return whether the token lists the benchmark's mechanism."""
         return facts.offers(self.mechanism.name)
 
@@ -61,7 +61,7 @@ BENCHES: Mapping[str, Bench] = {
 ciphertexts are over 1 KiB."""
 
 
-def together(speeds: Sequence[Speed]) -> Speed:
+def combine_speeds(speeds: Sequence[Speed]) -> Speed:
     """Combine the measurements of parallel connections into one, from the first start to the last end."""
     began = min(speed.began for speed in speeds)
     end = max(speed.began + speed.seconds for speed in speeds)

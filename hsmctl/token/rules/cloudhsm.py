@@ -34,14 +34,14 @@ class Limit(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True)
-class CloudHsm:
+class CloudHsmToken:
     """Checks operations against the limits of a token of CloudHSM's library, or of an emulated lab HSM."""
 
     replica: Replica
     is_fips: Callable[[], bool] = lambda: False
     """Returns whether the cluster is known to be in FIPS mode. It is called only if that matters."""
 
-    def generating(self, spec: KeySpec) -> Limit | None:
+    def generate_limit(self, spec: KeySpec) -> Limit | None:
         """Return why CloudHSM cannot generate this key, or None."""
         if spec.kind is KeyKind.X25519:
             return Limit(
@@ -67,7 +67,7 @@ class CloudHsm:
         size_limit = self._size_limit("GENERIC", int(spec.size)) if spec.kind is KeyKind.GENERIC else None
         return size_limit or next(filter(None, attribute_limits), None)
 
-    def storing(self, template: Template, bits: int | None = None, curve: str | None = None) -> Limit | None:
+    def import_limit(self, template: Template, bits: int | None = None, curve: str | None = None) -> Limit | None:
         """Return why CloudHSM cannot import or unwrap this object, or None.
 
         `bits` and `curve` describe a key whose template has no values, as for unwrapping.
@@ -86,7 +86,7 @@ class CloudHsm:
         type_limit = _type_limit(key_type, curve or CURVES.get(parameters, parameters))
         return type_limit or self._size_limit(key_type, bits) or _attribute_limit(key_type, object_class, template)
 
-    def using(self, mechanism: Mechanism) -> Limit | None:
+    def mechanism_limit(self, mechanism: Mechanism) -> Limit | None:
         """Return why CloudHSM cannot use this mechanism, or None. RSA_PKCS here means encryption."""
         if mechanism.name == "HKDF_DERIVE":
             return Limit("CloudHSM does not support HKDF", _OTHER_TOKEN)
@@ -96,13 +96,13 @@ class CloudHsm:
             return PKCS1_IN_FIPS
         return None
 
-    def wrapping_with(self, public: Template) -> Limit | None:
+    def wrapping_key_limit(self, public: Template) -> Limit | None:
         """Return why CloudHSM cannot wrap with a partner's RSA public key, or None."""
-        if limit := self.storing(public):
+        if limit := self.import_limit(public):
             return Limit(limit.why, "ask the partner for another key")
         return None
 
-    def changing(self) -> Limit | None:
+    def change_limit(self) -> Limit | None:
         """Return why the attributes of keys cannot be changed on this token, or None."""
         if self.replica.cluster_id:
             return None

@@ -166,7 +166,7 @@ class Key:
     owner: str = ""
     """The crypto user that owns it, in a listing of a whole cluster; PKCS#11 does not show it."""
 
-    def answering(self, proof: Proof | None) -> Key:
+    def with_proof(self, proof: Proof | None) -> Key:
         """Return a copy with this proof. A large check makes 50,000, and `replace` is ten times slower."""
         return Key(
             identity=self.identity,

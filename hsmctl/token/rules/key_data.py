@@ -59,7 +59,7 @@ class Peer(NamedTuple):
     curve: str
 
 
-class Subject(NamedTuple):
+class CertificateSubject(NamedTuple):
     """The subject of a certificate."""
 
     name: str

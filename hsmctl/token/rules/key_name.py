@@ -142,7 +142,7 @@ def choose(name: KeyName, keys: Sequence[Key], classes: Sequence[ObjectClass] = 
     return usable[0]
 
 
-def label_naming(key: Key, keys: Sequence[Key]) -> str:
+def unique_label(key: Key, keys: Sequence[Key]) -> str:
     """Return the key's label if it can be typed and names only this key among `keys`; otherwise empty.
 
     A private key may share it with a public key and a certificate that have its id.

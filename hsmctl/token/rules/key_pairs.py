@@ -70,12 +70,12 @@ def group_of(key: Key, keys: Iterable[Key]) -> KeyGroup:
     return next((group for group in group_pairs(keys) if key == group.key or key in group.public), KeyGroup(key))
 
 
-def other_halves(chosen: Iterable[Key], keys: Iterable[Key]) -> list[Key]:
+def other_halves(selected: Iterable[Key], keys: Iterable[Key]) -> list[Key]:
     """Return the other halves of the `selected` keys, unless they are selected too.
 
     A pair with several possible public keys is skipped.
     """
-    selected_set = set(chosen)
+    selected_set = set(selected)
     pairs = ((key, *public) for key, public, _ in group_pairs(keys) if len(public) == 1)
     return [half for pair in pairs if selected_set.intersection(pair) for half in pair if half not in selected_set]
 

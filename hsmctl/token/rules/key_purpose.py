@@ -81,7 +81,7 @@ POSSIBLE_USES = {
 """The possible uses by object class."""
 HALVES = {ObjectClass.SECRET: "secret", ObjectClass.PRIVATE: "private", ObjectClass.PUBLIC: "public"}
 """The name of a key's half, by object class."""
-_HIDDEN = ("sensitive", "extractable", "wrap_with_trusted")
+_NOT_FOR_PUBLIC_KEYS = ("sensitive", "extractable", "wrap_with_trusted")
 _SETTABLE = (*USES, "private", "sensitive", "extractable", "wrap_with_trusted", "modifiable", "destroyable", "copyable")
 """The attributes for `--attr`. CKA_TRUSTED is missing, because only an admin can set it."""
 
@@ -144,7 +144,7 @@ def attributes_of_half(half: str, named: Mapping[str, bool]) -> dict[str, bool]:
                 f"the imported key is a {half} key, not a {named_half} one",
                 f"--attr {attribute}=BOOL",
             )
-        if half == "public" and attribute in _HIDDEN:
+        if half == "public" and attribute in _NOT_FOR_PUBLIC_KEYS:
             raise UsageError(f"--attr {name}", "public keys do not have this attribute", "omit it")
         attributes[f"{half}.{attribute}"] = value
     return attributes

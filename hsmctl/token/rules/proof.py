@@ -19,7 +19,7 @@ from fnmatch import fnmatchcase
 from itertools import islice
 
 from hsmctl.base.evidence import Ok
-from hsmctl.token.rules.algorithms import fitting_hash
+from hsmctl.token.rules.algorithms import default_hash
 from hsmctl.token.rules.key import Identity, Key, ObjectClass, Proof, ProofKind, is_kms_label, text
 from hsmctl.token.rules.key_pairs import group_pairs, may_be_pair
 from hsmctl.token.rules.replica import Inventory, Reading, Replica, inventories_of
@@ -67,12 +67,12 @@ def challenge(nonce: bytes, identity: Identity) -> bytes:
     return hashlib.sha256(b"hsmctl proof v1" + nonce + name).digest()
 
 
-def usable(inventory: Inventory) -> frozenset[Identity]:
+def usable_identities(inventory: Inventory) -> frozenset[Identity]:
     """Return the keys that can be used for a proof: private and secret keys."""
     return frozenset(key.identity for key in inventory.keys if key.identity.object_class in _CLASSES)
 
 
-def refusals(
+def forbidden_keys(
     replica: Replica,
     inventory: Inventory,
     permission: ProofPermission,
@@ -105,12 +105,12 @@ def refusals(
     return reasons
 
 
-def refused(inventory: Inventory, why: Mapping[Identity, str]) -> Inventory:
+def with_refusal_reasons(inventory: Inventory, why: Mapping[Identity, str]) -> Inventory:
     """Return the inventory in which each key listed in `why` has an empty proof with that reason."""
     return replace(
         inventory,
         keys=tuple(
-            key.answering(Proof(ProofKind.NONE, reason=why[key.identity])) if key.identity in why else key
+            key.with_proof(Proof(ProofKind.NONE, reason=why[key.identity])) if key.identity in why else key
             for key in inventory.keys
         ),
     )
@@ -248,8 +248,8 @@ class _SignatureVerification:
         if key.proof is None or key.proof.kind is not ProofKind.SIGNATURE or not key.curve:
             return key
         digest = challenge(self._nonce, key.identity)
-        if fitting_hash(key.curve) != "sha256":  # as the agent's `ecdsa_input`
-            digest = hashlib.new(fitting_hash(key.curve), digest).digest()
+        if default_hash(key.curve) != "sha256":  # as the agent's `ecdsa_input`
+            digest = hashlib.new(default_hash(key.curve), digest).digest()
         for point in self._candidates(key.identity):
             if self._fits(key.curve, point, digest, key.proof.value):
                 self._verified.add(key.identity)
@@ -266,14 +266,14 @@ class _SignatureVerification:
             return key
         match key.proof:
             case Proof(kind=ProofKind.PUBLIC | ProofKind.CERTIFICATE):
-                return key.answering(None)
+                return key.with_proof(None)
             case Proof(kind=ProofKind.SIGNATURE, value=signature) as proof if key.identity in self._verified:
                 return self._with_digest_proof(key, proof, signature)
             case Proof(kind=ProofKind.SIGNATURE):
                 reason = (
                     "its signature matches no public key" if self._candidates(key.identity) else "it has no public key"
                 )
-                return key.answering(Proof(ProofKind.NONE, reason=f"{reason} on any HSM or token"))
+                return key.with_proof(Proof(ProofKind.NONE, reason=f"{reason} on any HSM or token"))
         return key
 
     def _candidates(self, identity: Identity) -> list[bytes]:
@@ -282,4 +282,4 @@ class _SignatureVerification:
 
     def _with_digest_proof(self, key: Key, proof: Proof, output: bytes) -> Key:
         digest = hmac.digest(self._nonce, output, "sha256")
-        return key.answering(Proof(ProofKind.DIGEST, digest, proof.how))
+        return key.with_proof(Proof(ProofKind.DIGEST, digest, proof.how))

@@ -13,7 +13,7 @@ from datetime import datetime
 
 from hsmctl.base.errors import Denied
 from hsmctl.base.evidence import Failed, Ok, Outcome
-from hsmctl.base.text_format import counted
+from hsmctl.base.text_format import pluralize
 from hsmctl.token.rules.key import Key, ObjectClass
 
 CLI_ADDRESS = "cloudhsm-cli"
@@ -79,7 +79,7 @@ class Replica:
         """Whether this is one HSM of a cluster, which only a lab offers."""
         return self.address.startswith("tls:")
 
-    def lasting(self, serial: str) -> str:
+    def permanent_id(self, serial: str) -> str:
         """Return a permanent id of the token: its cluster id, or else its serial number.
 
         A token without a serial number has only its name, which is valid in this context only.
@@ -128,7 +128,7 @@ class Inventory:
         """A sentence that says how many objects could not be read, and why; empty if all were read."""
         if not self.unreadable:
             return ""
-        return f"{counted(len(self.unreadable), 'object')} could not be read ({self.unreadable[0]})"
+        return f"{pluralize(len(self.unreadable), 'object')} could not be read ({self.unreadable[0]})"
 
 
 @dataclass(frozen=True, slots=True)

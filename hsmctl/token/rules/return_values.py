@@ -12,7 +12,7 @@ from collections.abc import Mapping
 from typing import NamedTuple
 
 from hsmctl.agent.ckr import RETURN_VALUES
-from hsmctl.base.command import SAME_CLUSTER, Blank, Command, joined
+from hsmctl.base.command import SAME_CLUSTER, Blank, Command, join_text
 
 VENDOR_DEFINED = 0x80000000
 BUSY = 0xBB
@@ -197,7 +197,7 @@ _COMMANDS = {
 
 def _next_step(text: str) -> str:
     """Return the text with each command between backticks replaced by its `Command`."""
-    return joined("", (_COMMANDS.get(piece, piece) for piece in text.split("`")))
+    return join_text("", (_COMMANDS.get(piece, piece) for piece in text.split("`")))
 
 
 _NUMBERS = {**RETURN_VALUES, "BUSY_187": BUSY}

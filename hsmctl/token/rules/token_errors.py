@@ -17,7 +17,7 @@ from hsmctl.token.rules.replica import Replica
 from hsmctl.token.rules.return_values import explain
 
 
-class Library(Enum):
+class LibraryKind(Enum):
     """The kinds of PKCS#11 libraries that need different advice."""
 
     CLOUDHSM = auto()
@@ -26,9 +26,9 @@ class Library(Enum):
 
 
 _WRONG_PIN_HINTS = {
-    Library.CLOUDHSM: "check the password before you try again: five wrong attempts lock the user",
-    Library.SOFTHSM: "check the password: it is the user PIN that softhsm2-util --init-token set",
-    Library.OTHER: "check the password before you try again: a few wrong attempts may lock the token",
+    LibraryKind.CLOUDHSM: "check the password before you try again: five wrong attempts lock the user",
+    LibraryKind.SOFTHSM: "check the password: it is the user PIN that softhsm2-util --init-token set",
+    LibraryKind.OTHER: "check the password before you try again: a few wrong attempts may lock the token",
 }
 _OTHER_LOGIN_HINTS = {
     "CKR_PIN_LOCKED": "the user is locked; ask an admin to run: "
@@ -55,19 +55,19 @@ _MOST_LINES = 3
 _LONGEST_LINE = 200
 """The most characters that an error shows of one line of a library's error output."""
 _DIAGNOSIS = {
-    Library.SOFTHSM: "check SOFTHSM2_CONF and its folder: softhsm2-util --show-slots; the reason is in syslog",
-    Library.OTHER: "add -vv to see the library's output; "
+    LibraryKind.SOFTHSM: "check SOFTHSM2_CONF and its folder: softhsm2-util --show-slots; the reason is in syslog",
+    LibraryKind.OTHER: "add -vv to see the library's output; "
     + Command("token show", cluster=SAME_CLUSTER)
     + " lists its mechanisms",
 }
 
 
-def library_of(replica: Replica) -> Library:
+def library_of(replica: Replica) -> LibraryKind:
     """Return the kind of library, by its file name. A token that stands in for a cluster counts as CloudHSM."""
     file = replica.address.partition("?")[0].rpartition("/")[2]
     if replica.cluster_id or "cloudhsm" in file or file.startswith("tls:"):
-        return Library.CLOUDHSM
-    return Library.SOFTHSM if "softhsm" in file else Library.OTHER
+        return LibraryKind.CLOUDHSM
+    return LibraryKind.SOFTHSM if "softhsm" in file else LibraryKind.OTHER
 
 
 def library_lines(output: str) -> list[str]:
@@ -97,8 +97,8 @@ def token_error(replica: Replica, user: str, ckr: str, what: str, library_output
     entry = explain(ckr)
     name = entry.name if entry else ckr
     hint = _next_step(replica, name, entry.next_step if entry else Command("token doctor", cluster=SAME_CLUSTER))
-    if library_output and library_of(replica) is Library.OTHER:
-        hint = _DIAGNOSIS[Library.OTHER]
+    if library_output and library_of(replica) is LibraryKind.OTHER:
+        hint = _DIAGNOSIS[LibraryKind.OTHER]
     return DeviceError(f"{replica.name} refused", f"{what}: {name}{quoted_output}", hint, ckr=name)
 
 
@@ -107,9 +107,9 @@ def _login_error(replica: Replica, user: str, ckr: str) -> Denied:
     library = library_of(replica)
     if ckr in _OTHER_LOGIN_HINTS or not ckr.startswith("CKR_PIN_"):
         # The PIN was not compared, so it may be right and is not stored as refused.
-        hint = _OTHER_LOGIN_HINTS.get(ckr, _NEW_PIN) if library is Library.CLOUDHSM else _NEW_PIN
+        hint = _OTHER_LOGIN_HINTS.get(ckr, _NEW_PIN) if library is LibraryKind.CLOUDHSM else _NEW_PIN
         return Denied(what, ckr, fill_blank(hint, "NAME", user or Blank("NAME")))
-    if user and library is Library.OTHER:
+    if user and library is LibraryKind.OTHER:
         return PinRefused(
             what,
             ckr,
@@ -122,8 +122,8 @@ def _login_error(replica: Replica, user: str, ckr: str) -> Denied:
 def _next_step(replica: Replica, ckr: str, on_cloudhsm: str) -> str:
     """Return the hint for a return value on this token, given the hint that applies on CloudHSM."""
     library = library_of(replica)
-    if library is Library.CLOUDHSM:
+    if library is LibraryKind.CLOUDHSM:
         return on_cloudhsm
-    if ckr == "CKR_TOKEN_NOT_PRESENT" and library is Library.SOFTHSM:
+    if ckr == "CKR_TOKEN_NOT_PRESENT" and library is LibraryKind.SOFTHSM:
         return "check the token's label, and SOFTHSM2_CONF: softhsm2-util --show-slots"
     return _NON_CLOUDHSM_HINTS.get(ckr) or (_DIAGNOSIS[library] if _ABOUT_CLOUDHSM.search(on_cloudhsm) else on_cloudhsm)

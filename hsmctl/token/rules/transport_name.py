@@ -26,10 +26,10 @@ class TransportName(NamedTuple):
     @classmethod
     def fresh(cls) -> TransportName:
         """Return a new unique name."""
-        return cls.of(secrets.token_bytes(16))
+        return cls.from_id(secrets.token_bytes(16))
 
     @classmethod
-    def of(cls, key_id: bytes) -> TransportName:
+    def from_id(cls, key_id: bytes) -> TransportName:
         """Return the name of the transport key with this id."""
         return cls(PREFIX + key_id.hex().encode(), key_id)
 

@@ -39,7 +39,7 @@ from textual.geometry import Size
 from hsmctl.aws.cluster import Cluster, Hsm
 from hsmctl.base.evidence import Failed, Ok
 from hsmctl.base.marks import Mark
-from hsmctl.base.text_format import counted
+from hsmctl.base.text_format import pluralize
 from hsmctl.status.rules.problem import Problem
 from hsmctl.token.rules.hsm_limits import SESSIONS
 
@@ -119,7 +119,7 @@ class ClusterScreen(ClusterBaseScreen):
         }
         facts = status.facts if status else None
         if facts and isinstance(facts.sessions, Failed):
-            self._busiest.show_words(Mark.UNREADABLE, str(facts.sessions.error))
+            self._busiest.show_error(Mark.UNREADABLE, str(facts.sessions.error))
         elif facts:
             sessions = facts.sessions.value if isinstance(facts.sessions, Ok) else {}
             samples = sorted(
@@ -157,12 +157,12 @@ class ClusterScreen(ClusterBaseScreen):
         if worst:
             return verdict_lines(*problem_verdict(worst), room.width)
         if problem_marks:
-            says = f"Problems on {len(problem_marks)} of {counted(len(cluster.hsms), 'HSM')}"
+            says = f"Problems on {len(problem_marks)} of {pluralize(len(cluster.hsms), 'HSM')}"
             word = problem_word(problems[0]) if problems else "unknown"
             return verdict_lines(min(problem_marks, key=rank), word, says, room.width)
         if mark is None or not cluster.hsms or self.fleet.unread_because:
             return verdict_lines(*cluster_verdict(cluster, self.fleet), room.width)
-        zones = counted(len({hsm.zone for hsm in cluster.hsms}), "AZ")
+        zones = pluralize(len({hsm.zone for hsm in cluster.hsms}), "AZ")
         word = "checking" if mark is Mark.PENDING else "active"
         return verdict_lines(*self.banner_verdict((mark, word, f"{count} in {zones}")), room.width)
 

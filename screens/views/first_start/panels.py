@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, ClassVar, NamedTuple
 from hsmctl.screens.state.background_threads import call, stream
 from hsmctl.screens.widgets.column import wrap_spans
 from hsmctl.screens.widgets.detail import Detail
-from hsmctl.screens.widgets.field_controls import MOST_CHOICES, Check, Choice, Option
+from hsmctl.screens.widgets.field_controls import MOST_CHOICES, Check, Choice, FieldChoice
 from hsmctl.screens.widgets.glyph import SPACE, Spans, TextRole, content, sign
 from hsmctl.screens.widgets.panel import Panel
 from rich.text import Text
@@ -30,14 +30,14 @@ from textual.widgets import Button, Input, Select, Static
 
 from hsmctl.app.setup.dialog import Answers
 from hsmctl.aws.partition import known_regions
-from hsmctl.base.aws_profiles import AwsProfile, described_profiles
+from hsmctl.base.aws_profiles import AwsProfile, describe_profiles
 from hsmctl.base.command import ShellContext, in_context
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.marks import Mark
 from hsmctl.base.settings import Context, Flags
 from hsmctl.base.settings.editor import check_context_name, context_name_for
 from hsmctl.base.settings.loader import LAB, load
-from hsmctl.base.text_format import counted, printable, some
+from hsmctl.base.text_format import list_names, pluralize, printable
 
 if TYPE_CHECKING:
     from hsmctl.cli.session import Session
@@ -99,12 +99,12 @@ class AwsPanel(Panel):
     def __init__(self, command: Session) -> None:
         self._command = command
         environ = command.environ
-        self._unread: list[Spans] = []
+        self._profile_error_lines: list[Spans] = []
         try:
-            profiles = described_profiles(environ)
+            profiles = describe_profiles(environ)
         except HsmctlError as error:
             profiles = ()
-            self._unread = _error_lines(error)
+            self._profile_error_lines = _error_lines(error)
         note = "profiles of the AWS CLI" if profiles else ""
         super().__init__("Connect to AWS", note=note, id="aws")
         has_key = "AWS_ACCESS_KEY_ID" in environ
@@ -118,7 +118,7 @@ class AwsPanel(Panel):
         candidates = (preferred, "default", *self._profiles)
         initial_profile = self._profiles[next(name for name in candidates if name in self._profiles)]
         options = [
-            Option(profile.name, printable(profile.name) or "none", profile.sign_in)
+            FieldChoice(profile.name, printable(profile.name) or "none", profile.sign_in)
             for profile in self._profiles.values()
         ]
         self._profile: Choice | Select[str]
@@ -129,13 +129,13 @@ class AwsPanel(Panel):
                 {option.value: f"{option.name}  {option.meaning}" for option in options}, initial_profile.name
             )
         self._profile.id = "profile"
-        self._usual_region = environ.get("AWS_REGION") or environ.get("AWS_DEFAULT_REGION")
-        regions = (*known_regions(), self._usual_region, *(profile.region for profile in profiles))
+        self._environment_region = environ.get("AWS_REGION") or environ.get("AWS_DEFAULT_REGION")
+        regions = (*known_regions(), self._environment_region, *(profile.region for profile in profiles))
         self._region = _dropdown(
-            {name: name for name in regions if name}, self._usual_region or initial_profile.region or None
+            {name: name for name in regions if name}, self._environment_region or initial_profile.region or None
         )
-        self._proposed = _context_name(initial_profile.name)
-        self._name_input = Input(self._proposed, compact=True)
+        self._proposed_name = _context_name(initial_profile.name)
+        self._name_input = Input(self._proposed_name, compact=True)
         self._read_only = Check("Read-only: refuse all changes", value=True, compact=True)
         self._messages = Detail(classes="said")
 
@@ -155,7 +155,7 @@ class AwsPanel(Panel):
     @on(Input.Submitted)
     def submit(self) -> None:
         """Validate the region and the name, then post `SetupWanted`."""
-        context = self._context_chosen
+        context = self._entered_context
         if not context.region:
             self.screen.set_focus(self._region)
             self._region.expanded = True
@@ -177,11 +177,11 @@ class AwsPanel(Panel):
 
     def skip(self) -> None:
         """Start the UI with the chosen profile and region, without saving a context."""
-        options = {"profile": self._context_chosen.profile, "region": self._context_chosen.region}
+        options = {"profile": self._entered_context.profile, "region": self._entered_context.region}
         self.post_message(Chosen(**{option: value for option, value in options.items() if value}))
 
     @property
-    def _context_chosen(self) -> Context:
+    def _entered_context(self) -> Context:
         profile = str(self._profile.value) or None
         region = self._region.selection
         return Context(
@@ -206,22 +206,25 @@ class AwsPanel(Panel):
         A name that the user typed stays, and so does a region from the environment.
         """
         profile = self._profiles[str(self._profile.value)]
-        if self._name_input.value == self._proposed:
-            self._name_input.value = self._proposed = _context_name(profile.name)
-        if profile.region and not self._usual_region:
+        if self._name_input.value == self._proposed_name:
+            self._name_input.value = self._proposed_name = _context_name(profile.name)
+        if profile.region and not self._environment_region:
             self._region.value = profile.region
         self._sign_in()
 
     @on(Select.Changed)
-    def _selected(self) -> None:
+    def _selection_changed(self) -> None:
         self._sign_in()
 
     @work(exclusive=True, description="")
     async def _sign_in(self) -> None:
         """Sign in and list the clusters, to show whether the choice works. Profiles that may prompt are not tried."""
-        context = self._context_chosen
-        if self._unread or not context.region:
-            _show_lines(self._messages, self._unread or [_line(Mark.UNPROVEN, "Choose the region of your clusters")])
+        context = self._entered_context
+        if self._profile_error_lines or not context.region:
+            _show_lines(
+                self._messages,
+                self._profile_error_lines or [_line(Mark.UNPROVEN, "Choose the region of your clusters")],
+            )
             return
         if self._profiles[context.profile or ""].prompts:
             _show_lines(
@@ -233,13 +236,13 @@ class AwsPanel(Panel):
         lines: list[Spans] = []
         try:
             settings = load(Flags(profile=context.profile, region=context.region), self._command.environ)
-            account = await call(lambda: self._command.connected(settings).account)
+            account = await call(lambda: self._command.open_connection(settings).account)
             account_id = (await call(account.caller)).account
             lines.append(_line(Mark.REPORTED, f"Signed in to account {account_id}"))
             _show_lines(self._messages, lines)
             names = [cluster.name or cluster.cluster_id for cluster in await call(account.clusters)]
             if names:
-                lines.append(_line(Mark.REPORTED, f"{counted(len(names), 'cluster')} found: {some(names)}"))
+                lines.append(_line(Mark.REPORTED, f"{pluralize(len(names), 'cluster')} found: {list_names(names)}"))
             else:
                 lines.append(_line(Mark.REPORTED, f"No cluster in {context.region} yet"))
         except HsmctlError as error:
@@ -290,7 +293,7 @@ class LabPanel(Panel):
         self._connection = command.without_context
         exists = (self._connection.settings.lab_home / "context.toml").exists()
         left_out = _EMPTY if exists else _KEPT
-        options = [Option(value, start.name) for value, start in _SCENARIOS.items() if value != left_out]
+        options = [FieldChoice(value, start.name) for value, start in _SCENARIOS.items() if value != left_out]
         preselected = _KEPT if exists else "key"
         self._scenario = ChoiceList(options, preselected)
         self._scenario.id = "scenario"
@@ -328,7 +331,7 @@ class LabPanel(Panel):
         starting = _line(Mark.PENDING, "Starting the lab")
         _show_lines(self._messages, [starting])
         try:
-            async for messages in stream(partial(self._steps, self._scenario.value)):
+            async for messages in stream(partial(self._prepare_lab, self._scenario.value)):
                 message = in_context(messages[-1], _IN_LAB).lstrip(" 0123456789")
                 _show_lines(self._messages, [starting, ((f"  {message}", TextRole.MUTED),)])
         except HsmctlError as error:
@@ -338,7 +341,7 @@ class LabPanel(Panel):
         else:
             self.post_message(Chosen(context=LAB))
 
-    def _steps(self, scenario_name: str) -> Iterator[str]:
+    def _prepare_lab(self, scenario_name: str) -> Iterator[str]:
         """Start the lab, inject the scenario's fault, and yield progress messages.
 
         This runs on a thread. An existing lab keeps its options.

@@ -27,11 +27,11 @@ from textual.message import Message
 from textual.screen import Screen
 from textual.widgets import Input, Static
 
-from hsmctl.app.setup.dialog import SKIP, Question
+from hsmctl.app.setup.dialog import SKIP, SetupQuestion
 from hsmctl.aws.errors import IamDenial
 from hsmctl.base.errors import HsmctlError, Interrupted
 from hsmctl.base.marks import Mark
-from hsmctl.base.settings.editor import editing
+from hsmctl.base.settings.editor import edit_config
 from hsmctl.base.settings.loader import config_path
 from hsmctl.base.text_format import printable
 
@@ -52,7 +52,7 @@ class _ResultReported(Message):
 class _QuestionAsked(Message):
     """Carries a question from the service's thread to the screen."""
 
-    def __init__(self, question: Question) -> None:
+    def __init__(self, question: SetupQuestion) -> None:
         super().__init__()
         self.question = question
 
@@ -73,9 +73,9 @@ class SetupScreen(Screen[str | HsmctlError]):
     def __init__(self, command: Session, wanted: SetupWanted) -> None:
         super().__init__()
         self._command = command
-        self._wanted = wanted
+        self._setup_request = wanted
         self._results: list[tuple[Mark, str, str]] = []
-        self._question: Question | None = None
+        self._question: SetupQuestion | None = None
         self._answer: Future[str | None] = Future()
         """The answer that the service waits for. None interrupts the service."""
         self._has_closed = False
@@ -83,12 +83,12 @@ class SetupScreen(Screen[str | HsmctlError]):
         self._has_ended = False
         self._pages_back = 0
         self._transcript = Detail(classes="said")
-        self._typed = Input(compact=True)
+        self._answer_input = Input(compact=True)
         self._keys = Static(id="keys")
 
     def compose(self) -> ComposeResult:
         """Lay out the results so far, the current question, and the footer."""
-        yield Panel("Connect to AWS", self._transcript, self._typed, note="as hsmctl config setup")
+        yield Panel("Connect to AWS", self._transcript, self._answer_input, note="as hsmctl config setup")
         yield self._keys
 
     def on_mount(self) -> None:
@@ -102,7 +102,7 @@ class SetupScreen(Screen[str | HsmctlError]):
         if not self._answer.done():
             self._answer.set_result(None)
 
-    def ask(self, question: Question) -> str:
+    def ask(self, question: SetupQuestion) -> str:
         """Show a question and wait for its answer. This runs on the service's thread."""
         self._answer = Future()
         typed = None
@@ -121,7 +121,7 @@ class SetupScreen(Screen[str | HsmctlError]):
         if self._has_ended:
             self.dismiss(self._context_name)
         else:
-            self._reply(self._typed.value)
+            self._reply(self._answer_input.value)
 
     def action_skip(self) -> None:
         """Leave the question unanswered."""
@@ -147,7 +147,7 @@ class SetupScreen(Screen[str | HsmctlError]):
     @on(_QuestionAsked)
     def _show_question(self, message: _QuestionAsked) -> None:
         self._question = message.question
-        self._typed.value = ""
+        self._answer_input.value = ""
         self._draw()
 
     @work(description="")
@@ -170,11 +170,11 @@ class SetupScreen(Screen[str | HsmctlError]):
 
     def _save_without_sign_in(self) -> str | HsmctlError:
         """Save the context without signing in; its screens then show what AWS answers, and try again."""
-        flags = self._wanted.flags
+        flags = self._setup_request.flags
         environ = self._command.environ
         try:
-            with editing(config_path(environ), environ) as file:
-                file.add_first_context(str(flags.context), flags, read_only=self._wanted.answers.read_only)
+            with edit_config(config_path(environ), environ) as file:
+                file.add_first_context(str(flags.context), flags, read_only=self._setup_request.answers.read_only)
         except HsmctlError as error:
             return error
         return str(flags.context)
@@ -182,8 +182,8 @@ class SetupScreen(Screen[str | HsmctlError]):
     def _run_service(self) -> None:
         from hsmctl.app.setup.service import Setup
 
-        service = Setup(self, self._wanted.answers, self._connect, self._command.environ)
-        for mark, text, fix in service.run(self._wanted.flags, self._note_context).outcome():
+        service = Setup(self, self._setup_request.answers, self._connect, self._command.environ)
+        for mark, text, fix in service.run(self._setup_request.flags, self._note_context).outcome():
             self.tell(mark, text, fix)
 
     def _note_context(self, connection: Connection) -> None:
@@ -191,8 +191,8 @@ class SetupScreen(Screen[str | HsmctlError]):
 
     def _connect(self, settings: Settings) -> Connection:
         """Connect to AWS. If the profile may prompt at the terminal, the UI is suspended during the sign-in."""
-        connection = self._command.connected(settings)
-        if self._wanted.prompts:
+        connection = self._command.open_connection(settings)
+        if self._setup_request.prompts:
             suspension = ExitStack()
             with suppress(SuspendNotSupported):
                 self.app.call_from_thread(suspension.enter_context, self.app.suspend())
@@ -206,10 +206,10 @@ class SetupScreen(Screen[str | HsmctlError]):
     def _draw(self) -> None:
         self._pages_back = 0
         self._transcript.draw(self._lines)
-        self._typed.display = self._question is not None
+        self._answer_input.display = self._question is not None
         keys = {"^c": "Quit"}
         if self._question is not None:
-            self._typed.focus()
+            self._answer_input.focus()
             keys = {"enter": "Answer", "esc": "Skip", "pgup": "Scroll", **keys}
         elif self._has_ended:
             keys = {"enter": "Open the clusters", "pgup": "Scroll", **keys}

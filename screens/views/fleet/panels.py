@@ -26,7 +26,7 @@ from textual.geometry import Size
 from hsmctl.aws.cluster import BackupState, Cluster
 from hsmctl.base.evidence import Failed, Ok, Outcome
 from hsmctl.base.marks import Mark
-from hsmctl.base.text_format import age, counted, shortened
+from hsmctl.base.text_format import age, pluralize, shorten
 from hsmctl.state.rules.certificate_list import CertificateStanding
 from hsmctl.status.rules.certificate_findings import known_certificates, unread_kinds
 from hsmctl.status.rules.facts import Facts
@@ -73,7 +73,7 @@ class FleetPanels:
         width = room.width // column_count
         sources = {
             "Keys, from CloudWatch": self._key_rows,
-            "Sessions, peak of 15 min": self._sessions,
+            "Sessions, peak of 15 min": self._session_rows,
             "Capacity": self._capacity_rows,
             "Backups": self._backup_rows,
             "Certificates": self._certificate_rows,
@@ -90,10 +90,10 @@ class FleetPanels:
 
     def _zone_lines(self) -> list[Spans]:
         """Return a heading and a line for each AZ, with a health symbol for each of its HSMs."""
-        count = counted(sum(len(cluster.hsms) for cluster in self.clusters), "HSM")
+        count = pluralize(sum(len(cluster.hsms) for cluster in self.clusters), "HSM")
         head = (
             (" HSMs by zone", TextRole.HEADING),
-            (f"   {count} in {counted(len(self.clusters), 'cluster')}", TextRole.MUTED),
+            (f"   {count} in {pluralize(len(self.clusters), 'cluster')}", TextRole.MUTED),
         )
         marks: dict[str, list[Mark]] = {}
         for cluster in self.clusters:
@@ -130,7 +130,7 @@ class FleetPanels:
             title_note = "   none"
         lines: list[Spans] = [((f" {title}", TextRole.HEADING), (title_note, TextRole.MUTED))]
         if len(self.clusters) > 1:
-            names = [shortened(cluster_name(row.cluster), 16) + " " for row in visible_rows]
+            names = [shorten(cluster_name(row.cluster), 16) + " " for row in visible_rows]
         else:
             names = [""] * len(visible_rows)
         margin = max(map(len, names), default=0)
@@ -151,7 +151,7 @@ class FleetPanels:
         if isinstance(facts.coverage, Ok):
             yield from self._usage_rows(status.cluster, key_usage(status.cluster, facts.coverage.value.evidence))
 
-    def _sessions(self, status: ClusterStatus, facts: Facts) -> Iterator[PanelRow]:
+    def _session_rows(self, status: ClusterStatus, facts: Facts) -> Iterator[PanelRow]:
         yield from _error_rows(status, facts.sessions)
         if isinstance(facts.sessions, Ok):
             yield from self._usage_rows(status.cluster, session_peaks(status.cluster, facts.sessions.value))
@@ -179,7 +179,7 @@ class FleetPanels:
 
     def _backup_rows(self, status: ClusterStatus, facts: Facts) -> Iterator[PanelRow]:
         """Yield the age of the newest backup. If there is only one cluster, also yield each READY backup."""
-        if finding := status.on(StatusTopic.BACKUP):
+        if finding := status.worst_finding(StatusTopic.BACKUP):
             if finding.measurement.timestamp:
                 part = (self.now - finding.measurement.timestamp) / OLDEST_BACKUP
                 yield PanelRow(

@@ -74,13 +74,13 @@ class FleetScreen(OverallScreen):
         self._problems_panel = ProblemPanel(connection.clock.now, of_several=True, keys=self._problem_keys)
         self._on_problems = False
         self._figures = Detail()
-        self._selected: SelectedCluster | None = None
+        self._cluster_preview: SelectedCluster | None = None
         """Made with the first cluster, because the first frame does not need it."""
         self._cluster_in_panels: Cluster | None = None
         super().__init__(sessions, self.clusters)
         self.list_panel.entitle("Clusters")
-        self._below = Split(Panel("All clusters", self._figures, id="figures"), self.detail_panel, id="facts")
-        self._below.display = False
+        self._bottom_panes = Split(Panel("All clusters", self._figures, id="figures"), self.detail_panel, id="facts")
+        self._bottom_panes.display = False
 
     @property
     def cluster(self) -> Cluster | None:
@@ -145,7 +145,7 @@ class FleetScreen(OverallScreen):
     async def add_panes(self) -> None:
         """Add the problems, the figures of all clusters, and the details."""
         if self.is_attached:  # not if a signal has ended the app meanwhile
-            await self.query_one("#body").mount(self._problems_panel, self._below)
+            await self.query_one("#body").mount(self._problems_panel, self._bottom_panes)
 
     @on(ScreenResume)
     def _keep_first_styles(self, event: ScreenResume) -> None:
@@ -172,7 +172,7 @@ class FleetScreen(OverallScreen):
             self.verdict.draw(lambda room: fleet_empty.waiting_lines(self._last_known, now(), room.width))
             self.clusters.set_empty_text(fleet_empty.last_known_lines(self._last_known))
             self._problems_panel.show(())
-        self._below.display = bool(fleet.clusters)
+        self._bottom_panes.display = bool(fleet.clusters)
         self.list_panel.set_class(bool(fleet.clusters), "fitted")
         self._explain_problem()
         self.call_after_refresh(self._show_selected_detail)
@@ -196,18 +196,18 @@ class FleetScreen(OverallScreen):
         cluster = self.cluster
         self._cluster_in_panels = cluster
         self.set_class(cluster is not None, "-of-cluster")
-        if cluster is None or not self._below.is_attached:
-            if self._selected:
-                self._selected.hide()
+        if cluster is None or not self._bottom_panes.is_attached:
+            if self._cluster_preview:
+                self._cluster_preview.hide()
             return
-        if self._selected is None:
+        if self._cluster_preview is None:
             from hsmctl.screens.views.fleet.selected import SelectedCluster
 
-            self._selected = SelectedCluster()
-            self.query_one("#body").mount(*self._selected.rows, before=self._below)
+            self._cluster_preview = SelectedCluster()
+            self.query_one("#body").mount(*self._cluster_preview.rows, before=self._bottom_panes)
         size = self.app.size
         room = Size(size.width, max(4, size.height // 6))
-        self._selected.show(cluster, self.fleet, self.session.connection.clock.now(), room)
+        self._cluster_preview.show(cluster, self.fleet, self.session.connection.clock.now(), room)
 
     def _show_answers(self, fleet: FleetState) -> None:
         """Fill the banner, both tables and the figures once AWS has answered or failed.
@@ -247,7 +247,7 @@ class FleetScreen(OverallScreen):
         super().update_header()
         self.clusters.redraw()
 
-    def _in_context_of(self, error: HsmctlError, advice: str) -> str:
+    def _add_context_to_advice(self, error: HsmctlError, advice: str) -> str:
         """Add the options of the context in which `error` occurred to the commands in `advice`.
 
         The advice is returned unchanged if that context is not known.
@@ -271,7 +271,7 @@ class FleetScreen(OverallScreen):
         else:
             error = self.fleet.error
         if error:
-            return error_details(error, partial(self._in_context_of, error))
+            return error_details(error, partial(self._add_context_to_advice, error))
         if problem and problem.about:
             return problem.brief, problem_lines((problem,), width)
         if self.cluster:

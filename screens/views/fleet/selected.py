@@ -12,7 +12,7 @@ from hsmctl.screens.state.fleet_state import FleetState
 from hsmctl.screens.state.hsm_figures import figures_by_zone
 from hsmctl.screens.views.overview.panels import (
     NOT_READ,
-    ClientRow,
+    ClientSummary,
     backup_lines,
     capacity_lines,
     client_columns,
@@ -41,7 +41,7 @@ class SelectedCluster:
 
     def __init__(self) -> None:
         self._zones = _UnfocusableZones()
-        self._clients: Table[ClientRow] = Table((), lambda client: client.name, id="clients")
+        self._clients: Table[ClientSummary] = Table((), lambda client: client.name, id="clients")
         self._clients.can_focus = False
         self._backups = Detail()
         self._capacity = Detail(id="capacity")

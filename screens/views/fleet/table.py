@@ -12,7 +12,7 @@ from datetime import datetime
 from typing import cast
 
 from hsmctl.screens.state.cluster_problems import causes_of, check_mark, cluster_mark, problems_of
-from hsmctl.screens.state.cluster_verdict import Verdict, checked_earlier, problem_word, verdict_of
+from hsmctl.screens.state.cluster_verdict import VerdictText, earlier_check_verdict, problem_word, verdict_of
 from hsmctl.screens.state.context_session import ShownToken
 from hsmctl.screens.state.fleet_state import FleetState, KnownProblems
 from hsmctl.screens.state.mark_rank import rank
@@ -34,7 +34,7 @@ from hsmctl.screens.widgets.glyph import Spans, TextRole, role, sign
 
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.marks import Mark, Tone
-from hsmctl.base.text_format import counted, some
+from hsmctl.base.text_format import list_names, pluralize
 from hsmctl.state.rules.observation import Topic
 from hsmctl.status.rules.problem import Cause, Problem, StatusSeverity, StatusTopic
 
@@ -150,28 +150,30 @@ def fleet_verdict(fleet: FleetState, problems: Sequence[Problem], width: int) ->
     return verdict_lines(mark, word, says, width)
 
 
-def _verdict(fleet: FleetState, problems: Sequence[Problem]) -> Verdict:
+def _verdict(fleet: FleetState, problems: Sequence[Problem]) -> VerdictText:
     clusters = fleet.clusters
     if clusters is None:
-        return Verdict(Mark.UNREADABLE, "unknown", "Could not read the clusters")
-    total = counted(len(clusters), "cluster")
+        return VerdictText(Mark.UNREADABLE, "unknown", "Could not read the clusters")
+    total = pluralize(len(clusters), "cluster")
     if problems:
-        return Verdict(problems[0].mark, problem_word(problems[0]), _problem_summary(problems, total))
+        return VerdictText(problems[0].mark, problem_word(problems[0]), _problem_summary(problems, total))
     if fleet.awaited:
-        return Verdict(Mark.PENDING, "checking", f"Waiting for {counted(fleet.awaited, 'region')}")
+        return VerdictText(Mark.PENDING, "checking", f"Waiting for {pluralize(fleet.awaited, 'region')}")
     if not (clusters or fleet.account):  # AWS was not asked
-        return Verdict(Mark.UNPROVEN, "no cluster", "The context has only tokens; # lists them")
+        return VerdictText(Mark.UNPROVEN, "no cluster", "The context has only tokens; # lists them")
     if not clusters:
-        return Verdict(Mark.UNPROVEN, "empty", f"No cluster in account {fleet.account or '–'}, {fleet.region or '–'}")
+        return VerdictText(
+            Mark.UNPROVEN, "empty", f"No cluster in account {fleet.account or '–'}, {fleet.region or '–'}"
+        )
     if fleet.complete:
         known_problems = KnownProblems(problems, bool(fleet.old_statuses))
         return verdict_of(everything, known_problems, (NO_FINDING, "healthy", f"No problems found in {total}"))
     if fleet.loading:
-        return Verdict(Mark.PENDING, "checking", f"Reading metrics, keys, users and the network of {total}")
+        return VerdictText(Mark.PENDING, "checking", f"Reading metrics, keys, users and the network of {total}")
     if passed_at := fleet.oldest_pass:
-        return checked_earlier(passed_at)
+        return earlier_check_verdict(passed_at)
     unchecked = sum(not fleet.is_checked(cluster) for cluster in clusters)
-    return Verdict(Mark.UNPROVEN, "not checked", f"Keys of {unchecked} of {total} were not checked; press c")
+    return VerdictText(Mark.UNPROVEN, "not checked", f"Keys of {unchecked} of {total} were not checked; press c")
 
 
 def _problem_summary(problems: Sequence[Problem], total: str) -> str:
@@ -182,13 +184,13 @@ def _problem_summary(problems: Sequence[Problem], total: str) -> str:
     """
     unread_regions = [problem.location for problem in problems if problem.is_unread_region]
     other_problems = [problem for problem in problems if not problem.is_unread_region]
-    says = counted(len(other_problems), "problem")
+    says = pluralize(len(other_problems), "problem")
     if affected := len({problem.cluster.cluster_id for problem in other_problems if problem.cluster}):
         says += f" in {affected} of {total}"
     if not unread_regions:
         return says
     failure = (
-        f"Could not read AWS in {some(unread_regions)}"
+        f"Could not read AWS in {list_names(unread_regions)}"
         if all(unread_regions)
         else "Could not read AWS, so this may be outdated"
     )
@@ -225,7 +227,7 @@ def topic_column(sessions: SessionGroup, head: str, topic: StatusTopic, width: i
     def worst_finding(cluster: Cluster) -> Problem | None:
         status = sessions.fleet.statuses.get(cluster.cluster_id)
         if status:
-            return status.on(topic)
+            return status.worst_finding(topic)
         return None
 
     def text(cluster: Cluster) -> str:

@@ -17,11 +17,11 @@ from hsmctl.screens.state.hsm_figures import HsmFigures
 from hsmctl.screens.state.hsm_series import HsmHistory, HsmSeries
 from hsmctl.screens.state.mark_rank import rank
 from hsmctl.screens.state.reachability import Reachability
-from hsmctl.screens.widgets.column import apart
+from hsmctl.screens.widgets.column import align_left_and_right
 from hsmctl.screens.widgets.detail import heading, note_lines
 from hsmctl.screens.widgets.facts import finding_lines, hsm_facts, next_step_text, section
 from hsmctl.screens.widgets.glyph import SPACE, Span, Spans, TextRole, sign
-from hsmctl.screens.widgets.plot import bar_line, is_worth_plotting, over_time
+from hsmctl.screens.widgets.plot import bar_line, is_worth_plotting, values_by_column
 from hsmctl.screens.widgets.repair_text import repair_lines
 from textual.geometry import Size
 
@@ -83,7 +83,9 @@ def health_lines(history: HsmHistory, width: int) -> Iterator[Spans]:
             note += f", last value at {clock_time(history.until, series.samples[-1].at)}"
             yield name, _latest_value(series), (note, TextRole.MUTED)
         else:
-            bars = over_time(series.samples, history.since, history.until, max(1, width - _NAME_WIDTH - _VALUE_WIDTH))
+            bars = values_by_column(
+                series.samples, history.since, history.until, max(1, width - _NAME_WIDTH - _VALUE_WIDTH)
+            )
             yield name, _latest_value(series), *bar_line(bars, alarm=series.alarm)
     yield ()
 
@@ -107,7 +109,7 @@ def peer_lines(hsms: Sequence[HsmFigures], hsm_id: str, room: Size) -> Iterator[
     def count_cells(keys: str, sessions: str, keys_role: TextRole, sessions_role: TextRole) -> Spans:
         return (f"{keys:>6}", keys_role), (f"{sessions:>10}", sessions_role)
 
-    yield apart((SPACE,), count_cells("Keys", "Sessions", TextRole.MUTED, TextRole.MUTED), room.width)
+    yield align_left_and_right((SPACE,), count_cells("Keys", "Sessions", TextRole.MUTED, TextRole.MUTED), room.width)
     ordered = sorted(hsms, key=lambda hsm: (hsm.hsm_id != hsm_id, rank(hsm.mark)))
     if len(ordered) < room.height:
         visible_hsms = ordered
@@ -119,7 +121,7 @@ def peer_lines(hsms: Sequence[HsmFigures], hsm_id: str, room: Size) -> Iterator[
         keys = count_text(hsm.keys)
         sessions = count_text(hsm.sessions)
         keys_role = TextRole.BAD if hsm.behind else TextRole.PLAIN
-        yield apart(name, count_cells(keys, sessions, keys_role, TextRole.PLAIN), room.width)
+        yield align_left_and_right(name, count_cells(keys, sessions, keys_role, TextRole.PLAIN), room.width)
     if len(visible_hsms) < len(ordered):
         yield ((f"   and {len(ordered) - len(visible_hsms)} more; 2 lists all", TextRole.MUTED),)
 

@@ -14,7 +14,7 @@ from functools import partial
 from typing import ClassVar, NamedTuple
 
 from hsmctl.screens.frame.cluster_screen import ClusterBaseScreen
-from hsmctl.screens.frame.data_screen import Description, Location
+from hsmctl.screens.frame.data_screen import Description, ScreenLocation
 from hsmctl.screens.state.background_threads import call
 from hsmctl.screens.state.capitals import capital
 from hsmctl.screens.state.cluster_problems import hsm_marks, problems_of, problems_of_hsm
@@ -46,7 +46,7 @@ from textual.geometry import Size
 from hsmctl.aws.cluster import Cluster, Hsm
 from hsmctl.base.errors import HsmctlError, UsageError
 from hsmctl.base.marks import Mark, Tone
-from hsmctl.base.text_format import counted
+from hsmctl.base.text_format import pluralize
 from hsmctl.cluster.audit_logs import SMALL_LOG, AuditLogs, LogRequest
 from hsmctl.cluster.rules.audit_log import ROUTINE, SUCCESS, AuditEntry
 from hsmctl.cluster.rules.log_search import FAILURES
@@ -54,8 +54,8 @@ from hsmctl.connection import Connection
 from hsmctl.status.rules.event_groups import EventGroup
 from hsmctl.status.rules.event_labels import with_labels
 from hsmctl.status.rules.problem import Problem
-from hsmctl.status.rules.timeline import Importance, TimelineEvent, of_stream
-from hsmctl.sync.key_labels import KeyLabels
+from hsmctl.status.rules.timeline import Importance, TimelineEvent, audit_log_events
+from hsmctl.sync.key_labels import KeyLabelCache
 
 _DELIVERY_DELAY = timedelta(minutes=15)
 """How far each further reading of the audit log goes back, because entries can be delivered late."""
@@ -74,7 +74,7 @@ class AuditTail(NamedTuple):
     gap: str = ""
     """Why entries may be missing; empty if the log is complete."""
 
-    def continued(self, connection: Connection, cluster: Cluster, hsm_id: str, since: datetime) -> AuditTail:
+    def with_new_entries(self, connection: Connection, cluster: Cluster, hsm_id: str, since: datetime) -> AuditTail:
         """Read the log from where the last read ended, and return a tail with the new entries added.
 
         This blocks, so it is called on a thread. `since` is the start of the period that the screen shows.
@@ -101,8 +101,8 @@ class AuditTail(NamedTuple):
             earlier_entries = [replace(entry, follows_unread=True) for entry in notable_entries]
         distinct_entries = sorted(dict.fromkeys((*earlier_entries, *log.entries)), key=lambda entry: entry.at)
         entries = distinct_entries[-_MOST_ENTRIES:]
-        unlabelled = list(of_stream(hsm_id, entries, now, has_other_hsms=len(cluster.active_hsms) > 1))
-        events = with_labels(unlabelled, connection.use(KeyLabels).recall(cluster.cluster_id))
+        unlabelled = list(audit_log_events(hsm_id, entries, now, has_other_hsms=len(cluster.active_hsms) > 1))
+        events = with_labels(unlabelled, connection.use(KeyLabelCache).recall(cluster.cluster_id))
         gap = log.format_doubt
         if len(distinct_entries) >= _MOST_ENTRIES:
             gap = f"only the newest {_MOST_ENTRIES:,} entries are shown"
@@ -159,9 +159,9 @@ class HsmScreen(ClusterBaseScreen):
         return (super().crumbs[0], (self._hsm_id, HSM))
 
     @property
-    def location(self) -> Location:
+    def location(self) -> ScreenLocation:
         """Return the location with which the navigation history can reopen this HSM."""
-        return Location(self.noun, self.cluster, self._hsm_id)
+        return ScreenLocation(self.noun, self.cluster, self._hsm_id)
 
     @property
     def data_time(self) -> datetime | None:
@@ -234,7 +234,7 @@ class HsmScreen(ClusterBaseScreen):
         """Show or hide logins and logouts."""
         self._shows_logins = not self._shows_logins
         self.entries.expect_other_items()
-        self._fill()
+        self._show_log_entries()
 
     def action_since(self, wanted: str = "") -> None:
         """Set the period of the plots and the audit log. `wanted` is a time such as `24h`; empty means one hour."""
@@ -253,14 +253,14 @@ class HsmScreen(ClusterBaseScreen):
             self.warn(f"choose a period from 1m to {LONGEST.days}d")
 
     @property
-    def _since(self) -> datetime:
+    def _period_start(self) -> datetime:
         return self.session.connection.clock.now() - self._span
 
     @work(group="history", exclusive=True)
     async def _read_history(self) -> None:
         try:
             self._history = await call(
-                partial(read_history, self.session.connection, self.cluster, [self._hsm_id], self._since)
+                partial(read_history, self.session.connection, self.cluster, [self._hsm_id], self._period_start)
             )
         except HsmctlError as error:
             self._history = error
@@ -276,14 +276,16 @@ class HsmScreen(ClusterBaseScreen):
 
     @work(group="audit", exclusive=True)
     async def _read_log(self) -> None:
-        read = partial(self._tail.continued, self.session.connection, self.cluster, self._hsm_id, self._since)
+        read = partial(
+            self._tail.with_new_entries, self.session.connection, self.cluster, self._hsm_id, self._period_start
+        )
         try:
             self._tail = await call(read)
         except HsmctlError as error:
             self._tail = self._tail._replace(gap=f"could not read the audit log: {error}")
-        self._fill()
+        self._show_log_entries()
 
-    def _fill(self) -> None:
+    def _show_log_entries(self) -> None:
         events = (event for event in self._tail.events if self._shows_logins or event.weight is not Importance.SESSION)
         if self._tail.gap:  # entries may be missing, so do not say that there is none
             self.entries.set_empty_text(((),))
@@ -302,7 +304,7 @@ class HsmScreen(ClusterBaseScreen):
         problems = problems_of_hsm(cluster, hsm.hsm_id, self.fleet)
         blocked_paths = [path for path in problems_of(cluster, self.fleet) if hsm.hsm_id in path.path.cut_off_hsms]
         if problems:
-            verdict = problems[0].mark, problem_word(problems[0]), f"{counted(len(problems), 'problem')} on this HSM"
+            verdict = problems[0].mark, problem_word(problems[0]), f"{pluralize(len(problems), 'problem')} on this HSM"
         elif blocked_paths:
             clients = ", ".join(path.client for path in blocked_paths)
             verdict = blocked_paths[0].mark, "blocked", f"{clients} cannot reach this HSM. Press 5 to see why."
@@ -322,12 +324,12 @@ class HsmScreen(ClusterBaseScreen):
         most_keys = max((peer.keys for peer in self._figures if peer.keys and peer.hsm_id != self._hsm_id), default=0)
         for name, plot in self._plots.items():
             if isinstance(history, HsmctlError):
-                plot.show_words(Mark.UNREADABLE, str(history))
+                plot.show_error(Mark.UNREADABLE, str(history))
             elif history:
                 series = next(series for series in history.series if series.name == name)
                 behind = name == "keys" and series.samples and series.samples[-1].value < most_keys
                 if series.error:
-                    plot.show_words(Mark.UNREADABLE, str(series.error))
+                    plot.show_error(Mark.UNREADABLE, str(series.error))
                 else:
                     peers_note = ""
                     if behind:

@@ -9,7 +9,7 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
-from hsmctl.screens.state.context_completion import completed, completion_form
+from hsmctl.screens.state.context_completion import complete_context, completion_form
 from hsmctl.screens.widgets.form_window import FormWindow
 from textual.message import Message
 
@@ -41,7 +41,7 @@ def ask_for_context(screen: DataScreen, other_contexts: OtherContexts) -> None:
     connections: list[Connection] = []
 
     def save_and_connect(values: FieldValues) -> FormAnswer:
-        connections.append(command.connected(replace(settings, context=completed(context, values, path))))
+        connections.append(command.open_connection(replace(settings, context=complete_context(context, values, path))))
         return FormAnswer()
 
     def announce_context(answer: object) -> None:

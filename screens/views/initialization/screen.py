@@ -50,7 +50,7 @@ from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.marks import Mark
 from hsmctl.cluster.rules.initialization import InitializationStep
-from hsmctl.cluster.rules.takeover import risk_of
+from hsmctl.cluster.rules.takeover import takeover_warning
 from hsmctl.initialization.rules.up_steps import NOUN, UpAction
 
 UP = form_command(
@@ -95,22 +95,22 @@ class InitializationScreen(BaseScreen):
 
     def __init__(self, session: ContextSession, cluster: Cluster | None) -> None:
         """Prepare the wizard for `cluster`. With None, it shows the last unfinished cluster or starts a new one."""
-        self._given_cluster = cluster
+        self._requested_cluster = cluster
         self._last_progress: ClusterProgress | None = None
         self._error: HsmctlError | None = None
         self._clusters_and_runs: object = None
         """The clusters and changes at the time of the last reading."""
-        self._put_aside = ""
+        self._hidden_operation_id = ""
         """The operation that is not shown, because the user wants another cluster."""
-        self._reminded_of = ""
+        self._warned_operation_id = ""
         self._stale = False
-        self._ended_before = [run for run in session.fleet.runs if not run.running]
+        self._earlier_runs = [run for run in session.fleet.runs if not run.running]
         """The changes that had ended when this screen was last opened."""
         columns = (
             TableColumn[Stage](heading=("STEP",), text=lambda stage: stage.title, width=18),
             TableColumn[Stage](heading=("RESULT",), text=lambda stage: summary(stage, self._progress), width=30),
         )
-        self.steps = StepList(columns, self._in_list)
+        self.steps = StepList(columns, self._step_list_lines)
         self._count = Detail(id="count")
         self._bar = ProgressBar(len(Stage), show_eta=False, show_percentage=False)
         self._exposure = Detail(id="exposure", classes="-warn")
@@ -121,13 +121,13 @@ class InitializationScreen(BaseScreen):
     @property
     def cluster(self) -> Cluster | None:
         """Return the cluster, once it exists."""
-        return self._progress.cluster or self._given_cluster
+        return self._progress.cluster or self._requested_cluster
 
     @property
     def crumbs(self) -> Sequence[tuple[str, UiCommand]]:
         """Return the header's breadcrumbs, with the cluster's name once it has one."""
-        if self._given_cluster:
-            return (cluster_name(self._given_cluster), OVERVIEW), *super().crumbs
+        if self._requested_cluster:
+            return (cluster_name(self._requested_cluster), OVERVIEW), *super().crumbs
         operation = self._progress.operation
         if operation:
             return ((f"New cluster: {operation.plan.confirmed_by}", self.opened_by),)
@@ -147,7 +147,7 @@ class InitializationScreen(BaseScreen):
     @property
     def current_commands(self) -> tuple[UiCommand, ...]:
         """Return the commands for the footer."""
-        if self._under_way:
+        if self._is_change_running:
             return OPERATION, DESCRIBE, BACK
         if self._progress.current:
             return (PROCEED._replace(label=_proceed_label(self._progress)), DESCRIBE, BACK)
@@ -177,7 +177,7 @@ class InitializationScreen(BaseScreen):
 
     def come_back(self) -> None:
         """Note which runs ended while another screen was open, so that they do not trigger the jump to the overview."""
-        self._ended_before = [run for run in self.session.fleet.runs if not run.running]
+        self._earlier_runs = [run for run in self.session.fleet.runs if not run.running]
         super().come_back()
 
     def _open_if_finished(self) -> None:
@@ -185,9 +185,9 @@ class InitializationScreen(BaseScreen):
 
         This waits until the cluster and its status have been read again after the run, and the user is not typing.
         """
-        run = self._run
+        run = self._last_run
         fleet = self.session.fleet
-        if run is None or run.ended is None or run.error or run in self._ended_before or self.cluster is None:
+        if run is None or run.ended is None or run.error or run in self._earlier_runs or self.cluster is None:
             return
         is_current = all(read_at and read_at >= run.ended for read_at in (fleet.read_at, fleet.status_read_at))
         is_left_alone = self.is_active and not self.query("CommandLine, FilterLine")
@@ -199,19 +199,19 @@ class InitializationScreen(BaseScreen):
         self._stale = True
         readers = (worker for worker in self.workers if worker.node is self and worker.group == "progress")
         if all(reader.is_finished for reader in readers):
-            self._read()
+            self._refresh_progress()
 
     def describe(self, width: int) -> Description | None:
         """Describe the selected step with the transcript so far, or the error."""
         if self._error:
             return error_details(self._error, self.runnable)
         stage = self.steps.current or Stage.PREPARE
-        return stage.title, [*self._in_full(stage, width), *self._transcript(width)]
+        return stage.title, [*self._step_detail_lines(stage, width), *self._transcript(width)]
 
     def form_values(self, form: Form) -> FieldValues | None:
         """Fill in the cluster, and 1 as the number of HSMs to create."""
         if form.path == UP.form:
-            if self.cluster and (self._given_cluster or self._progress.current):
+            if self.cluster and (self._requested_cluster or self._progress.current):
                 return {"name": (self._name_of(self.cluster),)}
             return {}
         values = dict(super().form_values(form) or {})
@@ -223,14 +223,14 @@ class InitializationScreen(BaseScreen):
         """Open the form for a new cluster. If an unfinished one is shown, the first key press only warns."""
         operation = self._progress.operation
         unfinished = self._progress.open_operation
-        if self._given_cluster:
+        if self._requested_cluster:
             self.hsmctl_app.action_new()
-        elif unfinished and self._reminded_of != unfinished.operation_id:
-            self._reminded_of = unfinished.operation_id
+        elif unfinished and self._warned_operation_id != unfinished.operation_id:
+            self._warned_operation_id = unfinished.operation_id
             self.notify("This cluster is not finished. To begin another one anyway, press + again.")
         else:
             if operation:
-                self._put_aside = operation.operation_id
+                self._hidden_operation_id = operation.operation_id
                 self._last_progress = None
                 self.reload()
             await self._open_up_form()
@@ -246,7 +246,7 @@ class InitializationScreen(BaseScreen):
     async def action_proceed(self) -> None:
         """Resume the interrupted operation, or plan all that is left."""
         progress = self._progress
-        if self._under_way:
+        if self._is_change_running:
             self.warn("It is running; x shows every step")
         elif self._last_progress is None and self.busy:
             self.post_message(HandedOver(PROCEED.name, ""))
@@ -270,13 +270,17 @@ class InitializationScreen(BaseScreen):
         """Run the current step alone if possible, else all remaining steps. If all are done, open the cluster."""
         progress = self._progress
         stage = self.steps.current
-        if self._last_progress is None or self._under_way or (self._single_step and stage is not progress.current):
+        if (
+            self._last_progress is None
+            or self._is_change_running
+            or (self._single_step_command and stage is not progress.current)
+        ):
             self.action_describe()
         elif progress.current is None:
             self.hsmctl_app.go(OVERVIEW.name, self.cluster)
         elif why := why_unavailable(PROCEED, self):
             self.warn(f"Changes are not possible: {why}")
-        elif single := self._single_step:
+        elif single := self._single_step_command:
             self.call_later(self.action_run, single)
         else:
             self.call_later(self.action_run, PROCEED.name)
@@ -287,7 +291,7 @@ class InitializationScreen(BaseScreen):
         self.reload()
 
     @work(group="progress", description="")
-    async def _read(self) -> None:
+    async def _refresh_progress(self) -> None:
         """Read the progress until no reload is pending.
 
         The cursor follows the current step unless the user moved it away.
@@ -295,12 +299,14 @@ class InitializationScreen(BaseScreen):
         while self._stale:
             self._stale = False
             previous_stage = self._last_progress.current if self._last_progress else Stage.PREPARE
-            name = self._given_cluster.cluster_id if self._given_cluster else ""
+            name = self._requested_cluster.cluster_id if self._requested_cluster else ""
             local_operation_ids = [run.operation_id for run in self.fleet.runs]
             try:
                 progress = await call(partial(read_progress, self.session.connection, name, local_operation_ids))
                 self._error = None
-                is_hidden = progress.operation is not None and progress.operation.operation_id == self._put_aside
+                is_hidden = (
+                    progress.operation is not None and progress.operation.operation_id == self._hidden_operation_id
+                )
                 if is_hidden:
                     self._last_progress = ClusterProgress(at=progress.at)
                 else:
@@ -321,7 +327,7 @@ class InitializationScreen(BaseScreen):
         return self._last_progress or ClusterProgress()
 
     @property
-    def _run(self) -> RunningChange | None:
+    def _last_run(self) -> RunningChange | None:
         """Return the last change of this cluster that was started here."""
         return next((run for run in reversed(self.fleet.runs) if self._is_of_this_cluster(run)), None)
 
@@ -331,16 +337,16 @@ class InitializationScreen(BaseScreen):
             return True
         if self.cluster:
             return run.plan.cluster_id == self.cluster.cluster_id
-        if self._put_aside and run.operation_id == self._put_aside:
+        if self._hidden_operation_id and run.operation_id == self._hidden_operation_id:
             return False
         return run.plan.noun == NOUN
 
     @property
-    def _under_way(self) -> bool:
-        return self._run is not None and self._run.running
+    def _is_change_running(self) -> bool:
+        return self._last_run is not None and self._last_run.running
 
     @property
-    def _single_step(self) -> str:
+    def _single_step_command(self) -> str:
         """Return the name of the command that runs only the next step; empty if only the whole plan can continue."""
         progress = self._progress
         if progress.open_operation or progress.interrupted or progress.status is None:
@@ -359,7 +365,7 @@ class InitializationScreen(BaseScreen):
 
     def _name_of(self, cluster: Cluster) -> str:
         """Return the cluster's name if no other has it, else its id."""
-        if cluster.name and len(self.fleet.called(cluster.name)) <= 1:
+        if cluster.name and len(self.fleet.clusters_named(cluster.name)) <= 1:
             return cluster.name
         return cluster.cluster_id
 
@@ -382,7 +388,7 @@ class InitializationScreen(BaseScreen):
     def _verdict(self) -> tuple[Mark, str, str]:
         """Return the banner's mark, word and sentence."""
         progress = self._progress
-        run = self._run
+        run = self._last_run
         status = progress.status
         cluster = progress.cluster
         unfinished = progress.open_operation
@@ -397,7 +403,7 @@ class InitializationScreen(BaseScreen):
             return Mark.UNREADABLE, "unknown", self.runnable(error_text(self._error))
         if self._last_progress is None:
             return Mark.PENDING, "loading", "Reading how far the cluster is"
-        risk = risk_of(cluster) if cluster else ""
+        risk = takeover_warning(cluster) if cluster else ""
         if run and run.error:
             return Mark.BAD, "stopped", ". ".join(filter(None, (risk, error_text(run.error))))
         if unfinished and not progress.interrupted:
@@ -427,27 +433,27 @@ class InitializationScreen(BaseScreen):
             f"{state}; next is step {number}, {progress.current.title}",
         )
 
-    def _sign(self, stage: Stage) -> Span:
+    def _step_symbol(self, stage: Stage) -> Span:
         progress = self._progress
         if stage is not progress.current or self._last_progress is None:
             if stage in progress.passed:
                 return sign(progress.passed[stage])
             return TO_DO
-        failed = (progress.status and progress.status.critical) or (self._run and self._run.error)
-        mark = Mark.BAD if failed and not self._under_way else Mark.PENDING
+        failed = (progress.status and progress.status.critical) or (self._last_run and self._last_run.error)
+        mark = Mark.BAD if failed and not self._is_change_running else Mark.PENDING
         return sign(mark)
 
-    def _in_list(self, stage: Stage) -> Sequence[Spans]:
+    def _step_list_lines(self, stage: Stage) -> Sequence[Spans]:
         """Return a step's three lines in the list: its title, its summary, and the connector to the next step."""
         progress = self._progress
         role = TextRole.STRONG if stage is progress.current else TextRole.PLAIN
         stroke = " │" if stage is not progress.stages[-1] else "  "
         stroke_role = TextRole.GOOD if stage in progress.passed else TextRole.LINE
         line = stroke, stroke_role
-        title = SPACE, self._sign(stage), (f" {progress.number_of(stage):>2} {stage.title}", role)
+        title = SPACE, self._step_symbol(stage), (f" {progress.number_of(stage):>2} {stage.title}", role)
         return title, (line, (f"    {summary(stage, progress)}", TextRole.MUTED)), (line,)
 
-    def _in_full(self, stage: Stage, width: int) -> list[Spans]:
+    def _step_detail_lines(self, stage: Stage, width: int) -> list[Spans]:
         return list(step_lines(stage, self._progress, self.session.connection.context, width))
 
     def _transcript(self, width: int) -> list[Spans]:
@@ -461,7 +467,7 @@ class InitializationScreen(BaseScreen):
         if stage:
             self._step_panel.entitle(f"Step {self._progress.number_of(stage)}: {stage.title}")
             self._next_keys.show(self._next_key_lines(stage))
-            lines = self._in_full(stage, room.width)
+            lines = self._step_detail_lines(stage, room.width)
         else:
             self._step_panel.entitle("")
             self._next_keys.show(())
@@ -477,11 +483,11 @@ class InitializationScreen(BaseScreen):
         progress = self._progress
         names = "  ".join(f":{name}" for name in TEXTS[stage].commands)
         alone: Spans = ((" This step alone  ", TextRole.MUTED), (names, TextRole.ACCENT))
-        if self._under_way:
+        if self._is_change_running:
             return [(), ((" Each step is saved. You can leave this view.", TextRole.MUTED),)]
         if progress.current is None:
             keys = (*keycap("enter", "Open the cluster"), *keycap("3", "Keys"))
-        elif single := self._single_step:
+        elif single := self._single_step_command:
             keys = keycap("^j", "Plan all that is left")
             if stage is progress.current:
                 keys += keycap("enter", f":{single}")

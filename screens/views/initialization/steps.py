@@ -13,7 +13,7 @@ from typing import NamedTuple
 
 from hsmctl.screens.state.capitals import capital
 from hsmctl.screens.state.cluster_progress import ClusterProgress, Stage
-from hsmctl.screens.widgets.column import apart, wrap_spans
+from hsmctl.screens.widgets.column import align_left_and_right, wrap_spans
 from hsmctl.screens.widgets.detail import heading, note_lines
 from hsmctl.screens.widgets.glyph import SPACE, Span, Spans, TextRole, sign
 
@@ -21,7 +21,7 @@ from hsmctl.base.errors import HsmctlError
 from hsmctl.base.marks import Mark
 from hsmctl.base.settings import Context
 from hsmctl.base.settings.clusters import every_variant
-from hsmctl.base.text_format import counted, lasting
+from hsmctl.base.text_format import elapsed_text, pluralize
 from hsmctl.change.rules.operation import StepState
 from hsmctl.change.rules.plan import Effect
 from hsmctl.change.rules.plan_rows import plan_rows, row_state
@@ -122,7 +122,7 @@ def summary(stage: Stage, progress: ClusterProgress) -> str:
     hsms = cluster.active_hsms
     match stage:
         case Stage.PREPARE:
-            return f"{counted(len(cluster.subnets), 'subnet')} in one VPC"
+            return f"{pluralize(len(cluster.subnets), 'subnet')} in one VPC"
         case Stage.CLUSTER:
             return ", ".join(filter(None, (cluster.hsm_type, cluster.mode)))
         case Stage.FIRST_HSM:
@@ -152,7 +152,7 @@ def summary(stage: Stage, progress: ClusterProgress) -> str:
             names = (record.step.inputs["name"] for record in progress.records.get(Stage.USERS, ()))
             return ", ".join(dict.fromkeys(names))
         case Stage.MORE_HSMS:
-            return f"{counted(len(hsms), 'HSM')} in {counted(len({hsm.zone for hsm in hsms}), 'AZ')}"
+            return f"{pluralize(len(hsms), 'HSM')} in {pluralize(len({hsm.zone for hsm in hsms}), 'AZ')}"
 
 
 def step_lines(stage: Stage, progress: ClusterProgress, context: Context, width: int) -> Iterator[Spans]:
@@ -171,11 +171,11 @@ def count_line(done: int, total: int, time_left: timedelta | None, width: int) -
     count = f" {done} of {total} done"
     estimate = ""
     if time_left:
-        estimate = f"about {lasting(time_left)} left "
+        estimate = f"about {elapsed_text(time_left)} left "
         if len(count) + len(estimate) >= width:
             count = f" {done} of {total}"
-            estimate = f"~{lasting(time_left)} left "
-    return apart(((count, TextRole.PLAIN),), ((estimate, TextRole.MUTED),), width)
+            estimate = f"~{elapsed_text(time_left)} left "
+    return align_left_and_right(((count, TextRole.PLAIN),), ((estimate, TextRole.MUTED),), width)
 
 
 def exposure_lines(progress: ClusterProgress, width: int) -> list[Spans]:
@@ -283,7 +283,7 @@ def _plan_lines(stage: Stage, progress: ClusterProgress, width: int) -> Iterator
         done = state is StepState.DONE
         duration_note = ""
         if step.usual and not done:
-            duration_note = f" (usually {lasting(step.usual)})"
+            duration_note = f" (usually {elapsed_text(step.usual)})"
         irreversible = "; cannot be undone" if step.effect is Effect.DESTROY and not done else ""
         if done:
             mark = sign(Mark.REPORTED)

@@ -10,7 +10,7 @@ from collections.abc import Callable
 
 from hsmctl.screens.forms.waiver import add_waivers, typed_waivers, waiver_form
 from hsmctl.screens.frame.data_screen import DataScreen
-from hsmctl.screens.state.key_rows import KeyRow
+from hsmctl.screens.state.key_rows import KeyGroupRow
 from hsmctl.screens.state.short_names import cluster_name
 from hsmctl.screens.widgets.form_window import FormWindow
 
@@ -18,7 +18,7 @@ from hsmctl.app.form_fields import FieldValues, FormAnswer
 from hsmctl.token.rules.replica import Replica
 
 
-def ask_to_accept(screen: DataScreen, row: KeyRow, replica: Replica, accepted: Callable[[], object]) -> None:
+def ask_to_accept(screen: DataScreen, row: KeyGroupRow, replica: Replica, accepted: Callable[[], object]) -> None:
     """Open the form that waives the findings of a key, and save the waivers.
 
     Args:

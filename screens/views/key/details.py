@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterator
 from textwrap import wrap
 
 from hsmctl.screens.state.capitals import capital
-from hsmctl.screens.state.key_rows import KeyRow
+from hsmctl.screens.state.key_rows import KeyGroupRow
 from hsmctl.screens.widgets.detail import heading, note_lines
 from hsmctl.screens.widgets.facts import Fact, finding_lines, muted_lines, section
 from hsmctl.screens.widgets.glyph import Spans, TextRole, keycap, sign
@@ -55,7 +55,9 @@ def lint_fix(violation: Violation) -> tuple[str, str]:
     return _FIXES[rule][0].format(use=use), _FIXES[rule][1].format(key=key, use=use)
 
 
-def key_lines(row: KeyRow, width: int, runnable: Callable[[str], str], *, checked: str, no_report: str) -> list[Spans]:
+def key_lines(
+    row: KeyGroupRow, width: int, runnable: Callable[[str], str], *, checked: str, no_report: str
+) -> list[Spans]:
     """Return the detail pane's lines for a key or key pair.
 
     Args:
@@ -112,7 +114,7 @@ def key_lines(row: KeyRow, width: int, runnable: Callable[[str], str], *, checke
     return lines
 
 
-def _general_facts(row: KeyRow) -> Iterator[Fact]:
+def _general_facts(row: KeyGroupRow) -> Iterator[Fact]:
     key = row.key
     public = row.group.public
     yield "Type", key.algorithm

@@ -23,14 +23,14 @@ from hsmctl.screens.frame.data_screen import Description
 from hsmctl.screens.frame.own_data import OwnData, missing_host_fix
 from hsmctl.screens.frame.unavailable_command import read_line, why_refused
 from hsmctl.screens.state.background_threads import call
-from hsmctl.screens.state.command import ArgumentKind, UiCommand, about_cluster, form_command, report_command
+from hsmctl.screens.state.command import ArgumentKind, UiCommand, form_command, report_command, shows_cluster
 from hsmctl.screens.state.command_list import CHECK, DESCRIBE, FILTER, FIX, SYNC
 from hsmctl.screens.state.context_session import ContextSession, ShownToken
 from hsmctl.screens.state.fleet_state import KnownProblems
 from hsmctl.screens.state.key_actions import NEEDED_USES, why_unfit_for
 from hsmctl.screens.state.key_rows import (
     CliListing,
-    KeyRow,
+    KeyGroupRow,
     KeyRows,
     key_rows,
     keys_seen_by,
@@ -47,8 +47,8 @@ from hsmctl.screens.state.signs import (
 from hsmctl.screens.state.sync_check import CheckOptions
 from hsmctl.screens.views.key.details import key_lines, lint_fix
 from hsmctl.screens.widgets.banner import verdict_lines
-from hsmctl.screens.widgets.column import TableColumn, apart
-from hsmctl.screens.widgets.facts import marked, section
+from hsmctl.screens.widgets.column import TableColumn, align_left_and_right
+from hsmctl.screens.widgets.facts import section, status_line
 from hsmctl.screens.widgets.glyph import SPACE, Spans, TextRole, keycap, role, sign
 from hsmctl.screens.widgets.table import RowProperties, Table
 from textual import work
@@ -59,11 +59,11 @@ from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import Denied, HsmctlError, UsageError
 from hsmctl.base.fix import Fix
 from hsmctl.base.marks import Mark, Tone
-from hsmctl.base.progress import Activity, followed
-from hsmctl.base.row_filter import Condition, Filter
-from hsmctl.base.text_format import clock_time, counted
+from hsmctl.base.progress import Activity, record_activity
+from hsmctl.base.row_filter import Filter, FilterTerm
+from hsmctl.base.text_format import clock_time, pluralize
 from hsmctl.key.all_keys import visible_keys
-from hsmctl.key.keys import Listing
+from hsmctl.key.keys import ReplicaListing
 from hsmctl.key.keys_so_far import keys_so_far
 from hsmctl.key.rules.key_conditions import (
     PROPERTIES,
@@ -121,8 +121,8 @@ KEYS = (
     ),
     _key_command("set", "change attributes of this key", label="set attributes"),
     _key_command("rename", "change the label of this key"),
-    _key_command("share", "let other crypto users use the marked keys, or this one")._replace(available=about_cluster),
-    _key_command("unshare", "stop sharing the marked keys, or this one")._replace(available=about_cluster),
+    _key_command("share", "let other crypto users use the marked keys, or this one")._replace(available=shows_cluster),
+    _key_command("unshare", "stop sharing the marked keys, or this one")._replace(available=shows_cluster),
     ROTATE,
     DISABLE,
     _key_command("enable", "enable the marked keys, or this one"),
@@ -182,44 +182,44 @@ _TALLY_GROUPS = (
 _KINDS = {"secret": "secret key", "private": "private key", "public": "public key", "data": "data object"}
 
 
-def _name_cell(row: KeyRow) -> Spans:
+def _name_cell(row: KeyGroupRow) -> Spans:
     if row.mark.tone is Tone.GOOD and row.is_disabled:
         return ((f"– {row.key.identity}", TextRole.MUTED),)
     return sign(row.mark), (f" {row.key.identity}", TextRole.PLAIN)
 
 
-def _status_cell(row: KeyRow) -> Spans:
+def _status_cell(row: KeyGroupRow) -> Spans:
     """Return the STATUS cell. It is empty for a healthy key, because the banner covers those."""
     if row.mark.tone is Tone.GOOD:
         return ()
     return ((row.status, role(row.mark)),)
 
 
-def _row_id(row: KeyRow) -> Hashable:
+def _row_id(row: KeyGroupRow) -> Hashable:
     """Identify a row so that neither cursor nor marks move when the key's owner becomes known later."""
     return row.key.identity, row.key.material, row.owner if row.is_foreign else ""
 
 
-def _fingerprint(row: KeyRow) -> str:
+def _fingerprint(row: KeyGroupRow) -> str:
     if row.key.material:
         return row.key.material.digest[:4].hex()
     return ""
 
 
-def _classes(row: KeyRow) -> str:
+def _classes(row: KeyGroupRow) -> str:
     return " ".join((row.kind, *(half.identity.object_class for half in row.halves)))
 
 
-def _broken_rules(row: KeyRow) -> str:
+def _broken_rules(row: KeyGroupRow) -> str:
     return " ".join(dict.fromkeys(violation.rule.rule_id for violation in row.violations))
 
 
-def _optional_column(name: str, text: Callable[[KeyRow], str], from_width: int) -> TableColumn[KeyRow]:
+def _optional_column(name: str, text: Callable[[KeyGroupRow], str], from_width: int) -> TableColumn[KeyGroupRow]:
     """Return a dimmed column that appears only if the table is at least `from_width` wide."""
     return TableColumn(heading=(name,), text=text, role=TextRole.MUTED, width=5, grows=True, from_width=from_width)
 
 
-_COLUMNS: tuple[TableColumn[KeyRow], ...] = (
+_COLUMNS: tuple[TableColumn[KeyGroupRow], ...] = (
     TableColumn(heading=("KEY",), text=lambda row: str(row.key.identity), draw=_name_cell, width=18, grows=True),
     TableColumn(heading=("TYPE",), text=lambda row: row.key.algorithm, width=8, grows=True),
     TableColumn(
@@ -260,7 +260,7 @@ _RANDOM_COLUMNS = tuple(number for number, column in enumerate(_COLUMNS) if colu
 """The indexes of the hexadecimal columns, which a filter term can match by accident."""
 
 
-def _filter_cells(row: KeyRow) -> list[str]:
+def _filter_cells(row: KeyGroupRow) -> list[str]:
     """Return the texts that a filter matches when it marks keys.
 
     The first is the label alone, although the table shows the id as the name of a key without a label.
@@ -268,7 +268,7 @@ def _filter_cells(row: KeyRow) -> list[str]:
     return [text(row.key.identity.label), *(column.text(row) for column in _COLUMNS[1:])]
 
 
-def _rows_meeting(conditions: Sequence[Condition], rows: Sequence[KeyRow]) -> tuple[Sequence[KeyRow], str]:
+def _rows_meeting(conditions: Sequence[FilterTerm], rows: Sequence[KeyGroupRow]) -> tuple[Sequence[KeyGroupRow], str]:
     """Return the rows that meet a filter's conditions, and a note about rows for which that cannot be decided."""
     try:
         tests = [parse_condition(condition) for condition in conditions]
@@ -285,12 +285,12 @@ def _rows_meeting(conditions: Sequence[Condition], rows: Sequence[KeyRow]) -> tu
     if unknown_names:
         return (
             matching_rows,
-            f"{' or '.join(sorted({*unknown_names}))} unknown for {counted(len(unknown_names), 'key')}",
+            f"{' or '.join(sorted({*unknown_names}))} unknown for {pluralize(len(unknown_names), 'key')}",
         )
     return matching_rows, ""
 
 
-def _selected_by_text(row_filter: Filter, row: KeyRow) -> bool:
+def _selected_by_text(row_filter: Filter, row: KeyGroupRow) -> bool:
     """Return whether a filter's text terms select a key.
 
     If the token does not report some attributes, the key must match both with and without them.
@@ -309,24 +309,29 @@ class KeyScreen(ClusterOrTokenScreen):
     reload_seconds = 120.0
     main_commands: ClassVar[tuple[UiCommand, ...]] = (GENERATE, USE, DESCRIBE, DELETE, IMPORT, ROTATE, FILTER)
     split = "-beside"
-    own: OwnData[Listing]
+    own: OwnData[ReplicaListing]
     """Loads the listing in the background, and passes partial and complete results to the table."""
 
     def __init__(self, session: ContextSession, subject: Cluster | ShownToken) -> None:
         self._rows = KeyRows()
-        self._joined: tuple[object, object] = None, None
+        self._shown_check_results: tuple[object, object] = None, None
         """The results of the check that the rows show."""
-        self._joined_problems = KnownProblems()
-        self._gaps_at_report: set[Hashable] = set()
+        self._shown_problems = KnownProblems()
+        self._count_problems_at_report: set[Hashable] = set()
         self._reports: CliListing | HsmctlError | None = None
         self._reports_activity = Activity()
-        self._reported_in: int | None = None
+        self._reports_epoch: int | None = None
         """The epoch in which cloudhsm-cli was asked. It is slow, so only a change, a gap or `r` asks it again."""
-        self.keys_table: Table[KeyRow] = Table(_COLUMNS, _row_id, id="keys")
+        self.keys_table: Table[KeyGroupRow] = Table(_COLUMNS, _row_id, id="keys")
         self.keys_table.lists_targets = True
         self.keys_table.rows.properties = RowProperties(PROPERTIES, _rows_meeting)
         self.own = OwnData(
-            self, "the keys", self._ask, show=self._show_listing, judge=self._verdict, show_part=self._show_part
+            self,
+            "the keys",
+            self._list_keys,
+            show=self._show_listing,
+            judge=self._verdict,
+            show_part=self._show_partial_listing,
         )
         super().__init__(session, subject, self.keys_table)
 
@@ -370,7 +375,7 @@ class KeyScreen(ClusterOrTokenScreen):
         return None
 
     @property
-    def chosen(self) -> tuple[KeyRow, ...]:
+    def chosen(self) -> tuple[KeyGroupRow, ...]:
         """Return the marked rows, or the selected one."""
         if marked_rows := self.keys_table.marked_items:
             return marked_rows
@@ -383,7 +388,7 @@ class KeyScreen(ClusterOrTokenScreen):
         """Return the label of the chosen key, or the number of several."""
         rows = self.chosen
         if len(rows) > 1:
-            return counted(len(rows), "marked key")
+            return pluralize(len(rows), "marked key")
         return next((str(row.key.identity) for row in rows), None)
 
     def _why_no_target(self, verb: str, *, several: bool) -> str:
@@ -395,7 +400,7 @@ class KeyScreen(ClusterOrTokenScreen):
         if self.own.value is None and self._rows.rows:
             return "not all keys have been read, so a key may lack its other half"
         if hidden := self.keys_table.hidden_marks:
-            return f"the filter hides {counted(hidden, 'marked key')}; esc removes the filter"
+            return f"the filter hides {pluralize(hidden, 'marked key')}; esc removes the filter"
         if not self.chosen:
             return "no key is selected"
         if len(self.chosen) > 1 and not several:
@@ -405,14 +410,16 @@ class KeyScreen(ClusterOrTokenScreen):
     def show(self) -> None:
         """Rebuild the rows if a sync check has new results or the problems about keys have changed."""
         check = self.check.current
-        has_new_result = check.judgement is not self._joined[0] or check.coverage is not self._joined[1]
-        if not check.running and (has_new_result or self._key_problems() != self._joined_problems):
-            self._join()
+        has_new_result = (
+            check.judgement is not self._shown_check_results[0] or check.coverage is not self._shown_check_results[1]
+        )
+        if not check.running and (has_new_result or self._key_problems() != self._shown_problems):
+            self._rebuild_rows()
 
     def _key_problems(self) -> KnownProblems:
         return self.known_problems._replace(problems=self.subject_problems())
 
-    def _gaps(self) -> set[Hashable]:
+    def _key_count_problem_ids(self) -> set[Hashable]:
         """Return the ids of the problems about differing key counts.
 
         Only a newer listing can show which key is missing.
@@ -425,7 +432,7 @@ class KeyScreen(ClusterOrTokenScreen):
             return f"{len(marked_rows):,} marked · {super().list_note(shown, total)}"
         if shown < total:
             return super().list_note(shown, total)
-        note = ", ".join(counted(count, _KINDS.get(kind, kind)) for kind, count in self._rows.kinds.most_common(3))
+        note = ", ".join(pluralize(count, _KINDS.get(kind, kind)) for kind, count in self._rows.kinds.most_common(3))
         return f"{note} (a pair is 2 keys)" if self._rows.kinds["pair"] else note
 
     def describe(self, width: int) -> Description | None:
@@ -440,7 +447,7 @@ class KeyScreen(ClusterOrTokenScreen):
 
     def action_refresh(self) -> None:
         """List the keys again, also with cloudhsm-cli."""
-        self._reported_in = None
+        self._reports_epoch = None
         self.reload()
 
     def action_check(self, arguments: str = "") -> None:
@@ -479,7 +486,7 @@ class KeyScreen(ClusterOrTokenScreen):
             selected = [row for row in selected if _selected_by_text(row_filter, row)]
             if accidental_count := matching_count - len(selected):
                 why = "matched only by id or fingerprint, or by an unknown attribute; filter with id:HEX"
-                self.warn(f"not marked: {counted(accidental_count, 'key')} {why}")
+                self.warn(f"not marked: {pluralize(accidental_count, 'key')} {why}")
         self.keys_table.mark(selected)
         self.update_header()
 
@@ -525,7 +532,7 @@ class KeyScreen(ClusterOrTokenScreen):
         if why := self._why_no_target(ACCEPT.name, several=False) or self.why_unfit(ACCEPT):
             self.warn(why)
         elif self.own.value:
-            ask_to_accept(self, self.chosen[0], self.own.value.replica, self._join)
+            ask_to_accept(self, self.chosen[0], self.own.value.replica, self._rebuild_rows)
 
     async def action_fix(self) -> None:
         """Open the fix for the selected key, or for the worst problem.
@@ -586,7 +593,7 @@ class KeyScreen(ClusterOrTokenScreen):
             values["terms"] = ()
         return values
 
-    def _other_owner(self, row: KeyRow) -> str:
+    def _other_owner(self, row: KeyGroupRow) -> str:
         """Return the owner of a key, unless that is the token's own user or unknown."""
         listing = self.own.value
         if listing is None or row.owner == listing.inventory.user.lower():
@@ -633,7 +640,7 @@ class KeyScreen(ClusterOrTokenScreen):
     def _keys(self) -> list[Key]:
         return [half for row in self._rows.rows for half in row.halves]
 
-    async def _ask(self) -> Listing:
+    async def _list_keys(self) -> ReplicaListing:
         connection = self.session.connection
         if isinstance(self._subject, ShownToken):
             ask = partial(list_token_keys, connection, self._subject.name)
@@ -642,7 +649,7 @@ class KeyScreen(ClusterOrTokenScreen):
         return await call(ask)
 
     @work(group="rows", exclusive=True)
-    async def _show_part(self, activity: Activity) -> None:
+    async def _show_partial_listing(self, activity: Activity) -> None:
         """Show the keys that have arrived, from the library or else from cloudhsm-cli."""
         rows = await call(lambda: rows_so_far(keys_so_far(activity)))
         if self.own.value is None:
@@ -650,17 +657,20 @@ class KeyScreen(ClusterOrTokenScreen):
             self.keys_table.show(rows.rows, _COLUMNS)
             self.verdict.update()
 
-    def _show_listing(self, listing: Listing) -> None:
+    def _show_listing(self, listing: ReplicaListing) -> None:
         """Show a complete listing, and read the reports of `cloudhsm-cli` again if they are outdated."""
-        self._entitle(listing)
+        self._update_list_title(listing)
         self.session.opened_tokens.add(listing.replica.name)
-        self._join()
-        is_outdated = self._reported_in != self.session.epoch or not self._gaps() <= self._gaps_at_report
+        self._rebuild_rows()
+        is_outdated = (
+            self._reports_epoch != self.session.epoch
+            or not self._key_count_problem_ids() <= self._count_problems_at_report
+        )
         if is_outdated and listing.replica.cluster_id:
-            self._reported_in = self.session.epoch
+            self._reports_epoch = self.session.epoch
             self._read_reports(listing)
 
-    def _entitle(self, listing: Listing) -> None:
+    def _update_list_title(self, listing: ReplicaListing) -> None:
         users = self._rows.scope.listed_by if self._rows.scope else ()
         if len(users) > 1:
             title = f"Keys of {len(users)} crypto users"
@@ -673,14 +683,14 @@ class KeyScreen(ClusterOrTokenScreen):
         self.list_panel.entitle(title)
 
     @work(group="reports", exclusive=True)
-    async def _read_reports(self, listing: Listing) -> None:
+    async def _read_reports(self, listing: ReplicaListing) -> None:
         """Read owners and sharing with `cloudhsm-cli`, showing its progress, then rebuild the rows."""
-        gaps = self._gaps()
+        gaps = self._key_count_problem_ids()
         self._reports_activity = Activity()
         progress_timer = self.set_interval(1.0, self.verdict.update)
         try:
             ask = partial(read_reports, self.session.connection, listing)
-            with followed(self._reports_activity):
+            with record_activity(self._reports_activity):
                 self._reports = await call(ask)
         except HsmctlError as error:
             self._reports = error
@@ -689,21 +699,21 @@ class KeyScreen(ClusterOrTokenScreen):
                 self.warn(f"not all keys were listed: {'; '.join(failures)}")
         finally:
             progress_timer.stop()
-        self._gaps_at_report = gaps
-        self._join()
+        self._count_problems_at_report = gaps
+        self._rebuild_rows()
 
     @work(group="rows", exclusive=True)
-    async def _join(self) -> None:
+    async def _rebuild_rows(self) -> None:
         """Combine the listing, the reports, the sync check and the problems into the table's rows."""
         if self.own.value is None:
             return
         check = self.check.current
         reports = None if isinstance(self._reports, HsmctlError) else self._reports
-        if reports and not self._gaps() <= self._gaps_at_report:
+        if reports and not self._key_count_problem_ids() <= self._count_problems_at_report:
             reports = reports._replace(connected=0)  # outdated: use it for owners, but not as evidence of sync
-        self._joined = check.judgement, check.coverage
+        self._shown_check_results = check.judgement, check.coverage
         problems = self._key_problems()
-        self._joined_problems = problems
+        self._shown_problems = problems
         build_rows = partial(key_rows, self.session.connection, self.cluster, self.own.value, check, reports, problems)
         try:
             self._rows = await call(build_rows)
@@ -713,7 +723,7 @@ class KeyScreen(ClusterOrTokenScreen):
             self.keys_table.set_empty_text(_NO_KEY if self.cluster else _NO_KEY_ON_TOKEN)
         has_other_owners = any(map(self._other_owner, self._rows.rows))
         self.keys_table.show(self._rows.rows, _COLUMNS_OF_SEVERAL_USERS if has_other_owners else _COLUMNS)
-        self._entitle(self.own.value)
+        self._update_list_title(self.own.value)
         if self.cluster:
             self.session.listed_keys[self.cluster.cluster_id] = self._scope(self.own.value).listed_keys
         self.verdict.update()
@@ -729,7 +739,7 @@ class KeyScreen(ClusterOrTokenScreen):
         if reports.at > check.ended and not is_named and any(row.sync.is_uneven for row in self._rows.rows):
             self.hsmctl_app.check(self.cluster)
 
-    def _scope(self, listing: Listing) -> KeyScope:
+    def _scope(self, listing: ReplicaListing) -> KeyScope:
         """Return how many of the cluster's keys the rows cover.
 
         The count includes keys that a sync check has found but the listed HSM lacks.
@@ -740,7 +750,7 @@ class KeyScreen(ClusterOrTokenScreen):
         shown_keys = kinds["secret"] + kinds["private"] + kinds["public"] + 2 * kinds["pair"]
         return replace(scope, listed_keys=max(scope.listed_keys, shown_keys)) if scope.complete else scope
 
-    def _verdict(self, listing: Listing, width: int) -> list[Spans]:
+    def _verdict(self, listing: ReplicaListing, width: int) -> list[Spans]:
         rows = self._rows
         inventory = listing.inventory
         counts = [(mark, word, sum(rows.marks[row_mark] for row_mark in marks)) for mark, word, marks in _TALLY_GROUPS]
@@ -749,24 +759,24 @@ class KeyScreen(ClusterOrTokenScreen):
         holders = "HSMs" if self.cluster else "tokens"
         if rows.differing:
             sync_mark = Mark.ATTENTION if rows.marks[Mark.ATTRIBUTES] == rows.differing else Mark.BAD
-            verdict = sync_mark, "not in sync", f"The {holders} differ in {counted(rows.differing, 'key')}"
+            verdict = sync_mark, "not in sync", f"The {holders} differ in {pluralize(rows.differing, 'key')}"
         elif failed:
-            verdict = Mark.BAD, "unresolved", f"An open problem names {counted(failed, 'key')}"
+            verdict = Mark.BAD, "unresolved", f"An open problem names {pluralize(failed, 'key')}"
         elif warned:
-            verdict = Mark.ATTENTION, "advice", f"{counted(warned, 'key')} could be safer; f fixes, w accepts"
+            verdict = Mark.ATTENTION, "advice", f"{pluralize(warned, 'key')} could be safer; f fixes, w accepts"
         elif rows.rows and self.cluster is None:
-            verdict = NO_FINDING, "passed", self._passed_on_token()
+            verdict = NO_FINDING, "passed", self._token_passed_text()
         elif rows.left_out and rows.left_out == len(rows.rows):
             verdict = Mark.UNPROVEN, "not compared", "A sync check compares only keys, and there are none"
         elif rows.left_out and rows.left_out == unchecked:
-            says = f"Every HSM has these keys; {counted(rows.left_out, 'other object')} not compared"
+            says = f"Every HSM has these keys; {pluralize(rows.left_out, 'other object')} not compared"
             verdict = NO_FINDING, "passed", says
         elif unchecked and (self.check.running or is_asking):
             verdict = Mark.PENDING, "checking", "Checking that every HSM has every key"
         elif unchecked:
             verdict = Mark.UNPROVEN, "not checked", "Press c to check that every HSM has every key."
         elif copying:
-            verdict = Mark.PENDING, "copying", f"AWS is still copying {counted(copying, 'new key')}"
+            verdict = Mark.PENDING, "copying", f"AWS is still copying {pluralize(copying, 'new key')}"
         elif rows.rows:
             verdict = NO_FINDING, "passed", "Every HSM has these keys"
         elif inventory.keys:
@@ -774,13 +784,13 @@ class KeyScreen(ClusterOrTokenScreen):
         else:
             verdict = Mark.UNPROVEN, "empty", "No keys"
         verdict = self.banner_verdict(verdict)
-        tally = marked((mark, f"{count:,} {word}") for mark, word, count in counts if count)
+        tally = status_line((mark, f"{count:,} {word}") for mark, word, count in counts if count)
         scope = (SPACE, (self._scope(listing).line, TextRole.MUTED))
         if is_asking and (progress := self._reports_activity.slowest):
             scope = (SPACE, (f"cloudhsm-cli has {progress.with_estimate}", TextRole.MUTED))
-        return [*verdict_lines(*verdict, width), apart(scope, tally, width) if tally else scope]
+        return [*verdict_lines(*verdict, width), align_left_and_right(scope, tally, width) if tally else scope]
 
-    def _passed_on_token(self) -> str:
+    def _token_passed_text(self) -> str:
         says = "All passed the rules for keys"
         if self.check.running:
             return f"{says}; comparing the tokens"
@@ -796,7 +806,7 @@ class KeyScreen(ClusterOrTokenScreen):
         if isinstance(self._reports, HsmctlError):
             no_report = f"Unknown: only cloudhsm-cli reports owners and sharing ({self._reports})"
         elif self._reports is None:
-            no_report = "Asking cloudhsm-cli" if self._reported_in is not None else ""
+            no_report = "Asking cloudhsm-cli" if self._reports_epoch is not None else ""
         else:
             no_report = ""
             if row.key.key_type:

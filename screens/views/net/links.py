@@ -16,7 +16,7 @@ from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import age
 from hsmctl.net.links import Histories
 from hsmctl.net.rules.link_history import day_summary
-from hsmctl.net.rules.links import Link, usage
+from hsmctl.net.rules.links import Link, describe_link_state
 
 _HEADINGS = ("  Link", "State", "For", "Last day", "Takes over")
 _GAP = "  "
@@ -55,7 +55,7 @@ def _cells(link: Link, histories: Histories, now: datetime) -> Sequence[Spans]:
         last_day = "could not be read"
     return (
         (sign(mark), (f" {link.name}", TextRole.PLAIN)),
-        ((usage(link.state, in_use=link.in_use, lacks_route=link.lacks_route), state_role),),
+        ((describe_link_state(link.state, in_use=link.in_use, lacks_route=link.lacks_route), state_role),),
         ((age(now, histories.since(link)), TextRole.MUTED),),
         ((last_day, TextRole.MUTED),),
         ((", ".join(link.takes_over) or "nothing", TextRole.MUTED),),

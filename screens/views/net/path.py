@@ -15,8 +15,8 @@ from typing import NamedTuple
 
 from hsmctl.screens.state.capitals import capital
 from hsmctl.screens.state.mark_rank import rank
-from hsmctl.screens.state.reachability import ClientPaths, Reachability
-from hsmctl.screens.state.short_names import listed
+from hsmctl.screens.state.reachability import PathsOfClient, Reachability
+from hsmctl.screens.state.short_names import join_first_names
 from hsmctl.screens.widgets.column import fit_spans, share_room, wrap_text
 from hsmctl.screens.widgets.detail import heading
 from hsmctl.screens.widgets.glyph import SPACE, Spans, TextRole, keycap, role, sign
@@ -26,7 +26,7 @@ from textual.geometry import Size
 from hsmctl.base.command import begins_with_aws
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.marks import Mark
-from hsmctl.base.text_format import counted, instant
+from hsmctl.base.text_format import instant, pluralize
 from hsmctl.host.rules.probe import ProbeResult
 from hsmctl.net.rules.acl import denying_rule
 from hsmctl.net.rules.finding import FindingCode, Hop, HopKind, NetFinding, NetPath, NetVerdict, PairResult
@@ -134,7 +134,7 @@ def path_lines(reachability: Reachability, pair: PairResult, room: Size) -> list
             lines[index : index + 1] = tinted([lines[index]], role(worst))
     if hidden_count := len(rows) - len(visible_rows):
         lines.append(
-            (SPACE, sign(Mark.REPORTED), (f" {counted(hidden_count, 'other hop')}; d lists all", TextRole.MUTED))
+            (SPACE, sign(Mark.REPORTED), (f" {pluralize(hidden_count, 'other hop')}; d lists all", TextRole.MUTED))
         )
     return lines
 
@@ -220,7 +220,7 @@ def _fault_text(hop: Hop, pair: PairResult) -> str:
     return words
 
 
-def cause_lines(reachability: Reachability, paths: ClientPaths, pair: PairResult, room: Size) -> list[Spans]:
+def cause_lines(reachability: Reachability, paths: PathsOfClient, pair: PairResult, room: Size) -> list[Spans]:
     """Return the causes of a blocked path with their fixes, the result of the connection test, and notes.
 
     The client's other failing paths follow as far as there is room.
@@ -267,7 +267,7 @@ def cause_lines(reachability: Reachability, paths: ClientPaths, pair: PairResult
     return lines
 
 
-def _other_causes(paths: ClientPaths, pair: PairResult) -> Iterable[Sequence[PairResult]]:
+def _other_causes(paths: PathsOfClient, pair: PairResult) -> Iterable[Sequence[PairResult]]:
     """Group the client's failing paths that need another fix than this one."""
     groups: dict[str, list[PairResult]] = {}
     for other in paths.pairs.values():
@@ -278,7 +278,7 @@ def _other_causes(paths: ClientPaths, pair: PairResult) -> Iterable[Sequence[Pai
 
 def _other_cause_lines(pairs: Sequence[PairResult], width: int) -> Iterator[Spans]:
     if finding := pairs[0].primary:
-        yield heading(f"Path to {listed([pair.hsm for pair in pairs], 3)}")
+        yield heading(f"Path to {join_first_names([pair.hsm for pair in pairs], 3)}")
         yield from _labelled_lines("Cause", _sentence(finding), TextRole.PLAIN, width)
         yield from _fix_lines(finding.fix, width)
 
@@ -286,7 +286,7 @@ def _other_cause_lines(pairs: Sequence[PairResult], width: int) -> Iterator[Span
 def _test_result_text(reachability: Reachability, pair: PairResult) -> str:
     """Return the result of the connection test and what follows from it; empty if there was none."""
     answer = reachability.answer(pair)
-    combined = reachability.together(pair)
+    combined = reachability.combined_result(pair)
     if isinstance(answer, HsmctlError):
         return f"Could not test: {answer}"
     if answer and combined and combined.agreement is Agreement.AGREES and combined.verdict.value == pair.verdict.value:
@@ -314,7 +314,7 @@ def probe_words(reachability: Reachability, pair: PairResult) -> str:
     return result_text
 
 
-def _fix_coverage_text(paths: ClientPaths, pair: PairResult) -> str:
+def _fix_coverage_text(paths: PathsOfClient, pair: PairResult) -> str:
     """Say how many of the client's paths have the same fix."""
     fixes = [other.primary.fix for other in paths.pairs.values() if other.primary]
     if pair.primary:
@@ -322,7 +322,7 @@ def _fix_coverage_text(paths: ClientPaths, pair: PairResult) -> str:
     else:
         with_same_fix = 0
     others = "; h shows the next" if with_same_fix < len(fixes) else ""
-    return f"For {with_same_fix} of {counted(len(fixes), 'failing path')}{others}. hsmctl does not run it."
+    return f"For {with_same_fix} of {pluralize(len(fixes), 'failing path')}{others}. hsmctl does not run it."
 
 
 def _sentence(finding: NetFinding) -> str:

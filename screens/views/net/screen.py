@@ -23,8 +23,8 @@ from hsmctl.screens.state.context_session import ContextSession
 from hsmctl.screens.state.fleet_state import KnownProblems
 from hsmctl.screens.state.hints import error_text
 from hsmctl.screens.state.mark_rank import rank
-from hsmctl.screens.state.reachability import ClientPaths, Reachability
-from hsmctl.screens.state.read_network import checked_client, read_paths
+from hsmctl.screens.state.reachability import PathsOfClient, Reachability
+from hsmctl.screens.state.read_network import parse_typed_client, read_paths
 from hsmctl.screens.state.shared_forms import ADD_CLIENT, COLLECT, EXPOSURE, LINKS
 from hsmctl.screens.state.signs import (
     client_subject,
@@ -53,7 +53,7 @@ from hsmctl.base.errors import HsmctlError, UsageError
 from hsmctl.base.evidence import Failed
 from hsmctl.base.fix import NO_FIX, Fix
 from hsmctl.base.marks import Mark, Tone
-from hsmctl.base.text_format import counted, shortened, some
+from hsmctl.base.text_format import list_names, pluralize, shorten
 from hsmctl.base.time_limit import end_of_limit
 from hsmctl.host.rules.probe import probe_targets
 from hsmctl.net.probe import NetProbes
@@ -74,7 +74,7 @@ _MAX_LINKS = 6
 
 def client_columns(
     reachability: Reachability, known_problems: KnownProblems, zones: Mapping[str, str], chosen_hsm: str, width: int
-) -> tuple[TableColumn[ClientPaths], ...]:
+) -> tuple[TableColumn[PathsOfClient], ...]:
     """Return the columns for this width; none before the first result. `zones` gives the zone of each HSM."""
     if not reachability.pairs:
         return ()
@@ -113,23 +113,23 @@ def _zone_column(
     hsms: Sequence[str],
     chosen_hsm: str,
     pitch: int,
-) -> TableColumn[ClientPaths]:
+) -> TableColumn[PathsOfClient]:
     """Return the column for the HSMs of one zone."""
     width = pitch * len(hsms)
-    ids = "".join(f" {shortened(hsm, pitch - 2)}".ljust(pitch) for hsm in hsms)
+    ids = "".join(f" {shorten(hsm, pitch - 2)}".ljust(pitch) for hsm in hsms)
     if width > 5:
         title = f" AZ {zone[-2:]}"
     else:
         title = zone[-min(2, width) :]
 
-    def text(paths: ClientPaths) -> str:
+    def text(paths: PathsOfClient) -> str:
         return " ".join(_search_text(reachability, paths.pairs[hsm]) for hsm in hsms if hsm in paths.pairs)
 
-    def draw(paths: ClientPaths) -> Spans:
+    def draw(paths: PathsOfClient) -> Spans:
         cells = (_cell(reachability, known_problems, paths.pairs.get(hsm), chosen_hsm, pitch) for hsm in hsms)
         return tuple(span for cell in cells for span in cell)
 
-    def values_to_save(paths: ClientPaths) -> dict[str, str]:
+    def values_to_save(paths: PathsOfClient) -> dict[str, str]:
         return {hsm: str(paths.pairs[hsm].verdict) for hsm in hsms if hsm in paths.pairs}
 
     heading_lines = (title, ids) if pitch >= _MIN_PITCH_FOR_NAMES else (title,)
@@ -163,16 +163,16 @@ def _cell(
     return fit_spans(((arrow, TextRole.ACCENT), sign(mark), (word, word_role)), pitch)
 
 
-def _port_text(paths: ClientPaths) -> str:
+def _port_text(paths: PathsOfClient) -> str:
     return f"{paths.port} IPv{paths.family}"
 
 
-def _link_name(paths: ClientPaths) -> str:
+def _link_name(paths: PathsOfClient) -> str:
     return next((pair.link for pair in paths.pairs.values() if pair.link), "")
 
 
 def target_lines(
-    reachability: Reachability, known_problems: KnownProblems, paths: ClientPaths, cluster: Cluster, room: Size
+    reachability: Reachability, known_problems: KnownProblems, paths: PathsOfClient, cluster: Cluster, room: Size
 ) -> Iterator[Spans]:
     """Show the client's path to each HSM with its address and its connection test, worst first."""
     hsms = {hsm.hsm_id: hsm for hsm in cluster.hsms}
@@ -198,7 +198,7 @@ def target_lines(
         test = probe_words(reachability, pair), test_role
         yield SPACE, sign(marks[pair.hsm]), (f" {pair.hsm:<{name_width}}", TextRole.PLAIN), location, test
     if hidden_pairs := pairs[len(visible_pairs) :]:
-        yield SPACE, sign(marks[hidden_pairs[0].hsm]), (f" {counted(len(hidden_pairs), 'more HSM')}", TextRole.MUTED)
+        yield SPACE, sign(marks[hidden_pairs[0].hsm]), (f" {pluralize(len(hidden_pairs), 'more HSM')}", TextRole.MUTED)
 
 
 _EXPOSURE = EXPOSURE._replace(key="e")
@@ -237,15 +237,15 @@ class NetScreen(ClusterBaseScreen):
         self._added_clients: tuple[str, ...] = ()
         """Clients added here, besides those of the context."""
         self._reachability = Reachability()
-        self._verdicts: set[tuple[str, str, str]] = set()
+        self._analyzed_verdicts: set[tuple[str, str, str]] = set()
         """Those of the last reading, with which the probe results were compared."""
-        self._at: datetime | None = None
+        self._read_at: datetime | None = None
         self._activity = ""
-        self._probed_in = session.epoch
+        self._probe_epoch = session.epoch
         self._error: HsmctlError | None = None
-        self._hsm = ""
+        self._chosen_hsm = ""
         """The HSM chosen by the operator; empty shows the worst path of each client."""
-        self.matrix: Table[ClientPaths] = Table(
+        self.matrix: Table[PathsOfClient] = Table(
             (), lambda paths: (paths.name, paths.client, paths.port, paths.family), id="net"
         )
         self._shown_problems = KnownProblems()
@@ -260,19 +260,19 @@ class NetScreen(ClusterBaseScreen):
         self._links_panel.display = False
         self._cause_panel = Panel("Notes", self.detail, id="cause")
         self._targets_panel = Panel("HSMs", self._targets, id="targets")
-        self._explained = Area(self._cause_panel, self._targets_panel, id="explained", classes="row rest")
+        self._bottom_panels = Area(self._cause_panel, self._targets_panel, id="explained", classes="row rest")
 
     @property
     def data_time(self) -> datetime | None:
         """Return when the network was read."""
-        return self._at
+        return self._read_at
 
     @property
     def pair(self) -> PairResult | None:
         """Return the path shown in detail: from the selected client to the chosen HSM, or its worst one."""
         paths = self.matrix.current
         if paths:
-            return self._reachability.shown_path(paths, self._hsm)
+            return self._reachability.shown_path(paths, self._chosen_hsm)
         return None
 
     @property
@@ -281,7 +281,7 @@ class NetScreen(ClusterBaseScreen):
         pair = self.pair
         if pair and pair.primary:
             _, command = self._reachability.admission(pair)
-            return Fix.of_hint(command or pair.primary.fix)
+            return Fix.from_hint(command or pair.primary.fix)
         problem = self.problem
         if problem and problem.cause is not Cause.PATH:
             return problem.next_step
@@ -316,7 +316,7 @@ class NetScreen(ClusterBaseScreen):
     def body(self) -> ComposeResult:
         """Lay out the banner, the matrix, the selected client's links, the path, and its cause and fix."""
         self.list_panel.entitle("Clients and HSMs")
-        yield from (self.verdict, self.list_panel, self._links_panel, self._path_panel, self._explained)
+        yield from (self.verdict, self.list_panel, self._links_panel, self._path_panel, self._bottom_panels)
 
     def list_note(self, shown: int, total: int) -> str:
         """Count the rows only if they are filtered, or too many to be seen at once."""
@@ -362,26 +362,26 @@ class NetScreen(ClusterBaseScreen):
     def forget(self) -> None:
         """Discard the analyzed paths. The probe results stay until the next read shows whether they still apply."""
         self._reachability = Reachability(answers=self._reachability.answers)
-        self._at = None
+        self._read_at = None
         self._error = None
-        self._hsm = ""
+        self._chosen_hsm = ""
         self.matrix.set_empty_text(())
         self.table.clear()
-        self._fill()
+        self._redraw_matrix()
 
     def select_client(self, name: str) -> None:
         """Show the worst path of a client, as soon as it is listed."""
         self.matrix.select_when_listed(name)
-        if self._hsm:
-            self._hsm = ""
-            self._fill()
+        if self._chosen_hsm:
+            self._chosen_hsm = ""
+            self._redraw_matrix()
 
     def action_next_hsm(self) -> None:
         """Show the path to the next HSM."""
         hsms = self._reachability.hsms
         if self.pair:
-            self._hsm = hsms[(hsms.index(self.pair.hsm) + 1) % len(hsms)]
-            self._fill()
+            self._chosen_hsm = hsms[(hsms.index(self.pair.hsm) + 1) % len(hsms)]
+            self._redraw_matrix()
 
     async def action_fix(self) -> None:
         """Open hsmctl's fix for the path, or copy the fix if hsmctl cannot run it.
@@ -396,7 +396,7 @@ class NetScreen(ClusterBaseScreen):
             copy_text(self.app, command, title=self._reachability.more_fixes(command))
         elif problem and selected and problem.client != selected.name:
             self.select_client(problem.client)
-        elif self._at is None and self._activity:
+        elif self._read_at is None and self._activity:
             self.notify("The network is still being read")
         else:
             await super().action_fix()
@@ -404,7 +404,7 @@ class NetScreen(ClusterBaseScreen):
     def action_client(self, word: str = "") -> None:
         """Add a client to this screen only. `word` is an instance, network interface, IP address or range."""
         try:
-            checked_client(word)
+            parse_typed_client(word)
         except UsageError as error:
             self.warn(error_text(error))
         else:
@@ -431,12 +431,12 @@ class NetScreen(ClusterBaseScreen):
         try:
             reachability = await read_paths(self.session, self.cluster, self._added_clients)
             verdicts = set(_path_verdicts(reachability))
-            answers_still_hold = self._probed_in == self.session.epoch and self._verdicts <= verdicts
-            self._verdicts = verdicts
+            answers_still_hold = self._probe_epoch == self.session.epoch and self._analyzed_verdicts <= verdicts
+            self._analyzed_verdicts = verdicts
             answers = self._reachability.answers if answers_still_hold else {}
             self._reachability = replace(reachability, answers=answers)
             self._error = None
-            self._at = self.session.connection.clock.now()
+            self._read_at = self.session.connection.clock.now()
             empty_text = _NO_CLIENT if self.cluster.active_hsms else _NO_HSM
             self.matrix.set_empty_text(empty_text)
         except HsmctlError as error:
@@ -444,7 +444,7 @@ class NetScreen(ClusterBaseScreen):
             self.matrix.set_empty_text(error_lines(error, self.size.width, self.runnable))
         finally:
             self._show_activity("")
-            self._fill()
+            self._redraw_matrix()
 
     @work(group="probe", exclusive=True)
     async def probe(self) -> None:
@@ -454,10 +454,10 @@ class NetScreen(ClusterBaseScreen):
         entries = connection.context_of(cluster).clients
         clients = [entry.name for entry in entries if entry.remote]
         if untested := [entry.name for entry in entries if not entry.remote]:
-            self.warn(f"Did not test {some(untested)}, where hsmctl has no login.")
+            self.warn(f"Did not test {list_names(untested)}, where hsmctl has no login.")
         targets = probe_targets(cluster, (2223,))
         self._reachability = replace(self._reachability, answers={})
-        self._probed_in = self.session.epoch
+        self._probe_epoch = self.session.epoch
         self._show_activity("testing")
         try:
             until = end_of_limit(connection.clock)
@@ -467,18 +467,18 @@ class NetScreen(ClusterBaseScreen):
                 for pair, outcome in batch:
                     answer = outcome.error if isinstance(outcome, Failed) else outcome.value
                     self._reachability = self._reachability.with_answer(pair.client, pair.target.hsm_id, answer)
-                self._fill()
+                self._redraw_matrix()
         except HsmctlError as error:
             self.warn(error_text(error))
         finally:
             self._show_activity("")
-            self._fill()
+            self._redraw_matrix()
         await self.session.read_stored(cluster)
 
     def show(self) -> None:
         """Redraw if the stored probe results or the known problems have changed, for example by a test in a shell."""
         if self._past_tests() != self._reachability.past_tests or self.known_problems != self._shown_problems:
-            self._fill()
+            self._redraw_matrix()
 
     def _past_tests(self) -> dict[tuple[str, str], PastProbe]:
         facts = self.fleet.facts(self.cluster)
@@ -488,14 +488,14 @@ class NetScreen(ClusterBaseScreen):
 
     def on_resize(self) -> None:
         """Make the columns for the new width."""
-        self._fill()
+        self._redraw_matrix()
 
     def _show_activity(self, busy: str) -> None:
         self._activity = busy
         self.verdict.update()
         self.update_header()
 
-    def _fill(self) -> None:
+    def _redraw_matrix(self) -> None:
         """Show the result. The panels get their height here, so that moving the cursor needs no layout."""
         self._reachability = replace(self._reachability, past_tests=self._past_tests())
         reachability = self._reachability
@@ -505,7 +505,7 @@ class NetScreen(ClusterBaseScreen):
         if reachability.pairs:
             self._verdict = reachability.verdict(zones)
         self._shown_problems = self.known_problems
-        columns = client_columns(reachability, self._shown_problems, zones, self._hsm, size.width - 2)
+        columns = client_columns(reachability, self._shown_problems, zones, self._chosen_hsm, size.width - 2)
         self.matrix.show(reachability.client_paths, columns)
         self.set_class(not reachability.pairs, "-empty")
         all_paths_good = all(reachability.mark(pair).tone is Tone.GOOD for pair in reachability.pairs)
@@ -521,8 +521,8 @@ class NetScreen(ClusterBaseScreen):
             max_height = size.height // 2 - 2
         else:
             max_height = size.height // 4 - 1
-        self._explained.display = bool(reachability.pairs) and (tall or not all_paths_good)
-        if self._explained.display:
+        self._bottom_panels.display = bool(reachability.pairs) and (tall or not all_paths_good)
+        if self._bottom_panels.display:
             self._path_panel.styles.height = min(hops + 3, max_height)
         else:
             self._path_panel.styles.height = "1fr"
@@ -535,7 +535,7 @@ class NetScreen(ClusterBaseScreen):
         if self._error:
             return verdict_lines(Mark.UNREADABLE, "unknown", f"Could not read the network: {self._error}", room.width)
         if self._verdict is None:
-            if self._at is None:
+            if self._read_at is None:
                 return verdict_lines(Mark.PENDING, "checking", "Reading the network configuration", room.width)
             return verdict_lines(Mark.UNPROVEN, "not checked", "There is no path to check", room.width)
         note = " and ".join(sorted({f"TCP {pair.port} · IPv{pair.family}" for pair in reachability.pairs}))

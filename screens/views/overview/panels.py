@@ -19,7 +19,7 @@ from hsmctl.screens.state.signs import (
     client_subject,
     sign_of,
 )
-from hsmctl.screens.widgets.column import TableColumn, apart, wrap_spans
+from hsmctl.screens.widgets.column import TableColumn, align_left_and_right, wrap_spans
 from hsmctl.screens.widgets.glyph import SPACE, Span, Spans, TextRole, role, sign
 from hsmctl.screens.widgets.plot import gauge
 from textual.geometry import Size
@@ -27,7 +27,7 @@ from textual.geometry import Size
 from hsmctl.aws.cluster import BackupState, Cluster
 from hsmctl.base.evidence import Failed, Ok
 from hsmctl.base.marks import Mark, Tone
-from hsmctl.base.text_format import age, counted
+from hsmctl.base.text_format import age, pluralize
 from hsmctl.cluster.rules.past_drills import PastDrill
 from hsmctl.status.rules.client_findings import failed_probes, has_reached_all
 from hsmctl.status.rules.facts import ClientReach, Facts
@@ -38,7 +38,7 @@ from hsmctl.token.rules.hsm_limits import HSMS, SESSIONS, limits
 _CALENDAR_DAYS = 10
 _LABEL_WIDTH = 10
 """Width of the name of a limit."""
-_ROOMY = 34
+_MIN_WIDTH_FOR_LONG_TEXTS = 34
 """Width from which a summary has room for long texts."""
 _STATE_BY_CAUSE = {Cause.NOT_CONNECTED: "not connected"}
 """Texts that replace a problem's own brief text in a client's row."""
@@ -61,10 +61,10 @@ def _summary_line(mark: Mark | None, name: str, value: str | Spans, width: int) 
         bullet = sign(mark)
     else:
         bullet = SPACE
-    return apart((SPACE, bullet, (f" {name}", TextRole.PLAIN)), right, width)
+    return align_left_and_right((SPACE, bullet, (f" {name}", TextRole.PLAIN)), right, width)
 
 
-class ClientRow(NamedTuple):
+class ClientSummary(NamedTuple):
     """One client of the cluster."""
 
     name: str
@@ -75,7 +75,7 @@ class ClientRow(NamedTuple):
     """The client's problem, or how many HSMs it is allowed to reach or has reached in a test."""
 
 
-def client_rows(status: ClusterStatus | None, known: KnownProblems) -> list[ClientRow]:
+def client_rows(status: ClusterStatus | None, known_problems: KnownProblems) -> list[ClientSummary]:
     """Return the clients whose path was analysed or that have a problem, worst first."""
     if status is None or status.facts is None:
         return []
@@ -95,7 +95,9 @@ def client_rows(status: ClusterStatus | None, known: KnownProblems) -> list[Clie
         if problem is None and name in failed_tests:  # the problem is that of the HSM
             test_mark = failed_tests[name].verdict.mark
             state = "test failed"
-        rows.append(ClientRow(name, sign_of(client_subject(name), known, test_mark), links.get(name, ""), state))
+        rows.append(
+            ClientSummary(name, sign_of(client_subject(name), known_problems, test_mark), links.get(name, ""), state)
+        )
     return sorted(rows, key=lambda row: rank(row.mark))
 
 
@@ -111,20 +113,27 @@ def _path_state(facts: Facts, reach: ClientReach, client: str) -> str:
     return f"{reach.reached.get(client, 0)}/{reach.hsms} {word}"
 
 
-def client_columns(rows: Sequence[ClientRow]) -> tuple[TableColumn[ClientRow], ...]:
+def client_columns(rows: Sequence[ClientSummary]) -> tuple[TableColumn[ClientSummary], ...]:
     """Return the columns for these clients."""
 
-    def name(row: ClientRow) -> Spans:
+    def name(row: ClientSummary) -> Spans:
         return sign(row.mark), (f" {row.name}", TextRole.PLAIN)
 
-    def state(row: ClientRow) -> Spans:
+    def state(row: ClientSummary) -> Spans:
         state_role = TextRole.PLAIN if row.mark.tone is Tone.GOOD else role(row.mark)
         return ((row.state, state_role),)
 
     state_width = max((len(row.state) for row in rows), default=0)
     return (
         TableColumn(heading=(), text=lambda row: row.name, draw=name, width=4, grows=True),
-        TableColumn(heading=(), text=lambda row: row.link, role=TextRole.MUTED, width=1, grows=True, from_width=_ROOMY),
+        TableColumn(
+            heading=(),
+            text=lambda row: row.link,
+            role=TextRole.MUTED,
+            width=1,
+            grows=True,
+            from_width=_MIN_WIDTH_FOR_LONG_TEXTS,
+        ),
         TableColumn(
             heading=(), text=lambda row: row.state, draw=state, width=state_width, fills=True, align_right=True
         ),
@@ -160,7 +169,7 @@ def backup_lines(status: ClusterStatus | None, known_problems: KnownProblems, no
     )
     days = {backup.created.date() for backup in ready if backup.created}
     last_days = [(now - timedelta(days=back)).date() for back in reversed(range(_CALENDAR_DAYS))]
-    gap = " " if room.width >= _ROOMY else ""
+    gap = " " if room.width >= _MIN_WIDTH_FOR_LONG_TEXTS else ""
     marks: list[Span] = [_day_sign(day, days, gap) for day in last_days]
     latest_mark = sign_of(lambda problem: problem == finding, known_problems, finding.mark) if finding else None
     if newest:
@@ -168,7 +177,7 @@ def backup_lines(status: ClusterStatus | None, known_problems: KnownProblems, no
     else:
         latest_age = "none"
     if cluster.backup_retention_days:
-        retention = counted(cluster.backup_retention_days, "day")
+        retention = pluralize(cluster.backup_retention_days, "day")
     else:
         retention = "?"
     if gap:
@@ -284,9 +293,9 @@ def _zone_loss_lines(cluster: Cluster, width: int) -> Iterator[Spans]:
     if zones:
         remaining = len(zones) - max(map(zones.count, zones))
         verb = "remains" if remaining == 1 else "remain"
-        says = f" If an AZ fails, {counted(remaining, 'HSM')} {verb}"
+        says = f" If an AZ fails, {pluralize(remaining, 'HSM')} {verb}"
         if len(says) > width:
-            says = f" AZ outage: {counted(remaining, 'HSM')} left"
+            says = f" AZ outage: {pluralize(remaining, 'HSM')} left"
         yield ((says, TextRole.MUTED),)
 
 

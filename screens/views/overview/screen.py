@@ -40,7 +40,7 @@ from hsmctl.screens.views.hsm.details import hsm_description
 from hsmctl.screens.views.overview.panels import (
     NOT_READ,
     READING,
-    ClientRow,
+    ClientSummary,
     backup_lines,
     capacity_lines,
     client_columns,
@@ -91,12 +91,12 @@ class OverviewScreen(ClusterBaseScreen):
         self._zones = ZoneCards()
         self._capacity = Detail(id="capacity")
         self._capacity_panel = Panel("Capacity", self._capacity)
-        self._clients: Table[ClientRow] = Table((), lambda client: client.name, id="clients", empty=READING)
+        self._clients: Table[ClientSummary] = Table((), lambda client: client.name, id="clients", empty=READING)
         self._backups = Detail()
         self._events = Detail()
         self._sessions = MeasurePanel("Sessions, all HSMs", id="sessions")
         self._recent_events: recent_events.RecentEvents | HsmctlError | None = None
-        self._part: Widget | None = None
+        self._selection_widget: Widget | None = None
         """Where the selection is. A window or a command line takes the focus, but does not change that."""
         self._explained_client = ""
         super().__init__(session, cluster, self._problems_panel.table)
@@ -111,7 +111,7 @@ class OverviewScreen(ClusterBaseScreen):
         """Return the selected HSM or client, the HSM of the selected problem, or the cluster."""
         if name := self._selected_hsm or self._selected_client:
             return name
-        if self.problem and self.problem.hsms and self._is_of_selection(self.problem):
+        if self.problem and self.problem.hsms and self._concerns_selection(self.problem):
             return self.problem.hsms[0]
         return self.cluster.cluster_id
 
@@ -134,23 +134,23 @@ class OverviewScreen(ClusterBaseScreen):
 
     @property
     def _selected_hsm(self) -> str:
-        return self._zones.selected if self._part is self._zones else ""
+        return self._zones.selected if self._selection_widget is self._zones else ""
 
     @property
     def _selected_client(self) -> str:
-        if self._part is self._clients and self._clients.current:
+        if self._selection_widget is self._clients and self._clients.current:
             return self._clients.current.name
         return ""
 
-    def _is_of_selection(self, problem: Problem) -> bool:
+    def _concerns_selection(self, problem: Problem) -> bool:
         """Return whether a problem, or one of its consequences, concerns the selected HSM or client.
 
         If neither is selected, every problem does.
         """
         related_problems = (problem, *problem.consequences)
-        if self._part is self._zones:
+        if self._selection_widget is self._zones:
             return any(self._selected_hsm in (*part.hsms, *part.path.cut_off_hsms) for part in related_problems)
-        if self._part is self._clients:
+        if self._selection_widget is self._clients:
             return any(part.client and part.client == self._selected_client for part in related_problems)
         return True
 
@@ -159,7 +159,7 @@ class OverviewScreen(ClusterBaseScreen):
         return self.fleet.statuses.get(self.cluster.cluster_id)
 
     @property
-    def _is_roomy(self) -> bool:
+    def _has_room_for_counts(self) -> bool:
         return self.app.size.width >= _MIN_WIDTH_FOR_COUNTS
 
     def body(self) -> ComposeResult:
@@ -193,7 +193,7 @@ class OverviewScreen(ClusterBaseScreen):
         self._show_finished_repair()
         self._sessions.set_class(not (self._problems_panel.display or self._repair_panel.display), "-calm")
         if self.table.current and self.focused is None:
-            self.set_focus(self._part or self.table)
+            self.set_focus(self._selection_widget or self.table)
         self._show_zones()
         clients = client_rows(status, self.known_problems)
         is_unread = status is None and self.fleet.status_error
@@ -206,7 +206,7 @@ class OverviewScreen(ClusterBaseScreen):
             self._backups.show(NOT_READ)
         else:
             self._backups.draw(lambda room: backup_lines(status, self.known_problems, now(), room))
-        self._capacity.draw(lambda room: capacity_lines(cluster, status, room.width, roomy=self._is_roomy))
+        self._capacity.draw(lambda room: capacity_lines(cluster, status, room.width, roomy=self._has_room_for_counts))
         self._explain_key_count()
         self._show_sessions()
         self._events.draw(self._event_lines)
@@ -264,40 +264,40 @@ class OverviewScreen(ClusterBaseScreen):
     def on_key(self, event: Key) -> None:
         """Let any arrow key make a first selection, and ← and → lead from a list to the HSMs."""
         if self.focused is None and event.key in ("up", "down", "left", "right"):
-            self._focus_next((self._zones, self.table, self._clients))
+            self._select_first_available((self._zones, self.table, self._clients))
             event.stop()
         elif isinstance(self.focused, Table) and event.key in ("left", "right"):
-            self._focus_next((self._zones,))
+            self._select_first_available((self._zones,))
             event.stop()
 
     @on(Table.Left)
-    def _beyond_list(self, event: Table.Left) -> None:
+    def _focus_adjacent_widget(self, event: Table.Left) -> None:
         if event.upwards:
-            self._focus_next((self.table, self._zones))
+            self._select_first_available((self.table, self._zones))
         else:
-            self._focus_next((self._clients,))
+            self._select_first_available((self._clients,))
 
     @on(ZoneCards.Left)
-    def _below_zones(self) -> None:
-        self._focus_next((self.table, self._clients))
+    def _focus_below_zones(self) -> None:
+        self._select_first_available((self.table, self._clients))
 
-    def _focus_next(self, widgets: Sequence[Widget]) -> None:
+    def _select_first_available(self, widgets: Sequence[Widget]) -> None:
         """Move the selection to the first of these widgets that has something to select and is not focused."""
         for widget in widgets:
             is_empty = isinstance(widget, Table) and not widget.counts[0]
             if widget.focusable and not is_empty and widget is not self.focused:
                 self.set_focus(widget)
-                self._select_part(widget)
+                self._move_selection_to(widget)
                 return
 
     @on(DescendantFocus)
     def _focus_moved(self) -> None:
         if self.focused in (self._zones, self.table, self._clients):
-            self._select_part(self.focused)
+            self._move_selection_to(self.focused)
 
-    def _select_part(self, widget: Widget | None) -> None:
-        if widget is not self._part:
-            self._part = widget
+    def _move_selection_to(self, widget: Widget | None) -> None:
+        if widget is not self._selection_widget:
+            self._selection_widget = widget
             self._zones.show_selection(shown=widget is self._zones)
             self._selection_moved()
 
@@ -307,7 +307,7 @@ class OverviewScreen(ClusterBaseScreen):
         was_selected = event.hsm_id == self._selected_hsm
         self._zones.select(event.hsm_id)
         self.set_focus(self._zones)
-        self._select_part(self._zones)
+        self._move_selection_to(self._zones)
         if event.wants_menu:
             self.action_actions()
         elif was_selected:
@@ -326,9 +326,9 @@ class OverviewScreen(ClusterBaseScreen):
     def _selection_moved(self) -> None:
         """Explain the problem of the HSM or client that the user has selected, or else the worst."""
         self._explained_client = self._selected_client
-        if self.problem and not self._is_of_selection(self.problem):
+        if self.problem and not self._concerns_selection(self.problem):
             problems = self.table.rows.shown
-            self.table.select(next(filter(self._is_of_selection, problems), problems[0]).identity)
+            self.table.select(next(filter(self._concerns_selection, problems), problems[0]).identity)
         self._problems_panel.table.explain_again()
         self.update_header()
 
@@ -339,7 +339,7 @@ class OverviewScreen(ClusterBaseScreen):
     @on(ScreenResume)
     def _explain_key_count(self) -> None:
         note = key_count_note(self._status, self.session.listed_keys.get(self.cluster.cluster_id))
-        self._capacity_panel.note(note if self._is_roomy else "")  # a narrow panel shows no count
+        self._capacity_panel.note(note if self._has_room_for_counts else "")  # a narrow panel shows no count
 
     def _show_finished_repair(self) -> None:
         """Show the result of a finished repair. Its steps are listed only on a tall screen without problems."""

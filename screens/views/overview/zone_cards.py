@@ -13,7 +13,7 @@ from typing import ClassVar, NamedTuple
 
 from hsmctl.screens.state.capitals import capital
 from hsmctl.screens.state.hsm_figures import HsmFigures
-from hsmctl.screens.widgets.column import apart, fit_spans
+from hsmctl.screens.widgets.column import align_left_and_right, fit_spans
 from hsmctl.screens.widgets.detail import Detail
 from hsmctl.screens.widgets.glyph import SPACE, Span, Spans, TextRole, role, sign
 from hsmctl.screens.widgets.panel import Area, Panel
@@ -24,7 +24,7 @@ from textual.geometry import Size
 from textual.message import Message
 
 from hsmctl.base.marks import Tone
-from hsmctl.base.text_format import counted
+from hsmctl.base.text_format import pluralize
 
 _MIN_TILE_SIZE = Size(34, 4)
 """The minimum size of a tile, including the blank line below it."""
@@ -93,7 +93,7 @@ class HsmLines(Detail):
         """Draw the HSMs. `selected` is the id of the one to highlight, or empty."""
         self._hsms = hsms
         self._selected = selected
-        self.draw(self._drawn)
+        self.draw(self._hsm_lines)
 
     @property
     def columns(self) -> list[list[str]]:
@@ -117,7 +117,7 @@ class HsmLines(Detail):
                     self.post_message(HsmClicked(cell.hsm_id, event))
                     return
 
-    def _drawn(self, room: Size) -> list[Spans]:
+    def _hsm_lines(self, room: Size) -> list[Spans]:
         if not self._hsms:
             return [((" No HSM", TextRole.MUTED),)]
         return [
@@ -148,7 +148,7 @@ class ZoneCards(Area, can_focus=True):
         self._zones: Mapping[str, Sequence[HsmFigures]] = {}
         self._room: Size | None = None
         self._shape: tuple[object, ...] = ()
-        self._across = self._height = 0
+        self._tiles_per_row = self._card_height = 0
         """The tiles in a row, 0 for lines; the lines inside a card."""
         self._selected = ""
         self._shows_selection = False
@@ -170,7 +170,7 @@ class ZoneCards(Area, can_focus=True):
     def select(self, hsm_id: str) -> None:
         """Select an HSM."""
         self._selected = hsm_id
-        self._fill()
+        self._update_cards()
         self.post_message(self.Moved())
 
     def show_selection(self, *, shown: bool) -> None:
@@ -179,7 +179,7 @@ class ZoneCards(Area, can_focus=True):
         if shown and self.hsms:
             self.select(self.selected or min(self.hsms, key=lambda hsm: not hsm.is_troubled).hsm_id)
         else:
-            self._fill()
+            self._update_cards()
 
     def show(self, zones: Mapping[str, Sequence[HsmFigures]], room: Size) -> None:
         """Show the HSMs of each zone within `room`: as tiles if they fit, else as lines or signs."""
@@ -201,8 +201,8 @@ class ZoneCards(Area, can_focus=True):
         if tiles_per_row:
             height = ceil(most_hsms / tiles_per_row) * _MIN_TILE_SIZE.height - 1
         self._zones = zones
-        self._across = tiles_per_row
-        self._height = height
+        self._tiles_per_row = tiles_per_row
+        self._card_height = height
         if zones:
             self.styles.height = height + 2
         else:
@@ -215,7 +215,7 @@ class ZoneCards(Area, can_focus=True):
             self._shape = shape
             self.call_later(self._rebuild)
         else:
-            self._fill()
+            self._update_cards()
 
     def action_move(self, right: int, down: int) -> None:
         """Select the HSM beside, above or below the selected one."""
@@ -234,24 +234,28 @@ class ZoneCards(Area, can_focus=True):
     def compose(self) -> ComposeResult:
         """Yield a panel for each zone."""
         for zone, hsms in self._zones.items():
-            if self._across and hsms:
+            if self._tiles_per_row and hsms:
                 tiles = Area(*(HsmTile() for _ in hsms), classes="tiles")
-                tiles.styles.grid_size_columns = self._across
+                tiles.styles.grid_size_columns = self._tiles_per_row
                 yield Panel(zone, tiles)
             else:
                 yield Panel(zone, HsmLines())
 
     def _columns(self) -> list[list[str]]:
-        if not self._across:
+        if not self._tiles_per_row:
             return [column for lines in self.query(HsmLines) for column in lines.columns]
         zones = [[hsm.hsm_id for hsm in hsms] for hsms in self._zones.values()]
-        return [names[column :: self._across] for names in zones for column in range(min(self._across, len(names)))]
+        return [
+            names[column :: self._tiles_per_row]
+            for names in zones
+            for column in range(min(self._tiles_per_row, len(names)))
+        ]
 
     async def _rebuild(self) -> None:
         await self.recompose()
-        self._fill()
+        self._update_cards()
 
-    def _fill(self) -> None:
+    def _update_cards(self) -> None:
         selected = self._selected if self._shows_selection else ""
         for panel, hsms in zip(self.query_children(Panel), self._zones.values(), strict=False):
             panel.set_class(any(hsm.hsm_id == selected for hsm in hsms), "-focused")
@@ -261,17 +265,17 @@ class ZoneCards(Area, can_focus=True):
                 lines.show_hsms(hsms, selected)
                 if not hsms:
                     panel.note("")
-                elif len(hsms) <= self._height:
+                elif len(hsms) <= self._card_height:
                     panel.note("keys")
                 else:
-                    panel.note(counted(len(hsms), "HSM"))
+                    panel.note(pluralize(len(hsms), "HSM"))
 
 
 def _count_text(number: float | None, noun: str = "") -> str:
     if number is None:
         return f"? {noun}s".removesuffix(" s")
     if noun:
-        return counted(int(number), noun)
+        return pluralize(int(number), noun)
     return f"{number:,}"
 
 
@@ -303,8 +307,8 @@ def _tile_lines(hsm: HsmFigures, width: int, *, selected: bool) -> list[Spans]:
     state = ("   ", TextRole.PLAIN), _state_span(hsm)
     return [
         _name_spans(hsm, TextRole.STRONG, selected=selected),
-        apart(state, sessions, width),
-        apart((keys,), users, width),
+        align_left_and_right(state, sessions, width),
+        align_left_and_right((keys,), users, width),
     ]
 
 
@@ -342,8 +346,8 @@ def _line_cells(hsm: HsmFigures, width: int, selected: str) -> list[_Cell]:
     keys = ((_count_text(hsm.keys), problem_role or TextRole.MUTED),)
     with_state = (*name, SPACE, SPACE, _state_span(hsm))
     if hsm.state != "active" and sum(len(text) for text, _ in (*with_state, SPACE, *keys)) <= width:
-        return [_Cell(hsm.hsm_id, apart(with_state, keys, width))]
-    cells = [_Cell(hsm.hsm_id, apart(name, keys, width))]
+        return [_Cell(hsm.hsm_id, align_left_and_right(with_state, keys, width))]
+    cells = [_Cell(hsm.hsm_id, align_left_and_right(name, keys, width))]
     if hsm.is_troubled:
         cells.append(_Cell(hsm.hsm_id, tuple(fit_spans((("   ", TextRole.PLAIN), _state_span(hsm)), width))))
     return cells

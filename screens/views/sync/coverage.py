@@ -23,19 +23,19 @@ from hsmctl.screens.state.signs import (
 from hsmctl.screens.widgets.column import TableColumn
 from hsmctl.screens.widgets.detail import heading
 from hsmctl.screens.widgets.glyph import SPACE, Span, Spans, TextRole, role, sign
-from hsmctl.screens.widgets.plot import over_time
+from hsmctl.screens.widgets.plot import values_by_column
 from textual.geometry import Size
 
 from hsmctl.base.marks import Mark
-from hsmctl.base.text_format import counted, user_names
+from hsmctl.base.text_format import pluralize, user_names
 from hsmctl.cluster.rules.audit_log import AuditEntry
 from hsmctl.sync.rules.evidence.cluster_evidence import (
     KEY_METRIC,
     USER_METRIC,
     Clue,
     ClusterEvidence,
-    CoverageFinding,
     EvidenceKind,
+    SyncFinding,
 )
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport, HsmCounts
 
@@ -57,7 +57,7 @@ class Compared(NamedTuple):
     name: str
     result: str
     kind: EvidenceKind
-    finding: CoverageFinding | None = None
+    finding: SyncFinding | None = None
     reference: str = ""
     """The HSM's reference of the key, if the row is a single key that agrees; else empty."""
 
@@ -98,7 +98,7 @@ COLUMNS: tuple[TableColumn[Compared], ...] = (
 )
 
 
-def finding_row(finding: CoverageFinding) -> Compared:
+def finding_row(finding: SyncFinding) -> Compared:
     """Return the row of a finding."""
     name = _METRICS.get(finding.name, finding.name)
     if finding.kind is EvidenceKind.USER:
@@ -129,7 +129,7 @@ def row_clues(row: Compared, evidence: ClusterEvidence) -> Iterator[Clue]:
         yield _not_checked_clue(row, evidence)
     else:
         connection_text = (
-            f"{evidence.host} was connected to {evidence.connected} of {counted(len(evidence.active), 'HSM')}."
+            f"{evidence.host} was connected to {evidence.connected} of {pluralize(len(evidence.active), 'HSM')}."
         )
         if row.kind is EvidenceKind.QUORUM:
             yield Clue("The HSMs need the same approvals", f'No value is "inconsistent". {connection_text}', _CLI)
@@ -141,7 +141,7 @@ def row_clues(row: Compared, evidence: ClusterEvidence) -> Iterator[Clue]:
     if counts := evidence.counts.get(metric):
         low = min(counts.values())
         high = max(counts.values())
-        hsms_counted = f"{len(counts)} of {counted(len(evidence.active), 'HSM')}"
+        hsms_counted = f"{len(counts)} of {pluralize(len(evidence.active), 'HSM')}"
         if low == high:
             yield Clue(f"The {row.kind} counts are equal", f"{metric} is {low:,} on {hsms_counted}.", "CloudWatch")
         else:
@@ -239,8 +239,8 @@ def hsm_lines(
         mark = hidden_hsms[0][0]
         key_count = ""
         if mark is Mark.REPORTED:
-            key_count = f" with {counted(most_keys, 'key')} each"
-        yield SPACE, sign(mark), (f" {counted(len(hidden_hsms), 'more HSM')}{key_count}", TextRole.MUTED)
+            key_count = f" with {pluralize(most_keys, 'key')} each"
+        yield SPACE, sign(mark), (f" {pluralize(len(hidden_hsms), 'more HSM')}{key_count}", TextRole.MUTED)
 
 
 def _counts_mark(hsm: HsmCounts, keys: int, users: int) -> Mark:
@@ -263,7 +263,7 @@ def _count_text(count: int | None) -> str:
 def _gap_plot(report: CoverageReport, hsm: HsmCounts, width: int) -> Iterator[Span]:
     """Plot the minutes in which the HSM had fewer keys than the fullest one; those without a value are dots."""
     if (now := report.evidence.at) and width > 0:
-        bars = over_time(hsm.gaps, now - timedelta(hours=1), now, width)
+        bars = values_by_column(hsm.gaps, now - timedelta(hours=1), now, width)
         signs = {None: ("·", TextRole.LINE), False: ("▁", TextRole.GOOD), True: ("▆", TextRole.BAD)}
         for gap, run in groupby(_has_gap(value) for value in bars):
             yield signs[gap][0] * len(list(run)), signs[gap][1]

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from itertools import groupby
 
-from hsmctl.screens.widgets.column import apart, wrap_spans, wrap_text
+from hsmctl.screens.widgets.column import align_left_and_right, wrap_spans, wrap_text
 from hsmctl.screens.widgets.detail import fact_lines, heading, in_columns
 from hsmctl.screens.widgets.glyph import SPACE, Spans, TextRole, role, sign
 from hsmctl.screens.widgets.tinted import tinted
@@ -18,7 +18,7 @@ from textual.geometry import Size
 
 from hsmctl.base.marks import Mark
 from hsmctl.state.rules.past_check import PastCheck
-from hsmctl.sync.rules.evidence.cluster_evidence import Clue, CoverageFinding, EvidenceLevel
+from hsmctl.sync.rules.evidence.cluster_evidence import Clue, EvidenceLevel, SyncFinding
 from hsmctl.sync.rules.verdict import SyncVerdict
 
 _INFERRED = "inferred"
@@ -26,7 +26,7 @@ _SOURCES = {"": "", _INFERRED: _INFERRED, "audit log": "from the audit log"}
 """The labels of clue sources that are not worded as "reported by …"."""
 
 
-def finding_lines(finding: CoverageFinding, room: Size) -> list[Spans]:
+def finding_lines(finding: SyncFinding, room: Size) -> list[Spans]:
     """Return a finding's facts, evidence and conclusion. With less room, more is left out; the conclusion stays."""
     source = "CloudWatch" if finding.source is EvidenceLevel.CONTROL else "cloudhsm-cli"
     sentence = finding.says[:1].upper() + finding.says[1:]
@@ -72,7 +72,7 @@ def clue_lines(clues: Sequence[Clue], mark: Mark, width: int, *, short: bool = F
         if last or not short:
             says = wrap_text(clue.says, max(20, width - 5))
         block = [
-            apart((SPACE, lead, (f"  {first}", TextRole.STRONG)), (source,), width),
+            align_left_and_right((SPACE, lead, (f"  {first}", TextRole.STRONG)), (source,), width),
             *((*rail, (f"  {line}", TextRole.STRONG)) for line in more),
             *((*rail, (f"  {line}", TextRole.PLAIN)) for line in says),
         ]

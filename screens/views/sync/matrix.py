@@ -30,7 +30,7 @@ from hsmctl.screens.widgets.tiles import tile_lines
 from textual.geometry import Size
 
 from hsmctl.base.marks import Mark
-from hsmctl.base.text_format import counted, shortened
+from hsmctl.base.text_format import pluralize, shorten
 from hsmctl.state.rules.past_check import Cell
 from hsmctl.sync.rules.history import sparks
 from hsmctl.sync.rules.replicas.compared_key import ComparedKey
@@ -130,7 +130,7 @@ def key_holding_lines(row: ComparedKey, check: SyncCheck, width: int, *, whole: 
     return [
         line
         for cell, fingerprint, group in groups
-        for line in _lines(cell, fingerprint.ljust(margin), _replica_list_text(group, check, whole=whole), width)
+        for line in _group_lines(cell, fingerprint.ljust(margin), _replica_list_text(group, check, whole=whole), width)
     ]
 
 
@@ -170,7 +170,7 @@ def _holding_sort_key(holding: tuple[Cell, Held, int]) -> tuple[int, str, int]:
     return rank(_MARKS[cell]), repr(held), number
 
 
-def _lines(cell: Cell, fingerprint: str, replicas: str, width: int) -> Iterable[Spans]:
+def _group_lines(cell: Cell, fingerprint: str, replicas: str, width: int) -> Iterable[Spans]:
     """Yield the lines of one group of replicas: symbol, state, fingerprint and the replicas' names."""
     mark = _MARKS[cell]
     word = f" {_CELL_LABELS.get(cell, cell):<{_STATE_WIDTH}}"
@@ -276,7 +276,7 @@ def _replica_column(
     if pitch >= _NAME_FROM_WIDTH:
         subheadings = tuple(
             "".join(text.ljust(pitch) for text in texts)
-            for texts in (numbers, [shortened(replica.name, pitch - 1) for _, replica in members])
+            for texts in (numbers, [shorten(replica.name, pitch - 1) for _, replica in members])
         )
     elif pitch > 1:
         subheadings = ("".join(number.ljust(pitch) for number in numbers),)
@@ -326,7 +326,7 @@ def _row_name(line: Line) -> str:
 
 def _agreeing_keys_text(keys: AgreeingKeys) -> str:
     verb = "agrees" if keys.count == 1 else "agree"
-    return f"{counted(keys.count, 'key')} {verb}"
+    return f"{pluralize(keys.count, 'key')} {verb}"
 
 
 def _key_cell(line: Line) -> Spans:

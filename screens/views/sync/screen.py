@@ -22,13 +22,13 @@ from hsmctl.screens.frame.data_screen import Description
 from hsmctl.screens.frame.fix import fix_title
 from hsmctl.screens.state.background_threads import call
 from hsmctl.screens.state.check_summary import AgreeingKeys
-from hsmctl.screens.state.cluster_verdict import checked_earlier, problem_verdict
-from hsmctl.screens.state.command import ArgumentKind, UiCommand, about_cluster, form_command, report_command
+from hsmctl.screens.state.cluster_verdict import earlier_check_verdict, problem_verdict
+from hsmctl.screens.state.command import ArgumentKind, UiCommand, form_command, report_command, shows_cluster
 from hsmctl.screens.state.command_list import ALL_KEYS, CHECK, EVIDENCE, FILTER, FIX, HOLD, OPEN, RELEASE
 from hsmctl.screens.state.context_session import ContextSession, ShownToken
 from hsmctl.screens.state.hints import error_text
 from hsmctl.screens.state.shared_forms import COMPARE
-from hsmctl.screens.state.short_names import listed
+from hsmctl.screens.state.short_names import join_first_names
 from hsmctl.screens.state.signs import (
     NO_FINDING,
 )
@@ -58,14 +58,14 @@ from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.evidence import Ok
 from hsmctl.base.fix import NO_FIX, Fix
-from hsmctl.base.home_paths import at_home
+from hsmctl.base.home_paths import expand_home
 from hsmctl.base.marks import Mark
-from hsmctl.base.text_format import age, counted
-from hsmctl.state.rules.open_problems import Standing
+from hsmctl.base.text_format import age, pluralize
+from hsmctl.state.rules.open_problems import ProblemStanding
 from hsmctl.status.rules.problem import Cause, Problem
-from hsmctl.sync.rules.evidence.cluster_evidence import Clue, CoverageFinding, EvidenceKind, NextStep, StepAction
+from hsmctl.sync.rules.evidence.cluster_evidence import Clue, EvidenceKind, NextStep, StepAction, SyncFinding
 from hsmctl.sync.rules.next_steps import with_next_steps
-from hsmctl.sync.rules.repair_list import Repair, listed_steps, repair_of_finding
+from hsmctl.sync.rules.repair_list import Repair, checklist_of_steps, repair_of_finding
 from hsmctl.sync.rules.replicas.compared_key import ERRORS, ComparedKey
 from hsmctl.sync.rules.replicas.comparison_findings import row_finding
 from hsmctl.sync.rules.request import EACH_HSM
@@ -82,20 +82,20 @@ _PAST_CHECKS = report_command("history", "list the checks of the last 7 days", "
 FORMS = (
     COMPARE,
     form_command("repair_key", "make a key's attributes or sharing equal on all HSMs", "sync", "repair")._replace(
-        available=about_cluster
+        available=shows_cluster
     ),
     form_command(
         "canary", "create a key, wait until every HSM has it, and delete it", "sync", "canary", label="test replication"
-    )._replace(available=about_cluster),
+    )._replace(available=shows_cluster),
     form_command("dismiss_problem", "close a stored problem with a reason", "sync", "dismiss")._replace(
-        available=about_cluster
+        available=shows_cluster
     ),
 )
 REPORTS = (
     _PAST_CHECKS,
     report_command("summary", "show how often checks passed and how long problems lasted", "sync", "report"),
     report_command("holds", "list the clusters that are on hold", "sync", "hold", "list")._replace(
-        available=about_cluster
+        available=shows_cluster
     ),
 )
 _CHECK_AGAIN = NextStep(
@@ -126,7 +126,7 @@ class SyncScreen(ClusterOrTokenScreen):
     def __init__(self, session: ContextSession, subject: Cluster | ShownToken) -> None:
         self._unfolded = False
         self._searching = False
-        self._checked_from: tuple[Hashable] | None = None
+        self._row_at_check_start: tuple[Hashable] | None = None
         """While a check that the user asked for is running: the row that was selected then."""
         self._rows_made_from: tuple[object, ...] = ()
         """What the rows were made from."""
@@ -182,7 +182,7 @@ class SyncScreen(ClusterOrTokenScreen):
     @property
     def selected_fix(self) -> Fix:
         """Return the repair step that is due for the selected finding, or else for the worst one."""
-        _, repair = self._repair()
+        _, repair = self._caution_and_repair()
         return repair.due.fix if repair else NO_FIX
 
     @property
@@ -234,8 +234,8 @@ class SyncScreen(ClusterOrTokenScreen):
             self._rows_made_from = row_inputs
             self._logs = sync_coverage.key_logs(check.coverage) if check.coverage else {}
             self._counts = [hsm for hsm in counts.hsms if hsm.hsm_id in hsm_ids] if counts else ()
-            self._fill()
-            if self.rows.is_selection_gone or (self._checked_from and not check.running):
+            self._rebuild_table()
+            if self.rows.is_selection_gone or (self._row_at_check_start and not check.running):
                 self._select_result()
         counted_at = max((hsm.at for hsm in self._counts if hsm.at), default=None)
         note = ""
@@ -245,17 +245,17 @@ class SyncScreen(ClusterOrTokenScreen):
         self._hsms.draw(self._hsm_lines)
         self._past.draw(partial(sync_evidence.past_lines, check.past))
         self.detail.update()
-        self._explain()
+        self._show_next_steps()
 
     def action_check(self, arguments: str = "") -> None:
         """Check now, and then show the result."""
-        self._checked_from = (self.rows.current_identity,)
+        self._row_at_check_start = (self.rows.current_identity,)
         super().action_check(arguments)
 
     def _select_result(self) -> None:
         """Go to the worst finding of the check that the user asked for, unless another row was selected meanwhile."""
-        is_unmoved = self._checked_from == (self.rows.current_identity,)
-        self._checked_from = None
+        is_unmoved = self._row_at_check_start == (self.rows.current_identity,)
+        self._row_at_check_start = None
         if self.rows.is_selection_gone or (is_unmoved and self._finding(first=True) and not self._finding()):
             self.rows.action_move(-len(self.rows.rows.items))
 
@@ -299,7 +299,7 @@ class SyncScreen(ClusterOrTokenScreen):
             return [((f"  {finding.name}", TextRole.STRONG),)]
         return ()
 
-    def _finding_of(self, form: Form) -> CoverageFinding | None:
+    def _finding_of(self, form: Form) -> SyncFinding | None:
         """Return the selected finding, if the form can take it."""
         finding = self._finding()
         dismisses = form.path == ("sync", "dismiss") and form.field("name")
@@ -313,14 +313,14 @@ class SyncScreen(ClusterOrTokenScreen):
         """Search all keys, including those that agree."""
         self._searching = True
         self.rows.expect_other_items()
-        self._fill()
+        self._rebuild_table()
         await super().action_filter()
 
     def filter_rows(self, query: str) -> None:
         """Filter all keys. Without a query, keys that agree are combined again."""
         if self._searching != bool(query):
             self._searching = bool(query)
-            self._fill()
+            self._rebuild_table()
         self.rows.filter_rows(query)
 
     def describe(self, width: int) -> Description | None:
@@ -338,7 +338,7 @@ class SyncScreen(ClusterOrTokenScreen):
             if self.selected_id:
                 evidence = sync_matrix.key_holding_lines(row, check, width, whole=True)
             hsms = sync_matrix.replica_lines(check, self.known_problems, room)
-        caution, repair = self._repair()
+        caution, repair = self._caution_and_repair()
         next_steps = repair_lines(repair, room, caution) if repair else []
         lines: list[Spans] = []
         for part in (evidence, next_steps, hsms):
@@ -360,7 +360,7 @@ class SyncScreen(ClusterOrTokenScreen):
         """Show all keys, or only those that differ."""
         self._unfolded = not self._unfolded
         self.rows.expect_other_items()
-        self._fill()
+        self._rebuild_table()
         self.update_header()
 
     async def action_evidence(self, name: str = "") -> None:
@@ -380,23 +380,23 @@ class SyncScreen(ClusterOrTokenScreen):
             except HsmctlError as error:
                 self.warn(error_text(error))
             else:
-                self.notify(f"Wrote {name}: {counted(written.keys, 'differing key')}, names redacted", markup=False)
+                self.notify(f"Wrote {name}: {pluralize(written.keys, 'differing key')}, names redacted", markup=False)
 
     def on_resize(self) -> None:
         """Fit the list to the new size."""
-        self._fill()
+        self._rebuild_table()
 
-    def _stored_findings(self) -> tuple[CoverageFinding, ...]:
+    def _stored_findings(self) -> tuple[SyncFinding, ...]:
         """Return what earlier checks and the status found; it is shown until the cluster is checked here."""
         if self.check.replicas or self.cluster is None:
             return ()
         facts = self.fleet.facts(self.cluster)
         stored = facts.open_problems if facts else ()
-        outdated_names = {problem.finding.name for problem in stored if problem.standing is Standing.HSM_GONE}
+        outdated_names = {problem.finding.name for problem in stored if problem.standing is ProblemStanding.HSM_GONE}
         findings = (problem.sync_finding for problem in self.cluster_problems() if problem.sync_finding)
         return tuple(_after_removal(finding) if finding.name in outdated_names else finding for finding in findings)
 
-    def _fill(self) -> None:
+    def _rebuild_table(self) -> None:
         """Fill the table with the key matrix or the compared items, and set its height."""
         check = self.check
         unfolded = self._unfolded or self._searching
@@ -437,7 +437,7 @@ class SyncScreen(ClusterOrTokenScreen):
         mark, word, sentence = check_verdict(check)
         nothing_checked = not (check.at or check.error or check.replicas)
         if nothing_checked and self.cluster is None and not check.running:
-            return verdict_lines(mark, word, self._before_token_check(), room.width)
+            return verdict_lines(mark, word, self._unchecked_tokens_text(), room.width)
         problems = self.subject_problems()
         if nothing_checked and problems:
             mark, word, sentence = problem_verdict(problems[0])
@@ -446,7 +446,7 @@ class SyncScreen(ClusterOrTokenScreen):
         elif (
             nothing_checked and not check.running and self.cluster and (passed_at := self.fleet.passed_at(self.cluster))
         ):
-            mark, word, sentence = checked_earlier(passed_at)
+            mark, word, sentence = earlier_check_verdict(passed_at)
             if self.fleet.is_checked(self.cluster):
                 mark = NO_FINDING
                 word = "passed"
@@ -467,16 +467,16 @@ class SyncScreen(ClusterOrTokenScreen):
         elif self.cluster and (error := self.fleet.holds_error):
             lines += note_lines(sign(Mark.UNREADABLE), f"Cannot tell whether it is on hold: {error}", room.width)
         if scope := check_scope(check):
-            if check.replicas and self.cluster and self.session.by_coverage(self.cluster):
+            if check.replicas and self.cluster and self.session.is_checked_by_coverage(self.cluster):
                 scope += " :check --via login asks the whole cluster."
             lines += wrap_spans((SPACE, (scope, TextRole.MUTED)), room.width, 1 if self.has_class("-repair") else None)
         return lines
 
-    def _before_token_check(self) -> str:
+    def _unchecked_tokens_text(self) -> str:
         names = [token.name for token in self.session.tokens]
         if len(names) == 1:
             return f"The context has only the token {names[0]}, so there is nothing to compare"
-        return f"Press c to check that {listed(names, 4)} have the same keys"
+        return f"Press c to check that {join_first_names(names, 4)} have the same keys"
 
     @property
     def _cluster_id(self) -> str:
@@ -484,7 +484,7 @@ class SyncScreen(ClusterOrTokenScreen):
             return self.cluster.cluster_id
         return ""
 
-    def _finding(self, *, first: bool = False) -> CoverageFinding | None:
+    def _finding(self, *, first: bool = False) -> SyncFinding | None:
         """Return the finding of the selected row, or of the first one."""
         if first:
             row = next(iter(self.rows.rows.items), None)
@@ -495,7 +495,7 @@ class SyncScreen(ClusterOrTokenScreen):
             return replace(row_finding(report, row), caution=_KEEP_COPIES_CAUTION)
         return row.finding if isinstance(row, Compared) else None
 
-    def _repair(self) -> tuple[str, Repair | None]:
+    def _caution_and_repair(self) -> tuple[str, Repair | None]:
         """Return the warning and the repair for the "Next steps" pane.
 
         A repair with a running step comes first. Otherwise it is that of the selected finding, else of the worst
@@ -510,7 +510,7 @@ class SyncScreen(ClusterOrTokenScreen):
             if not isinstance(row, ComparedKey) or row.agrees:
                 row = check.judgement.different[0]
             names = [reading.replica.name for reading in check.judgement.report.readings]
-            return caution, listed_steps(token_steps(row, names))
+            return caution, checklist_of_steps(token_steps(row, names))
         for problem in problems:
             if problem.remedy.repair and problem.remedy.repair.title and problem.remedy.repair.is_running:
                 return caution, problem.remedy.repair  # what a check finds during the step is temporary
@@ -528,10 +528,10 @@ class SyncScreen(ClusterOrTokenScreen):
                 return caution, matching_problems[0].remedy.repair
             if facts := self.fleet.facts(self.cluster):
                 return caution, repair_of_finding(with_next_steps([finding], facts.situation)[0], facts.situation)
-            return caution, listed_steps((_CHECK_AGAIN,))
+            return caution, checklist_of_steps((_CHECK_AGAIN,))
         mark, _, _ = check_verdict(check)
         if check.ended and mark not in (Mark.REPORTED, Mark.PROVED):
-            return "", _steps_of_worst(problems) or listed_steps((_CHECK_AGAIN,))
+            return "", _steps_of_worst(problems) or checklist_of_steps((_CHECK_AGAIN,))
         return "", next(
             (problem.remedy.repair for problem in problems if problem.sync_finding or problem.cause is Cause.HELD), None
         )
@@ -545,9 +545,9 @@ class SyncScreen(ClusterOrTokenScreen):
         return "Evidence"
 
     @on(Table.Moved)
-    def _explain(self) -> None:
+    def _show_next_steps(self) -> None:
         """Fill the "Next steps" pane with a repair, a finished repair, or else other ways to check."""
-        caution, repair = self._repair()
+        caution, repair = self._caution_and_repair()
         self._evidence_panel.entitle(self._title())
         finished = self.finished_repair
         if finished and all(problem.mark is Mark.PENDING for problem in self.subject_problems()):
@@ -569,8 +569,8 @@ class SyncScreen(ClusterOrTokenScreen):
     def _ways_to_check(self) -> Sequence[tuple[str, str]]:
         has_cluster = self.cluster is not None
         lab = has_cluster and self.session.conveniences.hsms_are_tokens
-        by_coverage = self.cluster is not None and self.session.by_coverage(self.cluster)
-        has_tokens = bool(self.session.tokens) and CHECK.runs(self)
+        by_coverage = self.cluster is not None and self.session.is_checked_by_coverage(self.cluster)
+        has_tokens = bool(self.session.tokens) and CHECK.can_run_on(self)
         ways = (
             (":check --via login", "Asks the cluster, as a crypto user. Uses no key.", by_coverage),
             (":check --via each-hsm", "Key matrix through a client host; experimental.", by_coverage),
@@ -600,7 +600,7 @@ class SyncScreen(ClusterOrTokenScreen):
             lines = sync_matrix.key_holding_lines(row, check, room.width)
         elif report := check.report:
             parts = {"verified cryptographically": report.proved, "compared by metadata": report.unproven}
-            how = ", ".join(f"{counted(count, 'key')} {words}" for words, count in parts.items() if count)
+            how = ", ".join(f"{pluralize(count, 'key')} {words}" for words, count in parts.items() if count)
             if report.unreadable:
                 lines = []
             else:
@@ -633,13 +633,13 @@ def _steps_of_worst(problems: Sequence[Problem]) -> Repair | None:
         if problem.remedy.repair and problem.follows_from is None:
             return problem.remedy.repair
         if fix and problem.follows_from is None:
-            return listed_steps(
+            return checklist_of_steps(
                 (NextStep(StepAction.REPAIR, fix_title(fix) or "Show the step", fix.says, fix.command, due=True),)
             )
     return None
 
 
-def _after_removal(finding: CoverageFinding) -> CoverageFinding:
+def _after_removal(finding: SyncFinding) -> SyncFinding:
     """Return a finding without its evidence, which is about an HSM that has been removed since."""
     clue = Clue("A new check is needed", f"{finding.sentence}.", "")
     return replace(finding, cause="", says="not checked again", effect="", clues=(clue,))
@@ -666,4 +666,4 @@ def _write_evidence_file(
         clusters=(cluster,),
         history=connection.history.checks(None, now - HISTORY),
     )
-    return write(at_home(name).absolute(), report, facts, names=False)
+    return write(expand_home(name).absolute(), report, facts, with_names=False)

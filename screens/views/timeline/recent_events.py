@@ -13,7 +13,7 @@ from typing import NamedTuple
 
 from hsmctl.screens.state.capitals import capital
 from hsmctl.screens.state.events import SOURCES, event_mark, event_title, read_events
-from hsmctl.screens.widgets.column import apart, fit_spans
+from hsmctl.screens.widgets.column import align_left_and_right, fit_spans
 from hsmctl.screens.widgets.glyph import SPACE, Spans, TextRole, sign
 from textual.geometry import Size
 
@@ -26,7 +26,7 @@ from hsmctl.status.rules.event_groups import EventGroup
 from hsmctl.status.rules.timeline import EventSource, Importance, Timeline, TimelineEvent
 from hsmctl.status.timeline import Timelines
 
-BACK = timedelta(days=1)
+LOOKBACK = timedelta(days=1)
 """How far back events are read."""
 _CALLER_WIDTH = 12
 _MIN_WIDTH_FOR_RESOURCE = 100
@@ -49,7 +49,7 @@ def read_recent_events(connection: Connection, cluster_id: str) -> Timeline:
     Raises HsmctlError if the cluster cannot be read.
     """
     now = connection.clock.now()
-    return connection.use(Timelines).collect(cluster_id, now - BACK, now, seconds_left())
+    return connection.use(Timelines).collect(cluster_id, now - LOOKBACK, now, seconds_left())
 
 
 def read_recent_actions(connection: Connection, cluster_id: str) -> RecentEvents:
@@ -58,10 +58,10 @@ def read_recent_actions(connection: Connection, cluster_id: str) -> RecentEvents
     Raises HsmctlError if the cluster cannot be read.
     """
     now = connection.clock.now()
-    return recent(read_events(connection, cluster_id, now - BACK, now, seconds_left()))
+    return group_recent_events(read_events(connection, cluster_id, now - LOOKBACK, now, seconds_left()))
 
 
-def recent(timeline: Timeline) -> RecentEvents:
+def group_recent_events(timeline: Timeline) -> RecentEvents:
     """Group repeated audit log events, such as key generation, so that they do not crowd out the others.
 
     Logins and logouts are dropped. The group with the newest event comes first.
@@ -101,7 +101,7 @@ def event_lines(events: RecentEvents | HsmctlError, room: Size) -> Iterator[Span
         right: Spans = ((f"{SOURCES[event.source]:<10}", TextRole.MUTED),)
         if who := event.who.rpartition("/")[2]:
             right = (*fit_spans(((who, TextRole.PLAIN),), _CALLER_WIDTH), SPACE, *right)
-        yield apart(left, right, room.width)
+        yield align_left_and_right(left, right, room.width)
 
 
 def _event_symbol(event: TimelineEvent) -> tuple[str, TextRole]:

@@ -25,7 +25,7 @@ from hsmctl.screens.state.command_list import ALARMS, CHECK, FILTER, OPEN, SESSI
 from hsmctl.screens.state.context_session import ContextSession
 from hsmctl.screens.state.events import SOURCES, event_mark, event_title, read_events
 from hsmctl.screens.state.hints import error_text
-from hsmctl.screens.state.short_names import listed
+from hsmctl.screens.state.short_names import join_first_names
 from hsmctl.screens.widgets.banner import verdict_lines
 from hsmctl.screens.widgets.column import TableColumn
 from hsmctl.screens.widgets.detail import note_lines
@@ -37,10 +37,10 @@ from textual.geometry import Size
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import UsageError
 from hsmctl.base.marks import Mark
-from hsmctl.base.text_format import counted, instant, shortened
+from hsmctl.base.text_format import instant, pluralize, shorten
 from hsmctl.base.time_limit import seconds_left
 from hsmctl.cli.time_options import in_utc
-from hsmctl.status.rules.event_groups import EventGroup, folded, where
+from hsmctl.status.rules.event_groups import EventGroup, group_repeated_events, resource_text
 from hsmctl.status.rules.timeline import EventSource, Importance, SourceRead, Timeline, TimelineEvent
 
 _RESOURCE_WIDTH = 15
@@ -68,7 +68,7 @@ class TimelineRow:
         return self.fold.members[-1]
 
     @property
-    def several(self) -> bool:
+    def is_group(self) -> bool:
         """Return whether it is a group."""
         return len(self.fold.members) > 1
 
@@ -81,7 +81,7 @@ class TimelineRow:
     @property
     def what(self) -> str:
         """Return what happened."""
-        if self.several:
+        if self.is_group:
             if self.last.failed:
                 kind = event_title(self.last)
             else:
@@ -97,9 +97,9 @@ def event_rows(events: Sequence[TimelineEvent], opened: Collection[Hashable]) ->
         events: The events, oldest first.
         opened: The identities of the groups that the user has opened.
     """
-    for fold in sorted(folded(events), key=lambda fold: fold.members[-1].at)[::-1]:
+    for fold in sorted(group_repeated_events(events), key=lambda fold: fold.members[-1].at)[::-1]:
         row = TimelineRow(fold=fold)
-        if row.several and row.identity in opened:
+        if row.is_group and row.identity in opened:
             yield TimelineRow(fold=fold, unfolded=True)
             yield from (TimelineRow(fold=EventGroup((event,)), within=True) for event in reversed(fold.members))
         else:
@@ -114,7 +114,7 @@ def event_details(row: TimelineRow, width: int) -> list[Spans]:
     lines = []
     if mark:
         lines = finding_lines(mark, row.what, last.failed, width)
-    if row.several:
+    if row.is_group:
         time = f"{instant(first.at)} to {instant(last.at)}"
     else:
         time = instant(last.at)
@@ -128,7 +128,7 @@ def event_details(row: TimelineRow, width: int) -> list[Spans]:
         ("Reference", last.reference),
     )
     lines += section("Source", source_facts, width)
-    if row.several:
+    if row.is_group:
         members = (
             (f"{event.at:%m-%d %H:%M:%S}", event_title(event))
             for event in reversed(row.fold.members[-_MAX_GROUP_MEMBERS:])
@@ -163,7 +163,7 @@ def _what_cell(line: TimelineRow) -> Spans:
     mark = event_mark(line.last)
     if line.unfolded:
         fold = "▼ "
-    elif line.several:
+    elif line.is_group:
         fold = "► "
     elif line.within:
         fold = "  "
@@ -178,7 +178,7 @@ def _what_cell(line: TimelineRow) -> Spans:
 
 def _where_cell(line: TimelineRow) -> Spans:
     subjects = [name for name in line.last.on if not name.startswith("cluster-")]
-    return ((shortened(where(subjects), _RESOURCE_WIDTH), TextRole.MUTED),)
+    return ((shorten(resource_text(subjects), _RESOURCE_WIDTH), TextRole.MUTED),)
 
 
 EVENT_COLUMNS: tuple[TableColumn[TimelineRow], ...] = (
@@ -202,7 +202,7 @@ EVENT_COLUMNS: tuple[TableColumn[TimelineRow], ...] = (
 )
 
 
-USUAL = "24h"
+DEFAULT_PERIOD = "24h"
 _MAX_NAMED_SOURCES = 2
 """Number of sources named for each reason."""
 _SECONDS_PER_UNIT = {"m": 60.0, "h": 3_600.0, "d": 86_400.0}
@@ -224,20 +224,20 @@ class TimelineScreen(ClusterBaseScreen):
     """Reads the timeline in the background, and fills the table and the banner with it."""
 
     def __init__(self, session: ContextSession, cluster: Cluster) -> None:
-        self._since = USUAL
+        self._since = DEFAULT_PERIOD
         self._until = ""
         self._shows_logins = False
         self._only_alarms = False
         self._counts = Counter[Importance]()
-        self._opened: frozenset[Hashable] = frozenset()
+        self._open_groups: frozenset[Hashable] = frozenset()
         """The groups that are open."""
         self.events: Table[TimelineRow] = Table(EVENT_COLUMNS, lambda line: line.identity, id="timeline")
         self.events.shows_newest = True
         self.own = OwnData(
             self,
             "CloudTrail, the audit logs and the journal",
-            self._ask,
-            show=self._fill,
+            self._read_timeline,
+            show=self._show_timeline,
             judge=self._verdict,
             empty=_NO_EVENT_LINES,
         )
@@ -261,9 +261,9 @@ class TimelineScreen(ClusterBaseScreen):
     def action_open(self) -> None:
         """Open a group, the operation of an event, or else the event's details."""
         line = self.events.current
-        if line is not None and line.several:
-            self._opened ^= {line.identity}
-            self._fill(self.own.value)
+        if line is not None and line.is_group:
+            self._open_groups ^= {line.identity}
+            self._show_timeline(self.own.value)
             return
         event = line.last if line else None
         if event is None or event.source is not EventSource.JOURNAL or not event.reference:
@@ -273,7 +273,7 @@ class TimelineScreen(ClusterBaseScreen):
 
     def action_since(self, wanted: str = "") -> None:
         """Set the beginning of the period."""
-        self._set_period(wanted or USUAL, self._until)
+        self._set_period(wanted or DEFAULT_PERIOD, self._until)
 
     def action_until(self, wanted: str = "") -> None:
         """Set the end of the period; without one, show events until now and keep reading new ones."""
@@ -284,15 +284,15 @@ class TimelineScreen(ClusterBaseScreen):
         """Show or hide logins and logouts."""
         self._shows_logins = not self._shows_logins
         self.events.expect_other_items()
-        self._fill(self.own.value)
+        self._show_timeline(self.own.value)
 
     def action_alarms(self) -> None:
         """Show only alarms, or all events."""
         self._only_alarms = not self._only_alarms
         self.events.expect_other_items()
-        self._fill(self.own.value)
+        self._show_timeline(self.own.value)
 
-    async def _ask(self) -> Timeline:
+    async def _read_timeline(self) -> Timeline:
         connection = self.session.connection
         now = connection.clock.now()
         since = parse_time(self._since, now)
@@ -322,10 +322,10 @@ class TimelineScreen(ClusterBaseScreen):
         self.events.expect_other_items()
         self.reload()
 
-    def _fill(self, timeline: Timeline | None) -> None:
+    def _show_timeline(self, timeline: Timeline | None) -> None:
         if timeline:
             self._counts = Counter(event.weight for event in timeline.happenings)
-            self.events.show(list(event_rows([*filter(self._is_wanted, timeline.happenings)], self._opened)))
+            self.events.show(list(event_rows([*filter(self._is_wanted, timeline.happenings)], self._open_groups)))
             if self._until:
                 until = f"{timeline.until:%m-%d %H:%M}"
             else:
@@ -340,7 +340,7 @@ class TimelineScreen(ClusterBaseScreen):
         note = super().list_note(shown, total)
         logins = self._counts[Importance.SESSION]
         if logins and not self._shows_logins and not self._only_alarms:
-            note += f" · e shows {counted(logins, 'session event')}"
+            note += f" · e shows {pluralize(logins, 'session event')}"
         return note
 
     def _is_wanted(self, event: TimelineEvent) -> bool:
@@ -352,19 +352,19 @@ class TimelineScreen(ClusterBaseScreen):
         """Count alarms and changes, and name the sources that could not be read."""
         alarms = self._counts[Importance.ALARM]
         changes = self._counts[Importance.CHANGE]
-        says = f"{counted(alarms, 'alarm')} and {counted(changes, 'other event')}"
+        says = f"{pluralize(alarms, 'alarm')} and {pluralize(changes, 'other event')}"
         if alarms:
             yield from verdict_lines(Mark.ATTENTION, "alarms", says, width, "Alarms: deletions, wider access, failures")
         elif timeline.unread:
             yield from verdict_lines(
-                Mark.UNREADABLE, "incomplete", f"{counted(changes, 'event')} in the other sources", width
+                Mark.UNREADABLE, "incomplete", f"{pluralize(changes, 'event')} in the other sources", width
             )
         else:
-            says = counted(changes, "routine event")
+            says = pluralize(changes, "routine event")
             yield from verdict_lines(Mark.REPORTED, "no alarms", says, width, "CloudTrail is up to 15 min late")
         for why, sources in _unread_sources_by_reason(timeline.unread).items():
             yield from note_lines(
-                sign(Mark.UNREADABLE), f"Could not read {listed(sources, _MAX_NAMED_SOURCES)}: {why}", width
+                sign(Mark.UNREADABLE), f"Could not read {join_first_names(sources, _MAX_NAMED_SOURCES)}: {why}", width
             )
         if note := max((source.note for source in timeline.looked), default=""):
             yield from note_lines(sign(Mark.UNPROVEN), note, width)

@@ -11,7 +11,7 @@ from botocore.awsrequest import AWSRequest
 from botocore.exceptions import ClientError
 from support.lab.emulated_aws import ANYBODY, REGION, BotoClient, EmulatedAws, add_hsm, backups, claim, cluster, refusal
 
-from hsmctl.lab.aws.cbor_protocol import _json
+from hsmctl.lab.aws.cbor_protocol import _cbor_to_json
 
 
 @pytest.fixture(scope="module")
@@ -37,7 +37,7 @@ def hsms(aws: EmulatedAws) -> BotoClient:
     ],
 )
 def test_times_bytes_and_values_without_a_length_become_json(encoded: str, text: bytes) -> None:
-    assert _json(bytes.fromhex(encoded)) == text
+    assert _cbor_to_json(bytes.fromhex(encoded)) == text
 
 
 def test_a_cluster_in_a_vpc_made_through_ec2_lives_from_creation_to_deletion(

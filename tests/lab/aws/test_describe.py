@@ -19,8 +19,8 @@ from support.world import with_clients
 
 from hsmctl.aws.cluster import Cluster, ClusterState, Hsm, HsmState
 from hsmctl.lab.aws.gateway import Gateway, GatewayCredentials, serve
-from hsmctl.lab.aws.network_operations import network_gaps
-from hsmctl.lab.aws.protocol import Answer, Call, not_implemented
+from hsmctl.lab.aws.network_operations import network_describe_handlers
+from hsmctl.lab.aws.protocol import AwsRequest, AwsResponse, not_implemented
 from hsmctl.lab.aws.router import Router
 from hsmctl.lab.faults.fault import Fault
 from hsmctl.lab.faults.network import NET_FAULTS, with_faults
@@ -49,11 +49,11 @@ class Wire:
     session: Session = field(default_factory=Session)
     clients: list[BotoClient] = field(default_factory=list)
 
-    def answer(self, call: Call) -> Answer:
+    def answer(self, call: AwsRequest) -> AwsResponse:
         """The answer of moto."""
         if not self.answer_beside:
             raise not_implemented(call.operation)
-        return Answer(body=self.answer_beside.encode(), content_type="text/xml")
+        return AwsResponse(body=self.answer_beside.encode(), content_type="text/xml")
 
     def issued(self, access_key_id: str) -> bool:
         return False
@@ -73,7 +73,9 @@ class Wire:
 
 @contextmanager
 def serving(wire: Wire) -> Iterator[Wire]:
-    gaps = network_gaps(lambda: wire.document, REGION, wire, beside=lambda: bool(wire.answer_beside))
+    gaps = network_describe_handlers(
+        lambda: wire.document, REGION, wire, moto_has_state=lambda: bool(wire.answer_beside)
+    )
     gateway = Gateway(Router(gaps=gaps), GatewayCredentials(access_key_id=KEY_ID, control_token=""), {})
     server = serve(gateway, "127.0.0.1")
     wire.url = f"http://127.0.0.1:{server.port}"

@@ -265,8 +265,8 @@ def values(cloudwatch: BotoClient, name: str, cluster_id: str, hsm_id: str) -> l
 def test_audit_entries_are_delivered_once_and_in_order(aws: EmulatedAws) -> None:
     logs = aws.client("logs")
     place = HsmPlace(cluster_id="cluster-aaaaaaaaaaa", hsm_id="hsm-aaaaaaaaaaa", zone=ZONES[0], address="127.16.1.10")
-    aws.audit.initialized(place)
-    aws.audit.activated(place, ("ops_cu",))
+    aws.audit.log_initialization(place)
+    aws.audit.log_activation(place, ("ops_cu",))
     stream = {"logGroupName": "/aws/cloudhsm/cluster-aaaaaaaaaaa", "logStreamName": "hsm-aaaaaaaaaaa"}
     first = logs.get_log_events(**stream, startFromHead=True)["events"]
     assert len(first) == 7

@@ -16,7 +16,14 @@ from hsmctl.lab.client.command_parser import UsageMessage, parse
 from hsmctl.lab.client.command_table import COMMANDS
 from hsmctl.lab.client.configuration_file import Installation, write
 from hsmctl.lab.hsm.key_attributes import attributes
-from hsmctl.lab.hsm.object_file import CKA_CLASS, CKA_KEY_TYPE, CKO_PUBLIC_KEY, Attribute, Kind, StoredObject
+from hsmctl.lab.hsm.object_file import (
+    CKA_CLASS,
+    CKA_KEY_TYPE,
+    CKO_PUBLIC_KEY,
+    Attribute,
+    AttributeEncoding,
+    StoredObject,
+)
 from hsmctl.lab.hsm.user import MAX_FAILURES, UserRole
 
 BOB = ("--username", "bob", "--role", "crypto-user")
@@ -136,7 +143,7 @@ def test_hsms_that_disagree_about_a_user_show_as_inconsistent(
 ) -> None:
     lab.run("user", "create", *BOB, "--password", PASSWORD)
     users = lab.hsms["10.0.2.10"].users
-    users.store(replace(users.named("bob"), **change))  # type: ignore[arg-type]
+    users.store(replace(users.require("bob"), **change))  # type: ignore[arg-type]
     assert lab.user("bob")[member] == shown
 
 
@@ -157,13 +164,13 @@ def test_a_user_who_owns_keys_or_is_logged_in_is_not_deleted(lab: CliLab) -> Non
 def test_a_wrong_password_costs_one_attempt_on_one_hsm(lab: CliLab) -> None:
     ran = lab.run("user", "delete", *BOB, env={**ADMIN, "CLOUDHSM_PIN": "admin:wrong wrong"})
     assert ran.code == 1
-    assert sorted(hsm.users.named("admin").failures for hsm in lab.hsms.values()) == [0, 1]
+    assert sorted(hsm.users.require("admin").failures for hsm in lab.hsms.values()) == [0, 1]
 
 
 def test_changing_the_password_unlocks(lab: CliLab) -> None:
     lab.run("user", "create", *BOB, "--password", PASSWORD)
     for hsm in lab.hsms.values():
-        hsm.users.store(replace(hsm.users.named("bob"), failures=MAX_FAILURES))
+        hsm.users.store(replace(hsm.users.require("bob"), failures=MAX_FAILURES))
     assert lab.user("bob")["locked"] == "true"
     lab.run("user", "change-password", *BOB, "--password", PASSWORD)
     assert lab.user("bob")["locked"] == "false"
@@ -241,6 +248,8 @@ def test_the_installation_is_laid_out_like_the_real_one(lab: CliLab) -> None:
 
 def test_keys_of_unknown_types_are_listed() -> None:
     numbers = {CKA_CLASS: CKO_PUBLIC_KEY, CKA_KEY_TYPE: 0x40}
-    stored = StoredObject(1, {name: Attribute(Kind.ULONG, value.to_bytes(8)) for name, value in numbers.items()})
+    stored = StoredObject(
+        1, {name: Attribute(AttributeEncoding.ULONG, value.to_bytes(8)) for name, value in numbers.items()}
+    )
     shown = attributes(stored, bytes(32))
     assert (shown["key-type"], shown["class"], "check-value" in shown) == ("other", "public-key", False)

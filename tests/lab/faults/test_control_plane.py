@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from hsmctl.lab.aws.protocol import Answer, AwsError, Call
+from hsmctl.lab.aws.protocol import AwsError, AwsRequest, AwsResponse
 from hsmctl.lab.faults.control_plane import AwsFaults, TamperedService
 from hsmctl.lab.faults.fault import ActiveFaults, new_fault
 
@@ -89,8 +89,8 @@ def test_faults_of_the_cloud_are_there_again_after_a_restart(sky: Sky, tmp_path:
 
 def test_a_creation_answers_late_and_other_requests_do_not(tmp_path: Path) -> None:
     class Service:
-        def answer(self, call: Call) -> Answer:
-            return Answer(body=call.operation.encode(), content_type="text/plain")
+        def answer(self, call: AwsRequest) -> AwsResponse:
+            return AwsResponse(body=call.operation.encode(), content_type="text/plain")
 
     waited: list[float] = []
     active = ActiveFaults(tmp_path / "faults.json")
@@ -98,6 +98,6 @@ def test_a_creation_answers_late_and_other_requests_do_not(tmp_path: Path) -> No
     active.add(new_fault("create-late"))
     for operation in ("CreateHsm", "DescribeClusters"):
         headers = {"x-amz-target": f"BaldrApiService.{operation}"}
-        call = Call(access_key_id="", region=HOME, service="cloudhsm", headers=headers, body=b"{}")
+        call = AwsRequest(access_key_id="", region=HOME, service="cloudhsm", headers=headers, body=b"{}")
         assert service.answer(call).body == operation.encode()
     assert waited == [90]

@@ -8,9 +8,9 @@ import pytest
 from support.lab.key_faults import CUT, KINDS, LABELS, LATE, TOKEN_KEY, Bend, base, expected, named, readings
 
 from hsmctl.base.errors import Conflict
-from hsmctl.lab.faults.key import edited, edits, labelled
-from hsmctl.lab.hsm.key_value import decrypted
-from hsmctl.lab.hsm.object_file import CKA_MODULUS, CKA_VALUE, Attribute, Kind, StoredObject
+from hsmctl.lab.faults.key import apply_object_edit, compute_key_edits, objects_with_label
+from hsmctl.lab.hsm.key_value import decrypt_attribute
+from hsmctl.lab.hsm.object_file import CKA_MODULUS, CKA_VALUE, Attribute, AttributeEncoding, StoredObject
 from hsmctl.state.rules.past_check import Cell
 from hsmctl.sync.rules.replicas.comparison import compare
 from hsmctl.sync.rules.verdict import SyncVerdict
@@ -50,19 +50,21 @@ def test_every_pair_is_named_exactly(first: Bend) -> None:
 
 
 def test_a_new_key_value_is_different_each_time_and_matches_its_public_key() -> None:
-    pair = labelled(base(), "rsa", TOKEN_KEY)
-    one, two = edits("key-different", pair, TOKEN_KEY), edits("key-different", pair, TOKEN_KEY)
-    changed = [edited(pair["rsa-public.object"], made["rsa-public.object"]) for made in (one, two)]
+    pair = objects_with_label(base(), "rsa", TOKEN_KEY)
+    one, two = compute_key_edits("key-different", pair, TOKEN_KEY), compute_key_edits("key-different", pair, TOKEN_KEY)
+    changed = [apply_object_edit(pair["rsa-public.object"], made["rsa-public.object"]) for made in (one, two)]
     assert changed[0] != changed[1]
-    halves = [edited(stored, one[name]) for name, stored in pair.items()]
-    assert len({decrypted(half, CKA_MODULUS, TOKEN_KEY) for half in halves if half}) == 1
+    halves = [apply_object_edit(stored, one[name]) for name, stored in pair.items()]
+    assert len({decrypt_attribute(half, CKA_MODULUS, TOKEN_KEY) for half in halves if half}) == 1
 
 
 def test_objects_that_are_not_keys_cannot_be_replaced() -> None:
     data = {
-        "data.object": StoredObject(1, {0: Attribute(Kind.ULONG, bytes(8)), CKA_VALUE: Attribute(Kind.BYTES, b"x")})
+        "data.object": StoredObject(
+            1, {0: Attribute(AttributeEncoding.ULONG, bytes(8)), CKA_VALUE: Attribute(AttributeEncoding.BYTES, b"x")}
+        )
     }
     for fault in ("key-different", "key-attribute"):
         with pytest.raises(Conflict):
-            edits(fault, data, TOKEN_KEY)
-    assert edits("key-missing", data, TOKEN_KEY) == {"data.object": None}
+            compute_key_edits(fault, data, TOKEN_KEY)
+    assert compute_key_edits("key-missing", data, TOKEN_KEY) == {"data.object": None}

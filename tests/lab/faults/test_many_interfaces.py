@@ -5,16 +5,16 @@ from urllib.parse import urlencode
 
 import pytest
 
-from hsmctl.lab.aws.protocol import Answer, AwsError, Call
+from hsmctl.lab.aws.protocol import AwsError, AwsRequest, AwsResponse
 from hsmctl.lab.faults.interfaces import ManyInterfaces
 
-ROWS = Answer(body=b"rows", content_type="text/xml")
+ROWS = AwsResponse(body=b"rows", content_type="text/xml")
 
 
 def describe(filter_name, *, is_active=True, **parameters):
     active = SimpleNamespace(of=lambda _: is_active)
     form = {"Action": "DescribeNetworkInterfaces", "Filter.1.Name": filter_name, "Filter.1.Value.1": "x", **parameters}
-    call = Call(access_key_id="", region="us-east-1", service="ec2", headers={}, body=urlencode(form).encode())
+    call = AwsRequest(access_key_id="", region="us-east-1", service="ec2", headers={}, body=urlencode(form).encode())
     return ManyInterfaces(lambda _: ROWS, active).answer(call)
 
 

@@ -12,7 +12,7 @@ from hsmctl.base.errors import Conflict
 from hsmctl.lab.faults.fault import ActiveFaults, new_fault
 from hsmctl.lab.faults.user import UserFaults
 from hsmctl.lab.folder import LabFolder
-from hsmctl.lab.hsm.user import User, UserRole, Verdict
+from hsmctl.lab.hsm.user import LoginResult, User, UserRole
 
 BENT, SOUND = "10.0.2.10", "10.0.1.10"
 
@@ -65,14 +65,14 @@ def test_another_password_is_noticed_only_by_a_login(lab: CliLab, faults: UserFa
     faults.apply(faults.active.add(faults.prepare(new_fault("user-password", hsm="hsm-b"))))
     assert lab.user("ops_cu") == before
     verdicts = [lab.hsms[each].users.authenticate("ops_cu", PASSWORD) for each in (SOUND, BENT)]
-    assert verdicts == [Verdict.OK, Verdict.INCORRECT]
+    assert verdicts == [LoginResult.OK, LoginResult.INCORRECT]
 
 
 def test_a_registered_user_loses_the_registration(lab: CliLab, faults: UserFaults) -> None:
     for hsm in lab.hsms.values():
-        hsm.users.store(replace(hsm.users.named("ops_cu"), quorum=True, public_key="a key"))
+        hsm.users.store(replace(hsm.users.require("ops_cu"), quorum=True, public_key="a key"))
     faults.apply(faults.active.add(faults.prepare(new_fault("user-quorum", hsm="hsm-b"))))
-    assert [hsm.users.named("ops_cu").quorum for hsm in lab.hsms.values()] == [True, False]
+    assert [hsm.users.require("ops_cu").quorum for hsm in lab.hsms.values()] == [True, False]
 
 
 def test_a_repaired_fault_must_be_cleared_before_the_next(lab, faults):

@@ -10,7 +10,7 @@ import pytest
 from hsmctl.agent.inventory import Refused
 from hsmctl.base.errors import Conflict
 from hsmctl.lab.hsm.limits import KeyLimits, check_user_fits
-from hsmctl.lab.hsm.object_file import CKA_CLASS, Attribute, Kind, StoredObject, serialize
+from hsmctl.lab.hsm.object_file import CKA_CLASS, Attribute, AttributeEncoding, StoredObject, serialize
 from hsmctl.lab.hsm.user import HsmUsers, UserRole
 from hsmctl.token.rules.hsm_limits import Limits, limits
 
@@ -21,12 +21,12 @@ FEW = Limits(keys=5, asymmetric=4, users=3)
 def put(tokens: Path, user: str, **classes: int) -> None:
     """Stored objects with only these classes."""
     for name, number in classes.items():
-        stored = StoredObject(1, {CKA_CLASS: Attribute(Kind.ULONG, struct.pack(">Q", number)), **MATERIAL})
+        stored = StoredObject(1, {CKA_CLASS: Attribute(AttributeEncoding.ULONG, struct.pack(">Q", number)), **MATERIAL})
         (tokens / user).mkdir(parents=True, exist_ok=True)
         (tokens / user / f"{name}.object").write_bytes(serialize(stored))
 
 
-MATERIAL = {0x011: Attribute(Kind.BYTES, b"material")}
+MATERIAL = {0x011: Attribute(AttributeEncoding.BYTES, b"material")}
 
 
 def test_the_documented_quotas() -> None:

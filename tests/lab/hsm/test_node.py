@@ -19,17 +19,17 @@ from support.lab.lone_hsm import ADDRESS, PASSWORD, Running
 
 from hsmctl.base.errors import Denied, DeviceError, PinRefused, Unreachable
 from hsmctl.lab import folder_owner
-from hsmctl.lab.client.configuration_file import ClusterEntry
-from hsmctl.lab.client.connection import HsmConnection, Refusal
+from hsmctl.lab.client.configuration_file import SdkClusterEntry
+from hsmctl.lab.client.connection import HsmConnection, HsmRefusal
 from hsmctl.lab.folder import LabFolder, NodeFolder
 from hsmctl.lab.hsm import provision
 from hsmctl.lab.hsm.administration import Administration
-from hsmctl.lab.hsm.listener import Listener
+from hsmctl.lab.hsm.listener import HsmListener
 from hsmctl.lab.hsm.node import Node
 from hsmctl.lab.hsm.object_file import CKA_CLASS, parse
 from hsmctl.lab.hsm.process import NodeProcess
 from hsmctl.lab.hsm.record import NodeRecord
-from hsmctl.lab.hsm.softhsm import locked
+from hsmctl.lab.hsm.softhsm import lock_token
 from hsmctl.lab.hsm_processes import HsmPlace
 from hsmctl.token.rules.key import KeyKind, KeySpec
 
@@ -67,7 +67,7 @@ def test_a_size_that_cloudhsm_does_not_make_is_refused(running: Running, kind: K
 
 
 def test_a_refused_operation_keeps_the_connection(running: Running) -> None:
-    entry = ClusterEntry(
+    entry = SdkClusterEntry(
         cluster_id=None,
         addresses=(),
         ca=running.folder.outer_certificate,
@@ -78,16 +78,16 @@ def test_a_refused_operation_keeps_the_connection(running: Running) -> None:
     line = HsmConnection(ADDRESS, 2223, entry, 10)
     chain = {"certificate": "x" * 6980, "reference": 1}
     try:
-        with pytest.raises(Refusal, match="must be logged in"):
+        with pytest.raises(HsmRefusal, match="must be logged in"):
             line.ask("anchor register", **chain)
-        with pytest.raises(Refusal, match="Login failed"):
+        with pytest.raises(HsmRefusal, match="Login failed"):
             line.ask("sign in", username="admin", password="wrong wrong")
         line.ask("login", user="ops_cu", password=PASSWORD, token={})
         (key, *_), *_ = (batch["keys"] for batch in line.stream("key list"))
-        with pytest.raises(Refusal, match="with its owner"):
+        with pytest.raises(HsmRefusal, match="with its owner"):
             line.ask("key share", reference=key["reference"], username="ops_cu")
         token = running.folder.tokens / "ops_cu"
-        with locked(token), pytest.raises(Refusal, match="is locked"):
+        with lock_token(token), pytest.raises(HsmRefusal, match="is locked"):
             line.ask("key set", reference=key["reference"], name="label", value="other")
         assert key["reference"] in [each["reference"] for batch in line.stream("key list") for each in batch["keys"]]
     finally:
@@ -101,7 +101,7 @@ def test_clients_are_reset_where_the_kernel_refuses_a_filter(tmp_path: Path) -> 
     folder.path.mkdir(parents=True)
     provision.build_empty(folder, NodeRecord(place=place, token_key=secrets.token_hex(32)))
     folder.closed.touch()
-    Listener(Administration(Node(folder, lambda _: None)), block=lambda _: False).start()
+    HsmListener(Administration(Node(folder, lambda _: None)), block=lambda _: False).start()
     near = f"127.{address.split('.')[1]}.0.1"
     with pytest.raises(ConnectionResetError), socket.create_connection((address, 2223), 5) as client:
         client.recv(1)

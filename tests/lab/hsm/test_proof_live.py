@@ -20,7 +20,7 @@ from hsmctl.lab.folder import LabFolder
 from hsmctl.lab.hsm.key_attributes import label
 from hsmctl.lab.hsm.keyring import Keyring
 from hsmctl.lab.hsm.new_objects import new_objects
-from hsmctl.lab.hsm.object_file import Kind, parse
+from hsmctl.lab.hsm.object_file import AttributeEncoding, parse
 from hsmctl.lab.hsm.record import NodeRecord
 from hsmctl.lab.hsm.seed_keys import seed_specs
 from hsmctl.lab.hsm.softhsm import object_files, remove_object
@@ -63,13 +63,13 @@ def check(lab: LiveLab, *options: str) -> tuple[int, Any]:
 def test_written_seed_keys_have_the_attributes_of_those_that_softhsm_generates(lab: LiveLab) -> None:
     def shape(stored):
         return sorted(
-            (code, kind, bool(value) if kind is Kind.BYTES else value)
+            (code, kind, bool(value) if kind is AttributeEncoding.BYTES else value)
             for code, (kind, value) in stored.attributes.items()
         )
 
     folder = LabFolder(lab.folder).node(lab.hsms()[0].hsm_id)
     keyring = Keyring(folder.tokens, lambda: NodeRecord.read(folder))
-    generated = [(label(key.stored, keyring.token_key), shape(key.stored)) for key in keyring.visible(None)]
+    generated = [(label(key.stored, keyring.token_key), shape(key.stored)) for key in keyring.visible_keys(None)]
     for spec in SEEDS.values():
         for written in new_objects(spec, keyring.token_key) if spec is not HMAC else ():
             assert (spec.label.decode(), shape(written)) in generated

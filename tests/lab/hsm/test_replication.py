@@ -12,7 +12,7 @@ import pytest
 from support.lab.live_lab import until
 
 from hsmctl.lab.folder import LabFolder
-from hsmctl.lab.hsm.object_file import Attribute, Kind, StoredObject, serialize
+from hsmctl.lab.hsm.object_file import Attribute, AttributeEncoding, StoredObject, serialize
 from hsmctl.lab.hsm.replication import ObjectChange, ObjectChangeKind, Replicator
 from hsmctl.lab.hsm.softhsm import make_token, object_files, token_object
 
@@ -34,7 +34,7 @@ class Lab:
         return self.folder.node(hsm_id).tokens / "cu"
 
     def put(self, hsm_id: str, *names: str) -> None:
-        data_object = {0: Attribute(Kind.ULONG, struct.pack(">Q", 0))}
+        data_object = {0: Attribute(AttributeEncoding.ULONG, struct.pack(">Q", 0))}
         for name in names:
             (self.token(hsm_id) / name).write_bytes(serialize(StoredObject(1, data_object)))
 
@@ -90,7 +90,7 @@ def test_replicated_objects_are_copied_to_an_hsm_that_gets_the_user_later(lab: L
 
 def test_new_reports_count_as_pending(lab: Lab) -> None:
     held = threading.Event()
-    lab.replicator.in_order(held.wait)
+    lab.replicator.run_in_order(held.wait)
     lab.put("hsm-a", "1.object")
     done = lab.submit(ObjectChangeKind.CREATED, "hsm-a", "1.object")
     assert lab.replicator.backlog() == {"hsm-b": 1, "hsm-c": 1}
@@ -124,7 +124,7 @@ def test_a_locked_folder_delays_only_its_own_changes(lab: Lab) -> None:
 def test_tasks_run_between_changes(lab: Lab) -> None:
     lab.put("hsm-a", "1.object")
     lab.submit(ObjectChangeKind.CREATED, "hsm-a", "1.object")
-    assert lab.replicator.in_order(lab.names).result(30)["hsm-b"] == ["1.object"]
+    assert lab.replicator.run_in_order(lab.names).result(30)["hsm-b"] == ["1.object"]
     lab.replicator.close()
 
 

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from hsmctl.base.errors import Conflict, UsageError
-from hsmctl.lab.hsm.user import MAX_FAILURES, HsmUsers, UserRole, Verdict
+from hsmctl.lab.hsm.user import MAX_FAILURES, HsmUsers, LoginResult, UserRole
 
 PASSWORD = "correct horse"
 
@@ -24,27 +24,27 @@ def test_a_new_hsm_has_an_admin_without_password_and_the_appliance_user(tmp_path
         ("admin", "unactivated-admin"),
         ("app_user", "internal(APPLIANCE_USER)"),
     ]
-    assert users.authenticate("admin", "") is Verdict.INCORRECT
+    assert users.authenticate("admin", "") is LoginResult.INCORRECT
 
 
 def test_names_are_compared_without_case_and_passwords_with(path: Path) -> None:
     users = HsmUsers(path)
-    assert users.authenticate("OPS_cu", PASSWORD) is Verdict.OK
-    assert users.authenticate("ops_cu", PASSWORD.upper()) is Verdict.INCORRECT
-    assert users.authenticate("nobody", PASSWORD) is Verdict.INCORRECT
+    assert users.authenticate("OPS_cu", PASSWORD) is LoginResult.OK
+    assert users.authenticate("ops_cu", PASSWORD.upper()) is LoginResult.INCORRECT
+    assert users.authenticate("nobody", PASSWORD) is LoginResult.INCORRECT
 
 
 def test_five_wrong_passwords_lock_the_user_for_good(path: Path) -> None:
     for _ in range(MAX_FAILURES):
-        assert HsmUsers(path).authenticate("ops_cu", "wrong wrong") is Verdict.INCORRECT
-    assert HsmUsers(path).authenticate("ops_cu", PASSWORD) is Verdict.LOCKED
+        assert HsmUsers(path).authenticate("ops_cu", "wrong wrong") is LoginResult.INCORRECT
+    assert HsmUsers(path).authenticate("ops_cu", PASSWORD) is LoginResult.LOCKED
 
 
 def test_a_right_password_clears_the_count(path: Path) -> None:
     users = HsmUsers(path)
     for password in ["wrong wrong"] * (MAX_FAILURES - 1) + [PASSWORD] + ["wrong wrong"] * (MAX_FAILURES - 1):
         users.authenticate("ops_cu", password)
-    assert users.authenticate("ops_cu", PASSWORD) is Verdict.OK
+    assert users.authenticate("ops_cu", PASSWORD) is LoginResult.OK
 
 
 def test_the_file_holds_no_password_and_is_private(path: Path) -> None:
@@ -69,6 +69,6 @@ def test_duplicate_users_and_a_second_activation_are_refused(path: Path) -> None
     with pytest.raises(Conflict):
         users.add("OPS_CU", UserRole.ADMIN, PASSWORD)
     users.activate(PASSWORD)
-    assert users.authenticate("admin", PASSWORD) is Verdict.OK
+    assert users.authenticate("admin", PASSWORD) is LoginResult.OK
     with pytest.raises(Conflict):
         HsmUsers(path).activate(PASSWORD)

@@ -23,7 +23,7 @@ from hsmctl.base.settings import Flags
 from hsmctl.base.settings.loader import load as load_settings
 from hsmctl.connection import Connection
 from hsmctl.host.rules.probe import ProbeAnswer, probe_targets
-from hsmctl.lab.network.address_plan import SECRET
+from hsmctl.lab.network.address_plan import FAKE_SECRET_PREFIX
 from hsmctl.lab.network.packet_filter import block_clients
 from hsmctl.lab_client.values import LAB_NETWORKS, LabFault, LabOptions
 from hsmctl.net.collect import NetCollector
@@ -63,7 +63,7 @@ class NetLab:
         clients = tuple(parse_client(entry.source) for entry in hsmctl.context.clients if entry.source)
         found = collector.collect(Endpoints(cluster=cluster, clients=clients))
         assert found.holes == ()
-        assert SECRET not in json.dumps(found.document) + repr(found)
+        assert FAKE_SECRET_PREFIX not in json.dumps(found.document) + repr(found)
         zones = {hsm.hsm_id: hsm.zone for hsm in cluster.hsms}
         pairs = explain(load(found.document)).pairs
         return {zones[pair.hsm]: (pair.verdict, {str(each.code) for each in pair.findings}) for pair in pairs}
@@ -145,8 +145,11 @@ def test_every_hsm_is_reachable_until_a_fault_blocks_it(network: str, lab_with) 
 def test_hsmctl_hides_the_secrets_in_descriptions_of_vpn_tunnels(vpn: NetLab) -> None:
     ec2: Any = vpn.hsmctl.aws.client("ec2", "us-east-1")
     [link] = ec2.describe_vpn_connections()["VpnConnections"]
-    assert [tunnel["PreSharedKey"].startswith(SECRET) for tunnel in link["Options"]["TunnelOptions"]] == [True, True]
-    assert SECRET in link["CustomerGatewayConfiguration"]
+    assert [tunnel["PreSharedKey"].startswith(FAKE_SECRET_PREFIX) for tunnel in link["Options"]["TunnelOptions"]] == [
+        True,
+        True,
+    ]
+    assert FAKE_SECRET_PREFIX in link["CustomerGatewayConfiguration"]
     assert set(vpn.explained()) == set(ZONES)  # it refuses a document that has a secret
 
 

@@ -13,7 +13,7 @@ from hsmctl.lab.lab_network import CERTIFICATE
 from hsmctl.lab.network.address_plan import NetworkPlan, Topology
 from hsmctl.lab.network.topology import healthy_network
 from hsmctl.lab_client.values import LAB_NETWORKS
-from hsmctl.net.rules.explain import Question, explain
+from hsmctl.net.rules.explain import PathQuery, explain
 from hsmctl.net.rules.finding import FindingCode, NetSeverity, NetVerdict, PairResult
 from hsmctl.net.rules.snapshot import read_snapshot
 
@@ -25,7 +25,7 @@ def pairs(place: NetworkPlan, *faults: Fault) -> list[PairResult]:
         Hsm(hsm_id=hsm.hsm_id, state=HsmState.ACTIVE, zone=hsm.zone, eni_id=hsm.eni_id, address=hsm.address)
         for hsm in place.hsms
     ]
-    questions = [Question(hsm=hsm, ports=(2223,), group_id="sg-hsm") for hsm in hsms]
+    questions = [PathQuery(hsm=hsm, ports=(2223,), group_id="sg-hsm") for hsm in hsms]
     return [pair for question in questions for pair in explain(snapshot, place.client, question)]
 
 

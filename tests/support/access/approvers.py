@@ -49,7 +49,7 @@ def _sign(path: str) -> None:
         return
     names = sorted(bundle.approvers, key=lambda name: name in bundle.says.split())
     for name in names[: bundle.needs]:
-        bundle = bundle.signed(name, "admin", _key_of(name, bundle.approvers[name]).sign(bundle.digest))
+        bundle = bundle.with_signature(name, "admin", _key_of(name, bundle.approvers[name]).sign(bundle.digest))
     FileBundles().write(path, bundle)
 
 

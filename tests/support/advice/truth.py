@@ -12,11 +12,11 @@ from support.advice.two_clusters import TwoClusters
 from support.forked_runs import shell
 
 from hsmctl.lab.folder import LabFolder
-from hsmctl.lab.hsm.key_value import decrypted
+from hsmctl.lab.hsm.key_value import decrypt_attribute
 from hsmctl.lab.hsm.object_file import CKA_EXTRACTABLE, CKA_LABEL, CKA_VALUE, parse_complete
 from hsmctl.lab.hsm.policy import Policies
 from hsmctl.lab.hsm.record import NodeRecord
-from hsmctl.lab.hsm.user import HsmUsers, Verdict
+from hsmctl.lab.hsm.user import HsmUsers, LoginResult
 
 _OF_THE_HSM_ITSELF = ("node-down", "node-killed", "node-frozen", "hsm-degraded", "certificate-")
 _LIST_GROUPS = "aws ec2 describe-security-groups --query 'SecurityGroups[].GroupId' --profile prod"
@@ -48,7 +48,7 @@ def keys_of_hsm(files: LabFolder, hsm_id: str) -> frozenset[tuple[bytes, bytes, 
     for path in folder.tokens.glob("*/*.object"):
         if path.name != "token.object":
             stored = parse_complete(path.read_bytes())
-            label, value = (decrypted(stored, attribute, token_key) for attribute in (CKA_LABEL, CKA_VALUE))
+            label, value = (decrypt_attribute(stored, attribute, token_key) for attribute in (CKA_LABEL, CKA_VALUE))
             keys.add((label, value, stored.boolean(CKA_EXTRACTABLE)))
     return frozenset(keys)
 
@@ -62,7 +62,7 @@ def _contents(lab: TwoClusters, hsm_id: str) -> Contents:
     accepted = [
         name
         for name in ("admin", "ops_cu")
-        if table.authenticate(name, lab.files.secret(name).read_text()) is Verdict.OK
+        if table.authenticate(name, lab.files.secret(name).read_text()) is LoginResult.OK
     ]
     return Contents(
         keys=keys_of_hsm(lab.files, hsm_id),

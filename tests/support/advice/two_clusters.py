@@ -20,7 +20,7 @@ from support.lab.rehearsal import Rehearsal, rehearsal
 
 from hsmctl.base.clock import SystemClock
 from hsmctl.lab.folder import LabFolder
-from hsmctl.lab.supervisor_client import find
+from hsmctl.lab.supervisor_client import find_supervisor
 from hsmctl.lab_client.io.lab_program import LabProgram
 
 _PARTS = ("lab", "state")
@@ -35,7 +35,7 @@ class AdvisedLab:
         self.files = LabFolder(folder / "lab")
 
     def call(self, name: str, /, **arguments: object):
-        return find(self.files).call(name, **arguments)
+        return find_supervisor(self.files).call(name, **arguments)
 
     def inject(self, name: str, **options: object) -> None:
         self.call("inject", name=name, heal=None, **options)

@@ -121,7 +121,7 @@ class FakeEdits:
     def __init__(self, plane: FakePlane) -> None:
         self._plane = plane
 
-    def keep_backups(self, cluster_id: str, days: int) -> None:
+    def set_backup_retention(self, cluster_id: str, days: int) -> None:
         self._change(cluster_id, backup_retention_days=days)
 
     def change_type(self, cluster_id: str, hsm_type: str) -> None:
@@ -154,14 +154,14 @@ class FakeAws:
         """The control plane of every region is the same."""
         return self.plane
 
-    def ask_now(self) -> None:
+    def prompt_for_mfa(self) -> None:
         """No MFA code is needed."""
 
     def regions(self) -> list[str]:
         """All regions."""
         return [REGION]
 
-    def changing(self) -> object:
+    def cloudhsm_for_changes(self) -> object:
         """Not used: the fake control plane makes changes itself."""
         return None
 

@@ -33,10 +33,10 @@ delete_tokens register_anchor deregister_anchor set_enforcement set_attribute sh
 replicate_key activate configure edit_addresses close_file install_ca
 """
 WRITES = frozenset(_WRITES.split())
-_LOCAL = frozenset({"names", "prepare", "ask_now", "regions", "changing"})
+_LOCAL = frozenset({"names", "prepare", "prompt_for_mfa", "regions", "cloudhsm_for_changes"})
 _PARTS = frozenset({"plane", "objects", "uses", "speed", "files"})
 _FACTORIES = frozenset({"identity", "plane_in"})
-_CLIENT_FACTORIES = frozenset({"client", "changing_client"})
+_CLIENT_FACTORIES = frozenset({"client", "client_for_changes"})
 _SESSIONS = frozenset({"open", "login"})
 _ON_THIS_MACHINE = ("lab_authority", "HardwareRoots", "CertificateChecker", "CustomerCas", "FileCustomerCa")
 
@@ -124,10 +124,10 @@ class _Watched:
         vars(self).update(_part=part, _requests=requests, _name=name, _target=target, _is_client=is_client)
 
     def __setattr__(self, attribute: str, value) -> None:
-        setattr(self._part, attribute, value)
+        setattr(self._selection_widget, attribute, value)
 
     def __getattr__(self, attribute: str):
-        value = getattr(self._part, attribute)
+        value = getattr(self._selection_widget, attribute)
         name = f"{self._name}.{attribute}"
         if attribute in _PARTS:
             return _Watched(value, self._requests, name, self._target)

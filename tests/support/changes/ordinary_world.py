@@ -14,7 +14,7 @@ from support.world import CLUSTER, HSMS, World, aes, aws_context
 
 from hsmctl.base.secret import Source, SourceKind
 from hsmctl.base.settings.entries import ClientEntry, TokenEntry
-from hsmctl.cluster.rules.admission import InboundRule, Origin, rule_description
+from hsmctl.cluster.rules.admission import ClientOrigin, InboundRule, rule_description
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.token.rules.key_purpose import USES
 
@@ -96,7 +96,7 @@ class SecurityGroup(MemoryRecovery):
         self.rules: list[InboundRule] = []
 
     def origins(self, region, source):
-        return (Origin(prefix=f"{source}/32"),)
+        return (ClientOrigin(prefix=f"{source}/32"),)
 
     def prefixes(self, source, region):
         return (f"{source}/32",)
@@ -104,7 +104,7 @@ class SecurityGroup(MemoryRecovery):
     def sources(self, cluster):
         return tuple(rule.peer for rule in self.rules)
 
-    def inbound(self, cluster):
+    def inbound_rules(self, cluster):
         return tuple(self.rules)
 
     def admit(self, cluster, peers, host=""):

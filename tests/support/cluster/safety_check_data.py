@@ -102,7 +102,7 @@ class FakeHolds:
 class FakeCa:
     estate: FakeEstate
 
-    def located(self, cluster: Cluster) -> str:
+    def verify_and_describe(self, cluster: Cluster) -> str:
         if self.estate.ca_error:
             raise self.estate.ca_error
         return "/ca.pem, SHA-256 00"

@@ -456,7 +456,7 @@ class MemoryClients:
     def names(self) -> tuple[str, ...]:
         return tuple(self.hosts)
 
-    def look(self, host: str) -> ClientState:
+    def inspect(self, host: str) -> ClientState:
         if host in self.errors:
             raise self.errors[host]
         if host not in self.hosts:
@@ -505,7 +505,7 @@ class MemoryClients:
         if path != "/k":
             raise Conflict(f"{host}: {path}", "it has a passphrase", "take another")
 
-    def close_file(self, host: str, path: str) -> None:
+    def restrict_write_access(self, host: str, path: str) -> None:
         self.mode &= ~0o022
 
     def install_ca(self, host: str, path: str, certificate: str) -> None:

@@ -14,7 +14,7 @@ from pathlib import Path
 
 from support.listeners import is_listening
 
-from hsmctl.lab.client.host import reserved_port
+from hsmctl.lab.client.host import reserve_port
 
 SSHD = "/usr/sbin/sshd"
 USER = getpass.getuser()
@@ -101,7 +101,7 @@ def prepared(folder: Path, *extra: str) -> Sshd:
     folder.mkdir(parents=True, exist_ok=True)
     if os.geteuid() == 0:
         Path("/run/sshd").mkdir(mode=0o755, exist_ok=True)  # sshd needs it if root starts it
-    return Sshd(folder, reserved_port(), make_key(folder / "host"), make_key(folder / "user"), extra)
+    return Sshd(folder, reserve_port(), make_key(folder / "host"), make_key(folder / "user"), extra)
 
 
 @contextmanager

@@ -124,7 +124,7 @@ class MemoryServiceHost:
             self.served = "".join(file.content for path, file in self.files.items() if path.endswith(".crt"))
             self.state = replace(self.state, processes=(ServiceProcess(1, has_module=True),))
 
-    def closed_to(self, user, files, folder=""):
+    def inaccessible_paths(self, user, files, folder=""):
         return self.closed
 
     def handshakes(self, integration):

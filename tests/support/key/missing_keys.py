@@ -3,13 +3,15 @@
 from support.world import NOW
 
 from hsmctl.state.remember import store
-from hsmctl.state.rules.observation import Finding, Observation, Scope, SeenKey, keys_of
+from hsmctl.state.rules.observation import Observation, Scope, SeenKey, StoredFinding, keys_of
 
 
 def missing(label, reference="0x0000000000000007"):
     key = SeenKey(label=label, reference=reference, object_class="secret-key")
     says = f"{label} is missing"
-    return Finding(subject=keys_of("crypto_user"), problem_id="1", says=says, name=label, key=key, is_partial=True)
+    return StoredFinding(
+        subject=keys_of("crypto_user"), problem_id="1", says=says, name=label, key=key, is_partial=True
+    )
 
 
 def report(history, cluster_id, finding):

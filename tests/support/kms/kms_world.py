@@ -31,7 +31,7 @@ from hsmctl.kms.io.stores import AwsStoreChanges
 from hsmctl.lab.aws.kms import EmulatedKms
 from hsmctl.lab.aws.kms_session import ConnectionFailed
 from hsmctl.lab.aws.kms_state import KmsSurroundings
-from hsmctl.lab.aws.protocol import AwsError, Call, error_answer
+from hsmctl.lab.aws.protocol import AwsError, AwsRequest, error_answer
 
 KNOWN_PASSWORD = "Known2TheOperator"
 _MEMBERS = {"IpProtocol": "tcp", "FromPort": 2223, "ToPort": 2225, "UserIdGroupPairs": [{"GroupId": "sg-0a1b2c3d"}]}
@@ -115,7 +115,7 @@ class KmsWorld(World):
             log_in=lambda cluster, anchor, password: MemoryKmsUser(self, password),
             has_fault=lambda name: False,
         )
-        self.kms = EmulatedKms(self.folder, lab, None, beside=lambda: False)
+        self.kms = EmulatedKms(self.folder, lab, None, moto_has_state=lambda: False)
 
     def put(self, cluster):
         self.plane.held[cluster.cluster_id] = cluster
@@ -171,7 +171,7 @@ class KmsWorld(World):
 
     def _answer(self, request, **_):
         headers = {"x-amz-target": request.headers["X-Amz-Target"].decode()}
-        call = Call(access_key_id="id", region=REGION, service="kms", headers=headers, body=request.body)
+        call = AwsRequest(access_key_id="id", region=REGION, service="kms", headers=headers, body=request.body)
         _lose(call, self.lost_requests)
         self.requests.append((call.operation, json.loads(call.body)))
         try:

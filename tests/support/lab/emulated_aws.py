@@ -22,12 +22,12 @@ from botocore.exceptions import ClientError
 from botocore.loaders import Loader
 from support.initialization.certificates import root
 
-from hsmctl.lab.aws.cloudhsm import CloudHsm
+from hsmctl.lab.aws.cloudhsm import CloudHsmService
 from hsmctl.lab.aws.cloudhsm_request import LabSubnet, LabVpc
 from hsmctl.lab.aws.gateway import ControlCall, Gateway, GatewayCredentials, serve
 from hsmctl.lab.aws.log_search import FilterLogEvents, LogDistortion
 from hsmctl.lab.aws.metric_sampler import Distortion, MetricSampler
-from hsmctl.lab.aws.protocol import Answer, AwsService, Call
+from hsmctl.lab.aws.protocol import AwsRequest, AwsResponse, AwsService
 from hsmctl.lab.aws.router import Router
 from hsmctl.lab.aws.services import LabData, create_event_history, create_moto, create_router
 from hsmctl.lab.aws.sts import Sts
@@ -146,10 +146,10 @@ class EmulatedAws:
         self.instead: AwsService | None = None
         """Replaces the emulated CloudHSM service, if set."""
 
-    def restart(self) -> CloudHsm:
+    def restart(self) -> CloudHsmService:
         """Create the service again from its state file, as after a restart."""
         vpc = LabVpc(account_id=ACCOUNT, region=REGION, vpc_id=VPC, subnets=SUBNETS)
-        self.cloudhsm = CloudHsm(self.folder, vpc, self.processes, self.now, self.delay)
+        self.cloudhsm = CloudHsmService(self.folder, vpc, self.processes, self.now, self.delay)
         return self.cloudhsm
 
     def make_router(self) -> Router:
@@ -165,7 +165,7 @@ class EmulatedAws:
             return create_router(self, rest, ACCOUNT, KEY_ID, lambda *call: self.before.append(call), logs, trail)
         return Router(services={"cloudhsm": self}, gaps={("sts", "GetCallerIdentity"): Sts(ACCOUNT).answer})
 
-    def answer(self, call: Call) -> Answer:
+    def answer(self, call: AwsRequest) -> AwsResponse:
         """Answer with the current service."""
         self.answer_calls += 1
         return (self.instead or self.cloudhsm).answer(call)

@@ -17,9 +17,9 @@ from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
 from hsmctl.agent.inventory import Refused
 from hsmctl.lab.client.cloudhsm_cli import Tool
-from hsmctl.lab.client.configuration_file import ClusterEntry, Installation, server_entries, write
-from hsmctl.lab.client.connection import Disconnected, Refusal
-from hsmctl.lab.client.prompt import Prompt
+from hsmctl.lab.client.configuration_file import Installation, SdkClusterEntry, server_entries, write
+from hsmctl.lab.client.connection import Disconnected, HsmRefusal
+from hsmctl.lab.client.prompt import CliPrompter
 from hsmctl.lab.client.software import install
 from hsmctl.lab.folder import NodeFolder
 from hsmctl.lab.hsm import user_requests
@@ -88,7 +88,7 @@ class FakeLine:
                 return {}
             return json.loads(json.dumps(user_requests.run_operation(OPERATIONS[op], self._hsm, self._client, sent)))  # type: ignore[no-any-return]
         except Refused as refused:
-            raise Refusal(refused.ckr, refused.what) from refused
+            raise HsmRefusal(refused.ckr, refused.what) from refused
 
     def stream(self, op: str, **args: object) -> Iterator[dict[str, Any]]:
         yield self.ask(op, **args)
@@ -176,7 +176,7 @@ class CliLab:
     ) -> Done:
         """Run cloudhsm-cli; `before` has functions to run before a typed line."""
         out, err = io.StringIO(), io.StringIO()
-        tool = Tool(self.installation, env, Prompt(Typist(typed, before or {}), out), err, self.dial)
+        tool = Tool(self.installation, env, CliPrompter(Typist(typed, before or {}), out), err, self.dial)
         return Done(tool.run(list(words)), out.getvalue(), err.getvalue())
 
     def typed(self, *lines: str, env: Mapping[str, str] | None = None) -> list[dict[str, Any]]:
@@ -196,7 +196,7 @@ class CliLab:
             hsm.users.store(replace(hsm.users.add(name, UserRole.ADMIN, PASSWORD), quorum=True, public_key=pem))
         return key
 
-    def dial(self, host: str, _: int, cluster: ClusterEntry, __: float) -> FakeLine:
+    def dial(self, host: str, _: int, cluster: SdkClusterEntry, __: float) -> FakeLine:
         if host in self.down or host not in self.hsms:
             raise Disconnected(host)
         return FakeLine(self, host, mutual=cluster.certificate is not None)

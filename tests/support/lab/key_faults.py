@@ -18,7 +18,7 @@ from cryptography.hazmat.primitives.asymmetric import ec, rsa
 from hsmctl.base.evidence import Ok
 from hsmctl.lab.faults.effect import Effects
 from hsmctl.lab.faults.fault import ActiveFaults, Fault
-from hsmctl.lab.faults.key import Edit, edited, edits, labelled
+from hsmctl.lab.faults.key import Edit, apply_object_edit, compute_key_edits, objects_with_label
 from hsmctl.lab.folder import LabFolder
 from hsmctl.lab.hsm import key_value
 from hsmctl.lab.hsm.object_file import (
@@ -32,7 +32,7 @@ from hsmctl.lab.hsm.object_file import (
     CKA_PRIVATE_EXPONENT,
     CKA_VALUE,
     Attribute,
-    Kind,
+    AttributeEncoding,
     StoredObject,
 )
 from hsmctl.state.rules.past_check import Cell
@@ -147,7 +147,7 @@ def _edits(bend: Bend, place: int) -> tuple[tuple[str, int], ...]:
     """The changes that a fault makes on an HSM: object names, and the index of each change in _KEPT."""
     if bend.fault == CUT or (bend.hsm == place) == (bend.fault == "key-sole"):
         return ()
-    made = edits(bend.fault, labelled(base(), bend.label, TOKEN_KEY), TOKEN_KEY)
+    made = compute_key_edits(bend.fault, objects_with_label(base(), bend.label, TOKEN_KEY), TOKEN_KEY)
     _KEPT.extend(made.values())
     return tuple((name, len(_KEPT) - len(made) + number) for number, name in enumerate(made))
 
@@ -182,7 +182,7 @@ def _listed(name: str, numbers: tuple[int, ...]) -> Key | None:
     """An object after some changes, as an inventory lists it."""
     stored: StoredObject | None = base()[name]
     for number in numbers:
-        stored = edited(stored, _KEPT[number])
+        stored = apply_object_edit(stored, _KEPT[number])
     return None if stored is None else _key(stored)
 
 
@@ -207,7 +207,7 @@ def _material(stored: StoredObject, object_class: ObjectClass) -> Material | Non
 
 
 def _clear(stored: StoredObject, attribute: int) -> bytes:
-    return key_value.decrypted(stored, attribute, TOKEN_KEY)
+    return key_value.decrypt_attribute(stored, attribute, TOKEN_KEY)
 
 
 @cache
@@ -233,12 +233,12 @@ def base() -> Mapping[str, StoredObject]:
 
 def _object(object_class: int, key_type: int, label: str, values: key_value.Values) -> StoredObject:
     attributes = {
-        CKA_CLASS: Attribute(Kind.ULONG, struct.pack(">Q", object_class)),
-        CKA_KEY_TYPE: Attribute(Kind.ULONG, struct.pack(">Q", key_type)),
-        CKA_PRIVATE: Attribute(Kind.BOOLEAN, b"\xff"),
+        CKA_CLASS: Attribute(AttributeEncoding.ULONG, struct.pack(">Q", object_class)),
+        CKA_KEY_TYPE: Attribute(AttributeEncoding.ULONG, struct.pack(">Q", key_type)),
+        CKA_PRIVATE: Attribute(AttributeEncoding.BOOLEAN, b"\xff"),
     }
     if object_class != 2:
-        attributes[CKA_EXTRACTABLE] = Attribute(Kind.BOOLEAN, b"\0")
+        attributes[CKA_EXTRACTABLE] = Attribute(AttributeEncoding.BOOLEAN, b"\0")
     stored = StoredObject(1, attributes)
     named = {CKA_LABEL: label.encode(), _CKA_ID: label.encode(), **values}
     return StoredObject(1, {**attributes, **key_value.stored_values(stored, named, TOKEN_KEY)})

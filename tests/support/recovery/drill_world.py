@@ -94,8 +94,8 @@ class ClientsWithIds(MemoryClients):
 
     ids = (CLUSTER,)
 
-    def look(self, host):
-        state = super().look(host)
+    def inspect(self, host):
+        state = super().inspect(host)
         entries = tuple(ConfiguredCluster(cluster_id=name, addresses=self.hosts[host]) for name in self.ids)
         cli = replace(state.components[0], configuration=ClientConfiguration(clusters=entries))
         return replace(state, components=(cli,))

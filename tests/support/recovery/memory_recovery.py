@@ -40,13 +40,13 @@ class MemoryRecovery:
     def origins(self, region, source):
         return ()
 
-    def not_admitted(self, cluster, peers):
+    def peers_without_rule(self, cluster, peers):
         return tuple(peers)
 
     def sources(self, cluster):
         return tuple(self.admitted.get(cluster.cluster_id, ()))
 
-    def inbound(self, cluster):
+    def inbound_rules(self, cluster):
         return tuple(InboundRule(peer=peer) for peer in self.sources(cluster))
 
     def admit(self, cluster, peers):

@@ -37,16 +37,16 @@ class FakeTrail:
     error: HsmctlError | None = None
     cut: bool = False
 
-    def of_service(self, since: datetime, until: datetime) -> CloudTrailEvents:
+    def cloudhsm_changes(self, since: datetime, until: datetime) -> CloudTrailEvents:
         return self._of([each for each in self.events if each.service == "cloudhsm"], since, until)
 
-    def of_operation(self, name: str, since: datetime, until: datetime) -> CloudTrailEvents:
+    def operation_events(self, name: str, since: datetime, until: datetime) -> CloudTrailEvents:
         return self._of([each for each in self.events if each.name == name], since, until)
 
-    def of_kms(self, since: datetime, until: datetime) -> CloudTrailEvents:
+    def kms_events(self, since: datetime, until: datetime) -> CloudTrailEvents:
         return self._of([each for each in self.events if each.service == "kms"], since, until)
 
-    def of_resource(self, name: str, since: datetime, until: datetime) -> CloudTrailEvents:
+    def resource_events(self, name: str, since: datetime, until: datetime) -> CloudTrailEvents:
         return self._of([each for each in self.events if name in each.mentions], since, until)
 
     def _of(self, events: list[CloudTrailEvent], since: datetime, until: datetime) -> CloudTrailEvents:

@@ -32,7 +32,7 @@ from hsmctl.cluster.io.metrics import AwsMetrics
 from hsmctl.cluster.rules.audit_log import AuditEntry
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.sync.checks import SyncChecks
-from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC, Certainty, EvidenceLevel, EvidenceSeverity
+from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC, Certainty, EvidenceLevel, SyncSeverity
 
 RATES = (0, 12, 600, 6000)
 """Key changes an hour."""
@@ -313,7 +313,7 @@ class BusyDay:
         """An alarm is true while keys are lost, and for the ten minutes in which counts can still show that."""
         now = self.world.clock.monotonic()
         loss = self.loss_at(now) or self.loss_at(now - 10 * MINUTE)
-        alarms = [finding for finding in report.findings if finding.severity is EvidenceSeverity.DRIFT]
+        alarms = [finding for finding in report.findings if finding.severity is SyncSeverity.DRIFT]
         true_alarms = [
             alarm
             for alarm in alarms

@@ -19,7 +19,7 @@ from hsmctl.sync.rules.evidence.cluster_settings import (
     compare_settings,
     settings_of,
 )
-from hsmctl.sync.rules.replicas.difference import compare_sides, grade
+from hsmctl.sync.rules.replicas.difference import compare_sides, grade_of_difference
 from hsmctl.token.rules.key import MaterialKind
 
 CLUSTER = Cluster(
@@ -96,7 +96,10 @@ def test_what_a_client_host_did_not_tell_is_unknown(silent: dict[str, object]) -
 def test_other_material_is_proved_by_public_bytes_and_else_reported() -> None:
     def graded(kind: MaterialKind) -> list[Grade]:
         one, other = (key(kind=kind, digest=digest) for digest in (b"one", b"two"))
-        return [grade(row) for row in compare_sides(("a", "b"), ([reading("a", one)], [reading("b", other)])).unlike]
+        return [
+            grade_of_difference(row)
+            for row in compare_sides(("a", "b"), ([reading("a", one)], [reading("b", other)])).unlike
+        ]
 
     assert graded(MaterialKind.PUBLIC) == [Grade.PROVED]
     assert graded(MaterialKind.CHECK_VALUE) == [Grade.REPORTED]

@@ -12,11 +12,11 @@ from support.sample_cluster import NOW, three_hsms
 from support.sync.counts import lasting
 
 from hsmctl.base.evidence import Grade
-from hsmctl.cluster.rules.count_gaps import odd_ones
+from hsmctl.cluster.rules.count_gaps import describe_counts
 from hsmctl.host.rules.mtls import Anchor
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import HsmUser
-from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC, ClusterEvidence, EvidenceLevel, EvidenceSeverity
+from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC, ClusterEvidence, EvidenceLevel, SyncSeverity
 from hsmctl.sync.rules.evidence.cluster_verdict import judge
 from hsmctl.sync.rules.next_steps import with_next_steps
 from hsmctl.sync.rules.situation import Situation
@@ -110,7 +110,7 @@ def test_each_kind_of_drift(changed: dict[str, object], verdict: str, says: str)
     ],
 )
 def test_a_count_names_the_odd_one_first(counts: Mapping[str, int], says: str) -> None:
-    assert odd_ones(counts) == says
+    assert describe_counts(counts) == says
 
 
 def test_counts_hint_at_once_and_accuse_only_when_they_last() -> None:
@@ -119,7 +119,7 @@ def test_counts_hint_at_once_and_accuse_only_when_they_last() -> None:
     stayed = judge(replace(HEALTHY, **lasting(counts)))
     assert (passing.verdict, passing.findings[0].severity) == (
         SyncVerdict.NO_DIFFERENCE_SEEN,
-        EvidenceSeverity.NOTE,
+        SyncSeverity.NOTE,
     )
     assert (stayed.verdict, stayed.findings[0].grade) == (SyncVerdict.NOT_IN_SYNC, Grade.INFERRED)
 

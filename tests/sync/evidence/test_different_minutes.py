@@ -12,7 +12,7 @@ from support.world import CLUSTER, HSMS, NOW, three_hsms
 from hsmctl.aws.metrics import Sample
 from hsmctl.base.errors import ExitCode
 from hsmctl.base.evidence import Ok
-from hsmctl.cluster.rules.count_gaps import latest_together, recent
+from hsmctl.cluster.rules.count_gaps import latest_common_counts, select_recent
 from hsmctl.cluster.rules.safety_checks import Removal, caught_up, equal_counts, most_keys_remain
 from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC, USER_METRIC, ClusterEvidence
 from hsmctl.sync.rules.evidence.cluster_verdict import judge
@@ -27,7 +27,7 @@ def reported(gaps, count=lambda age: 500, periods=(5, 5, 5), minutes=60):
 
 
 def checked(samples, metric=KEY_METRIC):
-    counts = {metric: latest_together(recent(samples, NOW))}
+    counts = {metric: latest_common_counts(select_recent(samples, NOW))}
     return judge(ClusterEvidence(cluster_id=CLUSTER, active=HSMS, at=NOW, counts=counts, series={metric: samples}))
 
 

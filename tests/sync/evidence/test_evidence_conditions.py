@@ -11,7 +11,7 @@ from support.world import NOW
 
 from hsmctl.aws.metrics import Sample
 from hsmctl.cluster.rules.audit_log import AuditEntry
-from hsmctl.cluster.rules.count_gaps import recent
+from hsmctl.cluster.rules.count_gaps import select_recent
 from hsmctl.cluster.rules.lasting_gaps import gap_trend
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import HsmUser
@@ -214,4 +214,4 @@ def test_hsms_without_counts_do_not_differ():
 
 def test_recent_counts_are_those_of_the_last_15_minutes():
     samples = [Sample(NOW - timedelta(minutes=age), 5) for age in (16, 15, 1)]
-    assert recent({"hsm-1": samples}, NOW) == {"hsm-1": samples[1:]}
+    assert select_recent({"hsm-1": samples}, NOW) == {"hsm-1": samples[1:]}

@@ -13,15 +13,15 @@ from support.world import NOW
 
 from hsmctl.aws.metrics import Sample
 from hsmctl.cluster.rules.audit_log import AuditEntry
-from hsmctl.cluster.rules.count_gaps import latest
+from hsmctl.cluster.rules.count_gaps import latest_hsm_counts
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import HsmUser
 from hsmctl.sync.rules.evidence.cluster_evidence import (
     KEY_METRIC,
     Certainty,
     ClusterEvidence,
-    CoverageFinding,
     EvidenceKind,
+    SyncFinding,
 )
 from hsmctl.sync.rules.evidence.cluster_verdict import judge
 
@@ -53,7 +53,7 @@ def evidence(counts: Sequence[int], *, minutes: int = 20, missing: int = 1, befo
         cluster_id="cluster-a",
         active=tuple("abc"),
         at=NOW,
-        counts={KEY_METRIC: latest(series)},
+        counts={KEY_METRIC: latest_hsm_counts(series)},
         series={KEY_METRIC: series},
         connected=3,
         users=(OPS,),
@@ -62,7 +62,7 @@ def evidence(counts: Sequence[int], *, minutes: int = 20, missing: int = 1, befo
     )
 
 
-def found(seen: ClusterEvidence) -> CoverageFinding:
+def found(seen: ClusterEvidence) -> SyncFinding:
     return next(each for each in judge(seen).findings if each.kind is EvidenceKind.KEY)
 
 
@@ -312,7 +312,7 @@ def simulated(seed: int) -> tuple[ClusterEvidence, History]:
         cluster_id="cluster-a",
         active=tuple(hsms),
         at=NOW,
-        counts={KEY_METRIC: latest(made.counts)},
+        counts={KEY_METRIC: latest_hsm_counts(made.counts)},
         series={KEY_METRIC: made.counts},
         connected=len(hsms),
         users=(OPS, OTHER) if made.hidden else (OPS,),
@@ -349,6 +349,6 @@ def test_no_hsm_is_named_wrongly_as_certain(pytestconfig: pytest.Config) -> None
 @pytest.mark.parametrize(("whole", "ending"), [(ONE_FEWER, "last counted: 8 on b; 9 on a."), (EQUAL, "key count.")])
 def test_counts_that_differ_are_shown_although_an_hsm_has_none(whole, ending):
     series = {**whole.series[KEY_METRIC], "c": []}
-    finding = found(replace(whole, series={KEY_METRIC: series}, counts={KEY_METRIC: latest(series)}))
+    finding = found(replace(whole, series={KEY_METRIC: series}, counts={KEY_METRIC: latest_hsm_counts(series)}))
     assert finding.hsms == ()
     assert any(clue.says.endswith(ending) for clue in finding.clues)

@@ -8,11 +8,11 @@ from support.sample_cluster import NOW
 
 from hsmctl.aws.metrics import Sample
 from hsmctl.cluster.rules.audit_log import AuditEntry
-from hsmctl.cluster.rules.count_gaps import latest
+from hsmctl.cluster.rules.count_gaps import latest_hsm_counts
 from hsmctl.cluster.rules.lasting_gaps import GapTrend, LastingGap
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import HsmUser
-from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC, Certainty, ClusterEvidence, KeyAge
+from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC, Certainty, ClusterEvidence, KeyPast
 from hsmctl.sync.rules.evidence.count_history import CountHistory
 from hsmctl.sync.rules.evidence.key_location import KeyLocator
 
@@ -37,7 +37,7 @@ def evidence(*counts, missing=1, gap_minutes=30, is_busy=False, **changes):
         cluster_id="cluster-a",
         active=tuple(series),
         at=NOW,
-        counts={KEY_METRIC: latest(series)},
+        counts={KEY_METRIC: latest_hsm_counts(series)},
         series={KEY_METRIC: series},
         connected=len(counts),
         users=(ANN,),
@@ -72,10 +72,10 @@ NOT_ON_C = {"a": GENERATED, "b": COPIED, "c": []}
 @pytest.mark.parametrize(
     ("users", "age", "explains"),
     [
-        pytest.param((ANN,), KeyAge(made_at=ago(1)), True, id="a newer key, and all keys were listed"),
-        pytest.param(WITH_UNLISTED_USER, KeyAge(made_at=ago(1)), False, id="a newer key"),
-        pytest.param(WITH_UNLISTED_USER, KeyAge(made_at=ago(40)), True, id="an older key"),
-        pytest.param(WITH_UNLISTED_USER, KeyAge(), True, id="a key of unknown age"),
+        pytest.param((ANN,), KeyPast(made_at=ago(1)), True, id="a newer key, and all keys were listed"),
+        pytest.param(WITH_UNLISTED_USER, KeyPast(made_at=ago(1)), False, id="a newer key"),
+        pytest.param(WITH_UNLISTED_USER, KeyPast(made_at=ago(40)), True, id="an older key"),
+        pytest.param(WITH_UNLISTED_USER, KeyPast(), True, id="a key of unknown age"),
     ],
 )
 def test_a_key_explains_an_older_gap_only_if_no_unlisted_key_can(users, age, explains):
@@ -84,7 +84,7 @@ def test_a_key_explains_an_older_gap_only_if_no_unlisted_key_can(users, age, exp
 
 
 def test_the_gap_of_a_busy_cluster_is_that_of_its_old_key_and_not_of_a_new_one():
-    seen = evidence(9, 8, 9, missing=2, gap_minutes=3, is_busy=True, ages={"0x1": KeyAge(made_at=ago(4))})
+    seen = evidence(9, 8, 9, missing=2, gap_minutes=3, is_busy=True, ages={"0x1": KeyPast(made_at=ago(4))})
     new_key, old_key = seen.keys
     assert locator(seen).locate(old_key).hsms == ("b",)
     assert locator(seen).locate(new_key).hsms == ()
@@ -101,9 +101,9 @@ def test_the_only_hsm_is_not_accused_by_an_empty_log():
 @pytest.mark.parametrize(
     ("log_of_b", "age", "hsms"),
     [
-        pytest.param([], KeyAge(), (), id="AWS may have copied it without an entry"),
-        pytest.param(COPY_FAILED, KeyAge(), ("b",), id="its copy failed"),
-        pytest.param([], KeyAge(made_at=ago(2)), ("b",), id="the key is too young for that"),
+        pytest.param([], KeyPast(), (), id="AWS may have copied it without an entry"),
+        pytest.param(COPY_FAILED, KeyPast(), ("b",), id="its copy failed"),
+        pytest.param([], KeyPast(made_at=ago(2)), ("b",), id="the key is too young for that"),
     ],
 )
 def test_the_second_of_two_hsms_is_named_only_with_a_sign_that_it_got_no_copy(log_of_b, age, hsms):
@@ -154,9 +154,9 @@ def test_counts_that_can_miss_a_gap_make_no_hsm_certain():
 @pytest.mark.parametrize(
     ("counts", "age_of_second_key", "certainty"),
     [
-        pytest.param((9, 7, 7), KeyAge(made_at=ago(1)), Certainty.PROBABLE, id="a new key and two gaps"),
-        pytest.param((9, 7, 9), KeyAge(made_at=ago(1)), Certainty.CERTAIN, id="a new key and one gap"),
-        pytest.param((9, 7, 7), KeyAge(), Certainty.CERTAIN, id="no new key"),
+        pytest.param((9, 7, 7), KeyPast(made_at=ago(1)), Certainty.PROBABLE, id="a new key and two gaps"),
+        pytest.param((9, 7, 9), KeyPast(made_at=ago(1)), Certainty.CERTAIN, id="a new key and one gap"),
+        pytest.param((9, 7, 7), KeyPast(), Certainty.CERTAIN, id="no new key"),
     ],
 )
 def test_no_hsm_is_certain_while_one_of_several_gaps_can_be_that_of_a_new_key(counts, age_of_second_key, certainty):

@@ -9,20 +9,20 @@ from hsmctl.base.evidence import Grade
 from hsmctl.sync.rules.evidence.cluster_evidence import (
     Certainty,
     Clue,
-    CoverageFinding,
     EvidenceKind,
     EvidenceLevel,
-    EvidenceSeverity,
     NextStep,
     StepAction,
+    SyncFinding,
+    SyncSeverity,
 )
 from hsmctl.sync.rules.evidence.stored_findings import from_details, to_details
 
-FINDING = CoverageFinding(
+FINDING = SyncFinding(
     kind=EvidenceKind.KEY,
     name="db-kek",
     says="it is not on every HSM",
-    severity=EvidenceSeverity.DRIFT,
+    severity=SyncSeverity.DRIFT,
     source=EvidenceLevel.LOGIN,
     grade=Grade.INFERRED,
     repair="hsmctl sync repair db-kek",
@@ -78,7 +78,7 @@ def test_a_finding_is_stored_and_read_under_the_released_names():
 
 
 def test_every_field_of_a_finding_is_stored():
-    assert {field.name for field in fields(CoverageFinding)} - {*to_details(FINDING)} == {"holders"}  # in its Finding
+    assert {field.name for field in fields(SyncFinding)} - {*to_details(FINDING)} == {"holders"}  # in its Finding
 
 
 @pytest.mark.parametrize("name", WORDS)

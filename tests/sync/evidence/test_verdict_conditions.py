@@ -13,11 +13,11 @@ from hsmctl.sync.rules.evidence.cluster_evidence import (
     GONE,
     KEY_METRIC,
     ClusterEvidence,
-    CoverageFinding,
     EvidenceKind,
     EvidenceLevel,
-    EvidenceSeverity,
-    KeyAge,
+    KeyPast,
+    SyncFinding,
+    SyncSeverity,
 )
 from hsmctl.sync.rules.evidence.cluster_verdict import judge
 from hsmctl.sync.rules.key_scope import UnlistedReason, UnlistedUser
@@ -43,7 +43,7 @@ BOB_UNLISTED = replace(
 
 
 def test_a_key_that_is_being_copied_is_a_problem_although_it_is_only_a_note():
-    (problem,) = judge(replace(SIGNER_MISSING, ages={"0x2": KeyAge(made_at=NOW)})).problems
+    (problem,) = judge(replace(SIGNER_MISSING, ages={"0x2": KeyPast(made_at=NOW)})).problems
     assert problem.cause == COPYING
 
 
@@ -73,7 +73,7 @@ def test_a_missing_key_does_not_count_against_the_users():
 
 
 def test_a_key_that_is_gone_does_not_count_against_those_that_are_listed():
-    gone = CoverageFinding(EvidenceKind.KEY, "old", "is gone", EvidenceSeverity.DRIFT, EvidenceLevel.LOGIN, cause=GONE)
+    gone = SyncFinding(EvidenceKind.KEY, "old", "is gone", SyncSeverity.DRIFT, EvidenceLevel.LOGIN, cause=GONE)
     assert compared(ALL_LISTED, EvidenceKind.KEY, [gone]) == ["2 keys"]
 
 

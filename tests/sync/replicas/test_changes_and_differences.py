@@ -6,7 +6,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from support.sync.readings import key, reading, unreadable
 
-from hsmctl.sync.rules.changes import SyncChange, SyncChangeKind, changes
+from hsmctl.sync.rules.changes import SyncChange, SyncChangeKind, report_changes
 from hsmctl.sync.rules.replicas.comparison import compare
 from hsmctl.sync.rules.replicas.difference import compare_sides
 from hsmctl.token.rules.key import Key
@@ -14,7 +14,7 @@ from hsmctl.token.rules.replica import Reading
 
 
 def news(before: list[Reading] | None, after: list[Reading]) -> list[tuple[str, str, str, str | None, str]]:
-    found = changes(None if before is None else compare(before), compare(after))
+    found = report_changes(None if before is None else compare(before), compare(after))
     return [(each.kind, each.subject, each.replica, each.before, each.after) for each in found]
 
 
@@ -50,11 +50,11 @@ HELD = st.lists(st.lists(st.sampled_from([key("x"), key("y"), key("x", digest=b"
 @given(HELD)
 def test_no_news_where_nothing_changed(held: list[list[Key]]) -> None:
     readings = [reading(str(place), *keys) for place, keys in enumerate(held)]
-    assert changes(compare(readings), compare(readings)) == ()
+    assert report_changes(compare(readings), compare(readings)) == ()
 
 
 def test_a_verdict_keeps_its_words() -> None:
-    (change,) = changes(None, compare([reading("a", key()), reading("b", key())]))
+    (change,) = report_changes(None, compare([reading("a", key()), reading("b", key())]))
     assert change == SyncChange(
         kind=SyncChangeKind.VERDICT,
         subject="",

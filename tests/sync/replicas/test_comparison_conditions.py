@@ -12,8 +12,8 @@ from hsmctl.base.errors import Denied, ExitCode
 from hsmctl.base.evidence import Grade
 from hsmctl.state.rules.past_check import Cell
 from hsmctl.sync.rules.replicas.comparison import compare
-from hsmctl.sync.rules.replicas.confirmation import replicas_to_compare, standing, with_new_keys
-from hsmctl.sync.rules.replicas.difference import compare_sides, grade
+from hsmctl.sync.rules.replicas.confirmation import mark_unconfirmed, replicas_to_compare, with_new_keys
+from hsmctl.sync.rules.replicas.difference import compare_sides, grade_of_difference
 from hsmctl.token.rules.key import MaterialKind, Proof, ProofKind
 
 FIRST = key(digest=b"1")
@@ -85,7 +85,7 @@ def test_a_check_that_read_nothing_has_no_full_scope_and_is_denied_only_if_all_r
 def test_a_key_that_is_still_being_copied_does_not_agree_yet():
     report = with_new_keys(compared([FIRST], []), {FIRST.identity: NOW}, NOW, timedelta(minutes=15))
     assert (report.verdict, report.rows[0].agrees) == ("incomplete", False)
-    assert standing(compared([FIRST], []), ()).verdict == "incomplete"
+    assert mark_unconfirmed(compared([FIRST], []), ()).verdict == "incomplete"
 
 
 def test_a_key_is_read_again_from_a_replica_that_holds_the_usual_value():
@@ -105,7 +105,7 @@ def test_a_key_is_read_again_from_a_replica_that_holds_the_usual_value():
     ids=["public bytes", "missing", "both used", "one used", "no fingerprints"],
 )
 def test_a_difference_is_proved_only_by_public_bytes_or_by_using_both_keys(here, there, expected):
-    assert grade(compared(here, there).rows[0]) is expected
+    assert grade_of_difference(compared(here, there).rows[0]) is expected
 
 
 def test_nothing_is_the_same_as_on_a_side_that_could_not_be_read():

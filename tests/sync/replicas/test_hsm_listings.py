@@ -10,7 +10,13 @@ from support.world import World
 
 from hsmctl.base.errors import ExitCode
 from hsmctl.host.rules.reported import ReportedKey
-from hsmctl.sync.rules.replicas.hsm_listings import Listing, contradiction, keys_of, steady, with_unknown_keys
+from hsmctl.sync.rules.replicas.hsm_listings import (
+    ReportedListing,
+    drop_changing_keys,
+    find_contradiction,
+    hsms_with_unknown_keys,
+    keys_by_hsm,
+)
 
 KEY = ReportedKey(
     reference="0x01",
@@ -25,8 +31,8 @@ LOST, SPLIT = replace(KEY, coverage="inconsistent"), replace(KEY, differing=("ch
 BRIEF, OTHER = ReportedKey(reference="0x01", label="kek"), replace(KEY, check_value="0xffffff")
 
 
-def listing(serials: str, key: ReportedKey | None) -> Listing:
-    return Listing(tuple(serials), {key.reference: key} if key else {})
+def listing(serials: str, key: ReportedKey | None) -> ReportedListing:
+    return ReportedListing(tuple(serials), {key.reference: key} if key else {})
 
 
 @pytest.mark.parametrize(
@@ -45,20 +51,20 @@ def listing(serials: str, key: ReportedKey | None) -> Listing:
     ],
 )
 def test_keys_must_agree(whole: ReportedKey, first: ReportedKey, second: ReportedKey, why: str) -> None:
-    found = contradiction(listing("ab", whole), [listing("a", first), listing("b", second)])
+    found = find_contradiction(listing("ab", whole), [listing("a", first), listing("b", second)])
     assert (why in found, bool(found)) == (True, bool(why))
 
 
 def test_serial_numbers_must_agree_and_may_repeat() -> None:
     twice = [listing("a", BRIEF)] * 2
-    assert "serial numbers" in contradiction(listing("ab", KEY), twice)
-    assert not contradiction(listing("aa", KEY), twice)
+    assert "serial numbers" in find_contradiction(listing("ab", KEY), twice)
+    assert not find_contradiction(listing("aa", KEY), twice)
 
 
 def test_equal_attributes_come_from_the_cluster_and_others_from_each_hsm() -> None:
-    (key,), none = keys_of(listing("ab", LOST), [listing("a", BRIEF), listing("b", None)])
+    (key,), none = keys_by_hsm(listing("ab", LOST), [listing("a", BRIEF), listing("b", None)])
     assert (key.algorithm, key.identity.key_id, key.attributes, none) == ("AES-256", b"\n", {"wrap_with_trusted"}, ())
-    (first,), (second,) = keys_of(listing("ab", SPLIT), [listing("a", KEY), listing("b", OTHER)])
+    (first,), (second,) = keys_by_hsm(listing("ab", SPLIT), [listing("a", KEY), listing("b", OTHER)])
     assert first.material != second.material
 
 
@@ -84,10 +90,10 @@ def test_keys_that_come_and_go_are_left_out(before, readings, after, remains, wh
     """The readings are that of HSM a, and two of HSM b."""
     of_a, of_b, of_b_again = readings
     hsms = [listing("a", of_a), listing("b", of_b)]
-    cluster, hsms = steady(listing("ab", before), listing("ab", after), hsms, {1: listing("b", of_b_again)})
-    reason = contradiction(cluster, hsms)
+    cluster, hsms = drop_changing_keys(listing("ab", before), listing("ab", after), hsms, {1: listing("b", of_b_again)})
+    reason = find_contradiction(cluster, hsms)
     assert (bool(cluster.keys), why in reason, bool(reason)) == (remains, True, bool(why))
 
 
 def test_an_hsm_with_a_key_that_the_cluster_did_not_list_is_read_again() -> None:
-    assert with_unknown_keys(listing("ab", None), [listing("a", None), listing("b", BRIEF)]) == {1}
+    assert hsms_with_unknown_keys(listing("ab", None), [listing("a", None), listing("b", BRIEF)]) == {1}

@@ -6,7 +6,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from support.sync.readings import answer, key, reading, silence, unreadable
 
-from hsmctl.sync.rules.replicas.compared_key import order, row, with_renamed
+from hsmctl.sync.rules.replicas.compared_key import compare_key, row_sort_key, with_renamed
 from hsmctl.sync.rules.replicas.comparison import compare, holdings_of
 from hsmctl.token.rules.key import Identity, ObjectClass
 
@@ -28,8 +28,8 @@ def test_rows_do_not_depend_on_the_way(common, replicas):
         for place, own in enumerate(replicas)
     ]
     every = {each.identity for own in replicas if own is not None for each in (*own, *common) if not each.session}
-    rows = [row(identity, held, frozenset()) for identity, held in holdings_of(every, readings).items()]
-    assert list(compare(readings).rows) == sorted(with_renamed(rows), key=order)
+    rows = [compare_key(identity, held, frozenset()) for identity, held in holdings_of(every, readings).items()]
+    assert list(compare(readings).rows) == sorted(with_renamed(rows), key=row_sort_key)
 
 
 BYTES = st.lists(st.sampled_from(b"\x00 a\xff"), max_size=3).map(bytes)

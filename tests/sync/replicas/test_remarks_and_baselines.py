@@ -8,11 +8,11 @@ from datetime import timedelta
 from support.sync.readings import NOW, key, reading, unreadable
 
 from hsmctl.state.rules.past_check import Cell
-from hsmctl.sync.rules.copies import scarce
-from hsmctl.sync.rules.replicas.baseline import baseline, since
+from hsmctl.sync.rules.copies import find_scarce_keys
+from hsmctl.sync.rules.replicas.baseline import changes_since, make_baseline
 from hsmctl.sync.rules.replicas.comparison import compare
 from hsmctl.sync.rules.replicas.confirmation import with_new_keys
-from hsmctl.sync.rules.replicas.remarks import RemarkKind, mismatched, remarks
+from hsmctl.sync.rules.replicas.remarks import RemarkKind, find_mismatched_pairs, remarks
 from hsmctl.sync.rules.verdict import SyncVerdict
 from hsmctl.token.rules.key import Identity, Key, Material, MaterialKind, ObjectClass
 from hsmctl.token.rules.replica import Reading
@@ -29,11 +29,11 @@ def half(object_class: ObjectClass, digest: bytes, key_id: bytes = b"\x07") -> K
 
 def test_halves_that_do_not_belong_together_are_named() -> None:
     private, public = half(ObjectClass.PRIVATE, b"one"), half(ObjectClass.PUBLIC, b"two")
-    assert mismatched([private, public]) == (private.identity,)
-    assert mismatched([private, half(ObjectClass.PUBLIC, b"one")]) == ()
-    assert mismatched([private]) == ()
-    assert mismatched([private, public, half(ObjectClass.PUBLIC, b"one")]) == (), "the name is shared"
-    assert mismatched([private, half(ObjectClass.PUBLIC, b"two", b"\x08")]) == ()
+    assert find_mismatched_pairs([private, public]) == (private.identity,)
+    assert find_mismatched_pairs([private, half(ObjectClass.PUBLIC, b"one")]) == ()
+    assert find_mismatched_pairs([private]) == ()
+    assert find_mismatched_pairs([private, public, half(ObjectClass.PUBLIC, b"one")]) == (), "the name is shared"
+    assert find_mismatched_pairs([private, half(ObjectClass.PUBLIC, b"two", b"\x08")]) == ()
 
 
 def test_names_that_several_keys_share_are_remarked_though_all_agree() -> None:
@@ -56,10 +56,10 @@ def test_an_hsm_that_is_nearly_full_is_remarked() -> None:
 def test_a_key_has_as_many_copies_as_were_seen() -> None:
     everywhere, twice = key("everywhere"), key("twice")
     report = compare([reading("a", everywhere, twice), reading("b", everywhere, twice), reading("c", everywhere)])
-    assert [str(row.identity) for row in scarce(report, 3)] == ["twice"]
-    assert scarce(report, 2) == ()
+    assert [str(row.identity) for row in find_scarce_keys(report, 3)] == ["twice"]
+    assert find_scarce_keys(report, 2) == ()
     silent = compare([reading("a", everywhere), unreadable("b"), reading("c", everywhere)])
-    assert len(scarce(silent, 3)) == 1
+    assert len(find_scarce_keys(silent, 3)) == 1
 
 
 def test_only_a_key_whose_appearance_was_seen_is_healing_and_only_for_a_while() -> None:
@@ -76,16 +76,16 @@ def test_only_a_key_whose_appearance_was_seen_is_healing_and_only_for_a_while() 
 
 
 def test_a_baseline_shows_what_is_gone_everywhere_and_what_was_replaced() -> None:
-    then = baseline([reading("a", key("kept"), key("gone"), key("replaced"))], NOW)
+    then = make_baseline([reading("a", key("kept"), key("gone"), key("replaced"))], NOW)
     now = [reading(name, key("kept"), key("replaced", digest=b"else"), key("new")) for name in "ab"]
-    found = since(then, now)
+    found = changes_since(then, now)
 
     assert ([*map(str, found.gone)], [*map(str, found.changed)], found.new) == (["gone"], ["replaced"], 1)
     assert not found.kept
-    assert since(baseline(now, NOW), now).kept
+    assert changes_since(make_baseline(now, NOW), now).kept
 
 
 def test_fingerprints_that_cannot_be_compared_are_no_change() -> None:
-    then = baseline([reading("a", key("x", by="one"))], NOW)
-    assert since(then, [reading("a", key("x", digest=b"zzz", by="other"))]).kept
-    assert since(then, [reading("a", key("x", digest=None))]).kept
+    then = make_baseline([reading("a", key("x", by="one"))], NOW)
+    assert changes_since(then, [reading("a", key("x", digest=b"zzz", by="other"))]).kept
+    assert changes_since(then, [reading("a", key("x", digest=None))]).kept

@@ -4,7 +4,7 @@ To its clients a CloudHSM cluster is one token, so no single source names the HS
 client host reports each key's and user's coverage: `full` if every connected HSM has it, else `inconsistent`.
 CloudWatch counts the keys and users on each HSM, and audit logs show creations and deletions.
 
-`evidence_check.py` collects these in a `ClusterEvidence`. The rules in this folder derive a `CoverageFinding` for each
+`evidence_check.py` collects these in a `ClusterEvidence`. The rules in this folder derive a `SyncFinding` for each
 problem, with its `Clue`s (the evidence for it) and its `NextStep`s. Whatever could not be read is reported as such and
 never counts as equal.
 """
@@ -18,13 +18,13 @@ from enum import StrEnum
 
 from hsmctl.aws.cluster import Hsm
 from hsmctl.aws.metrics import Samples
-from hsmctl.base.command import joined
+from hsmctl.base.command import join_text
 from hsmctl.base.errors import ExitCode, HsmctlError
 from hsmctl.base.evidence import Grade
 from hsmctl.base.fix import NO_FIX, Fix
 from hsmctl.base.marks import Mark
-from hsmctl.base.scale import Level, Scale
-from hsmctl.cluster.rules.audit_log import AuditEntry, gaps
+from hsmctl.base.scale import NagiosState, Scale
+from hsmctl.cluster.rules.audit_log import AuditEntry, find_missing_entries
 from hsmctl.cluster.rules.count_gaps import SETTLED
 from hsmctl.host.rules.mtls import Anchor
 from hsmctl.host.rules.quorum import QuorumToken, QuorumValues
@@ -32,7 +32,7 @@ from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.serving import SkippedHost
 from hsmctl.host.rules.user import FULL, UNKNOWN, HsmUser
 from hsmctl.password.rules.stored_password import StoredPassword
-from hsmctl.sync.rules.key_count import KeyCount, keeps_changing
+from hsmctl.sync.rules.key_count import HighestKeyCount, keeps_changing
 from hsmctl.sync.rules.key_scope import KeyScope, UnlistedUser
 from hsmctl.token.rules.key_availability import KeyUnavailable
 
@@ -83,17 +83,17 @@ class EvidenceKind(StrEnum):
     COUNT = "count"
 
 
-class EvidenceSeverity(Scale):
+class SyncSeverity(Scale):
     """How serious a finding is, worst first. Each word has a symbol, a Nagios level and an exit code.
 
     DRIFT: something is wrong, usually because the HSMs differ. ATTRIBUTES: only a key's attributes differ. UNSEEN:
     something could not be checked. NOTE: worth knowing, but not known to be wrong.
     """
 
-    DRIFT = "drift", Mark.BAD, Level.CRITICAL, ExitCode.NO
-    ATTRIBUTES = "attributes", Mark.ATTRIBUTES, Level.WARNING, ExitCode.NO
-    UNSEEN = "unseen", Mark.UNREADABLE, Level.UNKNOWN, ExitCode.PARTIAL
-    NOTE = "note", Mark.ATTENTION, Level.WARNING
+    DRIFT = "drift", Mark.BAD, NagiosState.CRITICAL, ExitCode.NO
+    ATTRIBUTES = "attributes", Mark.ATTRIBUTES, NagiosState.WARNING, ExitCode.NO
+    UNSEEN = "unseen", Mark.UNREADABLE, NagiosState.UNKNOWN, ExitCode.PARTIAL
+    NOTE = "note", Mark.ATTENTION, NagiosState.WARNING
 
 
 class Certainty(StrEnum):
@@ -148,7 +148,7 @@ class NextStep:
         """Return what to do, with its condition, cost or risk."""
         if not self.title:
             return self.says
-        return joined(" ", (f"{self.title}.", self.says))
+        return join_text(" ", (f"{self.title}.", self.says))
 
     @property
     def fix(self) -> Fix:
@@ -173,7 +173,7 @@ class NextStep:
 
 
 @dataclass(frozen=True, slots=True)
-class CoverageFinding:
+class SyncFinding:
     """One problem that a check has found, or one thing that it could not check."""
 
     kind: EvidenceKind
@@ -181,7 +181,7 @@ class CoverageFinding:
     """The key, user, HSM, host, metric or level that the finding is about."""
     says: str
     """What is wrong, without the name, such as "is missing on hsm-a"."""
-    severity: EvidenceSeverity
+    severity: SyncSeverity
     source: EvidenceLevel
     """The level of evidence that showed the finding."""
     grade: Grade = Grade.REPORTED
@@ -265,13 +265,13 @@ def some_hsms(hsm_ids: Sequence[str]) -> str:
     return names
 
 
-def minute(moment: datetime) -> str:
+def format_minute(moment: datetime) -> str:
     """Format a time in UTC to the minute, which is the resolution of CloudWatch's counts."""
     return f"{moment.astimezone(UTC):%Y-%m-%d %H:%M} UTC"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class KeyAge:
+class KeyPast:
     """What is known about the past of a key that is not on every HSM.
 
     It separates a new key, which AWS is still copying, from an old key that an HSM has lost.
@@ -378,7 +378,7 @@ class ClusterEvidence:
     """Why the logs may not show a new key. It completes "the audit logs …", as in "are late"."""
     listed_at: tuple[datetime, ...] = ()
     """When earlier checks listed the same missing keys, apart from new ones."""
-    ages: Mapping[str, KeyAge] = field(default_factory=dict)
+    ages: Mapping[str, KeyPast] = field(default_factory=dict)
     """What is known about the age of each missing key, by key reference."""
 
     @property
@@ -392,7 +392,9 @@ class ClusterEvidence:
     def whole_logs(self) -> Mapping[str, Sequence[AuditEntry]]:
         """The audit logs that have no known gaps, so that the absence of an entry means something."""
         return {
-            hsm_id: log for hsm_id, log in self.logs.items() if hsm_id not in self.doubtful_logs and not any(gaps(log))
+            hsm_id: log
+            for hsm_id, log in self.logs.items()
+            if hsm_id not in self.doubtful_logs and not any(find_missing_entries(log))
         }
 
     @property
@@ -401,12 +403,12 @@ class ClusterEvidence:
         if self.keys is None:
             return None
         counts = self.counts.get(KEY_METRIC, {})
-        count = KeyCount()
+        count = HighestKeyCount()
         if counts and counts.keys() >= {*self.active}:
             is_changing = self.has_uncounted_key or keeps_changing(self.series.get(KEY_METRIC, {}).values())
-            count = KeyCount(max(counts.values()), is_changing)
+            count = HighestKeyCount(max(counts.values()), is_changing)
         listed_keys = sum(key.token for key in self.keys)
-        return KeyScope.of(listed_keys, self.as_users, self.unlisted, count.beside(listed_keys))
+        return KeyScope.of(listed_keys, self.as_users, self.unlisted, count.comparable_count(listed_keys))
 
     @property
     def needs_no_login(self) -> bool:
@@ -440,7 +442,7 @@ class ClusterEvidence:
 
     def is_young(self, key: ReportedKey) -> bool:
         """Return whether a missing key is known to be younger than 15 minutes, and was not yet seen on every HSM."""
-        age = self.ages.get(key.reference, KeyAge())
+        age = self.ages.get(key.reference, KeyPast())
         if age.was_everywhere or age.earliest is None or self.at is None:
             return False
         return self.at - age.earliest < SETTLED

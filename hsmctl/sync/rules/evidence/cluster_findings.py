@@ -17,10 +17,10 @@ from dataclasses import replace
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import LoginBlocked, PinRefused, SourceBlocked
 from hsmctl.base.fix import Fix
-from hsmctl.cluster.rules.audit_log import missed
+from hsmctl.cluster.rules.audit_log import find_missed_changes
 from hsmctl.cluster.rules.client_addresses import address_problems
 from hsmctl.host.rules.mtls import MtlsEnforcement
-from hsmctl.host.rules.quorum import QuorumTopic, QuorumValues, approvers, disputed, largest
+from hsmctl.host.rules.quorum import QuorumTopic, QuorumValues, approvers, inconsistent_services, largest_quorum_value
 from hsmctl.host.rules.serving import configure_command
 from hsmctl.host.rules.user import FULL, UNKNOWN, HsmUser, Role
 from hsmctl.password.rules.stored_password import StoredPassword
@@ -28,12 +28,12 @@ from hsmctl.sync.rules.evidence.cluster_evidence import (
     KEY_METRIC,
     USER_METRIC,
     ClusterEvidence,
-    CoverageFinding,
     EvidenceKind,
     EvidenceLevel,
-    EvidenceSeverity,
     NextStep,
     StepAction,
+    SyncFinding,
+    SyncSeverity,
     password_step,
 )
 from hsmctl.sync.rules.evidence.count_findings import COUNTED, key_count_finding, user_count_finding
@@ -52,7 +52,7 @@ _FAILURE_HEADLINES = {
 """The start of the headline for each level of evidence that could not be read."""
 
 
-def cluster_findings(evidence: ClusterEvidence, key_counts: CountHistory) -> Iterator[CoverageFinding]:
+def cluster_findings(evidence: ClusterEvidence, key_counts: CountHistory) -> Iterator[SyncFinding]:
     """Yield one finding for each cause.
 
     A difference in the counts that a missing key or user explains gets no finding of its own; it is evidence in theirs.
@@ -73,7 +73,7 @@ def cluster_findings(evidence: ClusterEvidence, key_counts: CountHistory) -> Ite
         yield unexplained_counts
 
 
-def _login_findings(evidence: ClusterEvidence) -> Iterator[CoverageFinding]:
+def _login_findings(evidence: ClusterEvidence) -> Iterator[SyncFinding]:
     """Report the crypto users who could not log in, unless the finding about the user says why."""
     users_with_problems = {user.name for user in evidence.users or () if user.troubles}
     level = EvidenceLevel.LOGIN
@@ -81,11 +81,11 @@ def _login_findings(evidence: ClusterEvidence) -> Iterator[CoverageFinding]:
     for user, error in evidence.failed_logins.items():
         if user in users_with_problems:
             continue
-        finding = CoverageFinding(
+        finding = SyncFinding(
             EvidenceKind.CONNECTION,
             level,
             str(error),
-            EvidenceSeverity.UNSEEN,
+            SyncSeverity.UNSEEN,
             level,
             headline=f"Could not log in as {user}: " + str(error).removeprefix(f"user {user}: "),
             effect="Its keys were not checked.",
@@ -125,22 +125,22 @@ def _connection_repair(evidence: ClusterEvidence) -> str:
 
 def _hint_steps(hint: str) -> tuple[NextStep, ...]:
     """Turn the hint of an error into a next step; no step if the hint is empty."""
-    fix = Fix.of_hint(hint)
+    fix = Fix.from_hint(hint)
     return (NextStep(StepAction.REPAIR, "", fix.says, fix.command),) if fix else ()
 
 
-def _connection_findings(evidence: ClusterEvidence) -> Iterator[CoverageFinding]:
+def _connection_findings(evidence: ClusterEvidence) -> Iterator[SyncFinding]:
     """Report the levels of evidence that failed, a host that misses HSMs, and HSMs that join or leave."""
     kind = EvidenceKind.CONNECTION
     connected = evidence.connected
     active_count = len(evidence.active)
     if not active_count:
         says = "it has no ACTIVE HSM"
-        yield CoverageFinding(
+        yield SyncFinding(
             kind,
             evidence.cluster_id,
             says,
-            EvidenceSeverity.UNSEEN,
+            SyncSeverity.UNSEEN,
             EvidenceLevel.CONTROL,
             headline=f"{evidence.cluster_id} has no ACTIVE HSM, so its keys and users cannot be checked",
             repair=Command("hsm list", cluster=evidence.cluster_id),
@@ -152,7 +152,7 @@ def _connection_findings(evidence: ClusterEvidence) -> Iterator[CoverageFinding]
     for level, why in evidence.failures.items():
         if why not in map(str, explained_errors):
             headline = f"{_FAILURE_HEADLINES[level]}: {why}"
-            finding = CoverageFinding(kind, level, why, EvidenceSeverity.UNSEEN, level, headline=headline)
+            finding = SyncFinding(kind, level, why, SyncSeverity.UNSEEN, level, headline=headline)
             if repair and level is EvidenceLevel.LOGIN:  # keys cannot be listed through a single HSM
                 yield replace(finding, repair=repair)
             else:
@@ -160,24 +160,24 @@ def _connection_findings(evidence: ClusterEvidence) -> Iterator[CoverageFinding]
     if repair:
         states = "ACTIVE" if evidence.members == active_count else "ACTIVE or DEGRADED"
         says = f"connected to {connected} of {evidence.members} {states} HSMs; its report covers only those"
-        yield CoverageFinding(kind, evidence.host, says, EvidenceSeverity.UNSEEN, EvidenceLevel.HOST, repair=repair)
+        yield SyncFinding(kind, evidence.host, says, SyncSeverity.UNSEEN, EvidenceLevel.HOST, repair=repair)
     for hsm_id in evidence.moving:
         says = "being added or removed; it may miss user and policy changes made now"
-        yield CoverageFinding(kind, hsm_id, says, EvidenceSeverity.NOTE, EvidenceLevel.CONTROL)
+        yield SyncFinding(kind, hsm_id, says, SyncSeverity.NOTE, EvidenceLevel.CONTROL)
 
 
-def _unhealthy_hsm_findings(evidence: ClusterEvidence) -> Iterator[CoverageFinding]:
+def _unhealthy_hsm_findings(evidence: ClusterEvidence) -> Iterator[SyncFinding]:
     """Report the HSMs that AWS calls unhealthy or DEGRADED, so that no client is blamed for their silence."""
     kind = EvidenceKind.HSM
     level = EvidenceLevel.CONTROL
     for hsm_id in evidence.unhealthy:
         says = "Unhealthy, so its keys were not checked; AWS should replace it automatically"
-        yield CoverageFinding(kind, hsm_id, says, EvidenceSeverity.UNSEEN, level)
+        yield SyncFinding(kind, hsm_id, says, SyncSeverity.UNSEEN, level)
     for hsm_id in evidence.degraded:
-        yield CoverageFinding(kind, hsm_id, "AWS reports it as DEGRADED", EvidenceSeverity.NOTE, level)
+        yield SyncFinding(kind, hsm_id, "AWS reports it as DEGRADED", SyncSeverity.NOTE, level)
 
 
-def _missing_count_findings(evidence: ClusterEvidence) -> Iterator[CoverageFinding]:
+def _missing_count_findings(evidence: ClusterEvidence) -> Iterator[SyncFinding]:
     """Report the HSMs for which CloudWatch has no recent count of keys or users.
 
     No count is needed if a client host that is connected to all HSMs has listed those keys or users.
@@ -188,9 +188,9 @@ def _missing_count_findings(evidence: ClusterEvidence) -> Iterator[CoverageFindi
         if hsm_ids and not (evidence.reaches_all and is_listed.get(metric)):
             says = _not_published_sentence(hsm_ids)
             headline = f"CloudWatch has no recent count of {COUNTED[metric]} for {', '.join(hsm_ids)}"
-            severity = EvidenceSeverity.UNSEEN
+            severity = SyncSeverity.UNSEEN
             level = EvidenceLevel.CONTROL
-            yield CoverageFinding(EvidenceKind.COUNT, metric, says, severity, level, headline=headline)
+            yield SyncFinding(EvidenceKind.COUNT, metric, says, severity, level, headline=headline)
 
 
 def _hsms_without_count(evidence: ClusterEvidence, metric: str) -> list[str]:
@@ -202,7 +202,7 @@ def _not_published_sentence(hsm_ids: Sequence[str]) -> str:
     return f"{', '.join(hsm_ids)} did not publish the metric recently"
 
 
-def explain_new_hsms(finding: CoverageFinding, evidence: ClusterEvidence, new_ids: set[str]) -> CoverageFinding:
+def explain_new_hsms(finding: SyncFinding, evidence: ClusterEvidence, new_ids: set[str]) -> SyncFinding:
     """Reword a finding about missing counts if all its HSMs have just joined; its severity stays.
 
     Any other finding is returned unchanged.
@@ -219,7 +219,7 @@ def explain_new_hsms(finding: CoverageFinding, evidence: ClusterEvidence, new_id
 
 def _quorum_findings(
     evidence: ClusterEvidence, users: Sequence[HsmUser], values: QuorumValues
-) -> Iterator[CoverageFinding]:
+) -> Iterator[SyncFinding]:
     """Report quorum values that differ between HSMs, and too few approvers.
 
     The largest quorum needs one spare approver. For a quorum of 2, three approvers pass, two give a note, and one is an
@@ -227,10 +227,10 @@ def _quorum_findings(
     """
     kind = EvidenceKind.QUORUM
     level = EvidenceLevel.HOST
-    for service in disputed(values):
+    for service in inconsistent_services(values):
         says = "the HSMs require different numbers of approvals"
         repair = Command("quorum set", service, Blank("NUMBER"), cluster=SAME_CLUSTER)
-        clues = tuple(missed_clue(change) for change in missed(evidence.whole_logs) if not change.user)
+        clues = tuple(missed_clue(change) for change in find_missed_changes(evidence.whole_logs) if not change.user)
         step = NextStep(StepAction.REPAIR, "Set the intended number on every HSM", "", repair)
         too_few = len(approvers(users)) < _FEWEST_APPROVERS
         if too_few and values.get(QuorumTopic.QUORUM) == 0:
@@ -242,16 +242,14 @@ def _quorum_findings(
                 f"{_FEWEST_APPROVERS} of them must register as approvers and set the number; see hsmctl help hardening"
             )
             step = NextStep(StepAction.EVIDENCE, "Ask the cluster's administrators", task)
-        yield CoverageFinding(
-            kind, service, says, EvidenceSeverity.DRIFT, level, repair=repair, clues=clues, steps=(step,)
-        )
-    largest_value = largest(values)
+        yield SyncFinding(kind, service, says, SyncSeverity.DRIFT, level, repair=repair, clues=clues, steps=(step,))
+    largest_value = largest_quorum_value(values)
     approver_count = len(approvers(users))
     if largest_value and approver_count <= largest_value:
         admins = sum(user.role == Role.ADMIN for user in users)
         says = f"{approver_count} of {admins} admins can approve; {largest_value + 1} needed (one spare)"
-        severity = EvidenceSeverity.NOTE if approver_count == largest_value else EvidenceSeverity.DRIFT
-        yield CoverageFinding(
+        severity = SyncSeverity.NOTE if approver_count == largest_value else SyncSeverity.DRIFT
+        yield SyncFinding(
             kind,
             f"M={largest_value}",
             says,
@@ -261,7 +259,7 @@ def _quorum_findings(
         )
 
 
-def _mtls_findings(evidence: ClusterEvidence) -> Iterator[CoverageFinding]:
+def _mtls_findings(evidence: ClusterEvidence) -> Iterator[SyncFinding]:
     """Report mTLS enforcement that differs between HSMs, and trust anchors that an HSM lacks."""
     kind = EvidenceKind.ANCHOR
     enforcement = evidence.enforcement
@@ -274,17 +272,17 @@ def _mtls_findings(evidence: ClusterEvidence) -> Iterator[CoverageFinding]:
             ),
             NextStep(StepAction.REPAIR, "Stop requiring them", "", Command("mtls release", cluster=SAME_CLUSTER)),
         )
-        yield CoverageFinding(
-            kind, "enforcement", says, EvidenceSeverity.DRIFT, EvidenceLevel.LOGIN, repair=repair, steps=steps
+        yield SyncFinding(
+            kind, "enforcement", says, SyncSeverity.DRIFT, EvidenceLevel.LOGIN, repair=repair, steps=steps
         )
     for anchor in evidence.anchors or ():
         if anchor.coverage != FULL:
             says = f"coverage {anchor.coverage}"
             severity = _severity(anchor.coverage)
             repair = Command("mtls register", Blank("FILE"), cluster=SAME_CLUSTER)
-            yield CoverageFinding(kind, anchor.reference, says, severity, EvidenceLevel.HOST, repair=repair)
+            yield SyncFinding(kind, anchor.reference, says, severity, EvidenceLevel.HOST, repair=repair)
 
 
-def _severity(coverage: str) -> EvidenceSeverity:
+def _severity(coverage: str) -> SyncSeverity:
     """Return the severity of a coverage that is not full."""
-    return EvidenceSeverity.UNSEEN if coverage == UNKNOWN else EvidenceSeverity.DRIFT
+    return SyncSeverity.UNSEEN if coverage == UNKNOWN else SyncSeverity.DRIFT

@@ -14,7 +14,7 @@ from datetime import datetime
 
 from hsmctl.aws.metrics import Sample
 from hsmctl.base.errors import ExitCode
-from hsmctl.base.text_format import counted, counted_of, user_names
+from hsmctl.base.text_format import count_of_total, pluralize, user_names
 from hsmctl.cluster.rules.count_gaps import gap_series
 from hsmctl.cluster.rules.lasting_gaps import GapTrend
 from hsmctl.cluster.rules.parking import Parking
@@ -25,9 +25,9 @@ from hsmctl.sync.rules.evidence.cluster_evidence import (
     KEY_METRIC,
     USER_METRIC,
     ClusterEvidence,
-    CoverageFinding,
     EvidenceKind,
-    EvidenceSeverity,
+    SyncFinding,
+    SyncSeverity,
 )
 from hsmctl.sync.rules.evidence.cluster_findings import cluster_findings
 from hsmctl.sync.rules.evidence.count_history import CountHistory
@@ -69,7 +69,7 @@ class CoverageReport:
     """The verdict on a cluster, with the facts behind it."""
 
     evidence: ClusterEvidence
-    findings: tuple[CoverageFinding, ...]
+    findings: tuple[SyncFinding, ...]
     verdict: SyncVerdict
     scope: str
     """How much the check could see, in one line."""
@@ -101,12 +101,12 @@ class CoverageReport:
         return self.verdict.exit_code
 
     @property
-    def problems(self) -> tuple[CoverageFinding, ...]:
+    def problems(self) -> tuple[SyncFinding, ...]:
         """Return the findings that decide the verdict, worst first."""
         return tuple(
             finding
             for finding in self.findings
-            if finding.severity is not EvidenceSeverity.NOTE or finding.cause == COPYING
+            if finding.severity is not SyncSeverity.NOTE or finding.cause == COPYING
         )
 
     @property
@@ -115,16 +115,16 @@ class CoverageReport:
         if problems := self.problems:
             sentence = problems[0].sentence
             if len(problems) > 1:
-                sentence += f" (and {counted(len(problems) - 1, 'more problem')})"
+                sentence += f" (and {pluralize(len(problems) - 1, 'more problem')})"
             return sentence
         evidence = self.evidence
         if self.parking:
             return f"The cluster is {self.parking.says}"
-        hsms = counted(len(evidence.active), "HSM")
+        hsms = pluralize(len(evidence.active), "HSM")
         if scope := evidence.key_scope:
             return f"No differences found in {scope.keys}, on {hsms}"
         if evidence.users is not None:
-            return f"No differences found in {counted(len(evidence.users), 'user')} on {hsms}"
+            return f"No differences found in {pluralize(len(evidence.users), 'user')} on {hsms}"
         if self.findings or self.gap_limit:
             return "No lasting differences found in the counts of keys and users"
         return f"No differences found in the counts of keys and users on {hsms}"
@@ -170,8 +170,8 @@ class CoverageReport:
         if scope.complete and scope.unlisted:  # the count is some minutes old
             return f"AWS counts no keys of {user_names(scope.unlisted_users)}."
         if self.evidence.counts.get(KEY_METRIC):
-            return scope.others("compared by count")
-        return scope.others()
+            return scope.uncovered_sentence("compared by count")
+        return scope.uncovered_sentence()
 
     @property
     def compared(self) -> tuple[ComparedItem, ...]:
@@ -203,7 +203,7 @@ class CoverageReport:
         )
 
 
-def _compared_items(evidence: ClusterEvidence, problems: Sequence[CoverageFinding]) -> Iterator[ComparedItem]:
+def _compared_items(evidence: ClusterEvidence, problems: Sequence[SyncFinding]) -> Iterator[ComparedItem]:
     """Yield a row for the keys, users, trust anchors and quorum settings that `problems` do not name."""
     everywhere = "on every connected HSM"
     if evidence.reaches_all:
@@ -227,7 +227,7 @@ def _compared_items(evidence: ClusterEvidence, problems: Sequence[CoverageFindin
             total = None
             if wrong_count or unlisted_count:
                 total = len(listing) + unlisted_count
-            item = counted_of(len(listing) - wrong_count, total, kind)
+            item = count_of_total(len(listing) - wrong_count, total, kind)
             yield ComparedItem(item, everywhere, checked=True, kind=kind)
     if not any(problem.kind is EvidenceKind.QUORUM for problem in problems):
         if evidence.values is None:
@@ -235,17 +235,17 @@ def _compared_items(evidence: ClusterEvidence, problems: Sequence[CoverageFindin
         else:
             yield ComparedItem("Quorum settings", "match", checked=True, kind=EvidenceKind.QUORUM)
     if scope and not scope.complete:
-        item = counted(scope.unseen_keys, "key") if scope.unseen_keys else "Other keys"
+        item = pluralize(scope.unseen_keys, "key") if scope.unseen_keys else "Other keys"
         result = f"of {user_names(scope.unlisted_users)}, not listed"
         yield ComparedItem(item, result, checked=False, kind=EvidenceKind.KEY)
 
 
-def judge(evidence: ClusterEvidence, vanished: Sequence[CoverageFinding] = ()) -> CoverageReport:
+def judge(evidence: ClusterEvidence, vanished: Sequence[SyncFinding] = ()) -> CoverageReport:
     """Return the findings, worst first, and the verdict that the evidence leads to.
 
     `vanished` are findings about keys and users that an earlier check reported and that no HSM lists any more.
     """
-    order = list(EvidenceSeverity)
+    order = list(SyncSeverity)
     key_counts = CountHistory(evidence, KEY_METRIC)
     findings = (*vanished, *cluster_findings(evidence, key_counts))
     ranked = tuple(sorted(findings, key=lambda finding: (order.index(finding.severity), finding.cause != COPYING)))
@@ -273,16 +273,16 @@ def judge_parked(cluster_id: str, parking: Parking, now: datetime) -> CoverageRe
 
 def _scope(evidence: ClusterEvidence) -> tuple[str, bool]:
     """Return how much could be seen, in one line, and whether that was everything."""
-    parts = [counted(len(evidence.active), "ACTIVE HSM")]
+    parts = [pluralize(len(evidence.active), "ACTIVE HSM")]
     if evidence.connected is not None:
         parts.append(f"{evidence.host} is connected to {evidence.connected}")
     if evidence.users is not None:
-        parts.append(counted(len(evidence.users), "user"))
+        parts.append(pluralize(len(evidence.users), "user"))
     key_scope = evidence.key_scope
     if key_scope is None:
         return f"{'; '.join(parts)}; keys not read", False
     listed = len(evidence.keys or ())
-    parts.append(f"{counted(listed, 'key')} checked as {user_names(evidence.as_users)}")
+    parts.append(f"{pluralize(listed, 'key')} checked as {user_names(evidence.as_users)}")
     highest_count = max(evidence.counts.get(KEY_METRIC, {}).values(), default=None)
     if highest_count is not None and key_scope.complete and 0 < highest_count - listed <= _MOST_CERTIFICATES:
         parts.append(_count_surplus(highest_count - listed))
@@ -305,15 +305,15 @@ def _count_surplus(surplus: int) -> str:
     return says
 
 
-def _verdict(evidence: ClusterEvidence, findings: Sequence[CoverageFinding]) -> SyncVerdict:
+def _verdict(evidence: ClusterEvidence, findings: Sequence[SyncFinding]) -> SyncVerdict:
     """Return the verdict word. A known error counts more than missing evidence."""
     severities = {finding.severity for finding in findings}
-    if EvidenceSeverity.DRIFT in severities:
+    if SyncSeverity.DRIFT in severities:
         return SyncVerdict.NOT_IN_SYNC
-    if EvidenceSeverity.ATTRIBUTES in severities:
+    if SyncSeverity.ATTRIBUTES in severities:
         return SyncVerdict.ATTRIBUTES_DIFFER
     if evidence.users is None and evidence.keys is None and (evidence.failures or not evidence.active):
         return SyncVerdict.UNKNOWN
-    if EvidenceSeverity.UNSEEN in severities or any(finding.cause == COPYING for finding in findings):
+    if SyncSeverity.UNSEEN in severities or any(finding.cause == COPYING for finding in findings):
         return SyncVerdict.INCOMPLETE
     return SyncVerdict.NO_DIFFERENCE_SEEN

@@ -15,7 +15,7 @@ from dataclasses import replace
 
 from hsmctl.base.command import Command
 from hsmctl.base.evidence import Grade
-from hsmctl.cluster.rules.count_gaps import odd_ones
+from hsmctl.cluster.rules.count_gaps import describe_counts
 from hsmctl.cluster.rules.lasting_gaps import LastingGap
 from hsmctl.sync.rules.evidence.cluster_evidence import (
     KEY_METRIC,
@@ -23,12 +23,12 @@ from hsmctl.sync.rules.evidence.cluster_evidence import (
     USER_METRIC,
     Certainty,
     ClusterEvidence,
-    CoverageFinding,
     EvidenceKind,
     EvidenceLevel,
-    EvidenceSeverity,
     NextStep,
     StepAction,
+    SyncFinding,
+    SyncSeverity,
 )
 from hsmctl.sync.rules.evidence.count_history import CountHistory
 from hsmctl.sync.rules.evidence.key_location import KeyLocator
@@ -38,7 +38,7 @@ COUNTED = {KEY_METRIC: "keys", USER_METRIC: "free user slots"}
 """What each metric counts, as it is called in messages."""
 
 
-def key_count_finding(evidence: ClusterEvidence, history: CountHistory, locator: KeyLocator) -> CoverageFinding | None:
+def key_count_finding(evidence: ClusterEvidence, history: CountHistory, locator: KeyLocator) -> SyncFinding | None:
     """Return a finding about key counts that the listed keys do not explain; None if there is none.
 
     Lasting gaps come first. A gap in only the latest counts must exceed both the number of missing keys and the gaps
@@ -58,7 +58,7 @@ def key_count_finding(evidence: ClusterEvidence, history: CountHistory, locator:
     return None
 
 
-def user_count_finding(evidence: ClusterEvidence) -> CoverageFinding | None:
+def user_count_finding(evidence: ClusterEvidence) -> SyncFinding | None:
     """Return a finding about user counts that the listed users do not explain; None if there is none."""
     if explains_user_counts(evidence):
         return None
@@ -77,8 +77,8 @@ def _is_too_early(evidence: ClusterEvidence, gaps: Mapping[str, LastingGap]) -> 
     return bool(gaps) and evidence.copies_take_time and all(gap.is_young for gap in gaps.values())
 
 
-def _undecided_gap_finding(evidence: ClusterEvidence, metric: str, gaps: Mapping[str, LastingGap]) -> CoverageFinding:
-    finding = _base_finding(evidence, metric, odd_ones(evidence.counts[metric]), EvidenceSeverity.UNSEEN)
+def _undecided_gap_finding(evidence: ClusterEvidence, metric: str, gaps: Mapping[str, LastingGap]) -> SyncFinding:
+    finding = _base_finding(evidence, metric, describe_counts(evidence.counts[metric]), SyncSeverity.UNSEEN)
     return replace(
         finding,
         headline=f"{finding.headline}; CloudWatch has less than 15 minutes of counts, so a copy may be in progress",
@@ -90,22 +90,22 @@ def _undecided_gap_finding(evidence: ClusterEvidence, metric: str, gaps: Mapping
 
 def _lasting_gap_finding(
     evidence: ClusterEvidence, metric: str, history: CountHistory, gaps: Mapping[str, LastingGap]
-) -> CoverageFinding:
+) -> SyncFinding:
     sizes = {hsm_id: gap.size for hsm_id, gap in sorted(gaps.items())}
     if sizes == history.latest_gaps:
-        says = odd_ones(evidence.counts[metric])
+        says = describe_counts(evidence.counts[metric])
     else:
         says = "; ".join(f"{hsm_id} stays about {size:,} behind" for hsm_id, size in sizes.items())
     return replace(
-        _base_finding(evidence, metric, says, EvidenceSeverity.DRIFT),
+        _base_finding(evidence, metric, says, SyncSeverity.DRIFT),
         cause=LASTING_GAP,
         hsms=tuple(sizes),
         since=min(gap.since for gap in gaps.values()),
     )
 
 
-def _recent_gap_finding(evidence: ClusterEvidence, metric: str, history: CountHistory) -> CoverageFinding:
-    finding = _base_finding(evidence, metric, odd_ones(evidence.counts[metric]), EvidenceSeverity.NOTE)
+def _recent_gap_finding(evidence: ClusterEvidence, metric: str, history: CountHistory) -> SyncFinding:
+    finding = _base_finding(evidence, metric, describe_counts(evidence.counts[metric]), SyncSeverity.NOTE)
     last_minute = history.last_minute()
     return replace(
         finding,
@@ -118,7 +118,7 @@ def _recent_gap_finding(evidence: ClusterEvidence, metric: str, history: CountHi
     )
 
 
-def _base_finding(evidence: ClusterEvidence, metric: str, says: str, severity: EvidenceSeverity) -> CoverageFinding:
+def _base_finding(evidence: ClusterEvidence, metric: str, says: str, severity: SyncSeverity) -> SyncFinding:
     """Return what all findings about counts have in common; `says` describes the counts."""
     listing = evidence.keys if metric == KEY_METRIC else evidence.users
     steps: tuple[NextStep, ...] = ()
@@ -129,7 +129,7 @@ def _base_finding(evidence: ClusterEvidence, metric: str, says: str, severity: E
             steps = (NextStep(StepAction.CHECK, "Run a sync check", "It shows which key or user differs.", check),)
     else:
         effect = "The metrics lag, or keys of other crypto users differ. To list those, store their passwords."
-    return CoverageFinding(
+    return SyncFinding(
         EvidenceKind.COUNT,
         metric,
         says,

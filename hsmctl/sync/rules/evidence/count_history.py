@@ -10,7 +10,15 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from hsmctl.cluster.rules.count_gaps import SETTLED, CountGaps, behind, by_minute, common_minutes, count_gaps, is_quiet
+from hsmctl.cluster.rules.count_gaps import (
+    SETTLED,
+    CountGaps,
+    common_minutes,
+    count_gaps,
+    counts_by_minute,
+    gaps_to_highest,
+    is_quiet,
+)
 from hsmctl.cluster.rules.lasting_gaps import BUSY_MINUTES, gap_trend, present_gaps
 from hsmctl.sync.rules.evidence.cluster_evidence import USER_METRIC, ClusterEvidence
 
@@ -26,7 +34,7 @@ class CountHistory:
         self._evidence = evidence
         self._latest = evidence.counts.get(metric, {})
         self._has_series = metric in evidence.series
-        counts = by_minute(evidence.series.get(metric, {}), evidence.active)
+        counts = counts_by_minute(evidence.series.get(metric, {}), evidence.active)
         if metric == USER_METRIC:
             self._latest = {hsm_id: -slots for hsm_id, slots in self._latest.items()}
             counts = {hsm_id: {minute: -slots for minute, slots in values.items()} for hsm_id, values in counts.items()}
@@ -48,7 +56,7 @@ class CountHistory:
             if now is None or not self._counts or not all(self._counts.values()):
                 return {}
             return {hsm_id: gap.size for hsm_id, gap in present_gaps(self._counts, now) if gap.size}
-        return {hsm_id: gap for hsm_id, gap in behind(self._latest).items() if gap}
+        return {hsm_id: gap for hsm_id, gap in gaps_to_highest(self._latest).items() if gap}
 
     @property
     def _has_recent_common_minute(self) -> bool:
@@ -65,7 +73,7 @@ class CountHistory:
             return count_gaps(self._minutes)
         return None
 
-    def settled(self) -> CountGaps | None:
+    def persistent_gaps(self) -> CountGaps | None:
         """Return the gaps without those that come and go; None unless every HSM has a recent count.
 
         On a quiet cluster these are the gaps of the last minute. On a busy one, an HSM keeps its lasting gap, or else
@@ -83,7 +91,7 @@ class CountHistory:
         beginnings = []
         steady_times = []
         for hsm_id in gaps:
-            smallest_gap = min(behind(counts)[hsm_id] for _, counts in last_minutes)
+            smallest_gap = min(gaps_to_highest(counts)[hsm_id] for _, counts in last_minutes)
             if lasting_gap := self.trend.lasting.get(hsm_id):
                 gaps[hsm_id] = lasting_gap.size
                 beginnings.append(lasting_gap.since)

@@ -14,14 +14,14 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from datetime import datetime, timedelta
 
-from hsmctl.base.json_encoding import encoded
+from hsmctl.base.json_encoding import json_value
 from hsmctl.cluster.rules.audit_log import AuditEntry
 from hsmctl.cluster.rules.count_gaps import SETTLED
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import FULL
-from hsmctl.state.rules.observation import Finding, Memory, keys_of
-from hsmctl.state.rules.open_problems import unclosed
-from hsmctl.sync.rules.evidence.cluster_evidence import ClusterEvidence, EvidenceLevel, KeyAge
+from hsmctl.state.rules.observation import Memory, StoredFinding, keys_of
+from hsmctl.state.rules.open_problems import unclosed_problems
+from hsmctl.sync.rules.evidence.cluster_evidence import ClusterEvidence, EvidenceLevel, KeyPast
 from hsmctl.sync.rules.evidence.key_events import logged_keys
 from hsmctl.sync.rules.evidence.stored_findings import from_details
 from hsmctl.sync.rules.sightings import KeyIndex, seen_key
@@ -58,7 +58,7 @@ class StoredKeyDigests:
 
     def to_details(self) -> object:
         """Return the JSON values that are stored."""
-        return encoded(
+        return json_value(
             {
                 "at": self.at,
                 "users": sorted(self.users),
@@ -103,7 +103,7 @@ def key_digests(evidence: ClusterEvidence, began: datetime) -> StoredKeyDigests 
     complete_keys = set()
     other_keys = {}
     for key in evidence.keys:
-        age = evidence.ages.get(key.reference, KeyAge())
+        age = evidence.ages.get(key.reference, KeyPast())
         if key.coverage == FULL or age.was_everywhere:
             complete_keys.add(_digest(key))
         elif key.token:
@@ -124,13 +124,13 @@ def listing_details(evidence: ClusterEvidence, began: datetime, now: datetime) -
     times = evidence.listed_at
     if evidence.overdue_keys and (not times or now - times[-1] >= _MIN_TIME_BETWEEN_LISTINGS):
         times = (*times, now)[-_MAX_LISTING_TIMES:]
-    details = {_MISSING_TIMES_DETAIL: encoded({"keys": _missing_digest(evidence), "times": times})}
+    details = {_MISSING_TIMES_DETAIL: json_value({"keys": _missing_digest(evidence), "times": times})}
     if listing := key_digests(evidence, began):
         details[_KEY_DIGESTS_DETAIL] = listing.to_details()
     return details
 
 
-def listed_at(evidence: ClusterEvidence, memory: Memory) -> tuple[datetime, ...]:
+def earlier_listing_times(evidence: ClusterEvidence, memory: Memory) -> tuple[datetime, ...]:
     """Return the times at which earlier checks found exactly these keys missing, with no other result between."""
     match _last_details(memory, _MISSING_TIMES_DETAIL, evidence):
         case {"keys": digest, "times": [*times]} if digest == _missing_digest(evidence):
@@ -140,7 +140,7 @@ def listed_at(evidence: ClusterEvidence, memory: Memory) -> tuple[datetime, ...]
 
 def key_ages(
     evidence: ClusterEvidence, memory: Memory, logs: Mapping[str, Sequence[AuditEntry]]
-) -> Mapping[str, KeyAge]:
+) -> Mapping[str, KeyPast]:
     """Return the age of each key that is not on every HSM, by key reference.
 
     The previous listing, the audit logs and the open problems all contribute. A log with gaps is still used, because it
@@ -150,7 +150,7 @@ def key_ages(
     ages = {key.reference: _age_from_previous_listing(key, evidence, previous_listing) for key in evidence.missing_keys}
     made_after = {reference: age.made_after for reference, age in ages.items() if age.made_after}
     log_by_reference = logged_keys(evidence.missing_keys, logs, made_after)
-    findings = (problem.finding for problem in unclosed(memory.observations))
+    findings = (problem.finding for problem in unclosed_problems(memory.observations))
     findings_by_key = {finding.key: finding for finding in findings if finding.key and not finding.is_new}
     reported_index = KeyIndex(findings_by_key)
     for key in evidence.missing_keys:
@@ -161,7 +161,7 @@ def key_ages(
         if (
             was_reported and previous_listing and _digest(key) in previous_listing.complete
         ):  # also if an HSM has joined since
-            ages[key.reference] = KeyAge(was_everywhere=True)
+            ages[key.reference] = KeyPast(was_everywhere=True)
         ages[key.reference] = replace(
             ages[key.reference], made_at=made_at, was_reported=was_reported, is_overdue=is_overdue
         )
@@ -173,7 +173,7 @@ def last_key_digests(evidence: ClusterEvidence, memory: Memory) -> StoredKeyDige
     return StoredKeyDigests.from_details(_last_details(memory, _KEY_DIGESTS_DETAIL, evidence))
 
 
-def _has_lasted(finding: Finding, now: datetime | None) -> bool:
+def _has_lasted(finding: StoredFinding, now: datetime | None) -> bool:
     """Return whether a stored finding has existed for 15 minutes or more."""
     stored = from_details(finding.details)
     return bool(now and stored and stored.since and now - stored.since >= SETTLED)
@@ -198,19 +198,19 @@ def _missing_digest(evidence: ClusterEvidence) -> str:
 
 def _age_from_previous_listing(
     key: ReportedKey, evidence: ClusterEvidence, previous_listing: StoredKeyDigests | None
-) -> KeyAge:
+) -> KeyPast:
     """Return what the previous listing alone tells about a key's age."""
     if previous_listing is None or (key in evidence.unavailable_keys and not key.check_value):  # its digest is unknown
-        return KeyAge()
+        return KeyPast()
     digest = _digest(key)
     if digest in previous_listing.complete:
-        return KeyAge(was_everywhere=previous_listing.hsms >= {*evidence.active})
+        return KeyPast(was_everywhere=previous_listing.hsms >= {*evidence.active})
     if digest in previous_listing.others:
-        return KeyAge(made_after=previous_listing.others[digest])
+        return KeyPast(made_after=previous_listing.others[digest])
     user = evidence.listed_by.get(key.reference, evidence.as_user)
     if user not in previous_listing.users or user in key.shared:  # an old key may just have been shared
-        return KeyAge()
-    return KeyAge(made_after=previous_listing.at)
+        return KeyPast()
+    return KeyPast(made_after=previous_listing.at)
 
 
 def _digest(key: ReportedKey) -> str:

@@ -58,7 +58,7 @@ def logged_keys(
     """
     # These are token keys, so one whose copy failed must not be taken for a session key when its session ends.
     entries_about_keys = {hsm_id: [entry for entry in log if entry.handles] for hsm_id, log in logs.items()}
-    events_by_handle = _events(without_session_keys(entries_about_keys))
+    events_by_handle = _events_by_handle(without_session_keys(entries_about_keys))
     log_by_reference = {}
     for key in keys:
         events = events_by_handle.get(handle_of(key.reference), ())
@@ -113,7 +113,7 @@ def handle_of(reference: str) -> int:
         return 0
 
 
-def _events(logs: Mapping[str, Sequence[AuditEntry]]) -> Mapping[int, _Events]:
+def _events_by_handle(logs: Mapping[str, Sequence[AuditEntry]]) -> Mapping[int, _Events]:
     """Return the creations, copies and deletions, by handle."""
     events: dict[int, list[tuple[str, AuditEntry]]] = {}
     wanted_opcodes = {*CREATES, INSERT, TOMBSTONE}

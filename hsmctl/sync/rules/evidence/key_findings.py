@@ -14,7 +14,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
 from hsmctl.base.command import Command
-from hsmctl.base.text_format import brief
+from hsmctl.base.text_format import short_label
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import FULL, INCONSISTENT, UNKNOWN
 from hsmctl.sync.rules.evidence.cluster_evidence import (
@@ -24,14 +24,14 @@ from hsmctl.sync.rules.evidence.cluster_evidence import (
     Certainty,
     Clue,
     ClusterEvidence,
-    CoverageFinding,
     EvidenceKind,
     EvidenceLevel,
-    EvidenceSeverity,
-    KeyAge,
+    KeyPast,
     NextStep,
     StepAction,
-    minute,
+    SyncFinding,
+    SyncSeverity,
+    format_minute,
     some_hsms,
 )
 from hsmctl.sync.rules.evidence.key_location import HALF_DELETED, MISSING, KeyLocation, KeyLocator
@@ -48,12 +48,12 @@ _CLI = "cloudhsm-cli"
 _KEEP_KEY_CAUTION = "Do not delete or recreate the key. A new key has a different value."
 
 
-def key_findings(evidence: ClusterEvidence, locator: KeyLocator) -> Iterator[CoverageFinding]:
+def key_findings(evidence: ClusterEvidence, locator: KeyLocator) -> Iterator[SyncFinding]:
     """Yield the findings about keys. The halves of a key pair that have the same problem are one finding."""
     missing_references = {key.reference for key in evidence.missing_keys}
-    groups: dict[tuple[str, str], list[tuple[ReportedKey, CoverageFinding]]] = {}
+    groups: dict[tuple[str, str], list[tuple[ReportedKey, SyncFinding]]] = {}
     for key in evidence.known_keys:
-        finding: CoverageFinding | None
+        finding: SyncFinding | None
         if key.reference in missing_references:
             finding = _missing_key_finding(key, locator.locate(key), evidence)
         else:
@@ -68,7 +68,7 @@ def key_findings(evidence: ClusterEvidence, locator: KeyLocator) -> Iterator[Cov
             yield from findings
 
 
-def _merge_pair(first: CoverageFinding, second: CoverageFinding) -> CoverageFinding:
+def _merge_pair(first: SyncFinding, second: SyncFinding) -> SyncFinding:
     return replace(
         first,
         headline=first.headline.replace("Key", "Key pair", 1),
@@ -77,9 +77,7 @@ def _merge_pair(first: CoverageFinding, second: CoverageFinding) -> CoverageFind
     )
 
 
-def _base_finding(
-    key: ReportedKey, evidence: ClusterEvidence, says: str, severity: EvidenceSeverity
-) -> CoverageFinding:
+def _base_finding(key: ReportedKey, evidence: ClusterEvidence, says: str, severity: SyncSeverity) -> SyncFinding:
     """Return what all findings about a key have in common; `says` completes "Key NAME"."""
     user = evidence.listed_by.get(key.reference, evidence.as_user)
     name = key.label or key.reference or f"of {user}"
@@ -87,13 +85,13 @@ def _base_finding(
     owners = ", ".join(key.owners) or "unknown"
     if key.shared:
         owners += f", shared with {', '.join(key.shared)}"
-    return CoverageFinding(
+    return SyncFinding(
         EvidenceKind.KEY,
         name,
         says,
         severity,
         EvidenceLevel.LOGIN,
-        headline=f"Key {brief(name)} {says}",
+        headline=f"Key {short_label(name)} {says}",
         references=(key.reference,) if key.reference else (),
         facts=(
             ("Key", " · ".join(filter(None, (key.key_type.upper(), uses, key.reference)))),
@@ -103,9 +101,9 @@ def _base_finding(
     )
 
 
-def _missing_key_finding(key: ReportedKey, location: KeyLocation, evidence: ClusterEvidence) -> CoverageFinding:
+def _missing_key_finding(key: ReportedKey, location: KeyLocation, evidence: ClusterEvidence) -> SyncFinding:
     """Return the finding about a key that is not on every HSM, worded by its age and by how well it is located."""
-    age = evidence.ages.get(key.reference, KeyAge())
+    age = evidence.ages.get(key.reference, KeyPast())
     if evidence.is_new(key) and location.cause == MISSING and not _differing_value_attributes(key):
         return _new_key_finding(key, age, location, evidence)
     half_deleted = location.cause == HALF_DELETED
@@ -119,10 +117,10 @@ def _missing_key_finding(key: ReportedKey, location: KeyLocation, evidence: Clus
         says += "; AWS may still be copying it"
         if evidence.log_shortcoming:
             says += f" (its age is unknown because the audit logs {evidence.log_shortcoming})"
-    severity = EvidenceSeverity.DRIFT
+    severity = SyncSeverity.DRIFT
     if evidence.is_young(key) and location.cause == MISSING and not differing_values:
         # It was reported as missing before the audit log showed its age, so it counts as unknown, never as OK.
-        severity = EvidenceSeverity.UNSEEN
+        severity = SyncSeverity.UNSEEN
         says = "is still not on every HSM, but it is new and AWS may be copying it"
     finding = _base_finding(key, evidence, says, severity)
     caution = _KEEP_KEY_CAUTION
@@ -143,9 +141,7 @@ def _missing_key_finding(key: ReportedKey, location: KeyLocation, evidence: Clus
     )
 
 
-def _new_key_finding(
-    key: ReportedKey, age: KeyAge, location: KeyLocation, evidence: ClusterEvidence
-) -> CoverageFinding:
+def _new_key_finding(key: ReportedKey, age: KeyPast, location: KeyLocation, evidence: ClusterEvidence) -> SyncFinding:
     """Return the note about a new key that is being copied.
 
     Counts and logs lag behind such a key, so the HSMs that they point to are only candidates.
@@ -154,11 +150,11 @@ def _new_key_finding(
     candidates = tuple(sorted({*location.hsms, *location.candidates}))
     clues = [_listing_clue(key, age, evidence)]
     if age.made_at:
-        clues.append(Clue("The key is new", f"It was made at {minute(age.made_at)}.", "audit log"))
+        clues.append(Clue("The key is new", f"It was made at {format_minute(age.made_at)}.", "audit log"))
     elif age.made_after:
-        clues.append(Clue("The key is new", f"The check of {minute(age.made_after)} did not list it.", _CLI))
+        clues.append(Clue("The key is new", f"The check of {format_minute(age.made_after)} did not list it.", _CLI))
     return replace(
-        _base_finding(key, evidence, says, EvidenceSeverity.NOTE),
+        _base_finding(key, evidence, says, SyncSeverity.NOTE),
         cause=COPYING,
         candidates=candidates,
         certainty=Certainty.CANDIDATES if candidates else Certainty.UNKNOWN,
@@ -169,7 +165,7 @@ def _new_key_finding(
     )
 
 
-def _listing_clue(key: ReportedKey, age: KeyAge, evidence: ClusterEvidence) -> Clue:
+def _listing_clue(key: ReportedKey, age: KeyPast, evidence: ClusterEvidence) -> Clue:
     """Return what cloudhsm-cli itself reported, which is the first piece of a missing key's evidence."""
     connection_sentence = f"{evidence.host} was connected to {evidence.connected} of {len(evidence.active)} HSMs."
     says = f'Its cluster-coverage is "{key.coverage}". {connection_sentence}'
@@ -224,14 +220,14 @@ def _conclusion_clue(location: KeyLocation, evidence: ClusterEvidence) -> Clue:
     return Clue(title, f"AWS does not report which HSM lacks a key. {why}{candidates_note}", source)
 
 
-def _present_key_finding(key: ReportedKey, evidence: ClusterEvidence) -> CoverageFinding | None:
+def _present_key_finding(key: ReportedKey, evidence: ClusterEvidence) -> SyncFinding | None:
     """Return the finding about a key that no HSM is known to lack; None if the key is consistent.
 
     Its value, attributes or sharing may still differ. Counts and logs cannot show on which HSM.
     """
     if differing_values := _differing_value_attributes(key):
         finding = _base_finding(
-            key, evidence, f"has a different key value on at least one HSM ({differing_values})", EvidenceSeverity.DRIFT
+            key, evidence, f"has a different key value on at least one HSM ({differing_values})", SyncSeverity.DRIFT
         )
         return replace(
             finding,
@@ -248,11 +244,11 @@ def _present_key_finding(key: ReportedKey, evidence: ClusterEvidence) -> Coverag
     if users or key.differing:
         return _repairable_key_finding(key, users, evidence)
     if key.coverage == UNKNOWN:
-        return _base_finding(key, evidence, "was listed without its coverage", EvidenceSeverity.UNSEEN)
+        return _base_finding(key, evidence, "was listed without its coverage", SyncSeverity.UNSEEN)
     return None
 
 
-def _repairable_key_finding(key: ReportedKey, users: Sequence[str], evidence: ClusterEvidence) -> CoverageFinding:
+def _repairable_key_finding(key: ReportedKey, users: Sequence[str], evidence: ClusterEvidence) -> SyncFinding:
     """Return the finding about differing attributes or sharing, with a repair for each value to choose from.
 
     Args:
@@ -260,10 +256,10 @@ def _repairable_key_finding(key: ReportedKey, users: Sequence[str], evidence: Cl
     """
     differences = ", ".join([*key.differing, *(f"access of {name}" for name in users)])
     if users:
-        severity = EvidenceSeverity.DRIFT
+        severity = SyncSeverity.DRIFT
         cause = "sharing"
     else:
-        severity = EvidenceSeverity.ATTRIBUTES
+        severity = SyncSeverity.ATTRIBUTES
         cause = "attributes"
     finding = replace(
         _base_finding(key, evidence, f"differs between HSMs in: {differences}", severity),

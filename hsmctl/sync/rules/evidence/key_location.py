@@ -20,13 +20,20 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from datetime import datetime, timedelta
 
-from hsmctl.base.text_format import counted
-from hsmctl.cluster.rules.audit_log import OPCODES, gaps
-from hsmctl.cluster.rules.count_gaps import FRESH, SETTLED, CountGaps, odd_ones
+from hsmctl.base.text_format import pluralize
+from hsmctl.cluster.rules.audit_log import OPCODES, find_missing_entries
+from hsmctl.cluster.rules.count_gaps import FRESH, SETTLED, CountGaps, describe_counts
 from hsmctl.cluster.rules.lasting_gaps import LastingGap
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.state.rules.observation import NEVER
-from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC, Certainty, Clue, ClusterEvidence, KeyAge, minute
+from hsmctl.sync.rules.evidence.cluster_evidence import (
+    KEY_METRIC,
+    Certainty,
+    Clue,
+    ClusterEvidence,
+    KeyPast,
+    format_minute,
+)
 from hsmctl.sync.rules.evidence.count_history import CountHistory
 from hsmctl.sync.rules.evidence.key_events import LoggedKey, handle_of, logged_keys, without_session_keys
 
@@ -66,14 +73,14 @@ class KeyLocator:
         self._evidence = evidence
         self._history = history
         self._now = evidence.at or NEVER  # evidence without a time has no counts, and nothing in it has lasted
-        self._counts = history.settled()
+        self._counts = history.persistent_gaps()
         # The counts of a busy cluster are reduced to the gaps that stay, which new keys do not cause.
         counted_keys = evidence.missing_keys if history.is_quiet else evidence.overdue_keys
         self._counted_references = {key.reference for key in counted_keys}
         self._missing_count = len(counted_keys)
         self._has_new_keys = len(evidence.overdue_keys) < len(evidence.missing_keys)
         self._whole_logs = evidence.whole_logs
-        unbroken_logs = {hsm_id: log for hsm_id, log in evidence.logs.items() if not any(gaps(log))}
+        unbroken_logs = {hsm_id: log for hsm_id, log in evidence.logs.items() if not any(find_missing_entries(log))}
         made_after = {reference: age.made_after for reference, age in evidence.ages.items() if age.made_after}
         self._logged = logged_keys(evidence.missing_keys, unbroken_logs, made_after)
         deletions = Counter(hsm_id for logged in self._logged.values() for hsm_id in logged.deleted)
@@ -92,7 +99,7 @@ class KeyLocator:
         evidence = self._evidence
         explaining_keys = 0
         for key in evidence.missing_keys:
-            earliest = evidence.ages.get(key.reference, KeyAge()).earliest
+            earliest = evidence.ages.get(key.reference, KeyPast()).earliest
             if evidence.sees_every_key or not is_newer_than_gap(earliest, gap.since):
                 explaining_keys += 1
         return gap.size <= explaining_keys
@@ -100,7 +107,7 @@ class KeyLocator:
     def locate(self, key: ReportedKey) -> KeyLocation:
         """Return what the evidence says about a key that is not on every HSM."""
         logged = self._logged[key.reference]
-        age = self._evidence.ages.get(key.reference, KeyAge())
+        age = self._evidence.ages.get(key.reference, KeyPast())
         counts = self._counts_about(key, logged)
         hsms, candidates, certain = self._suspects(key, logged, counts)
         cause = MISSING
@@ -136,7 +143,7 @@ class KeyLocator:
             or not 0 < max(counts.gaps.values()) <= self._missing_count
         ):
             return None
-        earliest = logged.created_at or self._evidence.ages.get(key.reference, KeyAge()).earliest
+        earliest = logged.created_at or self._evidence.ages.get(key.reference, KeyPast()).earliest
         if earliest and earliest > counts.since + _SAME_TIME:
             return None
         return counts
@@ -150,7 +157,7 @@ class KeyLocator:
         key_gaps = counts.gaps if counts else {}
         behind = {hsm_id for hsm_id, gap in key_gaps.items() if gap}
         # Once a check has seen the key on every HSM, the way it came there says nothing about who has lost it.
-        was_everywhere = evidence.ages.get(key.reference, KeyAge()).was_everywhere
+        was_everywhere = evidence.ages.get(key.reference, KeyPast()).was_everywhere
         failed = frozenset() if was_everywhere else logged.failed
         if not evidence.sees_every_hsm:
             return deleted, behind | failed, False
@@ -211,9 +218,9 @@ class KeyLocator:
             return {hsm_id for hsm_id, gap in counts.gaps.items() if not gap}
         return set()
 
-    def _has_lost(self, hsm_id: str, logged: LoggedKey, age: KeyAge, counts: CountGaps | None) -> bool:
+    def _has_lost(self, hsm_id: str, logged: LoggedKey, age: KeyPast, counts: CountGaps | None) -> bool:
         """Return whether an HSM that lacks the key once had it: its count fell, or its log shows the key."""
-        count_fell = counts is not None and counts.fell(hsm_id) and self._missing_count == counts.gaps[hsm_id]
+        count_fell = counts is not None and counts.count_fell(hsm_id) and self._missing_count == counts.gaps[hsm_id]
         earliest = logged.created_at or age.earliest
         if counts and earliest and earliest >= counts.since:
             if self._other_keys_changed(counts.since - _SAME_TIME):
@@ -256,32 +263,32 @@ class KeyLocator:
             says = "Not every HSM has a recent key count."
             last_counts = self._evidence.counts.get(KEY_METRIC, {})
             if len(set(last_counts.values())) > 1:
-                says += f" Token keys last counted: {odd_ones(last_counts)}."
+                says += f" Token keys last counted: {describe_counts(last_counts)}."
             return Clue("The counts are incomplete", says, source)
         behind = [gap for gap in counts.gaps.values() if gap]
         if not self._history.is_quiet:
             return _busy_count_clue(counts, is_about_key=key_counts is not None)
         if not behind:
-            says = f"Each HSM had {counted(max(counts.counts.values()), 'key')} at {minute(counts.at)}."
+            says = f"Each HSM had {pluralize(max(counts.counts.values()), 'key')} at {format_minute(counts.at)}."
             return Clue(
                 "The counts are equal",
                 f"{says} Metrics lag by minutes, and HSMs that lack different keys can have equal counts.",
                 source,
             )
-        says = f"Token keys: {odd_ones(counts.counts)}."
+        says = f"Token keys: {describe_counts(counts.counts)}."
         if counts.before is not None:
             were = "were equal" if counts.at_once else "differed in another way"
-            says += f" They {were} before {minute(counts.since)}."
+            says += f" They {were} before {format_minute(counts.since)}."
         if key_counts is None:
             return Clue("The counts point to other keys", f"{says} This key does not explain that.", source)
         verb = "has" if len(behind) == 1 else "have"
-        return Clue(f"{counted(len(behind), 'HSM')} {verb} fewer keys", says, source)
+        return Clue(f"{pluralize(len(behind), 'HSM')} {verb} fewer keys", says, source)
 
     def _log_clues(self, logged: LoggedKey, losing_ids: set[str]) -> Iterator[Clue]:
         """Say what the audit logs show about the key, or why they cannot. `losing_ids` are HSMs that lost it."""
         source = "audit log"
         if logged.deleted:
-            when = minute(min(logged.deleted.values()))
+            when = format_minute(min(logged.deleted.values()))
             says = f"{', '.join(sorted(logged.deleted))} logged its deletion at {when}. Other HSMs still have it."
             yield Clue("The key was deleted on some HSMs", says, source)
         elif losing_ids:
@@ -292,7 +299,7 @@ class KeyLocator:
             if logged.created:
                 hsm_id, entry = logged.created
                 operation = OPCODES[entry.opcode].partition(":")[0].capitalize()
-                sentences.append(f"{operation} on {hsm_id} at {minute(entry.at)}.")
+                sentences.append(f"{operation} on {hsm_id} at {format_minute(entry.at)}.")
             sentences.append(f"Logged on {len(logged.holders)} of {len(self._evidence.active)} HSMs.")
             if logged.failed:
                 sentences.append(f"The copy failed on {', '.join(sorted(logged.failed))}.")
@@ -310,16 +317,19 @@ def is_newer_than_gap(made_after: datetime | None, gap_since: datetime) -> bool:
 
 def _busy_count_clue(counts: CountGaps, *, is_about_key: bool) -> Clue:
     source = "CloudWatch"
-    gap_texts = [f"{counted(gap, 'key')} on {hsm_id}" for hsm_id, gap in sorted(counts.gaps.items()) if gap]
+    gap_texts = [f"{pluralize(gap, 'key')} on {hsm_id}" for hsm_id, gap in sorted(counts.gaps.items()) if gap]
     if not gap_texts:
         return Clue("No count stays behind", "The key counts keep changing, and no HSM stays behind.", source)
-    says = f"The key counts keep changing, but a gap has stayed since {minute(counts.since)}: {'; '.join(gap_texts)}."
+    says = (
+        f"The key counts keep changing, but a gap has stayed since {format_minute(counts.since)}: "
+        f"{'; '.join(gap_texts)}."
+    )
     if is_about_key:
         return Clue("A count stays behind", says, source)
     return Clue("The counts point to other keys", f"{says} This key does not explain that.", source)
 
 
-def _not_before_creation(gap_since: datetime | None, logged: LoggedKey, age: KeyAge) -> datetime | None:
+def _not_before_creation(gap_since: datetime | None, logged: LoggedKey, age: KeyPast) -> datetime | None:
     """Return since when a key is missing: since the gap began or the key was made, whichever is later, if known."""
     if gap_since is None:
         return None

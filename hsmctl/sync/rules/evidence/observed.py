@@ -18,16 +18,16 @@ from datetime import datetime
 
 from hsmctl.cluster.rules.client_addresses import address_problems
 from hsmctl.cluster.rules.client_ownership import STRANDED
-from hsmctl.host.rules.user import FULL, Trouble
+from hsmctl.host.rules.user import FULL, UserDefect
 from hsmctl.state.rules.observation import (
     COUNTED_KEYS,
     UNATTRIBUTED_KEYS,
     UNEXPLAINED_VERDICT,
-    Finding,
-    KeyCount,
+    ListedKeyCount,
     Observation,
     Scope,
     Sighting,
+    StoredFinding,
     Subject,
     Topic,
     cut_off_id,
@@ -39,10 +39,10 @@ from hsmctl.sync.rules.evidence.cluster_evidence import (
     COPYING,
     GONE,
     ClusterEvidence,
-    CoverageFinding,
     EvidenceKind,
     EvidenceLevel,
-    EvidenceSeverity,
+    SyncFinding,
+    SyncSeverity,
 )
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
 from hsmctl.sync.rules.evidence.key_location import HALF_DELETED, LOST, MISSING
@@ -62,7 +62,7 @@ def observe_report(report: CoverageReport, problems: Sequence[OpenProblem], now:
     """Return what a check could see, what it found, and what it saw of the problems that were open when it began."""
     evidence = report.evidence
     subjects = subjects_seen(report)
-    findings = list(with_problem_ids(_findings(report), problems))
+    findings = list(with_problem_ids(_findings_to_store(report), problems))
     if evidence.configured is not None:
         sentences = address_problems(evidence.host, evidence.hsms, evidence.configured)
         if evidence.reaches_all or not sentences:  # a host that misses HSMs has a finding already
@@ -114,7 +114,7 @@ def as_sync_check(observation: Observation, report: CoverageReport) -> Observati
         stored_finding(finding, Subject(Topic.CHECK, finding.source))
         for finding in report.problems
         if finding.source in levels
-        and not is_kept(finding)
+        and not is_cluster_problem(finding)
         and finding.kind is not EvidenceKind.COUNT
         and finding.cause != GONE
     ]
@@ -129,10 +129,10 @@ def as_sync_check(observation: Observation, report: CoverageReport) -> Observati
     )
 
 
-def count_keys(object_classes: Iterable[str]) -> KeyCount:
+def count_keys(object_classes: Iterable[str]) -> ListedKeyCount:
     """Return the number of keys, given the class of each."""
     classes = list(object_classes)
-    return KeyCount(len(classes), classes.count(ObjectClass.PRIVATE) + classes.count(ObjectClass.PUBLIC))
+    return ListedKeyCount(len(classes), classes.count(ObjectClass.PRIVATE) + classes.count(ObjectClass.PUBLIC))
 
 
 def subjects_seen(report: CoverageReport) -> set[Subject]:
@@ -159,14 +159,12 @@ def subjects_seen(report: CoverageReport) -> set[Subject]:
         if EvidenceLevel.LOGIN not in evidence.failures:
             subjects.add(UNATTRIBUTED_KEYS)
     unseen_findings = (
-        finding
-        for finding in report.findings
-        if finding.severity is EvidenceSeverity.UNSEEN and finding.cause != MISSING
+        finding for finding in report.findings if finding.severity is SyncSeverity.UNSEEN and finding.cause != MISSING
     )
     return subjects.difference(map(subject_of, unseen_findings))
 
 
-def subject_of(finding: CoverageFinding) -> Subject | None:
+def subject_of(finding: SyncFinding) -> Subject | None:
     """Return the subject that a later check must cover to judge this finding.
 
     Return None for what AWS itself reports, which is not stored as a problem of the cluster.
@@ -182,29 +180,29 @@ def subject_of(finding: CoverageFinding) -> Subject | None:
     return Subject(Topic.LOGIN, finding.listed_by.lower())
 
 
-def is_kept(finding: CoverageFinding) -> bool:
+def is_cluster_problem(finding: SyncFinding) -> bool:
     """Return whether a finding is stored as a problem of the cluster, and not only as a failure of this check.
 
     Such problems are differences, missing or new keys, and refused passwords.
     """
-    is_wrong = finding.severity in (EvidenceSeverity.DRIFT, EvidenceSeverity.ATTRIBUTES)
+    is_wrong = finding.severity in (SyncSeverity.DRIFT, SyncSeverity.ATTRIBUTES)
     is_refused_password = finding.kind is EvidenceKind.CONNECTION and bool(finding.listed_by)
     return subject_of(finding) is not None and (is_wrong or is_refused_password or finding.cause in (COPYING, MISSING))
 
 
-def stored_finding(finding: CoverageFinding, subject: Subject, *, detailed: bool = True) -> Finding:
-    """Convert a finding of a sync check into the `Finding` that an observation stores.
+def stored_finding(finding: SyncFinding, subject: Subject, *, detailed: bool = True) -> StoredFinding:
+    """Convert a finding of a sync check into the `StoredFinding` that an observation stores.
 
     Args:
         detailed: Whether to store its evidence and steps too.
     """
-    return Finding(
+    return StoredFinding(
         subject=subject,
         problem_id=" ".join((*subject, finding.kind, finding.name)),
         says=finding.sentence,
         name=finding.name,
         cause=finding.cause,
-        is_partial=finding.cause in (MISSING, LOST, HALF_DELETED, COPYING) or Trouble.COVERAGE in finding.troubles,
+        is_partial=finding.cause in (MISSING, LOST, HALF_DELETED, COPYING) or UserDefect.COVERAGE in finding.troubles,
         is_new=finding.cause == COPYING,
         hsms=finding.hsms,
         holders=finding.holders,
@@ -212,13 +210,13 @@ def stored_finding(finding: CoverageFinding, subject: Subject, *, detailed: bool
     )
 
 
-def _findings(report: CoverageReport) -> Iterator[Finding]:
+def _findings_to_store(report: CoverageReport) -> Iterator[StoredFinding]:
     """Yield the findings to store. A finding about a key pair is stored once for each half."""
     keys = {key.reference: key for key in report.evidence.known_keys}
     key_finding_count = 0
     for finding in report.findings:
         subject = subject_of(finding)
-        if subject is None or not is_kept(finding):
+        if subject is None or not is_cluster_problem(finding):
             continue
         if subject.topic is not Topic.KEYS:
             yield stored_finding(finding, subject)

@@ -14,7 +14,7 @@ from dataclasses import replace
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import INCONSISTENT
 from hsmctl.state.rules.observation import Memory, SeenKey, keys_of
-from hsmctl.state.rules.open_problems import unclosed
+from hsmctl.state.rules.open_problems import unclosed_problems
 from hsmctl.sync.rules.evidence.cluster_evidence import ClusterEvidence
 from hsmctl.token.rules.key_availability import NEEDED_HSMS
 
@@ -50,7 +50,7 @@ def _keys_behind_refusal(user: str, reference: str, memory: Memory) -> list[Seen
     """
     single_copy_keys = []
     named_key = SeenKey(label="", reference=reference)
-    for problem in unclosed(memory.observations):
+    for problem in unclosed_problems(memory.observations):
         key = problem.finding.key
         if key is None or not key.reference or problem.vanished_in:
             continue

@@ -15,27 +15,27 @@ from datetime import datetime
 from typing import Any
 
 from hsmctl.base.evidence import Grade
-from hsmctl.base.json_encoding import encoded
+from hsmctl.base.json_encoding import json_value
 from hsmctl.base.stored_commands import restore_advice, store_advice, stored_commands
-from hsmctl.host.rules.user import Trouble
+from hsmctl.host.rules.user import UserDefect
 from hsmctl.password.rules.stored_password import StoredPassword
 from hsmctl.sync.rules.evidence.cluster_evidence import (
     Certainty,
     Clue,
-    CoverageFinding,
     EvidenceKind,
     EvidenceLevel,
-    EvidenceSeverity,
     NextStep,
     StepAction,
+    SyncFinding,
+    SyncSeverity,
     password_step,
 )
 
-_TROUBLES = {trouble.lower(): trouble for trouble in Trouble}
-"""Each `Trouble` by its stored form, which is in lower case like every value of an enumeration."""
+_TROUBLES = {trouble.lower(): trouble for trouble in UserDefect}
+"""Each `UserDefect` by its stored form, which is in lower case like every value of an enumeration."""
 
 
-def to_details(finding: CoverageFinding) -> object:
+def to_details(finding: SyncFinding) -> object:
     """Return the finding as the JSON values that are stored with its problem."""
     details = {
         "kind": finding.kind,
@@ -63,18 +63,18 @@ def to_details(finding: CoverageFinding) -> object:
         "first_hsms": finding.first_hsms,
         "named_before": finding.named_before,
     }
-    return store_advice({name: encoded(value) for name, value in details.items()})
+    return store_advice({name: json_value(value) for name, value in details.items()})
 
 
-def from_details(details: Any) -> CoverageFinding | None:  # noqa: ANN401 - JSON
+def from_details(details: Any) -> SyncFinding | None:  # noqa: ANN401 - JSON
     """Return the finding that was stored; None if the details are no finding. Fields of later versions are ignored."""
     details = restore_advice(details)
     try:
-        return CoverageFinding(
+        return SyncFinding(
             kind=EvidenceKind(details["kind"]),
             name=details["name"],
             says=details["says"],
-            severity=EvidenceSeverity(details["severity"]),
+            severity=SyncSeverity(details["severity"]),
             source=EvidenceLevel(details["source"]),
             grade=Grade(details["grade"]),
             repair=stored_commands(details["repair"]),

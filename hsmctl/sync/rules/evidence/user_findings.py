@@ -13,21 +13,21 @@ from dataclasses import replace
 from datetime import datetime
 
 from hsmctl.base.command import Blank, Command
-from hsmctl.cluster.rules.audit_log import SUCCESS, AuditEntry, MissedChange, missed
-from hsmctl.cluster.rules.count_gaps import FRESH, odd_ones
-from hsmctl.host.rules.user import KMS_USER, HsmUser, Role, Trouble
+from hsmctl.cluster.rules.audit_log import SUCCESS, AuditEntry, MissedChange, find_missed_changes
+from hsmctl.cluster.rules.count_gaps import FRESH, describe_counts
+from hsmctl.host.rules.user import KMS_USER, HsmUser, Role, UserDefect
 from hsmctl.sync.rules.evidence.cluster_evidence import (
     USER_METRIC,
     Certainty,
     Clue,
     ClusterEvidence,
-    CoverageFinding,
     EvidenceKind,
     EvidenceLevel,
-    EvidenceSeverity,
     NextStep,
     StepAction,
-    minute,
+    SyncFinding,
+    SyncSeverity,
+    format_minute,
     some_hsms,
 )
 from hsmctl.sync.rules.evidence.count_history import CountHistory
@@ -35,22 +35,22 @@ from hsmctl.sync.rules.evidence.count_history import CountHistory
 _LOGINS_UNTIL_LOCK = 5
 """Failed logins that lock a user (user guide, cloudhsm_cli-login)."""
 _TROUBLE_PHRASES = {
-    Trouble.ROLE: "has different roles on the HSMs",
-    Trouble.COVERAGE: "is missing on at least one HSM",
-    Trouble.LOCKED: "is locked",
-    Trouble.LOCKED_SOMEWHERE: "is locked on at least one HSM",
-    Trouble.MFA: "has different MFA settings on the HSMs",
-    Trouble.QUORUM: "has different quorum registrations on the HSMs",
-    Trouble.UNKNOWN: "was listed without its role, lock or coverage",
+    UserDefect.ROLE: "has different roles on the HSMs",
+    UserDefect.COVERAGE: "is missing on at least one HSM",
+    UserDefect.LOCKED: "is locked",
+    UserDefect.LOCKED_SOMEWHERE: "is locked on at least one HSM",
+    UserDefect.MFA: "has different MFA settings on the HSMs",
+    UserDefect.QUORUM: "has different quorum registrations on the HSMs",
+    UserDefect.UNKNOWN: "was listed without its role, lock or coverage",
 }
 
 
-def user_findings(evidence: ClusterEvidence) -> Iterator[CoverageFinding]:
+def user_findings(evidence: ClusterEvidence) -> Iterator[SyncFinding]:
     """Yield a finding for each user that is locked, inconsistent or incompletely listed."""
     users_with_problems = [user for user in evidence.users or () if user.troubles]
     if not users_with_problems:
         return
-    missed_changes = missed(evidence.whole_logs)
+    missed_changes = find_missed_changes(evidence.whole_logs)
     for user in users_with_problems:
         yield _user_finding(user, evidence, [change for change in missed_changes if change.user.lower() == user.name])
 
@@ -63,15 +63,15 @@ def explains_user_counts(evidence: ClusterEvidence) -> bool:
 
 def missed_clue(change: MissedChange) -> Clue:
     """Describe a change that one HSM did not log while others did. It is only a hint: entries can get lost."""
-    says = f"{change.hsm_id} did not log: {change.what}, {minute(change.at)} ({change.others} did)."
+    says = f"{change.hsm_id} did not log: {change.what}, {format_minute(change.at)} ({change.others} did)."
     return Clue("An HSM missed a change", says, "audit log")
 
 
 def _count_missing_users(evidence: ClusterEvidence) -> int:
-    return sum(Trouble.COVERAGE in user.troubles for user in evidence.users or ())
+    return sum(UserDefect.COVERAGE in user.troubles for user in evidence.users or ())
 
 
-def _user_finding(user: HsmUser, evidence: ClusterEvidence, changes: Sequence[MissedChange]) -> CoverageFinding:
+def _user_finding(user: HsmUser, evidence: ClusterEvidence, changes: Sequence[MissedChange]) -> SyncFinding:
     troubles = user.troubles
     hsms, since, clues = _locate_problem(user, evidence, changes)
     says = " and ".join(_TROUBLE_PHRASES[trouble] for trouble in troubles)
@@ -80,11 +80,11 @@ def _user_finding(user: HsmUser, evidence: ClusterEvidence, changes: Sequence[Mi
         certainty = Certainty.PROBABLE
         where = f", probably on {some_hsms(hsms)} ({len(hsms)} of {len(evidence.active)})"
         says = says.replace(" on at least one HSM", where, 1)
-    finding = CoverageFinding(
+    finding = SyncFinding(
         EvidenceKind.USER,
         user.name,
         ", ".join(troubles),
-        EvidenceSeverity.UNSEEN,
+        SyncSeverity.UNSEEN,
         EvidenceLevel.HOST,
         headline=f"User {user.name} {says}",
         cause=troubles[0],
@@ -95,18 +95,18 @@ def _user_finding(user: HsmUser, evidence: ClusterEvidence, changes: Sequence[Mi
         since=since,
         clues=(_listing_clue(user, evidence), *clues),
     )
-    if troubles == (Trouble.UNKNOWN,):
+    if troubles == (UserDefect.UNKNOWN,):
         return finding
     steps = tuple(_repair_steps(user, evidence))
     return replace(
-        finding, severity=EvidenceSeverity.DRIFT, repair=steps[0].command, effect=_effect(user, evidence), steps=steps
+        finding, severity=SyncSeverity.DRIFT, repair=steps[0].command, effect=_effect(user, evidence), steps=steps
     )
 
 
 def _effect(user: HsmUser, evidence: ClusterEvidence) -> str:
-    if user.troubles == (Trouble.QUORUM,):
+    if user.troubles == (UserDefect.QUORUM,):
         effect = "Its approvals can be rejected."
-    elif Trouble.LOCKED in user.troubles:
+    elif UserDefect.LOCKED in user.troubles:
         effect = "It cannot log in."
     else:
         effect = "Its logins can fail."
@@ -133,19 +133,19 @@ def _locate_problem(
     """
     clues = tuple(map(missed_clue, changes))
     since = changes[-1].at if changes else None
-    if Trouble.COVERAGE in user.troubles:
+    if UserDefect.COVERAGE in user.troubles:
         hsms = _hsms_without_users(evidence)
         if not hsms:
             return (), since, clues
-        says = f"Free slots: {odd_ones(evidence.counts[USER_METRIC])}."
+        says = f"Free slots: {describe_counts(evidence.counts[USER_METRIC])}."
         return hsms, since, (Clue("The HSMs have different numbers of users", says, "CloudWatch"), *clues)
-    if {Trouble.LOCKED, Trouble.LOCKED_SOMEWHERE}.isdisjoint(user.troubles):
+    if {UserDefect.LOCKED, UserDefect.LOCKED_SOMEWHERE}.isdisjoint(user.troubles):
         return (), since, clues
     locks = _lock_times(user, evidence.whole_logs)
     if not locks:
         return (), since, clues
     hsms = ()
-    if Trouble.LOCKED_SOMEWHERE in user.troubles and len(locks) < len(evidence.active):
+    if UserDefect.LOCKED_SOMEWHERE in user.troubles and len(locks) < len(evidence.active):
         hsms = tuple(sorted(locks))
     says = f"{some_hsms(sorted(locks))} logged {_LOGINS_UNTIL_LOCK} failed logins in a row."
     return hsms, min(locks.values()), (Clue("Logins failed", says, "audit log"), *clues)
@@ -170,7 +170,11 @@ def _holders(user: HsmUser, evidence: ClusterEvidence) -> tuple[str, ...]:
 
     Return none unless the counts also show which HSMs lack the user.
     """
-    if Trouble.COVERAGE not in user.troubles or Trouble.ROLE in user.troubles or not _hsms_without_users(evidence):
+    if (
+        UserDefect.COVERAGE not in user.troubles
+        or UserDefect.ROLE in user.troubles
+        or not _hsms_without_users(evidence)
+    ):
         return ()
     counts = CountHistory(evidence, USER_METRIC).last_minute()
     if counts is None or evidence.at is None or evidence.at - counts.at > FRESH:
@@ -207,11 +211,11 @@ def _repair_steps(user: HsmUser, evidence: ClusterEvidence) -> Iterator[NextStep
     name = user.name
     troubles = set(user.troubles)
     repair = Command("user repair", name, cluster=cluster_id)
-    if name == KMS_USER and troubles <= {Trouble.LOCKED, Trouble.LOCKED_SOMEWHERE, Trouble.COVERAGE}:
+    if name == KMS_USER and troubles <= {UserDefect.LOCKED, UserDefect.LOCKED_SOMEWHERE, UserDefect.COVERAGE}:
         says = "Its keys cannot be used until it is connected again."
         yield NextStep(StepAction.REPAIR, "Repair the key store", says, kms_user_repair(cluster_id))
         yield NextStep(StepAction.REPAIR, "Repair the user", "Only if the cluster has no key store.", repair)
-    elif Trouble.ROLE in troubles:
+    elif UserDefect.ROLE in troubles:
         roles = [Role.CRYPTO_USER]
         if name not in (
             *evidence.failed_logins,
@@ -220,13 +224,15 @@ def _repair_steps(user: HsmUser, evidence: ClusterEvidence) -> Iterator[NextStep
             roles.append(Role.ADMIN)
         for role in roles:
             says = "If that is its intended role; the user with the other role is deleted."
-            yield NextStep(StepAction.REPAIR, f"Keep the role {role}", says, repair.changed(options={"--role": role}))
-    elif troubles <= {Trouble.LOCKED, Trouble.LOCKED_SOMEWHERE}:
+            yield NextStep(
+                StepAction.REPAIR, f"Keep the role {role}", says, repair.with_changes(options={"--role": role})
+            )
+    elif troubles <= {UserDefect.LOCKED, UserDefect.LOCKED_SOMEWHERE}:
         command = Command("user unlock", name, cluster=cluster_id)
         yield NextStep(
             StepAction.REPAIR, "Unlock the user", "An admin sets its password; the current one can be reused.", command
         )
-    elif troubles == {Trouble.QUORUM}:
+    elif troubles == {UserDefect.QUORUM}:
         command = Command("quorum register", name, cluster=cluster_id, options={"--key": f"{name}.pem"})
         yield NextStep(StepAction.REPAIR, "Register the user again", "You need the user's private key file.", command)
     else:

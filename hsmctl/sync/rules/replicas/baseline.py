@@ -14,7 +14,7 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import datetime
 
-from hsmctl.sync.rules.replicas.user_keys import additions
+from hsmctl.sync.rules.replicas.user_keys import added_keys_by_user
 from hsmctl.token.rules.key import Identity, Key, Material
 from hsmctl.token.rules.replica import Inventory, Reading, inventories_of
 
@@ -61,14 +61,14 @@ class BaselineChanges:
         return not self.gone and not self.changed
 
 
-def baseline(readings: Sequence[Reading], taken_at: datetime) -> Baseline:
+def make_baseline(readings: Sequence[Reading], taken_at: datetime) -> Baseline:
     """Return a baseline of the token keys in these readings. Unreadable replicas are ignored."""
     inventories = inventories_of(readings)
     own_users = {inventory.users[0] for inventory in inventories}
     own_keys: list[Key] = []
     further_keys: dict[str, list[Key]] = {}
     for inventory in inventories:
-        (_, keys), *further_additions = additions(inventory.by_user)
+        (_, keys), *further_additions = added_keys_by_user(inventory.by_user)
         own_keys += keys
         for user, added_keys in further_additions:
             further_keys.setdefault(user, []).extend(added_keys)
@@ -80,7 +80,9 @@ def baseline(readings: Sequence[Reading], taken_at: datetime) -> Baseline:
     )
 
 
-def since(earlier: Baseline, readings: Sequence[Reading], unlisted_users: Collection[str] = ()) -> BaselineChanges:
+def changes_since(
+    earlier_baseline: Baseline, readings: Sequence[Reading], unlisted_users: Collection[str] = ()
+) -> BaselineChanges:
     """Return the changes from a baseline to these readings.
 
     Args:
@@ -93,7 +95,7 @@ def since(earlier: Baseline, readings: Sequence[Reading], unlisted_users: Collec
     changed: set[Identity] = set()
     not_compared: set[Identity] = set()
     unread_users = []
-    keys_by_user = {earlier.user: earlier.keys, **earlier.further_keys}
+    keys_by_user = {earlier_baseline.user: earlier_baseline.keys, **earlier_baseline.further_keys}
     for user, earlier_keys in keys_by_user.items():
         if user in unlisted_users:
             if earlier_keys:
@@ -110,9 +112,9 @@ def since(earlier: Baseline, readings: Sequence[Reading], unlisted_users: Collec
                 changed.add(identity)
             else:
                 not_compared.add(identity)
-    further_now = baseline(readings, earlier.taken_at).further_keys
+    further_now = make_baseline(readings, earlier_baseline.taken_at).further_keys
     return BaselineChanges(
-        taken_at=earlier.taken_at,
+        taken_at=earlier_baseline.taken_at,
         gone=tuple(sorted(gone, key=_by_label)),
         changed=tuple(sorted(changed, key=_by_label)),
         new=len(current_identities.difference(*keys_by_user.values())),

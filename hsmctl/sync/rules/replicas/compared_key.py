@@ -68,7 +68,7 @@ class ComparedKey:
         return self.cells.count(Cell.PROVED) == len(self.cells)
 
 
-def row(identity: Identity, holdings: Sequence[Holding | None], ignored: frozenset[str]) -> ComparedKey:
+def compare_key(identity: Identity, holdings: Sequence[Holding | None], ignored: frozenset[str]) -> ComparedKey:
     """Compare one key on all replicas. At least one replica must hold it.
 
     Args:
@@ -99,7 +99,7 @@ def equal_row(key: Key, readable: tuple[bool, ...]) -> ComparedKey:
     cell = _key_cell(key, material=True, proof=True)
     reasons: tuple[str, ...] = ()
     if key.proof and cell is not Cell.PROVED:
-        reasons = _reasons([(key,)])
+        reasons = _reasons_unproved([(key,)])
     return ComparedKey(
         identity=key.identity,
         algorithm=key.algorithm,
@@ -126,14 +126,14 @@ def _build_row(
         distinct_holdings: The holdings that have the key; only one of them if all are equal.
         holder_cells: A cell for each replica that holds the key.
     """
-    cells = _cells(holdings, holder_cells)
+    cells = _all_cells(holdings, holder_cells)
     worst = _worst(cells)
     kept_holdings: tuple[Holding, ...] = ()
     reasons: tuple[str, ...] = ()
     if worst.rank <= Cell.HEALING.rank:
         kept_holdings = tuple(holding or () for holding in holdings)
     elif worst is not Cell.PROVED:
-        reasons = _reasons(distinct_holdings)
+        reasons = _reasons_unproved(distinct_holdings)
     return ComparedKey(
         identity=identity,
         algorithm=max((key.algorithm for holding in distinct_holdings for key in holding), key=len),
@@ -145,7 +145,7 @@ def _build_row(
     )
 
 
-def _cells(holdings: Sequence[Holding | None], holder_cells: Sequence[Cell]) -> tuple[Cell, ...]:
+def _all_cells(holdings: Sequence[Holding | None], holder_cells: Sequence[Cell]) -> tuple[Cell, ...]:
     """Return the cells of all replicas, with the missing and unreadable ones inserted."""
     cells = list(holder_cells)
     if len(cells) < len(holdings):
@@ -162,7 +162,7 @@ _SHARED_CELLS: dict[tuple[Cell, ...], tuple[Cell, ...]] = {}
 """Equal rows share one tuple of cells, which saves memory for large key sets."""
 
 
-def order(row: ComparedKey) -> str:
+def row_sort_key(row: ComparedKey) -> str:
     """Return the sort key: worst first, then label, class and id. One string sorts faster than a tuple."""
     object_class, key_id, label = row.identity
     return " ".join((chr(row.worst.rank), label.hex(), object_class, key_id.hex()))
@@ -206,7 +206,7 @@ def _key_cell(key: Key, *, material: bool, proof: bool) -> Cell:
     return Cell.PROVED if key.material.kind is MaterialKind.PUBLIC else Cell.REPORTED
 
 
-def _reasons(holdings: Sequence[Holding]) -> tuple[str, ...]:
+def _reasons_unproved(holdings: Sequence[Holding]) -> tuple[str, ...]:
     """Return why a key is not proved although `--deep` tried to use it."""
     proofs = [key.proof for holding in holdings for key in holding if key.proof]
     reasons = dict.fromkeys(proof.reason for proof in proofs if proof.reason)

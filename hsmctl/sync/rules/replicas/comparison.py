@@ -23,7 +23,7 @@ from operator import attrgetter
 from hsmctl.base.errors import ExitCode
 from hsmctl.base.evidence import Failed, Ok
 from hsmctl.base.marks import Mark
-from hsmctl.base.text_format import counted
+from hsmctl.base.text_format import pluralize
 from hsmctl.state.rules.observation import Observation
 from hsmctl.state.rules.past_check import Cell as Cell
 from hsmctl.sync.rules.key_scope import KeyScope
@@ -32,9 +32,9 @@ from hsmctl.sync.rules.replicas.compared_key import (
     FIXED_ON_CLOUDHSM,
     PROVENANCE,
     UNSETTLED,
+    compare_key,
     equal_row,
-    order,
-    row,
+    row_sort_key,
     with_renamed,
 )
 from hsmctl.sync.rules.replicas.compared_key import ComparedKey as ComparedKey
@@ -214,7 +214,7 @@ class Report:
             if not scope.complete and self._cluster_scope is None:
                 sentences.append(f"{cluster_id}: {scope.line}")
             elif not scope.complete:
-                sentences.append(scope.others())
+                sentences.append(scope.uncovered_sentence())
         return ". ".join(sentence.removesuffix(".") for sentence in sentences)
 
     @property
@@ -229,16 +229,16 @@ class Report:
         scope = self._cluster_scope
         match self.verdict:
             case SyncVerdict.NO_DIFFERENCE_SEEN if scope and len(self.readings) > 1:
-                return f"No differences found in {scope.keys}, on {self._replicas}"
+                return f"No differences found in {scope.keys}, on {self._replica_count_text}"
             case SyncVerdict.NO_DIFFERENCE_SEEN if scope and not self.readings[0].replica.name.startswith("hsm-"):
                 return f"Read {scope.keys} from {self.readings[0].replica.name}, which shows its HSMs as one token"
             case SyncVerdict.NO_DIFFERENCE_SEEN if len(self.readings) == 1:
                 return f"Nothing to compare: only {self.readings[0].replica.name} was read ({_key_count_text(count)})"
             case SyncVerdict.NO_DIFFERENCE_SEEN:
                 noun = "key" if self.scope.full else "visible key"
-                return f"No differences found in {counted(count, noun)} on {self._replicas}"
+                return f"No differences found in {pluralize(count, noun)} on {self._replica_count_text}"
             case SyncVerdict.IN_SYNC:
-                return f"In sync: verified {_key_count_text(count)} on {self._replicas}"
+                return f"In sync: verified {_key_count_text(count)} on {self._replica_count_text}"
             case SyncVerdict.ATTRIBUTES_DIFFER:
                 return f"Attributes differ in {_key_count_text(len(self.differences))}"
             case SyncVerdict.NOT_IN_SYNC:
@@ -250,11 +250,11 @@ class Report:
         return verdict
 
     @property
-    def _replicas(self) -> str:
+    def _replica_count_text(self) -> str:
         """Count the replicas as `3 HSMs`, or as `2 tokens` unless all are HSMs of a cluster."""
         if all(reading.replica.name.startswith("hsm-") for reading in self.readings):
-            return counted(len(self.readings), "HSM")
-        return counted(len(self.readings), "token")
+            return pluralize(len(self.readings), "HSM")
+        return pluralize(len(self.readings), "token")
 
     def _reasons_incomplete(self) -> list[str]:
         """Return why the verdict is only incomplete or unknown."""
@@ -263,9 +263,9 @@ class Report:
         by_cell = Counter(row.worst for row in self.unsettled)
         reasons = [*self.unread_keys]
         if failed_count:
-            reasons.append(f"could not read {failed_count} of {self._replicas}")
+            reasons.append(f"could not read {failed_count} of {self._replica_count_text}")
         if not_ready_count:
-            reasons.append(f"{not_ready_count} of {self._replicas} not ready")
+            reasons.append(f"{not_ready_count} of {self._replica_count_text} not ready")
         if by_cell[Cell.CHANGING]:
             reasons.append(f"{_key_count_text(by_cell[Cell.CHANGING])} changing")
         if by_cell[Cell.HEALING]:
@@ -276,7 +276,7 @@ class Report:
 
 
 def _key_count_text(count: int) -> str:
-    return counted(count, "key")
+    return pluralize(count, "key")
 
 
 def compare(readings: Sequence[Reading]) -> Report:
@@ -286,21 +286,21 @@ def compare(readings: Sequence[Reading]) -> Report:
     readable = tuple(isinstance(reading.outcome, Ok) for reading in readings)
     rows = [equal_row(key, readable) for key in equal_keys]
     rows += [
-        row(identity, holdings, ignored_attributes)
+        compare_key(identity, holdings, ignored_attributes)
         for identity, holdings in holdings_of(unequal_identities, readings).items()
     ]
-    return judged(readings, with_renamed(rows))
+    return build_report(readings, with_renamed(rows))
 
 
-def judged(readings: Sequence[Reading], rows: Sequence[ComparedKey]) -> Report:
+def build_report(readings: Sequence[Reading], rows: Sequence[ComparedKey]) -> Report:
     """Build the report, with its verdict and scope, from the compared keys in any order."""
     proved = sum(row.proved for row in rows)
-    sessions = [_sessions(inventory) for inventory in inventories_of(readings)]
+    sessions = [_count_session_keys(inventory) for inventory in inventories_of(readings)]
     scope = _visible_scope(readings, sessions)
     all_proved = 0 < proved == len(rows) and scope.full
     return Report(
         readings=tuple(readings),
-        rows=tuple(sorted(rows, key=order)),
+        rows=tuple(sorted(rows, key=row_sort_key)),
         verdict=_verdict(rows, readings, scope, all_proved=all_proved),
         scope=scope,
         proved=proved,
@@ -357,7 +357,7 @@ def _visible_scope(readings: Sequence[Reading], sessions: Sequence[int]) -> Visi
     )
 
 
-def _sessions(inventory: Inventory) -> int:
+def _count_session_keys(inventory: Inventory) -> int:
     """Return the number of session keys."""
     return sum(1 for key in inventory.keys if key.session)
 

@@ -17,16 +17,16 @@ from datetime import datetime
 from typing import NamedTuple
 
 from hsmctl.base.evidence import Ok
-from hsmctl.base.text_format import brief
+from hsmctl.base.text_format import short_label
 from hsmctl.state.rules.observation import (
     UNATTRIBUTED_KEYS,
     UNEXPLAINED_VERDICT,
-    Finding,
     Method,
     Observation,
     Scope,
     SeenKey,
     Sighting,
+    StoredFinding,
     Subject,
     Topic,
     keys_of,
@@ -37,10 +37,10 @@ from hsmctl.state.rules.past_check import Cell
 from hsmctl.sync.rules.evidence.cluster_evidence import (
     COPYING,
     Certainty,
-    CoverageFinding,
     EvidenceKind,
     EvidenceLevel,
-    EvidenceSeverity,
+    SyncFinding,
+    SyncSeverity,
     some_hsms,
 )
 from hsmctl.sync.rules.evidence.observed import FAILED_PROOF, MOST_DETAILED, count_keys, stored_finding
@@ -166,7 +166,7 @@ def observe_hsms(
     )
 
 
-def _verdict_finding(subject: Subject, report: Report) -> Finding:
+def _verdict_finding(subject: Subject, report: Report) -> StoredFinding:
     """Return a finding that has only the report's sentence, for a failure that no key's finding explains."""
     finding = sentence_finding(subject, f"sync check: {report.words}")
     return replace(finding, problem_id=" ".join((*subject, report.verdict)))
@@ -196,7 +196,7 @@ def _sightings(
 
 def _key_findings(
     report: Report, listed: ListedKeys, problems: Sequence[OpenProblem], now: datetime
-) -> Iterator[Finding]:
+) -> Iterator[StoredFinding]:
     """Yield a finding for each key that differs or is being copied, with the HSMs known to have a good copy.
 
     A key that had a problem already keeps its start time and the HSMs that the cluster had then.
@@ -230,7 +230,7 @@ def _key_findings(
             yield replace(stored, key=entry.key, holders=holders)
 
 
-def row_finding(report: Report, row: ComparedKey) -> CoverageFinding:
+def row_finding(report: Report, row: ComparedKey) -> SyncFinding:
     """Return the finding about a key that differs or is being copied, naming the HSMs in its worst state.
 
     If the fingerprints agree although the key was used and differs, its cause is a failed proof.
@@ -239,21 +239,21 @@ def row_finding(report: Report, row: ComparedKey) -> CoverageFinding:
     hsm_ids = tuple(reading.replica.name for reading, cell in cells if cell is row.worst)
     name = str(row.identity)
     says = f"{_PHRASES[row.worst]} {some_hsms(hsm_ids)}"
-    finding = CoverageFinding(
+    finding = SyncFinding(
         EvidenceKind.KEY,
         name,
         says,
-        EvidenceSeverity.DRIFT,
+        SyncSeverity.DRIFT,
         EvidenceLevel.LOGIN,
-        headline=f"Key {brief(name)} {says}",
+        headline=f"Key {short_label(name)} {says}",
         cause=row.worst,
         hsms=hsm_ids,
         certainty=Certainty.CERTAIN,
     )
     if row.worst is Cell.HEALING:
-        return replace(finding, severity=EvidenceSeverity.NOTE, cause=COPYING)
+        return replace(finding, severity=SyncSeverity.NOTE, cause=COPYING)
     if row.worst is Cell.ATTRIBUTES:
-        return replace(finding, severity=EvidenceSeverity.ATTRIBUTES)
+        return replace(finding, severity=SyncSeverity.ATTRIBUTES)
     if report.uses and len({key.material for holding in row.holdings for key in holding}) == 1:
         return replace(finding, cause=FAILED_PROOF)
     return finding

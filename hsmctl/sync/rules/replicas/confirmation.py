@@ -16,7 +16,7 @@ from datetime import datetime, timedelta
 
 from hsmctl.state.rules.past_check import Cell, PastCheck
 from hsmctl.sync.rules.replicas.compared_key import ERRORS, ComparedKey
-from hsmctl.sync.rules.replicas.comparison import Report, judged
+from hsmctl.sync.rules.replicas.comparison import Report, build_report
 from hsmctl.token.rules.key import Identity, Key
 from hsmctl.token.rules.replica import Inventory
 
@@ -53,13 +53,13 @@ def with_proofs(second: Inventory, first: Inventory) -> Inventory:
         return second
 
     def add_proofs(keys: Sequence[Key]) -> tuple[Key, ...]:
-        return tuple(key.answering(proofs.get((key.identity, key.material))) for key in keys)
+        return tuple(key.with_proof(proofs.get((key.identity, key.material))) for key in keys)
 
     keys_by_user = {user: add_proofs(keys) for user, keys in second.keys_by_user.items()}
     return replace(second, keys=add_proofs(second.keys), keys_by_user=keys_by_user)
 
 
-def standing(report: Report, seen_twice: Collection[KeyOnReplica]) -> Report:
+def mark_unconfirmed(report: Report, seen_twice: Collection[KeyOnReplica]) -> Report:
     """Return the report with every difference that was seen only once marked as `CHANGING`."""
 
     def settle(row: ComparedKey, index: int, cell: Cell) -> Cell:
@@ -93,7 +93,9 @@ def not_made_before(
     return times
 
 
-def once_held(report: Report, first_seen_at: Mapping[Identity, datetime], checks: Sequence[PastCheck]) -> set[Identity]:
+def find_lost_keys(
+    report: Report, first_seen_at: Mapping[Identity, datetime], checks: Sequence[PastCheck]
+) -> set[Identity]:
     """Return the keys that one of these checks found on a replica which lacks them now. They are lost, not new.
 
     Args:
@@ -149,5 +151,5 @@ def _with_cells(report: Report, new_cell: Callable[[ComparedKey, int, Cell], Cel
         for row in differences
     ]
     equal_rows = report.rows[len(differences) :]  # the differences are sorted first
-    new_report = judged(report.readings, [*rows, *equal_rows])
+    new_report = build_report(report.readings, [*rows, *equal_rows])
     return replace(new_report, reads=report.reads, uses=report.uses)

@@ -62,7 +62,7 @@ def compare_sides(names: tuple[str, str], sides: tuple[Sequence[Reading], Sequen
     return Difference(report=compare(merged), torn=torn)
 
 
-def grade(row: ComparedKey) -> Grade:
+def grade_of_difference(row: ComparedKey) -> Grade:
     """Return how a difference is known: proved by public key bytes or by using the keys, otherwise reported."""
     keys = [key for holding in row.holdings for key in holding]
     has_public_bytes = any(key.material and key.material.kind is MaterialKind.PUBLIC for key in keys)

@@ -12,7 +12,7 @@ from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from typing import NamedTuple
 
-from hsmctl.base.text_format import brief
+from hsmctl.base.text_format import short_label
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import FULL, INCONSISTENT
 from hsmctl.token.rules.key import Identity, Key, Material, MaterialKind, ObjectClass, text
@@ -23,7 +23,7 @@ _CURVES = {"secp224r1": "P-224", "secp256r1": "P-256", "prime256v1": "P-256", "s
 _CURVES |= {"secp521r1": "P-521", "ed25519": "Ed25519"}
 
 
-class Listing(NamedTuple):
+class ReportedListing(NamedTuple):
     """What cloudhsm-cli listed for one HSM or for the whole cluster."""
 
     serials: tuple[str, ...]
@@ -32,7 +32,7 @@ class Listing(NamedTuple):
     """The keys by key reference. For a single HSM, most have only their label: all but those that differ."""
 
 
-def contradiction(cluster: Listing, hsms: Sequence[Listing]) -> str:
+def find_contradiction(cluster: ReportedListing, hsms: Sequence[ReportedListing]) -> str:
     """Return how the listings of the HSMs contradict that of the cluster; empty if they do not."""
     if sorted(serial for hsm in hsms for serial in hsm.serials) != sorted(cluster.serials):
         return "the serial numbers of the individual HSMs do not match the cluster's"
@@ -51,14 +51,17 @@ def contradiction(cluster: Listing, hsms: Sequence[Listing]) -> str:
     return ""
 
 
-def with_unknown_keys(cluster: Listing, hsms: Sequence[Listing]) -> set[int]:
+def hsms_with_unknown_keys(cluster: ReportedListing, hsms: Sequence[ReportedListing]) -> set[int]:
     """Return the indexes of the HSMs that list a key which the cluster does not."""
     return {index for index, hsm in enumerate(hsms) if hsm.keys.keys() - cluster.keys.keys()}
 
 
-def steady(
-    before: Listing, after: Listing, hsms: Sequence[Listing], second_listings: Mapping[int, Listing]
-) -> tuple[Listing, list[Listing]]:
+def drop_changing_keys(
+    before: ReportedListing,
+    after: ReportedListing,
+    hsms: Sequence[ReportedListing],
+    second_listings: Mapping[int, ReportedListing],
+) -> tuple[ReportedListing, list[ReportedListing]]:
     """Return the latest listings of the cluster and of each HSM, without keys that changed during the check.
 
     A key that the cluster never listed is kept if an HSM lists it both times, so that it shows as a contradiction.
@@ -81,12 +84,12 @@ def steady(
     return _without(after, changed_references), steady_hsms
 
 
-def _without(listing: Listing, references: set[str]) -> Listing:
+def _without(listing: ReportedListing, references: set[str]) -> ReportedListing:
     keys = {reference: key for reference, key in listing.keys.items() if reference not in references}
-    return Listing(listing.serials, keys)
+    return ReportedListing(listing.serials, keys)
 
 
-def keys_of(cluster: Listing, hsms: Sequence[Listing]) -> list[tuple[Key, ...]]:
+def keys_by_hsm(cluster: ReportedListing, hsms: Sequence[ReportedListing]) -> list[tuple[Key, ...]]:
     """Return the keys of each HSM. A key whose attributes agree everywhere is taken from the cluster's listing."""
     equal_keys = {reference: as_key(key) for reference, key in cluster.keys.items() if not key.differing}
     return [tuple(equal_keys.get(reference) or as_key(key) for reference, key in hsm.keys.items()) for hsm in hsms]
@@ -139,4 +142,4 @@ def _parse_bytes(value: str) -> bytes:
 
 
 def _key_title(key: ReportedKey) -> str:
-    return f"key {brief(text(key.label.encode(errors='replace'))) or key.reference}"
+    return f"key {short_label(text(key.label.encode(errors='replace'))) or key.reference}"

@@ -43,7 +43,7 @@ def remarks(report: Report) -> tuple[Remark, ...]:
     return tuple(_iter_remarks(report))
 
 
-def mismatched(keys: Iterable[Key]) -> tuple[Identity, ...]:
+def find_mismatched_pairs(keys: Iterable[Key]) -> tuple[Identity, ...]:
     """Return the private RSA keys whose modulus differs from that of the public key with the same id.
 
     Keys without an id are matched by label. Names can be shared, so a key is checked only if the public keys of its
@@ -53,12 +53,12 @@ def mismatched(keys: Iterable[Key]) -> tuple[Identity, ...]:
     private_digests: list[tuple[Identity, bytes]] = []
     for key in keys:
         if key.material and key.identity.object_class is ObjectClass.PUBLIC and key.key_type == "RSA":
-            public_digests.setdefault(_name(key.identity), set()).add(key.material.digest)
+            public_digests.setdefault(_pair_name(key.identity), set()).add(key.material.digest)
         elif key.material and key.material.kind is MaterialKind.MODULUS:
             private_digests.append((key.identity, key.material.digest))
     identities = []
     for identity, digest in private_digests:
-        partners = public_digests.get(_name(identity), set())
+        partners = public_digests.get(_pair_name(identity), set())
         if len(partners) == 1 and digest not in partners:
             identities.append(identity)
     return tuple(identities)
@@ -74,7 +74,7 @@ def _iter_remarks(report: Report) -> Iterator[Remark]:
     ]
     if inventories:
         _, first_inventory = inventories[0]
-        if mismatched_keys := mismatched(first_inventory.keys):
+        if mismatched_keys := find_mismatched_pairs(first_inventory.keys):
             says = "the public key with the same id or label does not belong to this private key"
             yield Remark(kind=RemarkKind.PAIR, says=says, keys=mismatched_keys)
     yield from _capacity_remarks(inventories)
@@ -112,6 +112,6 @@ def _key_count(inventory: Inventory) -> int:
     return inventory.total
 
 
-def _name(identity: Identity) -> bytes:
+def _pair_name(identity: Identity) -> bytes:
     """Return the name that both keys of a pair share: the id, or the label if there is no id."""
     return identity.key_id or identity.label

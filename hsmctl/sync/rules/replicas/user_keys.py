@@ -20,20 +20,20 @@ NO_KEYS = (ObjectClass.CERTIFICATE, ObjectClass.DATA)
 """The objects that AWS does not count as keys."""
 
 
-def joined(inventory: Inventory, keys_by_user: Mapping[str, tuple[Key, ...]]) -> Inventory:
+def merge_user_keys(inventory: Inventory, keys_by_user: Mapping[str, tuple[Key, ...]]) -> Inventory:
     """Return the inventory with the keys of these users. A public or shared key is in it only once."""
-    keys = tuple(key for _, added_keys in additions(keys_by_user) for key in added_keys)
+    keys = tuple(key for _, added_keys in added_keys_by_user(keys_by_user) for key in added_keys)
     return replace(inventory, keys=keys, keys_by_user=keys_by_user)
 
 
-def additions(keys_by_user: Mapping[str, tuple[Key, ...]]) -> Iterator[tuple[str, list[Key]]]:
+def added_keys_by_user(keys_by_user: Mapping[str, tuple[Key, ...]]) -> Iterator[tuple[str, list[Key]]]:
     """Yield each user with the keys that no user before it sees. Keys are compared without their proofs."""
     earlier_counts: Counter[Key] = Counter()
     for user, keys in keys_by_user.items():
         user_counts: Counter[Key] = Counter()
         added_keys = []
         for key in keys:
-            plain_key = key.answering(None)
+            plain_key = key.with_proof(None)
             user_counts[plain_key] += 1
             if user_counts[plain_key] > earlier_counts[plain_key]:
                 added_keys.append(key)
@@ -50,7 +50,7 @@ def without_users(reading: Reading, users: Collection[str]) -> Reading:
     if not any(user in users for user in further_users):
         return reading
     kept_keys = {user: keys for user, keys in inventory.by_user.items() if user == own_user or user not in users}
-    return Reading(reading.replica, Ok(joined(inventory, kept_keys)))
+    return Reading(reading.replica, Ok(merge_user_keys(inventory, kept_keys)))
 
 
 def key_count(replica: Replica, inventory: Inventory) -> int:
