@@ -13,7 +13,6 @@ from __future__ import annotations
 import secrets
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from functools import partial
 
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict, Denied, HsmctlError
@@ -206,7 +205,10 @@ class Canaries(Service):
         return gone and existed
 
     def _search(self, replicas: Sequence[Replica], identity: Identity, seconds: float) -> Iterator[Reading]:
-        return self.use(ReplicaChecks).search(replicas, partial(_find_if_unique, identity), seconds=seconds)
+        """Read every object with this identity from each replica, so that a duplicate never counts as gone."""
+        return self.use(ReplicaChecks).search(
+            replicas, lambda search: search.find_identities([identity]), seconds=seconds
+        )
 
 
 def _find_if_unique(identity: Identity, search: KeySearch) -> list[Key]:

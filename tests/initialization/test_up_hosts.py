@@ -296,7 +296,7 @@ def test_a_restore_buys_no_hsm_with_the_ca_of_another_cluster(original: Region) 
             raise Conflict("not the cluster's CA")
         return world.NOW
 
-    original.outside[CustomerCas] = SimpleNamespace(ends=ends)
+    original.outside[CustomerCas] = SimpleNamespace(expires_at=ends)
     addresses = original.addresses()
     assert "--trust-anchor FILE" in original.run(*RESTORE, "--confirm", "copy").err
     assert (len(original.plane.held), original.addresses()) == (2, addresses)
@@ -313,7 +313,7 @@ def test_backup_restore_names_the_command_for_a_ready_backup(original: Region) -
 
 def test_a_deletion_ends_with_what_is_left(original: Region) -> None:
     name = original.park()
-    original.outside[GroupLeftovers] = SimpleNamespace(naming=lambda _: ["sg-0c", "sg-0a"])
+    original.outside[GroupLeftovers] = SimpleNamespace(groups_referring_to=lambda _: ["sg-0c", "sg-0a"])
     original.clients.errors["app3"] = Unreachable("app3", "timed out")
     ran = original.run("cluster", "delete", name, "--confirm", name[-6:])
     assert ran.code == 0, ran.err
@@ -336,7 +336,7 @@ def test_a_shared_password_is_kept_and_a_denied_read_does_not_fail_a_deletion(or
 
     name = original.park()
     original.plane.held[world.CLUSTER] = world.three_hsms()
-    original.outside[GroupLeftovers] = SimpleNamespace(naming=denied)
+    original.outside[GroupLeftovers] = SimpleNamespace(groups_referring_to=denied)
     ran = original.run("cluster", "delete", name, "--confirm", name[-6:])
     assert (ran.code, "delete-secret" in ran.out) == (0, False)
     assert f"keep it for {world.CLUSTER}" in ran.out
@@ -347,7 +347,7 @@ def test_passwords_are_kept_for_a_restored_cluster_whose_settings_lack_them(orig
     name = original.park()
     own_settings = {world.CLUSTER: ClusterEntry(passwords={"admin": Source(SourceKind.PROMPT)})}
     original.plane.held[world.CLUSTER] = replace(world.three_hsms(), source_backup_id=BACKUP)
-    original.outside[GroupLeftovers] = SimpleNamespace(naming=lambda _: [])
+    original.outside[GroupLeftovers] = SimpleNamespace(groups_referring_to=lambda _: [])
     ran = original.run(
         "cluster", "delete", name, "--confirm", name[-6:], context=replace(CONTEXT, cluster=own_settings)
     )
@@ -364,7 +364,7 @@ def test_a_plan_says_how_to_keep_the_hosts_of_another_cluster_out_of_its_status(
 
 
 def test_advice_in_plans_and_results_names_the_chosen_context(original: Region) -> None:
-    original.outside[GroupLeftovers] = SimpleNamespace(naming=lambda _: [])
+    original.outside[GroupLeftovers] = SimpleNamespace(groups_referring_to=lambda _: [])
     (original.folder / "config.toml").write_text("[context.prod]\n")
     assert (
         "hsmctl client fix app1 --cluster copy --context prod" in original.run("-c", "prod", *RESTORE, "--dry-run").out

@@ -275,7 +275,7 @@ class World:
             **dict.fromkeys((AwsRecoveryAccount, AwsClusterGroups, HostDrillFiles), self.recovery),
             AwsNetwork: self.network,
             LinkMetrics: self.link_metrics,
-            GroupLeftovers: SimpleNamespace(naming=lambda _: []),
+            GroupLeftovers: SimpleNamespace(groups_referring_to=lambda _: []),
             PortProbe: SimpleNamespace(probe=lambda _, target: ProbeResult(target=target, answer=self.port_answer)),
             AwsKmsKeys: _KMS_WITHOUT_KEYS.keys,
             AwsStoreNetwork: _KMS_WITHOUT_KEYS.network,
@@ -319,7 +319,9 @@ def connected(outside=(), context: Context | None = None, folder: Path = NO_FOLD
 def with_clients(client, **parts) -> Connection:
     """A connection whose AWS clients come from `client(service, region)`, for the tests of adapters."""
     made = cache(lambda service, region=None: client(service, region or REGION))
-    aws = SimpleNamespace(plane=FakePlane(), identity=FakeAws(FakePlane()).identity, client=made, changing_client=made)
+    aws = SimpleNamespace(
+        plane=FakePlane(), identity=FakeAws(FakePlane()).identity, client=made, client_for_changes=made
+    )
     aws.changing = lambda: made("cloudhsmv2")
     return connected(aws=aws, **parts)
 

@@ -64,6 +64,19 @@ def test_a_key_that_does_not_reach_an_hsm_is_told_and_still_destroyed(fly: Fly) 
     assert canaries(world) == []
 
 
+def test_a_leftover_that_exists_twice_is_not_journaled_as_gone(fly: Fly) -> None:
+    world = World()
+    left = aes(f"{LABEL}0011223344556677", key_id=b"12345678")
+    for name in HSMS:
+        world.tokens.held[name] += [left, left]
+    named = {"label": left.identity.label.hex(), "id": left.identity.key_id.hex()}
+    world.journal.append("canary-intended", named)
+    fly(world)
+    assert named["label"] not in [
+        record["label"] for record in world.journal.written if record["kind"] == "canary-gone"
+    ]
+
+
 def test_what_a_killed_run_left_behind_is_cleared_away_and_nothing_else_is(fly: Fly) -> None:
     world = World()
     left = aes(f"{LABEL}0011223344556677", key_id=b"12345678")

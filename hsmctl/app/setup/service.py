@@ -193,6 +193,8 @@ class Setup:
         request = SyncRequest(via=level, in_background=True)
         try:
             result = connection.use(SyncChecks).check(KnownTarget(connection, cluster), request)
+        except Interrupted:
+            raise
         except HsmctlError as error:
             return replace(check, says=str(error))
         finally:

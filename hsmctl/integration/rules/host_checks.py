@@ -66,7 +66,7 @@ def _describe_difference(part: FilePart, file: HostFile | None) -> str:
         if file.content == part.content:
             return ""
         return f"{part.path} differs from what hsmctl would write"
-    existing_lines = {line.strip() for line in file.content.splitlines()}
+    existing_lines = {"", *map(str.strip, file.content.splitlines())}
     line = next((line for line in map(str.strip, part.content.splitlines()) if line not in existing_lines), "")
     return line and _append_effect(f"{part.path} lacks '{line}'", line.split()[0], part.topic)
 
@@ -117,7 +117,7 @@ def access_finding(integration: Integration, inaccessible: Sequence[str]) -> Fin
     fix = (
         integration.command("apply")
         if written_by_hsmctl
-        else f"check the permissions on {integration.host}: namei -l {inaccessible[0]}"
+        else f"check the permissions on {integration.host}: namei -l {shell_word(inaccessible[0])}"
     )
     more = f" and {pluralize(len(inaccessible) - 1, 'other file')}" if inaccessible[1:] else ""
     return bad("access", f"the service's user {integration.user} cannot open {inaccessible[0]}{more}", fix)

@@ -84,7 +84,8 @@ def _summary_chapter(report: PostureReport) -> Iterator[Child]:
     }
     broken = by_outcome[PostureOutcome.BROKEN]
     yield tag("h2", "Summary")
-    yield tag("p", _verdict(broken, len(by_outcome[PostureOutcome.UNKNOWN])), class_="lead")
+    verdict = _verdict(broken, len(by_outcome[PostureOutcome.KEPT]), len(by_outcome[PostureOutcome.UNKNOWN]))
+    yield tag("p", verdict, class_="lead")
     totals = [
         f"{SYMBOLS[outcome]} {outcome.word}: {len(results)}" for outcome, results in by_outcome.items() if results
     ]
@@ -102,12 +103,16 @@ def _summary_chapter(report: PostureReport) -> Iterator[Child]:
         yield tag("p", f"and {len(more)} more, in the chapters below", class_="muted")
 
 
-def _verdict(broken: Sequence[PostureResult], unknown_count: int) -> str:
+def _verdict(broken: Sequence[PostureResult], passed_count: int, unknown_count: int) -> str:
     severities = [result.severity for result in broken]
     breakdown = ", ".join(
         f"{severities.count(severity)} {severity}" for severity in RuleSeverity if severity in severities
     )
-    says = f"{pluralize(len(broken), 'requirement')} not met ({breakdown})" if broken else "All checked rules passed"
+    says = "All checked rules passed"
+    if broken:
+        says = f"{pluralize(len(broken), 'requirement')} not met ({breakdown})"
+    elif not passed_count:
+        says = "No rule is known to pass"
     if unknown_count:
         return f"{says}; {pluralize(unknown_count, 'requirement')} could not be checked."
     return f"{says}."

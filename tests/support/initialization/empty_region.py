@@ -109,10 +109,10 @@ class EmptyRegion(world.World):
     def stand_in(self, connection: Connection) -> None:
         super().stand_in(connection)
         connection.outside[AwsClusterPlacement] = self.grounds
-        connection.outside[SubnetPaths] = SimpleNamespace(of_client=self._path)
-        connection.outside[CustomerCas] = SimpleNamespace(ends=lambda pem, _: pem and world.NOW)
+        connection.outside[SubnetPaths] = SimpleNamespace(check_client=self._path)
+        connection.outside[CustomerCas] = SimpleNamespace(expires_at=lambda pem, _: pem and world.NOW)
         connection.outside[AwsClusterGroups] = SimpleNamespace(
-            not_admitted=lambda _, peers: tuple(each for each in peers if each not in self.admitted),
+            peers_without_rule=lambda _, peers: tuple(each for each in peers if each not in self.admitted),
             admit=lambda _, peers: self.admitted.extend(peers),
             sources=lambda _: tuple(self.admitted),
             prefixes=lambda source, _: (f"{source}/32",),

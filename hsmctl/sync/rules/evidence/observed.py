@@ -270,7 +270,9 @@ def _user_sightings(evidence: ClusterEvidence, problems: Sequence[OpenProblem]) 
     read.
     """
     users = {user.name.lower(): user for user in evidence.users or ()}
-    reported_users = {problem.finding.name for problem in problems if problem.finding.subject.topic is Topic.USERS}
+    reported_users = {
+        problem.finding.name.lower() for problem in problems if problem.finding.subject.topic is Topic.USERS
+    }
     for problem in problems:
         finding = problem.finding
         if finding.subject.topic is Topic.USERS and finding.name:
