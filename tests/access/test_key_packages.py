@@ -52,8 +52,8 @@ def test_the_packages_are_installed_as_the_manual_shows(world, tmp_path):
 
 
 def test_a_login_without_root_installs_the_packages(world, tmp_path):
-    look = world.clients.look
-    world.clients.look = lambda host: replace(look(host), locked="this user cannot write to /etc")
+    look = world.clients.inspect
+    world.clients.inspect = lambda host: replace(look(host), locked="this user cannot write to /etc")
     ran = hsmctl(world, "client", "fix", "app1", "--wheels", str(tmp_path), folder=tmp_path)
     assert ran.code == ExitCode.OK, ran.err
     assert "restarted" not in ran.err

@@ -322,7 +322,7 @@ def with_clients(client, **parts) -> Connection:
     aws = SimpleNamespace(
         plane=FakePlane(), identity=FakeAws(FakePlane()).identity, client=made, client_for_changes=made
     )
-    aws.changing = lambda: made("cloudhsmv2")
+    aws.cloudhsm_for_changes = lambda: made("cloudhsmv2")
     return connected(aws=aws, **parts)
 
 
