@@ -43,7 +43,7 @@ class AdmittedHost:
 
     @property
     def has_plain_name(self) -> bool:
-        """Return whether its Name tag can be the name of a client."""
+        """Whether its Name tag can be the name of a client; `LOCAL` is reserved for this machine."""
         return self.name != LOCAL and bool(_PLAIN_NAME.fullmatch(self.name))
 
 
@@ -68,8 +68,13 @@ class AdmittedHosts(Service):
     ) -> tuple[list[AdmittedHost], list[str]]:
         """Return the unregistered instances among an exposure's sources, and a message for each failed read.
 
+        `exposure.opened` lists the sources that can, or perhaps can, reach an HSM. The `name` of a source is an
+        interface id or a prefix. An interface is looked up in the snapshot; for a prefix, the interfaces of its subnet
+        are read from AWS. An instance with several such interfaces is listed once, with the first.
+
         Args:
-            collection: The network snapshot from which `exposure` was computed.
+            collection: The network snapshot from which `exposure` was computed; its `holes` are the data that could not
+                be read.
             registered: The known clients and the HSMs, whose interfaces are left out.
         """
         sources = [access.source for access in exposure.opened]
@@ -101,7 +106,10 @@ class AdmittedHosts(Service):
     def _find_interfaces_in_ranges(
         self, region: str, sources: Iterable[AccessSource], read_failures: list[str]
     ) -> Iterator[tuple[AccessSource, Interface]]:
-        """Yield each allowed address range with each interface in it; append a failed read to `read_failures`."""
+        """Yield each allowed address range with each interface in it; append a failed read to `read_failures`.
+
+        A source's `place` is the id of its subnet. A range outside AWS has none, and is skipped.
+        """
         ranges = [source for source in sources if source.kind is AccessSourceKind.RANGE and source.place]
         if not ranges:
             return

@@ -70,10 +70,11 @@ class MissingData:
 
 
 class CollectedAnswers:
-    """The responses for one snapshot; sends the queries that are needed and were not sent yet.
+    """The responses ("answers") for one snapshot; sends the queries that are needed and were not sent yet.
 
     If a required query to another account fails, all responses of that account are discarded: an incomplete set would
-    make objects look missing. `home` is the id of the caller's own account.
+    make objects look missing. `home` is the id of the caller's own account, which a query names with an empty
+    `account`. `requested` has every object that some round needed.
     """
 
     def __init__(self, connection: Connection, caller: Caller, shared_answers: SharedAnswers) -> None:
@@ -91,7 +92,11 @@ class CollectedAnswers:
         self._answers: dict[NetworkQuery, NetworkAnswer | NetworkFailure] = {}
 
     def fully_requested_objects(self, choose_accounts: ChooseAccounts) -> set[NeededObject]:
-        """Return the objects that were requested from every account that is now known to see them."""
+        """Return the objects that were requested from every account that is now known to see them.
+
+        A later round can reveal the owner of an object. The object is then left out here, so that it is requested again
+        from that account.
+        """
         return {
             needed_object
             for needed_object in self.requested
@@ -175,7 +180,14 @@ class CollectedAnswers:
                 )
 
     def sections(self) -> dict[str, object]:
-        """Return the snapshot so far; a section is null if nothing was requested or a query failed."""
+        """Return the snapshot so far, by resource kind; a section is null if nothing was requested or a query failed.
+
+        Most sections are lists of AWS's rows. The rows of a kind in `READ_ONE_BY_ONE`, such as the entries of a prefix
+        list, do not name what they belong to, so that section maps each queried id to its rows.
+
+        If other accounts were queried, a further section lists their ids under `read`, and maps those that failed to
+        the reason under `failed`.
+        """
         sections = {str(kind): self._section(kind) for kind in NetworkKind}
         other_accounts = sorted({query.account for query, _ in self._answered_queries() if query.account})
         if other_accounts or self._failures:
@@ -233,6 +245,7 @@ def _build_queries(new_objects: set[NeededObject], needed: set[NeededObject], ac
         needed: All objects of this round, including those that were requested earlier.
         account: The id of the account to query; empty for the caller's own.
     """
+    # Objects that differ only in their last element, the filter value, share a query.
     for (kind, region, select_by), group in groupby(sorted(new_objects), key=lambda needed_object: needed_object[:3]):
         values = tuple(value for *_, value in group if value)
         if select_by is SelectBy.BETWEEN_VPCS:  # a new VPC may be connected to one of an earlier query

@@ -34,6 +34,11 @@ class ClientPathReader(Service):
     def read_paths(self, cluster: Cluster, new_zones: Collection[str] = ()) -> list[ClientPath]:
         """Return, for each client of the cluster, whether it can reach each HSM.
 
+        The result is empty if there is no client, or neither an HSM nor a new zone. All paths of a client without a
+        `source` are unknown. A stored probe that failed marks its path as blocked, whatever the configuration says.
+
+        A new zone is checked with a placeholder HSM in its subnet, whose HSM id is the subnet's id.
+
         Args:
             new_zones: Availability Zones that may get a new HSM; the paths to their subnets are checked too.
         """
@@ -71,7 +76,8 @@ class ClientPathReader(Service):
     def _explain(self, cluster: Cluster, clients: tuple[Client, ...]) -> tuple[Sequence[PairResult], PathToHsm]:
         """Analyze the network; return the result for each client and HSM, and the value for unknown paths.
 
-        That value says why the network could not be read. It has no reason if every read succeeded.
+        That value says why the network could not be read. It has no reason if every read succeeded. Its `has_failed` is
+        set if the collection as a whole failed, or a query failed for another reason than a missing permission.
         """
         if not clients:
             return (), PathToHsm(NetVerdict.UNKNOWN)
@@ -81,6 +87,7 @@ class ClientPathReader(Service):
         except HsmctlError as error:  # such as refused credentials; a missing permission is listed in `holes` instead
             return (), PathToHsm(NetVerdict.UNKNOWN, str(error), has_failed=True)
         pairs = explain(replace(load(collection.document), families=families, asked=None)).pairs
+        # A hole is data that is missing; only that of a failed query has a region. Denials sort last.
         unanswered = sorted((hole for hole in collection.holes if hole.region), key=lambda hole: hole.denied)
         if not unanswered:
             return pairs, PathToHsm(NetVerdict.UNKNOWN)
@@ -101,6 +108,9 @@ def _pairs_of(pairs: Sequence[PairResult], client: Client, hsm_id: str) -> list[
 def _summarize_path(pairs: Sequence[PairResult], unknown_path: PathToHsm) -> PathToHsm:
     """Combine the results for one client and HSM, one for each address family, into one verdict.
 
+    The path is blocked if any finding blocks it. Otherwise it is unknown if any result is, and else reachable, even if
+    it is degraded.
+
     Args:
         unknown_path: The value to return if the verdict is unknown. If it has no reason, a finding supplies one.
     """
@@ -115,7 +125,11 @@ def _summarize_path(pairs: Sequence[PairResult], unknown_path: PathToHsm) -> Pat
 
 
 def _why_blocked(pairs: Sequence[PairResult]) -> str:
-    """Return what blocks the path to a subnet; empty if nothing is known to block it."""
+    """Return what blocks the path to a subnet; empty if nothing is known to block it.
+
+    Findings about the HSM itself or its security group (`NOT_ON_THE_WAY`) do not count, because that HSM does not exist
+    yet.
+    """
     findings = (finding for pair in pairs for finding in pair.findings if finding.code not in NOT_ON_THE_WAY)
     return next((finding.sentence.removesuffix(".") for finding in findings if finding.blocks), "")
 

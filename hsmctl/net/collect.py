@@ -120,6 +120,7 @@ class NetCollector(Service):
 
         Unlike the other queries, these do not have to wait for the description of the cluster.
         """
+        # The cluster is not known yet, so the clients in the settings of every cluster are read.
         for variant in every_variant(self.context):
             with suppress(UsageError):  # `collect` reports a wrong source
                 if clients := [parse_client_source(entry.source) for entry in variant.clients if entry.source]:
@@ -135,9 +136,16 @@ class NetCollector(Service):
     ) -> Collection:
         """Collect everything between the clients and the HSMs; the document selects this port and HSM.
 
-        Raises:
-            Conflict: the cluster has no HSM, or not this one.
-            Denied: the credentials are not accepted, or belong to another account than the context's.
+        Raises UsageError if there is no client, unless `ends.members` asks for the members of the security groups that
+        the HSMs allow.
+
+        Raises Conflict if the cluster has no HSM, or not this one.
+
+        Raises Denied if the credentials are not accepted, or belong to another account than the context's.
+
+        Args:
+            shared_answers: A cache of responses by query, which is used and extended, so that several snapshots for one
+                result send each query once.
         """
         if not (ends.clients or ends.members):
             fix = "give --client ID|IP|CIDR, or " + client_hint(self.context, "source")
@@ -168,7 +176,8 @@ class NetCollector(Service):
     def collect_exposure(self, ends: Endpoints, *, port: int = PORTS[0], hsm_id: str | None = None) -> Collection:
         """Collect a snapshot that also covers every source that the HSMs' security groups allow.
 
-        The result still names only the clients in `ends`.
+        This takes two passes. The first reveals the allowed ranges and interfaces, and the second reads their paths as
+        if they were clients. The result still names only the clients in `ends`.
         """
         shared_answers: SharedAnswers = {}
         with_members = replace(ends, members=True)

@@ -72,8 +72,9 @@ def is_interface_of(client: Client, interface: Interface) -> bool:
 def split_client(client: Client, family: int, snapshot: Snapshot) -> Iterator[Client]:
     """Yield the parts of a client whose paths must be followed separately.
 
-    A security group yields its member interfaces once the snapshot has them. An address range is split wherever routes
-    differ. An address or range of another IP version than `family` yields nothing.
+    A security group yields its member interfaces once the snapshot has them. An address range, or the range of a
+    subnet, is split wherever routes differ, and each part is represented by its first address. An address or range of
+    another IP version than `family` yields nothing. Any other client is yielded unchanged.
     """
     members = snapshot.members_of(client.name)
     if members:

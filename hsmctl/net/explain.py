@@ -99,7 +99,12 @@ def load(document: object) -> Inquiry:
 
 
 def explain(inquiry: Inquiry) -> NetReport:
-    """Analyze the path of every client to every HSM, for each port and address family of the inquiry."""
+    """Analyze the path of every client to every HSM, for each port and address family of the inquiry.
+
+    If the inquiry selects an HSM (`asked`), its result for the first client, family and port is also returned
+    separately. The suggested fixes of all results are reconciled together, so that they can be run one after another.
+    """
+    # A cache of paths without findings, for clients and HSMs that the network treats alike.
     open_paths = OpenPaths(inquiry.snapshot)
     pairs = tuple(
         pair
@@ -148,7 +153,11 @@ def _explain_hsm(
 
 
 def _families(client: Client, families: tuple[int, ...]) -> tuple[int, ...]:
-    """Return the IP versions to check for a client; an address has only one."""
+    """Return the IP versions to check for a client: `families`, or else the client's own.
+
+    A client that is an address or a range has only one version, so the other is dropped. If none would be left, the
+    requested ones stay, and the analysis reports that the client has no such address.
+    """
     requested_families = families or client.families or (client.family,)
     return tuple(family for family in requested_families if family in client.families) or requested_families
 

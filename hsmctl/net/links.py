@@ -45,7 +45,12 @@ def client_links(inquiry: Inquiry, pairs: Sequence[PairResult]) -> dict[str, tup
 
 
 def why_no_links(pairs: Sequence[PairResult]) -> NetFinding | None:
-    """Return the finding that explains why a client's links are unknown; None if its paths need no link."""
+    """Return the finding that explains why a client's links are unknown; None if its paths need no link.
+
+    `pair.link` is the type of connection, such as "VPN" or "same VPC", and empty if none was found. The result is a
+    finding about an unread part of a path that leaves the VPC or, for a path without a connection, the finding that
+    decided its verdict.
+    """
     for pair in pairs:
         for finding in pair.findings:
             if finding.code in _HIDING_LINKS and pair.link != "same VPC":
@@ -56,7 +61,11 @@ def why_no_links(pairs: Sequence[PairResult]) -> NetFinding | None:
 
 
 def _site_links(inquiry: Inquiry, client: Client) -> Iterator[Link]:
-    """Yield the VPN tunnels and Direct Connect interfaces between an on-premises client and the HSMs."""
+    """Yield the VPN tunnels and Direct Connect interfaces between an on-premises client and the HSMs.
+
+    Only a client that is an address or a range has `families`, and it is on premises if no known VPC contains it. One
+    HSM of each subnet is checked, because they share a route table.
+    """
     snapshot = inquiry.snapshot
     for family in client.families:
         located_hsms = (locate_hsm(snapshot, hsm, family).endpoint for hsm in inquiry.hsms)
@@ -94,6 +103,7 @@ class LinkHistories(Service):
         """Return the histories of the tunnels and interfaces among the links; AWS keeps none for peerings."""
         links_by_account_and_region: dict[tuple[str, str], dict[str, Link]] = {}
         for link in chain.from_iterable(links_by_client.values()):
+            # Only a VPN tunnel has `tunnel`, and only a Direct Connect interface has `connection_id`.
             if link.tunnel or link.connection_id:
                 place = (_reading_account(link, accounts), link.region)
                 links_by_account_and_region.setdefault(place, {})[link.name] = link

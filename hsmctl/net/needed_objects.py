@@ -67,7 +67,10 @@ class NeededObjects:
         return any_new
 
     def add_allowed_group_members(self, interface: Interface, region: str) -> None:
-        """Ask for the members of each security group that this HSM interface's groups allow."""
+        """Ask for the members of each security group that this HSM interface's groups allow.
+
+        If such a group belongs to an account that was not read (`hidden_owner`), the group itself is asked for too.
+        """
         for group_id in interface.group_ids or ():
             group = self._answers.snapshot.groups.get(group_id)
             if group is None:
@@ -133,6 +136,9 @@ class NeededObjects:
 
     def _add_direct_connect(self, region: str, gateway_ids: set[str], vgw_id: str = "") -> None:
         """Ask for Direct Connect gateways, which have no region, and for their virtual interfaces.
+
+        Each round gets one step further: the gateways' attachments name the regions of their interfaces, those regions
+        list the interfaces, and then their connections and the routes of those that are up are read.
 
         Args:
             vgw_id: A virtual private gateway whose own virtual interfaces are needed too; empty for none.

@@ -6,7 +6,12 @@ but looks for missing data instead of problems.
 
 It asks only for resources that a route on such a path names. Where a path ends, it also asks for other possible
 connections, because a finding mentions them. Nothing here calls AWS: "ask for" and "query" mean adding to the set of
-needed objects. A "site" is an on-premises network.
+needed objects. The `add*` methods of that set return True if no earlier round requested the object; the snapshot cannot
+have it yet, so the path is followed further in the next round.
+
+An `Endpoint` is one address of a client or an HSM. It has a `subnet` if that was read, only a `vpc_id` if its VPC is
+known but not visible, and neither if it seems to be in a "site", an on-premises network. `ends.members` is set for `net
+exposure`, which also needs the members of the security groups that the HSMs allow.
 """
 
 from __future__ import annotations
@@ -30,7 +35,12 @@ from hsmctl.net.rules.transit_gateway import choose_route as choose_transit_rout
 
 
 def needed_objects(ends: Endpoints, answers: AnswersSoFar) -> set[NeededObject]:
-    """Return all network objects that the analysis needs; some may have been requested already."""
+    """Return all network objects that the analysis needs; some may have been requested already.
+
+    The first round asks only for the interfaces of the HSMs and for what locates the clients, because every path starts
+    there. Later rounds follow the paths. If the clients were read in advance, their paths are followed at once, which
+    saves a round.
+    """
     needed = NeededObjects(answers)
     eni_ids = (hsm.eni_id for hsm in ends.hsms if hsm.eni_id)
     needed.add(NetworkKind.INTERFACES, ends.region, SelectBy.BY_ID, *eni_ids)
@@ -50,6 +60,7 @@ class _Round:
     """Follows all paths once, and adds the resources on them to `needed`.
 
     A method that follows a path returns True if the path reaches the destination, or may do so once more data is read.
+    That result matters only for a client outside the known VPCs: False starts a search for other ways to it.
     """
 
     def __init__(self, ends: Endpoints, answers: AnswersSoFar, needed: NeededObjects) -> None:
@@ -89,7 +100,16 @@ class _Round:
                 self._follow_between(client, family)
 
     def _follow_between(self, client: Client, family: int) -> None:
-        """Follow the paths from every HSM to the client and back."""
+        """Follow the paths from every HSM to the client and back.
+
+        What is asked for depends on how much is known about each part of the client. If it was not found, it is
+        searched for in other regions. If it is an address without a known interface, the interfaces of its subnet are
+        read first.
+
+        If its subnet is known, both directions are followed. If only its VPC is known, that VPC is asked for and the
+        reply is followed. Otherwise it seems to be on premises: the reply is followed, and if that leads nowhere, the
+        gateways and neighbors of the HSM's VPC are read to find out why.
+        """
         for client_part in split_client(client, family, self._snapshot):
             for hsm in self._hsms:
                 client_end = locate_client(self._snapshot, client_part, family, hsm).endpoint
@@ -120,9 +140,11 @@ class _Round:
                     self._needed.add_vpc(side.vpc_id, side.region or self._ends.region)
 
     def _search_address(self, vpc_id: str, client: Endpoint) -> None:
-        """Ask whether an address that no route leads to is in a connected VPC.
+        """Ask whether an address that no route leads to is in a VPC connected to the HSM's VPC, `vpc_id`.
 
-        A search for its interface would not find it there.
+        A search for its interface would not find it there. So this asks for the VPC's peerings, and for each known VPC
+        that contains the address. If the snapshot names VPCs or transit gateways of other accounts (`neighbors`), the
+        route tables of the VPC's transit gateway attachments are followed too.
         """
         region = self._region(vpc_id)
         self._needed.add(NetworkKind.PEERINGS, region, SelectBy.BY_VPC, vpc_id)
@@ -134,7 +156,11 @@ class _Round:
                 self._needed.add_vpc(vpc.id, vpc.region)
 
     def _query_unrouted_vpcs(self, attachment: Attachment, region: str) -> None:
-        """Ask for other accounts' VPCs whose routes are not propagated to the attachment's route table."""
+        """Ask for other accounts' VPCs whose routes are not propagated to the attachment's route table.
+
+        An address without a route may be in one of them. Each may need a login to another account, so none is asked for
+        if there are more than `MAX_SEARCHED_ACCOUNTS`, or for `net exposure`.
+        """
         propagating = (self._snapshot.propagations or {}).get(attachment.table_id) or ()
         vpc_ids = [
             other.resource_id
@@ -169,7 +195,11 @@ class _Round:
                 self._needed.add_security_groups(other, region)
 
     def _follow_translations(self, client: Endpoint, hsm: Endpoint) -> None:
-        """Follow the paths of the NAT gateway or node addresses that may replace the client's address."""
+        """Follow the paths of the NAT gateway or node addresses that may replace the client's address.
+
+        An EKS pod may send IPv4 packets to another VPC from the address of its node. The client may be a pod if the VPC
+        CNI made its interface (`of_pods`), or if its address is not the interface's primary one.
+        """
         for gateway in tuple(self._nat_senders):
             self._follow_subnet(hsm.subnet, gateway)
             self._follow_subnet(gateway.subnet, client)
@@ -190,6 +220,7 @@ class _Round:
         """
         if end.vpc_id != hsm.vpc_id or client.kind is ClientKind.GROUP:
             return
+        # The inbound check of the HSM's security groups for this client.
         opening = Opening(egress=False, near=hsm, far=end, port=PORTS[0], references=GroupReferences())
         denial = check_opening(opening, self._snapshot.groups)
         if denial is not None and denial.blocks:
@@ -252,6 +283,11 @@ class _Round:
         return self._followed[path_key]
 
     def _follow_table(self, table: RouteTable, subnet: Subnet, destination: Endpoint) -> bool:
+        """Follow the route that the table chooses for the destination, once its prefix lists are read.
+
+        If the route is missing, leads to the internet or is a blackhole route, and the destination is in a VPC, ask
+        what else connects the two VPCs.
+        """
         region = self._region(subnet.vpc_id)
         if self._needed.add(NetworkKind.PREFIX_LISTS, region, SelectBy.BY_ID, *unread_lists(table)):
             return True
@@ -274,6 +310,11 @@ class _Round:
             self._needed.add(NetworkKind.VPC_ATTACHMENTS, self._region(vpc_id), SelectBy.BY_VPC, vpc_id)
 
     def _follow_peering(self, subnet: Subnet, target: str, destination: Endpoint) -> bool:
+        """Ask for a peering, and for the VPC behind it if the destination may be there.
+
+        That VPC is needed only while the destination's subnet is unknown, and only if the VPC's prefixes contain its
+        address.
+        """
         if self._needed.add(NetworkKind.PEERINGS, self._region(subnet.vpc_id), SelectBy.BY_ID, target):
             return True
         peering = (self._snapshot.peerings or {}).get(target)
@@ -306,6 +347,12 @@ class _Round:
         return True  # the appliance's interface may still be read
 
     def _follow_nat_gateway(self, subnet: Subnet, target: str, destination: Endpoint) -> bool:
+        """Ask for a NAT gateway, and follow the packet on from the gateway's subnet.
+
+        A regional gateway has no subnet but a route table of its own, which the snapshot keeps under the gateway's id;
+        the path is not followed beyond that table. A gateway on the way to an HSM is noted, so that replies to it are
+        followed too.
+        """
         self._needed.add(NetworkKind.NAT_GATEWAYS, self._region(subnet.vpc_id), SelectBy.BY_ID, target)
         gateway = self._snapshot.nat_gateways.get(target)
         if destination.vpc_id and (gateway is None or gateway.public):
@@ -343,6 +390,12 @@ class _Round:
         return self._followed.get(path_key, False)
 
     def _follow_transit_table(self, attachment: Attachment, destination: Endpoint, region: str) -> bool:
+        """Follow the route that an attachment's route table chooses, to each of its next hops.
+
+        Without a usable route, ask where the destination could be: behind a peered gateway if its VPC is not attached
+        to this one, or in another account's VPC if its VPC is unknown. For a route to a site, also ask for the links of
+        the attachments that could take over.
+        """
         if self._needed.add_transit_route_table(attachment.table_id, region):
             return True
         list_ids = self._snapshot.missing_transit_lists.get(attachment.table_id, ())
@@ -384,7 +437,10 @@ class _Round:
         return self._follow_attachment_table(hop.resource_id, hop.id, destination, far_region)
 
     def _is_last_visible_hop(self, hop: Attachment, destination: Endpoint) -> bool:
-        """Return whether the client's VPC or gateway is one that another account hides behind this attachment."""
+        """Return whether the client's VPC or gateway is one that another account hides behind this attachment.
+
+        The client's requests can then be followed only from this attachment on.
+        """
         if hop.kind in PEERINGS:
             return not destination.vpc_id and bool(self._snapshot.accounts.hidden_owner(hop.resource_id))
         return hop.resource_id == destination.hidden_vpc

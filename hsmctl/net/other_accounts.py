@@ -38,6 +38,10 @@ def drop_incomplete_sections(
 ) -> tuple[dict[str, object], tuple[MissingData, ...]]:
     """Return the sections with the incomplete ones set to None, and the data that is missing.
 
+    First, other accounts' virtual interfaces are added and duplicate attachments are merged. A missing object with a
+    `hidden_owner`, a known owner whose account was not read, is usually only reported. A whole section is dropped only
+    if a gateway in use is not visible and the rules could not tell its objects from missing ones.
+
     Args:
         requested: Everything that was requested from AWS, as tuples of kind, region, filter type and value.
         account: The id of the account that collected the snapshot.
@@ -121,8 +125,13 @@ def _incomplete_sections(
 ) -> Iterator[MissingData]:
     """Yield the sections that are incomplete because AWS does not show a gateway that is in use.
 
-    That an object is missing from such a section proves nothing. A virtual private or transit gateway whose owner is
-    known does not count, because the rules can then tell hidden objects from missing ones.
+    That an object is missing from such a section proves nothing. A virtual private gateway that was requested but not
+    returned makes the section of those gateways incomplete, and such a transit gateway the section of VPC attachments.
+    Neither counts if its owner is a known account that was not read, because the rules can then tell hidden objects
+    from missing ones.
+
+    The virtual interfaces are incomplete if an association names a Direct Connect gateway that is not visible. It is
+    visible if one of its interfaces was read, or if the gateway and the section of its attachments were.
     """
     for gateway_kind, section, key in (
         (NetworkKind.VPN_GATEWAYS, NetworkKind.VPN_GATEWAYS, "VpnGatewayId"),

@@ -42,9 +42,16 @@ class NetProbes(Service):
         method: ProbeMethod = ProbeMethod.CHANNEL,
         cluster_id: str = "",
     ) -> Iterator[tuple[ProbePair, Outcome[ProbeResult]]]:
-        """Probe every target from every client, and yield results as they arrive; `deadline` is a monotonic time.
+        """Probe every target from every client, and yield each result or error as it arrives.
 
-        The HSMs' certificates are checked against the CA of the cluster, and the results are stored for its status.
+        Args:
+            clients: The registered names of the client hosts.
+            targets: The HSM addresses and ports to connect to.
+            deadline: The monotonic time at which to give up.
+            method: CHANNEL connects through the host's port forwarding and tests TLS too. COMMAND runs a shell script
+                on the host and tests only TCP.
+            cluster_id: The cluster against whose CA the HSMs' certificates are checked, and in whose history the
+                results are stored. If it is empty, nothing is stored.
         """
         if not targets:
             return
@@ -82,6 +89,8 @@ class NetProbes(Service):
     def remember_connection(self, cluster: Cluster, client: str, configured: Collection[str]) -> None:
         """Store a passed probe for each active HSM, because the client has connected to all of them.
 
+        Nothing is stored if the client is not one of this cluster's hosts.
+
         Args:
             configured: The HSM addresses in the client's configuration; they show whether it uses IPv4 or IPv6.
         """
@@ -96,7 +105,10 @@ class NetProbes(Service):
         remember(history, cluster.cluster_id, memory, connections_to_store(client, addresses, now))
 
     def _prober(self, cluster_id: str) -> TlsProber:
-        """Return a prober that trusts this cluster's customer CA."""
+        """Return a prober that trusts this cluster's customer CA.
+
+        If all clusters of the context have the same settings, one shared prober serves them all.
+        """
         from hsmctl.net.io.probe import TlsProber  # cryptography takes long to load
 
         if not differs_by_cluster(self.context):

@@ -36,9 +36,18 @@ class QueryAccounts:
     """The objects that earlier rounds requested."""
 
     def choose_accounts(self, needed: NeededObject) -> set[str]:
-        """Return the ids of the accounts to query for an object.
+        """Return the ids of the accounts to query for an object: a kind, a region, a filter type and its value.
 
-        The set is empty if the object is known already, or if no accessible account can see it.
+        If the context names no other accounts, the home account is queried, except for data that only an owner can
+        read. A Direct Connect list is read in each account that owns part of such a path. An address is searched for
+        with the owners of the VPCs that contain it.
+
+        For an id, the first choice is the owner that AWS names (`stated_owner`). The second is its "viewers", the
+        owners of something that contains or uses it, such as its VPC. The last is the home account; a client that is
+        not there is also searched for in other accounts.
+
+        The set is empty if the object is known already, or if only its owner can read it and that account is not
+        accessible.
         """
         kind, _, select_by, value = needed
         accounts = self.snapshot.accounts
@@ -73,6 +82,7 @@ class QueryAccounts:
         return {account for account in candidates if self._can_read(account)}
 
     def _can_read(self, account: str) -> bool:
+        """Return whether this is the home account, or one with a profile or role that has not failed so far."""
         accounts = self.snapshot.accounts
         if account == accounts.home:
             return True

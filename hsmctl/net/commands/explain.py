@@ -97,7 +97,8 @@ def explain(
 def _add_hsmctl_fixes(session: Session, cluster: Cluster, rows: Sequence[PairRow]) -> Iterator[PairRow]:
     """Yield the rows, adding advice where the HSMs' security group does not allow a registered client.
 
-    The advice is a caution and the hsmctl command that allows the client, where either applies.
+    The advice is a caution, such as that the host may serve another cluster, and in `plan` the hsmctl command that
+    allows the client. Either may be absent. Only a registered client has a `name`.
     """
     admissions: dict[str, tuple[str, str]] = {}
     for row in rows:
@@ -174,7 +175,9 @@ def _problem_lines(rows: Sequence[PairRow], width: int | None) -> Iterator[str]:
 def _group_by_cause(rows: Sequence[PairRow]) -> list[list[PairRow]]:
     """Group the rows that need the same fix.
 
-    Groups with the same clients and finding codes are merged: they need that kind of fix for different subnets.
+    Rows are first grouped by verdict, address family, and the codes and fixes of their causes: the findings that need a
+    fix of their own. Then groups with the same clients and finding codes are merged: they need that kind of fix for
+    different subnets.
     """
     groups: dict[object, list[PairRow]] = {}
     for row in rows:

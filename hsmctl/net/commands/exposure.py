@@ -151,7 +151,9 @@ def list_exposed_sources(session: Session, cluster: str) -> tuple[str, ...]:
 def _from_file(net_options: options.NetOptions) -> tuple[options.LoadedInquiry, bool]:
     """Load a snapshot file; also return whether it lists all members of the allowed security groups.
 
-    A file that hsmctl collected records this itself. Any other file is assumed to list them all.
+    A file that hsmctl collected has a `_collection` section, whose flag `members` says so. That flag is not trusted if
+    the HSMs allow a group of unknown owner, because AWS does not list another account's members. Any other file is
+    assumed to list them all.
     """
     document = options.read_json(net_options.file or Path())
     loaded = options.LoadedInquiry(inquiry=load(document))
@@ -184,6 +186,11 @@ def _from_aws(session: Session, net_options: options.NetOptions) -> tuple[option
 
 
 def _document(exposed: Exposure, registered: tuple[str, ...]) -> NetExposure:
+    """Build the output; `registered` has the names of the registered clients.
+
+    The verdict is exposed if any source certainly reaches an HSM. Otherwise it is unknown if the path of a source is
+    partly unknown or there is a gap, and else closed.
+    """
     sources = sorted(map(_source_row, exposed.opened), key=lambda row: ExposureVerdict(row.verdict).rank)
     open_count = sum(row.verdict == ExposureVerdict.EXPOSED for row in sources)
     unknown_count = len(sources) - open_count + len(exposed.gaps)

@@ -151,6 +151,10 @@ def _rows(links_by_client: Mapping[str, Sequence[Link]], histories: Histories, a
 def _document(
     links_by_client: Mapping[str, Sequence[Link]], rows: Sequence[LinkRow], unknown: Sequence[UnknownLinks]
 ) -> NetLinks:
+    """Build the output, whose verdict is the worst of the clients' verdicts.
+
+    A link can have several rows if its role differs between clients, so links are counted by name.
+    """
     verdicts = {client: links_verdict(links_of_client) for client, links_of_client in links_by_client.items()}
     verdicts |= {entry.client: NetVerdict.UNKNOWN for entry in unknown}
     verdict = NetVerdict(worst_verdict(list(verdicts.values())))
@@ -228,6 +232,7 @@ def _monitoring_result(document: NetLinks) -> MonitoringResult:
 
 
 def _monitoring_case(row: LinkRow) -> Case:
+    """Return a link's monitoring result; an unusable link is critical only if no other takes over."""
     level = LinkState(row.state).level
     if row.state == LinkState.DOWN or row.lacks_route:
         level = NagiosState.WARNING if row.takes_over else NagiosState.CRITICAL

@@ -198,7 +198,10 @@ def resolve_endpoints(
 ) -> tuple[Endpoints, Mapping[str, str]]:
     """Return the cluster and clients to check, and the clients' registered names by AWS id or address.
 
-    The clients are those that were typed, or else the cluster's registered clients that have a `source`.
+    The clients are those that were typed, or else the cluster's registered clients that have a `source`: the setting
+    with the AWS id or address that locates them. HSMs without a network interface are left out, unless `--hsm` names
+    one or no other would remain. Without `--family`, the IP versions are those of the clients' addresses, and IPv4 for
+    an AWS id.
 
     Args:
         also: Further clients to add to them, in the form of `--client`.
@@ -224,7 +227,10 @@ def resolve_cluster(session: Session, net_options: NetOptions) -> Cluster:
 
 
 def _load_from_aws(session: Session, net_options: NetOptions) -> LoadedInquiry:
-    """Collect a snapshot from AWS, with warnings about the HSMs and clients that are not checked."""
+    """Collect a snapshot from AWS, with warnings about the HSMs and clients that are not checked.
+
+    If the cluster is parked, which means kept without HSMs on purpose, the command ends here with nothing to check.
+    """
     cluster = resolve_cluster(session, net_options)
     session.end_if_parked(session, cluster)
     ends, names = resolve_endpoints(session, cluster, net_options)
@@ -237,6 +243,7 @@ def _load_from_aws(session: Session, net_options: NetOptions) -> LoadedInquiry:
         warnings += [f"not checked: {host} serves {served_id}" for host, served_id in hosts_of_other_clusters.items()]
     if not collection.consistent:
         warnings.append("some network data was read more than 30 s apart; if it was changing, run this again")
+    # A collected snapshot always selects an HSM (`asked`); that counts only if --hsm named it.
     selected_hsm = inquiry.asked if net_options.hsm else None
     return LoadedInquiry(
         inquiry=replace(inquiry, families=ends.families, asked=selected_hsm),

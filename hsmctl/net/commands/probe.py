@@ -80,6 +80,7 @@ class ProbeRow:
     agreement: str
     """How the probe's result relates to the static verdict: a value of `Agreement`."""
     verdict: str
+    """The verdict from both the probe and the static analysis: reachable, degraded, unknown or blocked."""
     says: str
     """The result as a sentence for people."""
     error: str | None
@@ -167,7 +168,11 @@ def _sentences(rows: Sequence[ProbeRow]) -> Iterator[str]:
 
 
 def _needs_sentence(row: ProbeRow) -> bool:
-    """Return whether the row needs a sentence below the table."""
+    """Return whether the row needs a sentence below the table.
+
+    A probe that ran needs one if it found a problem or contradicts the static verdict. One that could not run has its
+    error printed instead, and needs a sentence only if the path is known to be blocked.
+    """
     if row.error:
         return row.verdict == NetVerdict.BLOCKED
     return row.verdict != NetVerdict.REACHABLE or row.agreement == Agreement.CONTRADICTS
@@ -311,6 +316,7 @@ def probe(
     net_options = options.NetOptions(
         cluster=cluster, typed_clients=typed_clients, ports=ports or (PORTS[0],), file=from_snapshot
     )
+    # The cluster is not known yet. Unless clients were typed, they are selected again for it below.
     clients = _select_clients(session, typed_clients, "", local=local)
     if from_snapshot:
         probed_cluster, static_pairs, warnings = _analyze_snapshot_file(session, net_options)
@@ -326,6 +332,7 @@ def probe(
     targets = probe_targets(probed_cluster, net_options.ports or ())
     if not targets:
         raise Conflict("nothing to probe", "no HSM has an address", Command("hsm list", cluster=SAME_CLUSTER))
+    # Even if AWS has used up the time limit, the probes get one second, or the whole limit if that is less.
     seconds = max(min(current_limit().seconds, 1.0), seconds_left())
     rows = _probe_all(
         session,
@@ -442,7 +449,12 @@ def _probe_all(
     method: ProbeMethod,
     seconds: float,
 ) -> tuple[ProbeRow, ...]:
-    """Probe every target from every client; on a terminal, each result is shown when it arrives."""
+    """Probe every target from every client; on a terminal, each result is shown when it arrives.
+
+    Args:
+        static: The results of `net explain` to compare with, by client name, HSM, port and IP version.
+        seconds: The time limit for all probes together.
+    """
     connection = session.connection
     deadline = connection.clock.monotonic() + seconds
     rows: dict[ProbePair, ProbeRow] = {}
@@ -507,7 +519,10 @@ def _probe_row(
 
 
 def _apply_last_failed_probe(row: ProbeRow, blocked: Sequence[PastProbe]) -> ProbeRow:
-    """Change an unknown verdict to blocked if the last stored probe of the same path was blocked."""
+    """Change an unknown verdict to blocked if the last stored probe of the same path was blocked.
+
+    Only probes of the first HSM port are stored, so rows for other ports stay as they are.
+    """
     for test in blocked:
         if row.verdict == NetVerdict.UNKNOWN and (row.client, row.address, row.port) == (
             test.client,

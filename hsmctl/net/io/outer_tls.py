@@ -92,7 +92,12 @@ def classify_certificate(der: bytes, anchors: Sequence[x509.Certificate], now: d
 
 
 def certificate_in_handshake(received: bytes | bytearray) -> bytes:
-    """Return the server certificate (DER) of an unencrypted TLS 1.2 handshake (RFC 5246, 7.4.2), or nothing."""
+    """Return the server certificate (DER) of an unencrypted TLS 1.2 handshake (RFC 5246, 7.4.2), or nothing.
+
+    The first loop joins the payloads of the handshake records, whose header has the type (1 byte), the version (2) and
+    the length (2). The second finds the Certificate message in them; a message's header has the type (1) and the length
+    (3). Its body has the length of the chain (3), then each certificate after its own length (3), the server's first.
+    """
     messages = bytearray()
     offset = 0
     while received[offset : offset + 1] == bytes([_HANDSHAKE_RECORD]):

@@ -75,10 +75,12 @@ class TlsProber:
             self._anchors = _load_ca_certificates(customer_ca)
 
     def probe(self, host: ClientHost, target: ProbeTarget, deadline: float) -> ProbeResult:
-        """Probe one port, including TLS.
+        """Probe one port, including TLS; `deadline` is a monotonic time.
 
-        Raises:
-            Unreachable: the client host does not answer, or there is too little time left.
+        A first connection that times out is tried again, up to `ProbeLimits.losses` attempts; any other failure ends
+        the probe. Once one opens, it does the TLS handshake, and further connections only measure the time.
+
+        Raises Unreachable if the client host does not answer, or there is too little time left.
         """
         losses = 0
         while isinstance(first_attempt := self._open(host, target, deadline), ConnectionFailure):
@@ -125,7 +127,11 @@ class TlsProber:
         return tuple(_parse_result(target, answers.get(str(index), "")) for index, target in enumerate(targets))
 
     def _open(self, host: ClientHost, target: ProbeTarget, deadline: float) -> _OpenConnection | ConnectionFailure:
-        """Open one connection; raise Unreachable if it timed out only because the deadline passed."""
+        """Open one connection; raise Unreachable if it timed out only because the deadline passed.
+
+        A `RelayedStream` is opened by a script on the host, which measures the time there. For any other stream the
+        time is measured here, less the round trip to the host.
+        """
         began = time.monotonic()
         stream_or_failure = host.open_stream(target.address, target.port, min(deadline, began + self._limits.open))
         ended = time.monotonic()

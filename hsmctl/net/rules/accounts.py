@@ -81,7 +81,9 @@ _MAX_DEPTH = 3
 class Accounts:
     """The owners of a snapshot's resources. The rows are searched only when an owner is first needed.
 
-    `read` has the ids of the accounts that were read, including `home`.
+    `home` is the account that collected the snapshot, and `read` has the ids of all accounts that were read, including
+    `home`. A resource's "parent" contains or uses it, as a VPC does a route table, and its "viewers" are the owners of
+    its parents.
     """
 
     def __init__(self, snapshot: Row, home: str) -> None:
@@ -104,13 +106,18 @@ class Accounts:
         for hole in snapshot.row("_collection").rows("unreadable"):
             section = hole.text("kind")
             self._holes.append((ACTIONS.get(section, ""), hole.texts("values"), hole.text("why")))
+            # Only a transit gateway's owner can read its routes, so a policy may not cure that denial.
             if hole.flag("denied") and section != "TgwRoutes":
                 self.denied_actions.add(hole.text("action"))
             if hole.text("account") and section in ACTIONS and not snapshot.has(section):
                 self.hidden_ids[ACTIONS[section]] = hole.texts("values")
 
     def why_unread(self, action: str, identifiers: Collection[str]) -> str:
-        """Return why the snapshot lacks the data that this IAM action reads about these resources."""
+        """Return why the snapshot lacks the data that this IAM action reads about these resources.
+
+        A recorded failure of the action is the reason if the action's whole section is missing, or if the failed query
+        named one of the resources. Otherwise the text says only that the responses lack it, or that there are none.
+        """
         is_answered = action in self._answered_actions
         for failed_action, asked_ids, why in self._holes:
             if failed_action == action and (not is_answered or set(asked_ids) & set(identifiers)):
@@ -121,7 +128,10 @@ class Accounts:
         return f"the snapshot has no answer of {action}"
 
     def owner_of(self, identifier: str) -> str:
-        """Return the account that owns a resource, or else one that owns its parent; empty if unknown."""
+        """Return the account that owns a resource, or else one that owns its parent; empty if unknown.
+
+        Of several owners of parents, one that was read is preferred, and then the lowest id.
+        """
         if identifier in self._owners:
             return self._owners[identifier]
         viewers = self.viewers_of(identifier)

@@ -143,8 +143,9 @@ def allowed_ports(acl: Acl, *, egress: bool, remote: Address, span: PortRange) -
 def check_crossing(crossing: Crossing, span: PortRange, direction: Direction) -> NetFinding | None:
     """Return a finding if the ACL denies some or all ports in `span`; otherwise None.
 
-    If a transit gateway may use several subnets, the path is blocked only if all of them deny (transit gateway guide,
-    "How network ACLs work").
+    If a transit gateway may use several subnets, the path is blocked only if all of them deny every port (transit
+    gateway guide, "How network ACLs work"). It is degraded if only some subnets do, or if a subnet denies only some of
+    the ports.
     """
     ports_by_subnet = [
         allowed_ports(acl, egress=crossing.egress, remote=crossing.remote, span=span) for _, acl in crossing.subnets
@@ -320,7 +321,8 @@ def _allow_steps_in(acl: Acl, crossing: Crossing, span: PortRange) -> list[FixSt
 def _allow_step(acl: Acl, prefix: Cidr, address: Address, ports: PortRange, *, egress: bool) -> FixStep:
     """Return the command that adds an allow rule, with the rule numbers that it could use.
 
-    The new rule must come before every rule that denies one of the ports to this address.
+    The new rule must come before every rule that denies one of the ports to this address. So the free numbers below the
+    first such rule are listed, highest first; `runnable_fixes.py` later picks one that no other fix takes.
     """
     rules = acl.rules(egress=egress)
     denying = (

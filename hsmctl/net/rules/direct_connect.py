@@ -130,7 +130,9 @@ class VifRoutes:
     """The routes that a virtual interface actually exchanges (ListVirtualInterfaceRoutes)."""
 
     accepted: tuple[Cidr, ...]
+    """The on-premises prefixes that AWS has learned over the interface."""
     advertised: tuple[Cidr, ...]
+    """The prefixes that AWS announces to the on-premises network."""
 
     @classmethod
     def read(cls, rows: tuple[Row, ...]) -> VifRoutes:
@@ -171,6 +173,9 @@ def check_allowed_prefixes(association: Association, hsm: Endpoint, vpc_cidr: Ci
     """Check the allowed prefixes, which give the on-premises network its route to the HSM.
 
     They mean different things for a transit gateway and for a virtual private gateway.
+
+    Args:
+        vpc_cidr: The prefix of the HSM's VPC that contains its address; None if it is unknown.
     """
     if association.allowed is None:
         yield not_read_finding("DxAssociations", f"the list of allowed prefixes of {association.id}", Direction.FORWARD)

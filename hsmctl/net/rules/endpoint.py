@@ -136,6 +136,7 @@ class Interface:
 
     def address_in(self, cidr: Cidr) -> Address | None:
         """Return the interface's first address in the range, counting delegated prefixes, or None."""
+        # Of two overlapping prefixes, the greater is the inner one; its first address is in both.
         addresses = (*self.addresses, *(max(prefix, cidr).address for prefix in self.prefixes if prefix.overlaps(cidr)))
         return next((address for address in addresses if cidr.holds(address)), None)
 

@@ -87,7 +87,12 @@ def explain(
 
 
 class _PairCheck:
-    """The check of one client against one HSM; its methods return a result for each port."""
+    """The check of one client against one HSM; its methods return a result for each port.
+
+    An "end" is the client or the HSM, located as one address. The `widen_to_*` functions do not change the address that
+    is checked. They only add the subnet, range or security group that a suggested fix should name, so that it still
+    works when the host or the HSM is replaced.
+    """
 
     def __init__(self, snapshot: Snapshot, client: Client, query: PathQuery, open_paths: OpenPaths | None) -> None:
         self.client = client
@@ -116,7 +121,11 @@ class _PairCheck:
         return self._merge_results(self._check_members(members))
 
     def check_range(self, cidr: Cidr) -> tuple[PairResult, ...]:
-        """Split the range where rules or routes may differ; check the members of each part, else its first address."""
+        """Check an address range, split into parts wherever rules or routes may differ.
+
+        In each part, the known interfaces are checked; if it has none, its first address stands for all. Parts that lie
+        in a VPC but in none of its subnets (`is_unused`) are skipped, unless there are no others.
+        """
         try:
             parts = split_range(cidr, self._snapshot.prefixes())
         except TooFragmentedError:
@@ -138,6 +147,7 @@ class _PairCheck:
         }
 
     def _merge_results(self, results: Mapping[Cidr, tuple[PairResult, ...]]) -> tuple[PairResult, ...]:
+        """Merge the results for the client's members or parts into one for each port, with the worst verdict."""
         by_port = zip(*results.values(), strict=True)
         return tuple(merge_parts(self.client.name, dict(zip(results, pairs, strict=True))) for pairs in by_port)
 
@@ -165,7 +175,11 @@ class _PairCheck:
         return pairs
 
     def _check_pod(self, pod: Endpoint, hsm: Endpoint, ends: _EndFindings) -> tuple[PairResult, ...]:
-        """Check a Kubernetes pod with its node's address and its own; if only one works, the result is unknown."""
+        """Check a Kubernetes pod with its node's address and its own; if only one works, the result is unknown.
+
+        No AWS API shows which of the two addresses the pod sends from. If the client is one address or interface, a fix
+        names only the node's address. Otherwise it names the node's subnet, because pods move between nodes.
+        """
         node = node_of(self._snapshot, pod)
         ends = ends._replace(client_findings=(*ends.client_findings, source_translated_finding(pod, node)))
         as_pod = self._check_all_alternatives(widen_to_client(self._snapshot, pod, self.client), hsm, ends)
@@ -181,6 +195,10 @@ class _PairCheck:
 
     def _check_all_alternatives(self, client: Endpoint, hsm: Endpoint, ends: _EndFindings) -> tuple[PairResult, ...]:
         """Check each alternative path that AWS may choose, and merge the results.
+
+        AWS may pick any address of a NAT gateway, or any of several subnets of a transit gateway attachment. Following
+        the first alternative reveals their number (`ways`), and `way` selects each further one. If only some are
+        blocked, the result is degraded.
 
         If every path is blocked behind a public NAT gateway, check again with the gateway as a dead end, so that the
         finding is the missing route around it.
@@ -209,7 +227,9 @@ def _merge_node_and_pod_results(as_node: PairResult, as_pod: PairResult) -> Pair
 def _blocked_behind_public_nat(forward: PacketPath, pair: PairResult) -> bool:
     """Return whether the path passes a public NAT gateway and is blocked after it or on the way back.
 
-    Findings about the client or the HSM themselves do not count.
+    `public_nat_step` is the index in `forward.steps` at which the packet reaches that gateway. The hops of the result
+    have the client, and its security groups if it has an interface, before those steps. The slices leave out the client
+    and the HSM, the first and last hop of each direction, because findings about those two do not count.
     """
     if forward.public_nat_step is None:
         return False
@@ -261,7 +281,15 @@ class _EndFindings(NamedTuple):
 
 
 def _follow_both(snapshot: Snapshot, flow: PacketFlow) -> tuple[PacketPath, PacketPath]:
-    """Follow both directions; for a client outside the visible subnets, the reply shows where its packets come in."""
+    """Return the path of the request and that of the reply.
+
+    For a client in a visible subnet, the request is followed first. For any other client there is no route table to
+    start from, so the reply is followed first, and shows where the request comes in: from a VPC that is not visible, or
+    else from an on-premises network (a "site").
+
+    If a request from a site then passes a NAT gateway, the reply is followed again, because the HSM sends it to the
+    gateway and not to the client.
+    """
     client = flow.source
     if client.subnet:
         forward = follow_from_subnet(snapshot, flow)
@@ -280,7 +308,8 @@ def _follow_both(snapshot: Snapshot, flow: PacketFlow) -> tuple[PacketPath, Pack
 def _hidden_connection(reply: PacketPath) -> str:
     """Return the id of another account's gateway or peering beyond which the reply cannot be followed.
 
-    The client may be in a VPC behind it. The result is empty if there is none.
+    The client may be in a VPC behind it. The result is empty if there is none, or if the reply has reached a gateway to
+    an on-premises network (`site_gateway`).
     """
     if reply.site_gateway:
         return ""
@@ -289,7 +318,12 @@ def _hidden_connection(reply: PacketPath) -> str:
 
 
 def _check_first_packet(snapshot: Snapshot, forward: PacketPath, port: int) -> Iterator[CheckedHop]:
-    """Check the first packet: the client's security groups, the path, the HSM's security groups."""
+    """Check the first packet: the client's security groups, the path, the HSM's security groups.
+
+    The client's groups see the original `sender`, whereas the HSM's see `flow.source`, which is a NAT gateway if one
+    has replaced the address. If that gateway's address is not known (`has_unknown_source`), the HSM's rules cannot be
+    checked.
+    """
     client = forward.sender
     hsm = forward.flow.destination
     if client.interface is not None:
@@ -450,7 +484,10 @@ def path_remarks(client: Endpoint, forward: PacketPath, reply: PacketPath) -> It
 
 
 def _check_appliance_mode(forward: PacketPath, reply: PacketPath) -> Iterator[NetFinding]:
-    """Report attachments without appliance mode, if request and reply pass different appliances."""
+    """Report attachments without appliance mode, if request and reply pass different appliances.
+
+    A path's `inspections` are the transit gateway attachments of the VPCs that it only passes through.
+    """
     if _appliances(forward) != _appliances(reply):
         for attachment in forward.inspections:
             if attachment in reply.inspections and not attachment.appliance_mode:
@@ -462,7 +499,11 @@ def _appliances(path: PacketPath) -> set[str]:
 
 
 def _check_asymmetry(forward: PacketPath, reply: PacketPath) -> Iterator[NetFinding]:
-    """Report different paths for request and reply; a stateful appliance on only one of them drops packets."""
+    """Report different paths for request and reply; a stateful appliance on only one of them drops packets.
+
+    The paths are compared by `via`, the ids of their gateways, peerings and appliances, and only if both are known to
+    the end and not blocked. The finding is a warning, unless the appliances differ: then the path is degraded.
+    """
     if forward.via == reply.via or forward.blocked or reply.blocked or forward.has_unknown_source:
         return
     findings = (add_reason(path.snapshot.accounts, finding) for path in (forward, reply) for finding in path.findings)

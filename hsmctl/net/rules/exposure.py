@@ -116,7 +116,14 @@ class Registered:
 def find_exposure(
     snapshot: Snapshot, registered: Registered, ports: tuple[int, ...], *, members_known: bool
 ) -> Exposure:
-    """Find unregistered sources; `members_known` means that the snapshot has every interface of the allowed groups."""
+    """Find the unregistered sources whose path to an HSM on one of the ports is not blocked.
+
+    Each HSM is checked as if it were ACTIVE, so that its state hides no open path.
+
+    Args:
+        members_known: Whether the snapshot has every interface of the allowed security groups. If not, that is reported
+            as a gap.
+    """
     pairs_by_source: dict[AccessSource, list[PairResult]] = {}
     gaps: list[NetFinding] = []
     prefixes = registered.prefixes(snapshot)
@@ -264,7 +271,11 @@ def _check_sources(
 
 
 def _unread_subnets(snapshot: Snapshot, part: Cidr) -> Iterator[NetFinding]:
-    """Yield a gap if a VPC contains these addresses, but its subnets were not read or are partly hidden."""
+    """Yield a gap if a VPC contains these addresses, but its subnets were not read or are partly hidden.
+
+    They are partly hidden if the VPC's owner is an account that was not read (`is_shared`), and no visible subnet has
+    the addresses.
+    """
     vpcs_with_subnets = {subnet.vpc_id for subnet in snapshot.subnets.values()}
     for vpc in snapshot.vpcs.values():
         if vpc.cidr_of(part.address) and vpc.id not in vpcs_with_subnets:
@@ -332,6 +343,11 @@ def _unknown_if_unread(snapshot: Snapshot, pair: PairResult) -> PairResult:
 def _summarize_access(
     snapshot: Snapshot, registered: Registered, source: AccessSource, pairs: Sequence[PairResult]
 ) -> AccessFound:
+    """Combine a source's results, one for each HSM and port that is not blocked.
+
+    If any path is known to be open, only those paths are listed and the access is `sure`. Otherwise the unknown paths
+    are listed, with the finding that leaves the first one in doubt.
+    """
     certain_pairs = [pair for pair in pairs if pair.verdict is not NetVerdict.UNKNOWN]
     reached_hsm_ids = {pair.hsm: None for pair in certain_pairs or pairs}
     interfaces = snapshot.interfaces or {}

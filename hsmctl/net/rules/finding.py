@@ -320,7 +320,11 @@ class PairResult:
 
     @property
     def link(self) -> str:
-        """The type of connection between client and HSM, such as "VPN" or "same VPC"; empty if unknown."""
+        """The type of connection between client and HSM, such as "VPN" or "same VPC"; empty if unknown.
+
+        A path with several types of links gets the first in `_LINKS`. One without a link is "same VPC" if it is
+        reachable, or if both directions take a local route and the addresses do not belong to another network too.
+        """
         kinds = {hop.kind for hop in self.forward.hops}
         for kind, name in _LINKS.items():
             if kind in kinds:
@@ -427,7 +431,8 @@ def aws_command(*words: str) -> AwsCommand:
 def merge_parts(name: str, parts: Mapping[Cidr, PairResult]) -> PairResult:
     """Merge the results for the parts of an address range into one result for the client `name`.
 
-    It has the verdict and paths of the worst part, and every finding with the parts that it concerns.
+    It has the verdict and paths of the worst part, and every finding with the parts that it concerns. A verdict's
+    `rank` is its position in `NetVerdict`, so the highest is the worst.
     """
     worst = max(parts.values(), key=lambda pair: pair.verdict.rank)
     findings: dict[tuple[object, ...], NetFinding] = {}

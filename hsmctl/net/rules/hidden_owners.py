@@ -21,6 +21,11 @@ _UNREAD = (FindingCode.PERMISSION_GAP, FindingCode.CROSS_ACCOUNT_OPAQUE)
 def add_reason(accounts: Accounts, finding: NetFinding, client_place: str = "") -> NetFinding:
     """Return a finding about missing data with the reason added; return other findings unchanged.
 
+    A finding that names an IAM `action` gets the reason why that action returned no data. If AWS denied the action,
+    that is all. Otherwise, if a resource that the finding concerns has a `hidden_owner`, a known account that was not
+    read, the finding is replaced by one about that account. The resources are its `evidence` and those because of which
+    the action's whole section was dropped (`hidden_ids`).
+
     Args:
         client_place: The id of the client's VPC, or of the gateway that the client is behind.
     """

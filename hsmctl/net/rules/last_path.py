@@ -52,8 +52,13 @@ def no_client_cut_off(
 ) -> Precondition:
     """Return the precondition that no client's best path to an HSM gets worse through the deletion.
 
-    It also fails if the remaining paths are unknown because of a temporary read failure, unless the client was blocked
-    anyway.
+    For each client, the best path to a leaving HSM is compared with the best one to a remaining or new HSM. Reachable
+    is better than unknown, and unknown better than blocked; a higher `rank` is worse. The precondition fails if the
+    path gets worse. It also fails if the remaining paths are unknown because of a temporary read failure, unless the
+    client was blocked anyway.
+
+    If the remaining paths are unknown but no worse than before, it holds and is marked `unknown`: the plan may go on,
+    and shows that the client was not checked.
 
     Args:
         leaving: The ids of the HSMs to delete.

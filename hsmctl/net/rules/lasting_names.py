@@ -33,7 +33,12 @@ def widen_to_cluster(snapshot: Snapshot, hsm: Endpoint, group_id: str, subnet_id
 
 
 def widen_to_client(snapshot: Snapshot, end: Endpoint, client: Client) -> Endpoint:
-    """Return the endpoint with the range or security group of the client that it is or belongs to."""
+    """Return the endpoint with the range or security group by which a fix should name its client.
+
+    A client that is a range is named by that range. A single host gets a security group that has no other member, if it
+    has one. A client that is a security group is named by that group, unless it is a VPC's default group, and by the
+    member's subnet where an address is needed.
+    """
     if client.cidr is not None:
         return replace(end, ranges=(client.cidr,))
     if client.kind is not ClientKind.GROUP:
@@ -51,7 +56,10 @@ def widen_to_subnet(end: Endpoint) -> Endpoint:
 
 
 def _exclusive_group(snapshot: Snapshot, end: Endpoint) -> str:
-    """Return a security group that is known to have no member but this host; empty if there is none."""
+    """Return a security group that is known to have no member but this host; empty if there is none.
+
+    Only groups whose members were all read (`snapshot.listed`) count, and never a default group.
+    """
     if end.interface is None:
         return ""
     for group_id in end.group_ids or ():

@@ -107,7 +107,11 @@ def describe_link_state(state: LinkState, *, in_use: bool, lacks_route: bool) ->
 
 
 def links_verdict(links: Iterable[Link]) -> NetVerdict:
-    """Return the verdict on one client's links; an unusable link blocks only if no other can take over."""
+    """Return the verdict on one client's links.
+
+    An unusable link blocks if no other can take over and the state of every link is known; otherwise it only degrades.
+    Without an unusable link, the verdict is unknown if the state of any link is.
+    """
     verdict = NetVerdict.REACHABLE
     links = tuple(links)
     any_unknown = any(link.state is LinkState.UNKNOWN for link in links)
@@ -143,6 +147,7 @@ def _vpc_peering_link(snapshot: Snapshot, peering_id: str) -> Link:
 
 
 def _transit_peering_links(snapshot: Snapshot, table_hop: Hop) -> Iterator[Link]:
+    """Yield the peering attachment, if any, to which a transit gateway route table sends the packet."""
     attachments = (snapshot.attachments or {}).values()
     gateway_ids = {attachment.gateway_id for attachment in attachments if attachment.table_id == table_hop.id}
     for attachment in attachments:
@@ -156,7 +161,15 @@ def _transit_peering_links(snapshot: Snapshot, table_hop: Hop) -> Iterator[Link]
 
 
 def site_links(snapshot: Snapshot, site: Endpoint, hsm: Endpoint) -> list[Link]:
-    """Return the links between an address outside AWS and an HSM, those in use first."""
+    """Return the links between an address outside AWS and an HSM, those in use first.
+
+    The "routed" links are behind the route that the HSM's reply takes; the backups are other attachments of a transit
+    gateway that could lead to the site. If some link works, those that only serve other addresses are left out.
+
+    The working routed links are in use, but only the Direct Connect ones if there are any. Another working link is a
+    spare that can take over, if it is routed or the gateway switches to backups by itself (`fails_over`), which a
+    static route prevents.
+    """
     links = _links_towards(snapshot, site, hsm)
     routed = [
         link
@@ -197,7 +210,11 @@ def _links_towards(snapshot: Snapshot, site: Endpoint, hsm: Endpoint) -> SiteLin
 
 
 def _expand_site_link(snapshot: Snapshot, site_link: SiteLink, site: Endpoint) -> list[Link]:
-    """Convert a checked site connection to links: one for a virtual interface, or one per tunnel of a VPN."""
+    """Convert a checked site connection to links: one for a virtual interface, or one per tunnel of a VPN.
+
+    A finding that blocks makes the link down, unless all such findings are only about routes: then it is up but
+    `lacks_route`. Without one, missing data makes its state unknown.
+    """
     kind = LinkKind.VPN_TUNNEL if site_link.kind is HopKind.VPN else LinkKind.DIRECT_CONNECT
     link = Link(kind=kind, id=site_link.id, state=LinkState.UP, family=site.address.family)
     deciding = [finding for finding in site_link.findings if finding.decides]

@@ -66,7 +66,12 @@ def locate_hsm(snapshot: Snapshot, hsm: Hsm, family: int, group_id: str = "") ->
 
 
 def locate_client(snapshot: Snapshot, client: Client, family: int, hsm: Endpoint | None) -> Located:
-    """Find a client's interface, or its address outside AWS."""
+    """Find a client's interface, or its address outside AWS.
+
+    Args:
+        hsm: The HSM that it connects to, which decides the interface of an instance that has several; None if it was
+            not found.
+    """
     if client.address is not None:
         return _locate_address(snapshot, client, client.address, family)
     if snapshot.interfaces is None:
@@ -109,7 +114,11 @@ def _locate_planned_hsm(snapshot: Snapshot, subnet_id: str, family: int) -> Loca
 def _locate_address(snapshot: Snapshot, client: Client, address: Address, family: int) -> Located:
     """Locate an address at the interface that has it, else in its subnet, else in a VPC that is not visible.
 
-    The address counts as outside AWS only if no known VPC contains it.
+    The address counts as outside AWS only if no known VPC contains it. It is not found if several interfaces or subnets
+    have it, as in overlapping VPCs, or if the VPC that the client names is visible and does not have it.
+
+    In a VPC whose owner was not read (`is_shared`), an interface with the address may be hidden, so a finding says that
+    its security groups were not checked.
     """
     if address.family != family:
         return Located(None, (_no_address_finding(client.name, family, client.name),))

@@ -104,8 +104,12 @@ class SiteLinks:
     def link_findings(self, link: SiteLink, direction: Direction) -> Iterator[NetFinding]:
         """Yield one link's findings for this direction, with severities adjusted for redundancy.
 
-        A broken link beside a working one only costs redundancy. Beside one that was not read, it does not prove that
-        the path is blocked.
+        A link is "bypassed" if it is blocked or unknown, while another link works or it is only a backup. It then only
+        costs redundancy: its blocking findings become degraded, its other findings become warnings, and those that only
+        mean that it serves other addresses are dropped.
+
+        A blocking finding also becomes degraded if any link is unknown or was not read, because that one may carry the
+        traffic.
         """
         any_unknown = bool(self.gaps) or any(other.verdict is NetVerdict.UNKNOWN for other in self.links)
         is_spare = self.usable or link in self.backups
@@ -149,7 +153,11 @@ def site_gateways(snapshot: Snapshot, vpc_id: str) -> tuple[SiteGateway, ...]:
 
 
 def check_gateway_links(snapshot: Snapshot, gateway: SiteGateway, site: Endpoint, hsm: Endpoint) -> SiteLinks:
-    """Check the links of a gateway for packets between this on-premises address and this HSM."""
+    """Check the links of a gateway for packets between this on-premises address and this HSM.
+
+    A virtual private gateway that was read completely and has no link gets a blocking finding, which is returned in
+    `gaps`.
+    """
     if not gateway.attachments:
         links = tuple(_links_of_vgw(snapshot, gateway.gateway_id, site, hsm))
         gaps = tuple(_vgw_gaps(snapshot, gateway.gateway_id))
@@ -208,8 +216,12 @@ def _backup_links(snapshot: Snapshot, attachment: Attachment, site: Endpoint, hs
 def why_no_route(snapshot: Snapshot, table: RouteTable, site: Endpoint, hsm: Endpoint) -> tuple[NetFinding, ...]:
     """Return findings that explain why a route table has no route to an on-premises network.
 
-    The reason is a missing gateway, no working link, or no route propagation. The result is empty if no reason is
-    evident.
+    If the VPC has a virtual private gateway, the reason is that none of its links works, or that it does not propagate
+    routes to the table. Without any gateway to a site, the VPC is reported as not connected, or the data that would
+    show one as missing.
+
+    The result is empty if no reason is evident: the VPC is attached to a transit gateway, or its owner was not read
+    (`is_shared`) and may hide a gateway.
     """
     gateways = site_gateways(snapshot, table.vpc_id)
     vgw = next((gateway for gateway in gateways if not gateway.attachments), None)

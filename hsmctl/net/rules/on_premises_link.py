@@ -103,6 +103,7 @@ def check_interface_link(
     if association is not None:
         by_configuration += check_allowed_prefixes(association, hsm, snapshot.vpc_cidr_at(hsm.vpc_id, hsm.address))
     if interface.id in snapshot.vif_routes:
+        # A missing route takes the fix of the allowed prefixes if they explain it.
         causes = {finding.code: finding for finding in by_configuration}
         for finding in check_routes(interface, snapshot.vif_routes[interface.id], site.address, hsm.address):
             findings.append(finding.with_fix_of(causes.get(finding.code, finding)))

@@ -57,7 +57,12 @@ class PathStep:
 
 
 class PacketPath:
-    """The path from one end of a connection to the other."""
+    """The path from one end of a connection to the other, which grows as the packet is followed.
+
+    `references` says whether security group rules that name the other end's group can still match: separately for the
+    HSM's `ingress` rules and the client's `egress` rules, each True, False or None for unknown. `site_gateway` is the
+    gateway to an on-premises network (a "site") that the path passes, if any.
+    """
 
     def __init__(self, snapshot: Snapshot, flow: PacketFlow) -> None:
         self.snapshot = snapshot
@@ -109,7 +114,11 @@ class PacketPath:
         return alternatives[self.flow.way % len(alternatives)]
 
     def avoids(self, route: Route) -> bool:
-        """Return whether the route leads to a public NAT gateway that counts as a dead end."""
+        """Return whether the route leads to a public NAT gateway that counts as a dead end.
+
+        It does if the flow says so, or if it is a regional gateway whose own route table has no private route to the
+        destination.
+        """
         gateway = self.snapshot.nat_gateways.get(route.target)
         if gateway is None or not gateway.public:
             return False
@@ -136,7 +145,14 @@ class PacketPath:
         self.steps[-1].findings.extend(finding for finding in findings if finding is not None)
 
     def cross_subnet_border(self, subnets: Sequence[Subnet], *, egress: bool) -> None:
-        """Add the network ACL hop for entering or leaving a subnet, or one of several possible subnets."""
+        """Add the network ACL hop for entering or leaving a subnet, or one of several possible subnets.
+
+        The ACL is matched against the other end: the destination on the way out (`egress`), the source on the way in.
+        That end's `prefixes` are what a fix should allow, first the one with its address. A further prefix that is the
+        crossed subnet's own is dropped, because no ACL applies within a subnet.
+
+        A reply to a NAT gateway is checked for the gateway's ports instead of the client's.
+        """
         if self.has_unknown_source:
             return
         acls = self.snapshot.acls
@@ -162,13 +178,18 @@ class PacketPath:
             )
 
     def limit_references(self, references: GroupReferences) -> None:
-        """Record that rules naming the sender's security groups stop matching here; later hops cannot undo it."""
+        """Record how a hop restricts security group rules that name the other end's group.
+
+        The new value is taken only while inbound references certainly still work. Once a hop has broken them or made
+        them unknown, later hops cannot undo that, and findings name that first hop.
+        """
         if self.references.ingress is True:
             self.references = references
 
     def follow_links(self, gateway: SiteGateway) -> None:
         """Leave or enter AWS through the links of a gateway; each link that has findings is a hop of its own."""
         self.site_gateway = gateway
+        # The end that is in a VPC is the HSM; the other one is on premises.
         if self.flow.source.vpc_id:
             links = check_gateway_links(self.snapshot, gateway, site=self.destination, hsm=self.flow.source)
         else:

@@ -45,7 +45,9 @@ class PastProbe:
     def to_observation(self) -> Observation:
         """Return the observation to store.
 
-        A probe from this machine is marked private, because it says nothing about a colleague's machine.
+        Its scope is this one path, so it closes only earlier problems of that path. Unless the HSM was reachable, it
+        has a finding, which opens a problem. A probe from this machine is marked private, because it says nothing about
+        a colleague's machine.
         """
         details = {
             "client": self.client,
@@ -142,7 +144,9 @@ def _past_probe(pair: ProbePair, outcome: Outcome[ProbeResult], now: datetime) -
 def _supersedes(probe: PastProbe, earlier: PastProbe | None) -> bool:
     """Return whether a probe may replace the stored one.
 
-    It replaces a failure only if it got far enough to detect that failure again.
+    A success, or a probe that did not test the HSM and so has no `answer`, is always replaced. A failure is replaced
+    only by a probe that got far enough to detect that failure again. For example, a test of TCP alone does not clear a
+    failed TLS handshake.
     """
     if earlier is None or earlier.verdict is NetVerdict.REACHABLE or not earlier.answer:
         return True

@@ -37,7 +37,11 @@ class Combined:
 
 
 def combine_verdicts(static: str | None, probe: ProbeResult | None) -> Combined:
-    """Combine both verdicts; `static` is a value of `NetVerdict`, or None if there is no static verdict."""
+    """Combine both verdicts; `static` is a value of `NetVerdict`, or None if there is no static verdict.
+
+    If no probe tested the HSM, the static verdict stands. If the static verdict is unknown or absent, the probe decides
+    alone. Otherwise the table `_COMBINED` has the result.
+    """
     predicted = NetVerdict.UNKNOWN
     if static is not None:
         predicted = NetVerdict(static)
@@ -72,12 +76,14 @@ class _Outcome(StrEnum):
     """Probe results with the same meaning for the path."""
 
     SERVER = "server"
+    """The connection opened and, if TLS was tested, the certificate looks like an HSM's."""
     NOT_AN_HSM = "not an HSM"
     STALLED = "stalled"
     REFUSED = "refused"
     LOST = "lost"
     INTERMITTENT = "intermittent"
     NOTHING = "nothing"
+    """The HSM was not tested: the client host refused to forward the connection, or the probe itself failed."""
 
 
 _ANSWERS = {
@@ -118,6 +124,7 @@ _PROBE_ONLY = {
     _Outcome.LOST: NetVerdict.BLOCKED,
     _Outcome.INTERMITTENT: NetVerdict.DEGRADED,
 }
+"""The verdict for each probe result if there is no static verdict to compare it with."""
 
 _ANALYSIS_WRONG = "The configuration predicts a blocked path; please report this with the output of " + Command(
     "net collect", cluster=SAME_CLUSTER, options={"--out": Blank("FILE")}

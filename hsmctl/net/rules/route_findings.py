@@ -43,6 +43,7 @@ def check_route_state(path: PacketPath, table: RouteTable, choice: RouteChoice) 
         sentence = f"{route_text} is a blackhole route: its target does not exist or is not ready."
         fix = _describe_command(table)
         target = missing_route_target(path, table.vpc_id)
+        # If another connection leads to the destination's VPC, the fix points the route there.
         if path.destination.vpc_id and target is not None and route.target not in target:
             fix = _route_command("replace-route", table.id, _route_destination_option(choice.cidr, route), target)
         yield make_finding(FindingCode.RT_BLACKHOLE, direction, sentence, evidence=evidence, fix=fix)
@@ -73,7 +74,10 @@ def ambiguous_prefix_lists(
 
 
 def report_shadowed_route(table: RouteTable, choice: RouteChoice, direction: Direction) -> Iterator[NetFinding]:
-    """Report the route to a peering or gateway, if any, that the chosen, failing route takes precedence over."""
+    """Report the route to a peering or gateway, if any, that the chosen, failing route takes precedence over.
+
+    `choice.runner_up` is the next best matching route with another target, and its prefix.
+    """
     if choice.runner_up is None or choice.route.kind is TargetKind.LOCAL:
         return
     cidr, route = choice.runner_up
@@ -232,7 +236,9 @@ def unsuitable_target(path: PacketPath, table: RouteTable, route: Route) -> Iter
 def add_reroute_fix(path: PacketPath, subnet: Subnet, finding: NetFinding | None) -> NetFinding | None:
     """Return a finding about a connection that leads to the wrong place, with a fix added.
 
-    The fix is a route over the right connection, or a step towards creating that connection.
+    If nothing connects the VPC with the destination's, the fix requests a peering. If a peering to it is not active
+    yet, the fix is that peering's. Otherwise it is a route over the right connection. The finding is returned unchanged
+    for an on-premises destination, or if the subnet's route table was not read.
     """
     table = path.snapshot.table_of(subnet)
     if finding is None or table is None or not path.destination.vpc_id:
@@ -276,6 +282,11 @@ def _prepend_causes(path: PacketPath, table: RouteTable, finding: NetFinding) ->
 
 
 def _why_missing(path: PacketPath, table: RouteTable) -> Iterator[NetFinding]:
+    """Yield the reasons, if any are evident, why the table has no route to the destination.
+
+    For another VPC, that is a peering which is not active, or the lack of any connection. The latter is claimed only if
+    all peerings and attachments are visible, which they are not if the VPC's owner was not read (`is_shared`).
+    """
     snapshot = path.snapshot
     if not path.destination.vpc_id:
         yield from why_no_route(snapshot, table, path.destination, path.flow.source)
@@ -314,7 +325,12 @@ def peering_to_destination(path: PacketPath, vpc_id: str) -> Peering | None:
 
 
 def missing_route_target(path: PacketPath, vpc_id: str) -> RouteTarget | None:
-    """Return what connects this VPC with the destination, as the target of the missing route, or None."""
+    """Return what connects this VPC with the destination, as the target of the missing route, or None.
+
+    For a site, that is the VPC's first gateway to one. For another VPC, it is a peering, or else a transit gateway that
+    both are attached to. If they are attached to different gateways and the snapshot has any gateway peering, this
+    VPC's gateway is suggested.
+    """
     snapshot = path.snapshot
     destination_vpc_id = path.destination.vpc_id
     if not destination_vpc_id:

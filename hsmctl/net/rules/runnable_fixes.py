@@ -58,7 +58,12 @@ def _complete_fix(finding: NetFinding, commands: _FixCommands, place: Place, own
 
 
 class _FixCommands:
-    """Builds the commands of all fixes, so that no step or ACL rule number is used twice."""
+    """Builds the commands of all fixes, so that no step or ACL rule number is used twice.
+
+    A fix is a list of steps, each one AWS CLI command. The first repairs the finding's own path, and further ones cover
+    other addresses, such as those of future HSMs. Steps have the same `identity` if they are equal or would create the
+    same resource. A further step is dropped if it is the first step of any fix, or already part of an earlier one.
+    """
 
     def __init__(self, first_steps: Iterable[FixStep]) -> None:
         self._covered = {step.identity for step in first_steps}
@@ -86,7 +91,11 @@ class _FixCommands:
         return list(commands), place
 
     def _assign_rule_number(self, step: FixStep) -> AwsCommand | None:
-        """Return the step's command, with a free ACL rule number if it needs one; None if none is left."""
+        """Return the step's command, with a free ACL rule number if it needs one; None if none is left.
+
+        `free_numbers` lists the usable numbers, best first, and is None for other commands. `numbered_in` names the ACL
+        and the direction in which the number must be unique.
+        """
         if step.free_numbers is None:
             return step.command
         for number in step.free_numbers:

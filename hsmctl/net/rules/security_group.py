@@ -100,7 +100,15 @@ class Opening:
 
 
 def check_opening(opening: Opening, groups: Mapping[str, SecurityGroup]) -> NetFinding | None:
-    """Return None if a rule of the near end's groups allows the connection; otherwise a finding."""
+    """Return None if a rule of the near end's groups allows the connection; otherwise a finding.
+
+    A rule for the port allows it if it contains the far end's address, or if it names one of the far end's groups and
+    references are known to work on this path. Without such a rule, the finding says "not checked" if data that was not
+    read could contain one, and else that the connection is blocked.
+
+    Args:
+        groups: The security groups that were read, by id.
+    """
     group_ids = opening.near.group_ids
     if group_ids is None:
         return not_read_finding(
@@ -228,8 +236,9 @@ def _not_allowed_finding(opening: Opening, fix: GroupFix, *, reference_lost: boo
 def _suggest_rule(opening: Opening, groups: Mapping[str, SecurityGroup]) -> GroupFix:
     """Return the fix that adds the missing rule.
 
-    A single host in another VPC is named by its address, which works over every link. A client that is a security group
-    is named by that group wherever references work.
+    The rule may name the far end's security group only where references work. An outbound rule does so only within one
+    VPC. An inbound rule also does so across VPCs if the client stands for many addresses (it has `ranges`), as a
+    security group does. A single host in another VPC is named by its address, which works over every link.
     """
     same_vpc = opening.near.vpc_id == opening.far.vpc_id
     if not opening.egress:

@@ -132,7 +132,11 @@ class Snapshot:
         return in_vpc and not self.subnets_at(address)
 
     def hidden_vpc_at(self, address: Address) -> str:
-        """Return the id of an invisible VPC that a peering or transit gateway shows to have the address, or ""."""
+        """Return the id of a VPC that was not read but is known to have the address; empty if there is none.
+
+        An active peering shows the prefixes of its other side. Otherwise, of the routes that the transit gateway route
+        tables choose for the address, one with the longest prefix must lead to that VPC.
+        """
         sides = [
             side for peering in (self.peerings or {}).values() if peering.status == "active" for side in peering.sides
         ]

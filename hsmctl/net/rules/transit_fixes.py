@@ -21,7 +21,9 @@ from hsmctl.net.rules.transit_gateway import PEERINGS, Attachment, TransitRoute,
 def new_routes(path: PacketPath, gateway_id: str, table_id: str) -> list[FixStep]:
     """Return the commands that create static routes to the destination; empty if none is appropriate.
 
-    They cover each prefix of the destination that the table now routes like the destination's address.
+    The destination's `prefixes` are those that a fix should cover: first the one with its address, then for an HSM the
+    cluster's other subnets. A further prefix gets a route only if the table now routes it the same way as that address,
+    so that it has the same problem.
     """
     attachment_id = _attachment_to_destination(path, gateway_id)
     table = path.snapshot.transit_tables.get(table_id)
@@ -94,8 +96,9 @@ def _attachments_of(path: PacketPath, gateway_id: str) -> Iterator[Attachment]:
 def _prefixes_overriding_route(route: TransitRoute | None, prefix: Cidr, address: Address) -> list[Cidr]:
     """Return the prefixes for new routes that take precedence over `route`.
 
-    That is `prefix` if it is longer. Otherwise it is the two halves of the route, the one with the address first; a
-    route for a single address cannot be overridden.
+    That is `prefix` if there is no route or it is longer than the route's. Otherwise it is the two halves of the route,
+    the one with the address first: 10.0.0.0/16 is overridden by 10.0.0.0/17 and 10.0.128.0/17. A route for a single
+    address cannot be overridden.
     """
     if route is None or prefix.bits > route.cidr.bits:
         return [prefix]

@@ -76,12 +76,17 @@ def enter_from_site(path: PacketPath, gateway: SiteGateway) -> tuple[Subnet, ...
 def enter_from_hidden_network(path: PacketPath, gateway_ids: Sequence[str]) -> tuple[Subnet, ...]:
     """Follow a packet from a VPC or gateway that is not visible; return the subnets where it may come out.
 
+    The source's `vpc_id` is the id of that VPC or gateway. If one of the transit gateways has an attachment to it, the
+    packet is followed from there. Otherwise each gateway is added as a hop that was not checked, and the path continues
+    from the one next to the HSM.
+
     Args:
         gateway_ids: The transit gateways that the reply passes, in that order.
     """
     hidden_id = path.flow.source.vpc_id
     for attachment in (path.snapshot.attachments or {}).values():
         if attachment.resource_id == hidden_id and attachment.gateway_id in gateway_ids and not attachment.is_removed:
+            # If the hidden network is itself a gateway that the reply passes, the request passes it too.
             path.via.update({hidden_id} & set(gateway_ids))
             path.add_hop(HopKind.TRANSIT_GATEWAY, attachment.gateway_id, via=True)
             path.add_findings(other_account_finding("VPC", hidden_id, path.direction))
@@ -116,7 +121,11 @@ def _enter_attachment_subnet(path: PacketPath, near: VpcAttachment, subnet: Subn
 def _follow_route_tables(
     path: PacketPath, gateway_id: str, attachment_id: str, entrance: _Entrance
 ) -> tuple[Subnet, ...]:
-    """Follow route tables until a route leaves the transit gateways."""
+    """Follow route tables until a route leaves the transit gateways; return the subnets where it does.
+
+    A route may lead into a VPC, to a site if the destination is in no VPC, or to a peered gateway that the packet has
+    not passed yet (`path.via` has those it has). Any other route is reported as leading to the wrong place.
+    """
     route = _look_up_route(path, gateway_id, attachment_id)
     if route is None:
         return _continue_anyway(path, gateway_id, entrance)
@@ -136,7 +145,9 @@ def _follow_route_tables(
 def _look_up_route(path: PacketPath, gateway_id: str, attachment_id: str) -> TransitRoute | None:
     """Add the attachment's route table to the path; return the route that forwards the packet.
 
-    If there is no usable route, add findings that say why and return None.
+    If there is no usable route, add findings that say why and return None. Only the gateway's owner sees which table an
+    attachment uses. So an attachment without a table is a fault only if that owner was read or is not named; otherwise
+    the path is unknown.
     """
     attachment = (path.snapshot.attachments or {}).get((gateway_id, attachment_id))
     if attachment is None:
@@ -148,6 +159,7 @@ def _look_up_route(path: PacketPath, gateway_id: str, attachment_id: str) -> Tra
             not_read_finding("TransitGatewayAttachments", f"the route table of {attachment.id}", path.direction)
         )
         return None
+    # A snapshot that does not name its account is assumed to be from the owner of the attached resource.
     read_accounts = path.snapshot.accounts.read if path.snapshot.account else {attachment.resource_owner_id}
     if not attachment.table_id and attachment.owner_id not in ("", *read_accounts):
         path.add_findings(other_account_finding(f"the route table of {attachment.id} at", gateway_id, path.direction))
@@ -210,7 +222,11 @@ def _table_to_associate(path: PacketPath, gateway_id: str) -> str:
 def _follow_route_into_vpc(
     path: PacketPath, gateway_id: str, route: TransitRoute, entrance: _Entrance
 ) -> tuple[Subnet, ...]:
-    """Follow a route into the destination's VPC or an inspection VPC; report a route to any other VPC."""
+    """Follow a route into the destination's VPC or an inspection VPC; report a route to any other VPC.
+
+    An inspection VPC is one whose route tables send the packet on to a firewall, an appliance or a NAT gateway. If no
+    subnet of another VPC's attachment is visible, that cannot be told, and the path is unknown.
+    """
     _, _, vpc_id = route.attachments[0]
     far = path.snapshot.vpc_attachment(gateway_id, vpc_id)
     if far is None:
@@ -269,6 +285,7 @@ def _follow_route_to_site(path: PacketPath, gateway_id: str, route: TransitRoute
     for attachment in attachments:
         path.add_findings(*check_state(attachment, path.direction))
     if attachments:
+        # The last step of the path is the route table that has this route.
         backups = backup_attachments(path.snapshot, gateway_id, path.steps[-1].id, route, path.destination.address)
         path.follow_links(SiteGateway(gateway_id, attachments, backups, fails_over=route.kind != "static"))
 
@@ -289,7 +306,12 @@ def _is_forwarding_device(path: PacketPath, route: Route) -> bool:
 
 
 def _why_no_route(path: PacketPath, gateway_id: str, table_id: str) -> Iterator[NetFinding]:
-    """Yield findings on why a table has no route: a missing attachment, propagation, static route or link."""
+    """Yield findings on why a table has no route: a missing attachment, propagation, static route or link.
+
+    For a destination on premises, the attachments with a working link are examined, or all attachments to sites if none
+    works. If one could propagate its routes to the table but does not, that is the only finding. Otherwise the findings
+    about their links precede the one about the missing route.
+    """
     destination = path.destination
     if destination.vpc_id:
         yield _no_route_to_vpc_finding(path, gateway_id, table_id)

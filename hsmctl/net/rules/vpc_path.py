@@ -51,7 +51,12 @@ def follow_from_subnet(snapshot: Snapshot, flow: PacketFlow) -> PacketPath:
 
 
 def follow_reply(forward: PacketPath) -> PacketPath:
-    """Follow the reply to the address that the HSM sees, and from each NAT gateway on to the sender before it."""
+    """Return the path of the HSM's reply to the request `forward`.
+
+    The reply goes to the source address that the HSM sees, which is that of the last NAT gateway if there is one.
+    `earlier_senders` has the sources that NAT gateways replaced, the client first, so the reply is passed on to each in
+    reverse order. If the address of a gateway is not known (`has_unknown_source`), the path is empty.
+    """
     request = forward.flow
     flow = PacketFlow(Direction.RETURN, source=request.destination, destination=request.source, way=request.way)
     if forward.has_unknown_source:
@@ -74,7 +79,11 @@ def _leave_subnet(path: PacketPath, start: Subnet | None) -> None:
 
 
 def follow_from_site(snapshot: Snapshot, flow: PacketFlow, reply: PacketPath) -> PacketPath:
-    """Follow a packet from an on-premises network through the gateway that the reply uses, else the best one."""
+    """Return the path of a request from an on-premises network.
+
+    It comes in through the gateway by which `reply` leaves AWS. If the reply reaches none, every such gateway of the
+    HSM's VPC is tried, and the path with the best verdict is returned.
+    """
     if reply.site_gateway:
         return _follow_site_gateway(snapshot, flow, reply.site_gateway)
     gateways = site_gateways(snapshot, flow.destination.vpc_id)
@@ -136,7 +145,12 @@ def _enter_from_vpn_gateway(path: PacketPath, gateway_id: str) -> None:
 
 
 def _follow_table(path: PacketPath, subnet: Subnet) -> None:
-    """Send the packet where the subnet's route table says; in a subnet it has already left, it is in a loop."""
+    """Send the packet where the subnet's route table says; in a subnet it has already left, it is in a loop.
+
+    The route is not followed if it is uncertain: a prefix list that was not read could hold a better one, or another
+    prefix list has an equally good route (the `rival`). If the path turns out to be blocked, a route that the chosen
+    one overrides is reported at this table's hop.
+    """
     table = path.snapshot.table_of(subnet)
     if subnet.id in path.left_subnets:
         path.add_findings(routing_loop(subnet.id, path.destination, path.direction))
@@ -178,7 +192,11 @@ def _enter_destination_subnet(path: PacketPath) -> None:
 def _continue_after_transit_gateway(path: PacketPath, subnets: tuple[Subnet, ...]) -> None:
     """Come out of a transit gateway in one of these subnets, whose route tables forward the packet.
 
-    In the destination's own subnet no ACL is checked (transit gateway guide, "How network ACLs work").
+    If some of them may not deliver it locally, as in an inspection VPC, the packet is followed from one of those;
+    `path.choose` lets the caller try each. Otherwise it crosses into the destination's subnet. In the destination's own
+    subnet no ACL is checked (transit gateway guide, "How network ACLs work").
+
+    `subnets` is empty if the packet could not be followed through the gateway, or has left AWS.
     """
     forwarding_subnets = [subnet for subnet in subnets if not _is_local(path, subnet)]
     if forwarding_subnets:
@@ -211,6 +229,11 @@ def _deliver_locally(path: PacketPath, subnet: Subnet, _route: Route) -> None:
 
 
 def _follow_peering(path: PacketPath, subnet: Subnet, route: Route) -> None:
+    """Follow a route to a VPC peering, and check its state, its other side and the VPC's encryption control.
+
+    If the peering has ended and a new one to the destination exists, that one is checked instead. One that AWS does not
+    list was deleted if the route is a blackhole route; otherwise it belongs to another account.
+    """
     path.add_hop(HopKind.PEERING, route.target, via=True)
     peering = (path.snapshot.peerings or {}).get(route.target)
     if path.snapshot.peerings is None:
@@ -284,7 +307,15 @@ def _follow_firewall(path: PacketPath, subnet: Subnet, route: Route) -> None:
 
 
 def _follow_nat_gateway(path: PacketPath, subnet: Subnet, route: Route) -> None:
-    """Follow a packet through a NAT gateway, which sends IPv4 from its own address and subnet, and no replies."""
+    """Follow a packet through a NAT gateway, which becomes its sender.
+
+    The gateway is an unsuitable target for replies, for IPv6, and if it is a public one that counts as a dead end
+    (`path.avoids`). If its subnet or address is unknown, the path ends here, because later rules depend on the source
+    address. Otherwise the packet enters the gateway's subnet and leaves it from one of the gateway's addresses.
+
+    `public_nat_step` records where the first public gateway is, so that `explain.py` can tell which problems lie behind
+    it.
+    """
     gateway = path.snapshot.nat_gateways.get(route.target)
     if path.direction is Direction.RETURN or path.family == 6 or path.avoids(route):
         _report_unsuitable_target(path, subnet, route)
@@ -329,7 +360,11 @@ def _unread_device_finding(path: PacketPath, section: str, subnet: Subnet, route
 
 
 def _pass_unknown_device(path: PacketPath, route: Route) -> None:
-    """Pass a device whose rules are unknown, and which hides the sender."""
+    """Pass a device whose rules are unknown.
+
+    An appliance or a firewall hides the sender, so security group rules that name a group stop matching. That is not
+    assumed for a route target of an unknown kind.
+    """
     identifier = path.steps[-1].id
     path.add_findings(middlebox(identifier, route.kind, path.direction))
     if route.kind is not TargetKind.OTHER:
