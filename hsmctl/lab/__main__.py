@@ -44,6 +44,12 @@ def main(argv: list[str]) -> int:
 
 
 def _run_command(lab: LabFolder, arguments: argparse.Namespace) -> None:
+    """Run the parsed command, and print its result if it has one.
+
+    Four names need a word: `seed` creates sample keys on an HSM, `equip` configures the client hosts for a cluster,
+    `clone-for` copies a user's keys into a SoftHSM token for another program, and `context` prints hsmctl settings that
+    use the lab like real AWS.
+    """
     match arguments.command:
         case "start":
             _print_json(command.start(lab, _options_from_arguments(arguments)))
@@ -68,6 +74,7 @@ def _run_command(lab: LabFolder, arguments: argparse.Namespace) -> None:
         case "fault":
             _print_json(_run_fault_command(lab, arguments))
         case "clone-for":
+            # Standard input has a JSON object with `owner`, `cluster_id` and the secret `pin`.
             _print_json(command.clone_for(lab, arguments.name, arguments.out, json.load(sys.stdin)))
         case "context":
             _print_json(command.context(lab, arguments.name))

@@ -56,6 +56,7 @@ def start(lab: LabFolder, options: Options) -> Mapping[str, Any]:
     options.check()
     check_machine()
     # The demo runs without sshd too. Then only the paths of its client hosts can be analysed.
+    # Other networks and further client hosts need sshd; `history` marks the demo.
     if options.network != Topology.SAME_VPC or (options.clients > 1 and not options.history):
         check_available()
     lab.path.mkdir(mode=0o700, parents=True, exist_ok=True)
@@ -92,6 +93,9 @@ def check_machine() -> None:
 
 def status(lab: LabFolder) -> Mapping[str, Any]:
     """Return the state of the lab, from its supervisor or, if that is not running, from its folder.
+
+    The lab is `healthy` if its supervisor runs, was started by this version of hsmctl, and has no dead or unresponsive
+    HSM or client host. `seconds_behind` is how far the clock of a new demo lab is set back.
 
     Changes nothing. Raises Conflict if the lab is stored in a newer format.
     """

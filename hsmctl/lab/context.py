@@ -152,8 +152,9 @@ def _admin_settings(lab: LabFolder, admins_without_password: Sequence[str]) -> l
 def _extra_crypto_users(configuration: LabConfiguration) -> tuple[str, ...]:
     """Return the crypto users besides `CRYPTO_USER` whose passwords a context includes.
 
-    A `--demo` lab includes the second user, so that checks cover all keys. A lab with only `--workload` leaves the user
-    out, to show how checks report keys that they cannot see.
+    A `--demo` lab, which has both `history` and applications (`key_changes`), includes the second user, so that checks
+    cover all keys. A lab with only `--workload` leaves the user out, to show how checks report keys that they cannot
+    see.
     """
     options = configuration.options
     if options.history and options.key_changes:

@@ -165,6 +165,7 @@ class LabNetwork:
         _write_or_delete(folder.closed, blocked_hosts)
         _write_or_delete(folder.foreign_certificate, outer_certificate("Example", "proxy") if foreign else None)
         try:
+            # The command `face_clients` makes the HSM's process read these two files again.
             if process := self._running_process(hsm_id):
                 process.call("face_clients", _ANSWER_SECONDS)
         except Unreachable as error:
@@ -207,7 +208,11 @@ def _blocked_hosts(snapshot: Snapshot, plan: NetworkPlan, interface: HsmInterfac
 
 
 def _is_blocked(snapshot: Snapshot, plan: NetworkPlan, interface: HsmInterface) -> bool:
-    """Return whether the network blocks the connections from the plan's client host to an HSM."""
+    """Return whether the network blocks the connections from the plan's client host to an HSM.
+
+    This runs the analysis of `hsmctl net explain` for port 2223. `snapshot` is the network document in the form that
+    the analysis reads.
+    """
     hsm = Hsm(
         hsm_id=interface.hsm_id,
         state=HsmState.ACTIVE,

@@ -40,6 +40,7 @@ class BusyLog:
         self._stored = stored
         self._since = since
         self._computed = range(max(0, (until - since) * 1000 // _MICROSECONDS_APART))
+        # A stored entry moves back by the number of computed entries that are not later than it.
         self._stored_positions = [
             position + bisect_right(self._computed, entry.milliseconds, key=self._computed_milliseconds)
             for position, entry in enumerate(stored)
@@ -54,7 +55,17 @@ class BusyLog:
         return range(first, end)
 
     def search(self, positions: range, pattern: TermPattern) -> Iterator[tuple[int, HsmLogEntry]]:
-        """Yield the position and entry of each match of the pattern, in the order of `positions`."""
+        """Yield the position and entry of each match of the pattern, in the order of `positions`.
+
+        A position that is in `_stored_positions` holds a stored entry. Any other holds a computed one, whose number is
+        the position minus the stored entries before it. If no kind of computed entry can match, only the stored entries
+        are visited.
+
+        Args:
+            positions: The positions to search; the step is 1 for oldest first, and -1 for newest first.
+            pattern: A CloudWatch Logs filter pattern, with terms that are required, excluded, or alternatives of which
+                one must occur.
+        """
         kinds = self._matching_kinds(positions, pattern)
         candidates: Sequence[int] = positions
         if not kinds:
@@ -95,12 +106,21 @@ class BusyLog:
         )
 
     def _matching_kinds(self, positions: range, pattern: TermPattern) -> set[int]:
-        """Return the kinds of computed entry that may match at these positions, so that the rest is skipped."""
+        """Return the kinds of computed entry that may match at these positions, so that the rest is skipped.
+
+        This is a quick estimate; `search` still tests each remaining entry. A kind is ruled out if its template
+        contains an excluded term, if a required term cannot occur in it, or if none of the alternatives can.
+
+        A long number can occur only if it is part of one of the timestamps in this range. Any other term is compared
+        with sample entries of the kind, after every hex digit in both was replaced by 0. The samples have sequence
+        numbers of one to eight digits.
+        """
         if not self._computed or not positions:
             return set()
         first, last = sorted((positions[0], positions[-1]))
         times = ""
         if any(map(_is_long_number, (*pattern.required, *pattern.alternatives))):
+            # An entry's number is below its position by at most the number of stored entries.
             start = self._computed_microseconds(first - len(self._stored))
             end = self._computed_microseconds(last + 1)
             times = str(list(range(start, end, _MICROSECONDS_APART)))

@@ -53,6 +53,7 @@ def delete_hsm(context: ServiceContext, request: Members) -> Members:
         raise invalid(f"HSM '{hsm.hsm_id}' is being deleted already.")
     if cluster.state is ClusterState.INITIALIZE_IN_PROGRESS:
         raise invalid(f"Cluster '{cluster.cluster_id}' is INITIALIZE_IN_PROGRESS.")
+    # The CSR and its private key belong to this HSM; the next first HSM creates new ones.
     if cluster.state is ClusterState.UNINITIALIZED:
         cluster.certificates = {}
         cluster.hsm_key = ""
@@ -87,6 +88,7 @@ def hsm_view(cluster: ClusterRecord, hsm: HsmRecord) -> Members:
 def _check_may_create(context: ServiceContext, cluster: ClusterRecord, zone: str) -> None:
     """Check that CloudHSM would create the HSM, and that the lab has an HSM or backup to clone.
 
+    `check_may_create_hsm` requires a subnet in the zone, and a cluster that is ACTIVE, or UNINITIALIZED without HSMs.
     The message for a second HSM before activation is that of AWS (Terraform's AWS provider, issue 7437).
     """
     if cluster.hsms and cluster.state in (ClusterState.UNINITIALIZED, ClusterState.INITIALIZED):

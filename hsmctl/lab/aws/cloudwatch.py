@@ -36,7 +36,11 @@ class MetricMirror:
     def __call__(self, region: str) -> None:
         """Add the measurements that have reached CloudWatch since the last request, and drop old ones.
 
-        A lab that is not sampled once a minute is measured now, and the result replaces that of the last full minute.
+        The sampler `is_regular`, and measures once a minute, while the lab's sample applications run or an injected
+        fault distorts the metrics. Its measurements are then added, and only one that `is_repeated` replaces the stored
+        values of its minute.
+
+        Any other lab is measured now, and the result replaces that of the last full minute.
         """
         if region != self._vpc.region:
             return
@@ -72,7 +76,12 @@ class MetricMirror:
 
 
 def metric_values(counts: Mapping[str, Any] | None) -> Mapping[str, float]:
-    """Return an HSM's CloudWatch metrics by name. `counts` is None for an HSM that does not answer."""
+    """Return an HSM's CloudWatch metrics by name.
+
+    Args:
+        counts: The HSM's numbers of stored `objects`, `session_keys` and `sessions`, and its list of `users`. None for
+            an HSM that does not answer.
+    """
     if counts is None:
         return {"HsmUnhealthy": 1.0}
     return {

@@ -36,7 +36,14 @@ Describe = Callable[[Document, DescribeRequest], Answer]
 
 
 def _section_operation(kind: NetworkKind, *path: str) -> Describe:
-    """Build an operation that returns the selected rows of a section, nested below the members in `path`."""
+    """Build an operation that returns the selected rows of a section, nested below the members in `path`.
+
+    The path `"Vpcs"` gives `{"Vpcs": rows}`. The path `"Reservations", "Instances"` gives `{"Reservations":
+    [{"Instances": rows}]}`, or `{"Reservations": []}` if no row is selected.
+
+    Args:
+        kind: The name of the document's section.
+    """
 
     def describe(document: Document, request: DescribeRequest) -> Answer:
         rows = select_rows(document[kind], request)

@@ -69,7 +69,12 @@ class GroupRules:
         return revoked
 
     def _revoke_built_in_rules(self, form: Form) -> bool:
-        """Record the revocation and return True if the request names only built-in rules."""
+        """Record the revocation and return True if the request names only built-in rules.
+
+        That is so if it names at least one CIDR range, the network document has each of these ranges in that group, its
+        ports are exactly `HSM_PORTS` (2223 and 2225), and it is no dry run. Otherwise nothing is changed, and the
+        request is left to moto.
+        """
         group_id = form.get("GroupId", "")
         ranges = {value for name, value in form.items() if name.endswith("CidrIp")}
         ports = {value for name, value in form.items() if name.endswith(("FromPort", "ToPort"))}

@@ -79,7 +79,11 @@ class EmulatedKms:
                 self._state.save()
 
     def _dispatch(self, call: AwsRequest, request: Members) -> Members | None:
-        """Return the result of an operation, or None if moto has to answer."""
+        """Return the members of an operation's answer: empty if it has no output, and None if moto has to answer.
+
+        Key stores and keys are dicts in which capitalized names are those of the KMS API; a key's `aliases` lists its
+        alias names.
+        """
         state = self._state
         match call.operation:
             case name if name in kms_stores.OPERATIONS:
@@ -98,7 +102,12 @@ class EmulatedKms:
         return self._run_key_operation(call.operation, request)
 
     def _run_key_operation(self, operation: str, request: Members) -> Members | None:
-        """Run an operation on the key that the request names. Return None if moto has to answer."""
+        """Run an operation on the key that the request names. Return None if moto has to answer.
+
+        The key is named by its id, ARN or alias or, in a Decrypt request without any, by the start of the ciphertext. A
+        key that the lab does not have is left to moto. The exception is DescribeKey while nothing was ever created in
+        moto: it is refused at once, unless it asks for an AWS managed key (`alias/aws/…`).
+        """
         from hsmctl.lab.aws import kms_import, kms_use
 
         key_name = request.get("KeyId") or request.get("TargetKeyId") or request.get("AliasName")

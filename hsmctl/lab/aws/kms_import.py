@@ -35,7 +35,11 @@ _KEY_SPECS_BY_CURVE = {
 
 
 def _get_parameters_for_import(state: KmsState, key: Entry, request: Members) -> Members:
-    """Issue an import token that is valid for a day, with the public key that must wrap the material."""
+    """Issue an import token that is valid for a day, with the public key that must wrap the material.
+
+    The key's record keeps each import token under `tokens`, with the private wrapping `key` (DER in hex), the wrapping
+    `algorithm`, and the `end` of its validity.
+    """
     _check_importable(state, key)
     algorithm = request["WrappingAlgorithm"]
     bits = request["WrappingKeySpec"].removeprefix("RSA_")
@@ -61,6 +65,11 @@ def _wrapping_key(bits: int) -> rsa.RSAPrivateKey:
 
 
 def _import_key_material(state: KmsState, key: Entry, request: Members) -> Members:
+    """Unwrap the request's key material, store it in the record as `material` (hex), and enable the key.
+
+    The first import also stores a `digest` of the material. It outlives the material, because a key accepts only the
+    same material again.
+    """
     _check_importable(state, key)
     if request.get("ImportType") == "NEW_KEY_MATERIAL" and "digest" in key:
         raise not_implemented("Rotation of imported key material")
@@ -128,6 +137,7 @@ def _strip_zero_padding(der: bytes) -> bytes:
 
     Whether AWS accepts such bytes is UNCONFIRMED.
     """
+    # DER: a length byte below 0x80 is the length itself; 0x80 + N means that N length bytes follow.
     length_byte = int.from_bytes(der[1:2])
     header_length = 2 + max(0, length_byte - 0x80)
     der_end = header_length + (int.from_bytes(der[2:header_length]) or length_byte)

@@ -27,7 +27,12 @@ _STATES_BEFORE_DELETION = ("Enabled", "Disabled", "Unavailable", "PendingImport"
 
 
 def create_key(state: KmsState, request: Members) -> Members:
-    """Answer CreateKey for a key in a key store, or for one whose material will be imported."""
+    """Answer CreateKey for a key in a key store, or for one whose material will be imported.
+
+    The new record has the internal members `aliases` and `tags`. Later it can get `disabled`, `last_use` and, with an
+    import, `material` (hex) and its `digest`. A key in a key store has `backing_id` and `reference` instead: the CKA_ID
+    and the key-reference of its AES key on the HSMs.
+    """
     if (
         "Policy" in request
         and not request.get("BypassPolicyLockoutSafetyCheck")
@@ -75,7 +80,11 @@ def key_state(state: KmsState, key: Entry) -> str:
 
 
 def check_key_state(state: KmsState, key: Entry, *allowed: str) -> None:
-    """Refuse a request unless the key has one of these states."""
+    """Refuse a request unless the key has one of these states.
+
+    The error is DisabledException if the key is Disabled and the only allowed state is Enabled. In all other cases it
+    is KMSInvalidStateException.
+    """
     if (current_state := key_state(state, key)) not in allowed:
         code = (
             "DisabledException" if (current_state, *allowed) == ("Disabled", "Enabled") else "KMSInvalidStateException"

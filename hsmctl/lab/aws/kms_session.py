@@ -61,7 +61,10 @@ class ClusterSession:
         return True
 
     def generate(self, label: str, key_id: str) -> str:
-        """Create an AES key that is not extractable; returns its key-reference."""
+        """Create an AES key that is not extractable, and return its key-reference.
+
+        One HSM generates the key, and replication copies it to the others. `key_id` is its CKA_ID in hex.
+        """
         label_and_id = identity_arguments(label, {"id": key_id, "extractable": "false"})
         with _report_refusal_as("INTERNAL_ERROR"):
             answer = ask_one(
@@ -78,7 +81,7 @@ class ClusterSession:
         return bytes.fromhex(answer["data"])
 
     def delete(self, reference: str) -> None:
-        """Delete a key."""
+        """Delete the key with this key-reference on every connected HSM; some of them may lack it."""
         with _report_refusal_as("INTERNAL_ERROR"):
             self._hsms.change("key delete", {"reference": reference}, settled="missing")
 
@@ -93,6 +96,7 @@ class ClusterSession:
         with _report_refusal_as("INVALID_CREDENTIALS"):
             users = [user for answer in self._hsms.ask_all("users") for user in answer["users"]]
             kms_users = [user for user in users if (user["username"], user["role"]) == (KMS_USER, Role.CRYPTO_USER)]
+            # Each connected HSM lists its own users, so there must be one entry for each HSM.
             if len(kms_users) < len(self._hsms.hsms):
                 raise ConnectionFailed("USER_NOT_FOUND")
             if any(user["locked"] for user in kms_users):

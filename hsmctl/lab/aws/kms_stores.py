@@ -28,7 +28,11 @@ _SETTINGS = ("CustomKeyStoreName", "CloudHsmClusterId", "TrustAnchorCertificate"
 
 
 def finish_connecting(state: KmsState) -> None:
-    """Connect the key stores that have been CONNECTING long enough, and rotate the password of `kmsuser`."""
+    """Connect the key stores that have been CONNECTING long enough, and rotate the password of `kmsuser`.
+
+    A key store's `since` is when it began to connect, and `password` is the current password of `kmsuser`. The password
+    is rotated only if every HSM is connected. If KMS cannot log in, the key store becomes FAILED with KMS's error code.
+    """
     for store in state.stores:
         if store["ConnectionState"] == "CONNECTING" and state.lab.clock() >= store["since"] + state.lab.delay:
             password = secrets.token_hex(16)
@@ -103,7 +107,11 @@ def _create_store(state: KmsState, request: Members) -> Members:
 
 
 def _add_store(state: KmsState, store: Entry) -> Entry:
-    """Validate a new key store against its cluster and the other key stores, give it an id, and add it."""
+    """Validate a new key store against its cluster and the other key stores, give it an id, and add it.
+
+    Clusters that were restored from each other's backups are "related": they have the same cluster certificate, and
+    only one of them can have a key store.
+    """
     _check_name_is_free(state, store["CustomKeyStoreName"])
     certificate = require_redundant_cluster(state, store["CloudHsmClusterId"]).certificates["ClusterCertificate"]
     if any(_cluster_certificate(state, other) == certificate for other in state.stores):
@@ -163,6 +171,7 @@ def _log_in(state: KmsState, store: Entry) -> ClusterSession:
     cluster = state.cluster(store["CloudHsmClusterId"])
     if cluster is None:
         raise ConnectionFailed("CLUSTER_NOT_FOUND")
+    # Only subnets with an injected fault are listed: None for a deleted one, 0 for a full one.
     free_address_counts = [
         count for subnet_id, count in state.lab.free_addresses().items() if subnet_id in cluster.subnets.values()
     ]

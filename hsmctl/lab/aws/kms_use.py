@@ -67,7 +67,14 @@ def key_of_ciphertext(text: str) -> str:
 def _use_key(
     operation_name: str, required_usage: str, operation: KeyOperation, state: KmsState, key: Entry, request: Members
 ) -> Members:
-    """Check that the key's state and usage allow an operation, run it, and record it as the key's last use."""
+    """Check that the key's state and usage allow an operation, run it, and record it as the key's last use.
+
+    The request's algorithm is in its member `EncryptionAlgorithm`, `SigningAlgorithm` or `MacAlgorithm`, and is
+    SYMMETRIC_DEFAULT if there is none. It must fit the key spec.
+
+    Args:
+        required_usage: The `KeyUsage` that the key must have.
+    """
     check_key_state(state, key, "Enabled")
     algorithm = next((value for member, value in request.items() if member.endswith("Algorithm")), SYMMETRIC)
     if key["KeyUsage"] != required_usage or not algorithm.startswith(_ALGORITHM_PREFIXES[key["KeySpec"][:3]]):
@@ -149,7 +156,11 @@ def _get_public_key(state: KmsState, key: Entry, _: Members) -> Members:
 
 
 def _derive_message_key(state: KmsState, key: Entry, salt: bytes) -> AESGCM:
-    """Derive one message's key from its salt: with HMAC for imported material, or else in the cluster."""
+    """Derive one message's key from its salt: with HMAC for imported material, or else in the cluster.
+
+    In the key's record, `material` is the imported material in hex. For a key in a key store, `backing_id` is the
+    CKA_ID of the AES key on the HSMs, whose label is the KMS key's ARN.
+    """
     if key["Origin"] == "EXTERNAL":
         return AESGCM(hmac.digest(bytes.fromhex(key["material"]), salt, "sha256"))
     return AESGCM(

@@ -93,7 +93,7 @@ class MetricSampler:
 
     @property
     def is_regular(self) -> bool:
-        """Whether the HSMs are measured once a minute."""
+        """Whether the HSMs are measured once a minute: the lab is busy, or a fault distorts some HSM's metrics."""
         return self._is_busy() or self._distortion(None) != Distortion()
 
     def measure_all(self, minute: float) -> list[MinuteSample]:
@@ -121,8 +121,8 @@ class MetricSampler:
     def measure_again(self) -> None:
         """Replace this minute's values in a busy lab, so that a new fault shows at once, as in an idle lab.
 
-        Does nothing while a fault distorts the metrics, or in a lab without past metrics. There, values that were taken
-        while a key is being replicated would be the only ones.
+        Does nothing while a fault distorts the metrics. It also does nothing in a lab without past metrics: an extra
+        measurement can catch a key in the middle of its replication, and such a lab may have no other values.
         """
         if not (self._has_history and self._is_busy()) or self._distortion(None) != Distortion():
             return
@@ -142,7 +142,11 @@ class MetricSampler:
             return [measurement for measurement in measurements if measurement not in self._in_transit]
 
     def _due_hsms(self, minute: float, second: float) -> list[_ClusterHsm]:
-        """Return the HSMs to measure at this second of this minute."""
+        """Return the HSMs to measure at this second of this minute.
+
+        Normally all HSMs are measured together, at the first call in a minute. Under the fault `metrics-skewed`, each
+        is measured once it has reached a second of its own, which is derived from its id.
+        """
         if self._distortion(None).is_skewed:
             waiting = [member for member in self._measurable_hsms() if self._last_minutes.get(member.hsm_id) != minute]
             return [member for member in waiting if second >= _stable_hash(member.hsm_id) % (_MINUTE - 1)]

@@ -45,6 +45,7 @@ class JournalEntry:
 def is_write_request(call: AwsRequest) -> bool:
     """Return whether a request may change something, judging by its operation's name or its HTTP method."""
     operation = call.operation
+    # A REST service such as S3 has no operation name; `operation` is then "METHOD PATH".
     if " " in operation:
         return call.method not in ("GET", "HEAD", "OPTIONS")
     return operation in _WRITES_NAMED_LIKE_READS or not operation.lower().startswith(_READ_PREFIXES)

@@ -106,6 +106,7 @@ def _create_acl_entry(document: Document, parameters: Parameters) -> Row:
         raise AwsError(
             "NetworkAclEntryAlreadyExists", f"An entry with rule number {entry['RuleNumber']} already exists."
         )
+    # The count includes the default deny rule of this direction, which is outside the limit.
     if sum(other_entry["Egress"] == entry["Egress"] for other_entry in acl["Entries"]) > _MAX_ACL_RULES:
         raise AwsError("NetworkAclEntryLimitExceeded", "The maximum number of network acl entries has been reached.")
     acl["Entries"].append(entry)
@@ -214,6 +215,11 @@ def _modify_attachment(document: Document, parameters: Parameters) -> Row:
 
 
 def _propagate_attachment(document: Document, parameters: Parameters) -> Row:
+    """Let a VPC attachment propagate into a transit gateway route table, and add the route to its VPC.
+
+    The sections `TgwPropagations` and `TgwRoutes` map a route table's id to its propagating attachment ids and to its
+    routes.
+    """
     table_id = parameters["TransitGatewayRouteTableId"]
     hop = _transit_hop(document, parameters)
     if hop["TransitGatewayAttachmentId"] in document["TgwPropagations"][table_id]:
@@ -269,12 +275,14 @@ def _update_association(document: Document, parameters: Parameters) -> Row:
     removed = parameters.get("removeAllowedPrefixesToDirectConnectGateway", ())
     kept = [entry for entry in association["allowedPrefixesToDirectConnectGateway"] if entry not in (*removed, *added)]
     association["allowedPrefixesToDirectConnectGateway"] = [*kept, *added]
+    # The first VPC is that of the HSMs.
     vpc_cidr = document["Vpcs"][0]["CidrBlock"]
     allowed = [ip_network(entry["cidr"]) for entry in (*kept, *added)]
     is_advertised = any(
         prefix.overlaps(ip_network(vpc_cidr)) and prefix.prefixlen <= ip_network(vpc_cidr).prefixlen
         for prefix in allowed
     )
+    # Each virtual interface keeps the routes that it "accepted" from on premises.
     for routes in document["VifRoutes"].values():
         routes[:] = [route for route in routes if route["routeDirection"] == "accepted"]
         if is_advertised:

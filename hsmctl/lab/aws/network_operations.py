@@ -58,7 +58,15 @@ class _Ec2:
         self._model = Ec2Model()
 
     def answer(self, operation: str, call: AwsRequest) -> AwsResponse:
-        """Answer from the document, from moto, or from both, depending on which has the requested objects."""
+        """Answer from the document, from moto, or from both, depending on which has the requested objects.
+
+        Another region is left to moto. If users have changed nothing in moto, the document alone answers. A request
+        that names ids goes to moto if the document has none of them, and to the document otherwise. A request without
+        ids gets the rows of both.
+
+        The document's rows show what users have changed in moto: instance profiles, security group rules, and whether a
+        subnet assigns public addresses.
+        """
         if call.region != self._region:
             return self._moto.answer(call)
         request = parse_request(parse_form(call.body))
@@ -85,6 +93,7 @@ class _Ec2:
         return _merge_answers(document_answer, self._moto.answer(call), document_ids)
 
     def associate_profile(self, call: AwsRequest) -> AwsResponse:
+        """Answer AssociateIamInstanceProfile for one of the lab's client hosts; leave other instances to moto."""
         form = parse_form(call.body)
         if call.region != self._region or form.get("InstanceId") not in ids_in(self._document()):
             return self._moto.answer(call)
@@ -125,7 +134,11 @@ _EMPTY_DOCUMENT: Document = {str(kind): {} if kind in READ_ONE_BY_ONE else [] fo
 
 
 def ids_in(document: Document) -> set[str]:
-    """Return the ids of all objects in the document. A row's id is its first member."""
+    """Return the ids of all objects in the document. A row's id is its first member.
+
+    The sections in `READ_ONE_BY_ONE` are not lists of rows, but map an owner's id to its rows. Of those, only the ids
+    of transit gateway route tables are included.
+    """
     rows = [row for kind, section in document.items() if kind not in READ_ONE_BY_ONE for row in section]
     first_values = {next(iter(row.values())) for row in rows}
     return {value for value in first_values if isinstance(value, str)} | set(document[NetworkKind.TRANSIT_ROUTES])

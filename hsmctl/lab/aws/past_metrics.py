@@ -78,7 +78,12 @@ class PastMetrics:
         self._backdated = backdated
 
     def __call__(self, call: AwsRequest) -> AwsResponse:
-        """Answer as moto does, with the past values before its own."""
+        """Answer as moto does, with the past values before its own.
+
+        Where both have a value for the same time, moto's measured one wins. A backdated fault is a missing key that was
+        injected as if it had been missing for a while: the key count at its injection replaces the earlier counts of
+        that time.
+        """
         answer = self._moto.answer(call)
         if answer.status >= 400 or "x-amz-target" not in call.headers:  # old clients, which use XML, get no history
             return answer
@@ -128,6 +133,7 @@ def _past_values(past: PastCounts, query: Mapping[str, Any], start: int, end: fl
     for minute in past.minutes(start, end):
         for hsm_id in hsm_ids:
             if (value := past.values(hsm_id, minute).get(metric["MetricName"])) is not None:
+                # Periods are counted from the start time of the request.
                 by_period[minute - (minute - start) % query["Period"]].append(value)
     for moment, values in by_period.items():
         yield moment, float(_STATISTICS[query["Stat"]](values))

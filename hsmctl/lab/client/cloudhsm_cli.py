@@ -135,6 +135,11 @@ class Tool:
             session.close()
 
     def _run_interactive(self, words: Sequence[str]) -> int:
+        """Read and run commands until `quit`, `exit` or the end of the input, and return the exit code.
+
+        `session.terminal_wait` is a lab setting that is normally empty. If it is set, no command is read, and the tool
+        imitates a line editor that waits for its terminal.
+        """
         session = self._new_session(interactive=True)
         try:
             session.cluster_id = _cluster_id(words)
@@ -198,6 +203,7 @@ class Tool:
         except CommandError as error:
             write_now(self._prompt.shown, answer_text(1, str(error)))
             return 1
+        # `as_printed_by` removes the JSON members that the emulated SDK release does not have yet.
         write_now(self._prompt.shown, answer_text(0, as_printed_by(session.release, data)))
         return 0
 
@@ -234,7 +240,10 @@ class Tool:
 
 
 def _check_page_size(size: str, largest: int) -> None:
-    """Refuse a value of `--max-items` above the largest, as clap refuses a number outside its range."""
+    """Refuse a value of `--max-items` above `largest`, as clap refuses a number outside its range.
+
+    A `largest` of 0 means that there is no limit.
+    """
     if largest and size.isdigit() and int(size) > largest:
         raise UsageMessage(f"error: invalid value '{size}' for '--max-items <MAX_ITEMS>': not in 1..={largest}")
 

@@ -13,6 +13,7 @@ from typing import NamedTuple
 from hsmctl.lab.client.command_table import COMMANDS, CliCommandSpec, CliOptionSpec, Takes
 
 Values = Mapping[str, str | list[str] | bool]
+"""The given options by name: a string for one value, a list for several, and True for an option without a value."""
 
 
 class UsageMessage(Exception):
@@ -62,6 +63,7 @@ def help_for(words: Sequence[str]) -> str:
 
 
 def _unknown_command_message(path: tuple[str, ...]) -> str:
+    # The number of leading words that are the beginning of some command.
     depth = next(
         (n for n in range(len(path), 0, -1) if any(command_path[:n] == path[:n] for command_path in COMMANDS)), 0
     )
@@ -77,7 +79,12 @@ _HELP_HINT = "\nFor more information, try '--help'."
 
 
 def _parse_options(command: CliCommandSpec, words: Sequence[str]) -> Values:
-    """Parse the options of a command."""
+    """Parse the options of a command, and raise UsageMessage if they are not valid.
+
+    An option's `takes` says what follows it. VALUE takes one word. MANY takes all words up to the next one with a dash,
+    and adds to the values of an earlier occurrence. NOTHING is a flag, and WORD is a flag that is written without
+    dashes, such as `mfa-token-sign`.
+    """
     options_by_name = {option.name: option for option in command.options}
     rest = list(words)
     values: dict[str, str | list[str] | bool] = {}
@@ -109,6 +116,7 @@ def _find_option(
     name = {"-v": "verbose"}.get(word, name)
     option = options_by_name.get(name)
     dashed = word.startswith("-")
+    # A WORD option must have no dashes, and every other option must have them.
     if option is None or dashed == (option.takes is Takes.WORD):
         raise UsageMessage(f"error: unexpected argument '{word}' found\n\n{command.usage}\n{_HELP_HINT}")
     return option, inline if equals else None

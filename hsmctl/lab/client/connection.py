@@ -53,11 +53,9 @@ class HsmConnection:
             raise Disconnected(f"{host}: {error}") from error
 
     def ask(self, op: str, **args: object) -> dict[str, Any]:
-        """Run an operation and return its answer.
+        """Run an operation and return its answer, or the last part of an answer that has several.
 
-        Raises:
-            Refusal: the HSM refuses.
-            Disconnected: the connection was lost.
+        Raises HsmRefusal if the HSM refuses, and Disconnected if the connection was lost.
         """
         *_, answer = self.stream(op, **args)
         return answer
@@ -68,7 +66,11 @@ class HsmConnection:
             yield reply["ok"]
 
     def replies(self, op: str, args: Mapping[str, object], seconds: float) -> Iterator[dict[str, Any]]:
-        """Run an operation and yield the frames of its answer."""
+        """Run an operation and yield the frames of its answer, all within `seconds`.
+
+        A frame has a part of the answer in `ok`, and `more` if another frame follows. A frame with `error` raises
+        HsmRefusal, with `ckr` as the code and `what` as the message.
+        """
         self._last_request_id += 1
         request = {"id": self._last_request_id, "op": op, "args": args, "deadline_ms": int(seconds * 1000)}
         try:

@@ -56,7 +56,11 @@ def wrap(session: ToolSession, asked: ParsedCommand) -> Data:
 
 
 def unwrap(session: ToolSession, asked: ParsedCommand) -> Data:
-    """Unwrap a key and store it as a new key."""
+    """Unwrap a key and store it as a new key.
+
+    This takes two requests: an HSM returns the plain value, which only an emulation can do, and the value is then
+    imported like a new key. The new key allows no use unless `--attributes` says so.
+    """
     cluster = session.connect_logged_in(asked)
     kind = asked.text("key-type-class")
     if kind not in ("aes", "generic-secret", "rsa-private", "ec-private"):
@@ -84,6 +88,7 @@ def _unwrapped_key_request(kind: str, value: str) -> dict[str, object]:
     """Build the request that stores an unwrapped value, which is a secret or PKCS#8 in base64."""
     if kind.endswith("-private"):
         return key_generate_commands.private_key_request(base64.b64decode(value), kind)
+    # The HSM generates an AES key of this size and overwrites its value, so 256 serves for a generic secret.
     size = 8 * len(base64.b64decode(value)) if kind == "aes" else 256
     return {"kind": kind, "size": str(size), "value": value}
 

@@ -55,8 +55,12 @@ class ClusterConnections:
     def __init__(self, cluster: SdkClusterEntry, dial: Dial, seconds: float) -> None:
         """Connect to all configured addresses in parallel, then to the other HSMs of their cluster.
 
-        Raises:
-            SetupError: no HSM can be reached.
+        Raises SetupError if no HSM can be reached.
+
+        Args:
+            cluster: The cluster's entry in the client's configuration. Other HSMs are looked for only if it
+                `discovers`.
+            seconds: The time limit for each connection.
         """
         self.cluster = cluster
         self.hsms = _connect_all(dial, cluster.addresses, cluster, seconds)
@@ -182,7 +186,10 @@ class ClusterConnections:
         self.ask_all("sign out")
 
     def challenge(self, username: str) -> list[Challenge]:
-        """Get the challenge of every HSM that a user has to sign."""
+        """Get from every HSM the challenge that a user has to sign for MFA or to register a key.
+
+        The challenges are remembered, so that each HSM can later be given the signature of its own.
+        """
         answers = self.ask_all("challenge", username=username)
         self.challenges = {hsm.host: answer["number"] for hsm, answer in zip(self.hsms, answers, strict=True)}
         return [Challenge(answer["data"], answer["number"]) for answer in answers]
@@ -252,4 +259,8 @@ def _log_in(hsm: HsmConnection, credentials: ToolCredentials, challenge: str | N
 
 
 def _entries_for(entries: Iterable[Mapping[str, str]], challenge: str | None) -> list[Mapping[str, str]]:
+    """Return the entries of a signed token file that answer one HSM's challenge.
+
+    An entry has the challenge in `unsigned` and the user's signature in `signed`, both in base64.
+    """
     return [entry for entry in entries if entry.get("unsigned") == challenge]

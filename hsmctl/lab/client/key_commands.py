@@ -34,14 +34,26 @@ _NAMED_UNAVAILABLE = (
 )
 _HEX = re.compile("0x([0-9a-f]{2})+")
 KeyEntries = list[Mapping[str, Any]]
-"""The entries for one key, from each HSM that has it."""
+"""The entries for one key, from each HSM that has it. An entry has the key's `reference`, its `owner`, the users it is
+`shared` with, and its `attributes` by their names in cloudhsm-cli. A "full" entry has all attributes, and `quorum` with
+the approvals to manage and to use the key. Any other has only the label."""
 EntriesByReference = dict[str, KeyEntries]
 Groups = Mapping[str, Sequence[HsmConnection]]
 """The HSMs by the digest of their keys."""
 
 
 def list_keys(session: ToolSession, asked: ParsedCommand) -> Data:
-    """List one page of the matching keys."""
+    """List one page of the matching keys.
+
+    With a filter by reference, label, id or check value, each HSM searches its index and returns full entries.
+    Otherwise the HSMs are grouped by a digest of their keys, one of each group lists them all, and `--verbose` fetches
+    full entries for this page only. An admin sees only labels.
+
+    A later page reuses the matches of the previous one, unless the digests, the filters or the login have changed.
+
+    `session.strict_list` is a lab setting that is normally empty. If it is set, every match must pass the key
+    availability check, or the whole listing fails; with `named`, the error names the key.
+    """
     cluster = session.connect_logged_in(asked)
     check_availability(session, cluster)
     start = _integer_option(asked, "starting-token", 0)
@@ -52,6 +64,7 @@ def list_keys(session: ToolSession, asked: ParsedCommand) -> Data:
     if is_search:
         cluster.ask_all("ping")  # drops an HSM that has gone away
     else:
+        # `continued` lets an HSM reuse its digest for a later page, instead of checking every file.
         groups = cluster.group_by_answer("key digest", continued=start > 0)
     if not start or cluster.last_listing[0] != (groups, filters, credentials):
         cluster.last_listing = (groups, filters, credentials), find_keys(cluster, filters, groups)
@@ -81,7 +94,11 @@ def list_keys(session: ToolSession, asked: ParsedCommand) -> Data:
 
 
 def delete(session: ToolSession, asked: ParsedCommand) -> Data:
-    """Delete a key on every HSM."""
+    """Delete a key on every HSM that has it.
+
+    Here and in the other changes, `settled="missing"` means that an HSM without the key is no error, unless all lack
+    it.
+    """
     cluster, reference = _connect_and_select_key(session, asked)
     cluster.change("key delete", {"reference": reference}, settled="missing")
     return {"message": "Key deleted successfully"}
@@ -250,7 +267,11 @@ def _write_to_all(destination: ClusterConnections, key: Mapping[str, Any]) -> in
 
 
 def _indexed_filters(filters: Sequence[str]) -> dict[str, Any]:
-    """Return the filters by which an HSM finds keys without reading the others; empty if there are none."""
+    """Return the filters by which an HSM finds keys without reading the others; empty if there are none.
+
+    The result has either `references`, a list with one key-reference, or any of `label`, `id` and `check-value` in hex.
+    Requests call it `having`.
+    """
     conditions = dict(map(_parse_filter, filters))
     if reference := re.fullmatch("0x([0-9a-f]{1,16})", conditions.get("key-reference", "")):
         return {"references": [f"0x{reference[1]:0>16}"]}
@@ -261,7 +282,11 @@ def _indexed_filters(filters: Sequence[str]) -> dict[str, Any]:
 
 
 def _search(cluster: ClusterConnections, having: Mapping[str, Any]) -> EntriesByReference:
-    """Collect every HSM's whole entries for the keys that match on any HSM."""
+    """Collect every HSM's full entries for the keys that match on any HSM.
+
+    The first round finds the references that match `having`. The second asks all HSMs for those references, and so also
+    finds a copy whose label or id differs.
+    """
 
     def entries(criteria: Mapping[str, Any]) -> list[Mapping[str, Any]]:
         hsms = tuple(cluster.hsms)
@@ -292,6 +317,7 @@ def _matches(reference: str, attributes: Mapping[str, Any], name: str, value: st
 
 def _common_attributes(entries: KeyEntries) -> Mapping[str, object]:
     """Merge the HSMs' attributes of a key; one whose values differ becomes `inconsistent`."""
+    # HSMs with the same keys share one entry object, so identity removes most duplicates.
     variants: list[Mapping[str, object]] = list({id(entry): entry["attributes"] for entry in entries}.values())
     if len(variants) == 1:
         return variants[0]

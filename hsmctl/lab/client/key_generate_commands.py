@@ -88,14 +88,21 @@ def create_keys(
 ) -> dict[str, Any]:
     """Create a key or key pair and share it with these users; returns the new keys by class.
 
-    Raises:
-        CommandError: an HSM refuses.
+    The classes are `secret-key`, `public-key` and `private-key`. Raises CommandError if an HSM refuses, or the key
+    availability check finds fewer than two HSMs.
+
+    Args:
+        key_request: The arguments of `key generate`: `kind`, `size` (bits or curve), `label` and `id` in hex,
+            `extractable`, the other `attributes` by class, and optionally the `quorum` values. To import a key, it also
+            has `value` (a secret in base64), `private` (PKCS#8 in hex) or `public` (the parts of a public key in hex).
+            The HSM then generates a key and overwrites its value.
     """
     check_availability(session, cluster)
     references = ask_one(cluster, "key generate", **key_request)["references"]
     for username in sharers:
         for key_class, reference in references.items():
             if key_class != "public-key":
+                # `is_new` waives the key's quorum approvals; an HSM that lacks the key ("missing") is skipped.
                 cluster.change(
                     "key share", {"reference": reference, "username": username, "is_new": True}, settled="missing"
                 )
@@ -172,6 +179,7 @@ def quorum_values(asked: ParsedCommand) -> dict[str, list[int]]:
 
     Both options or neither must be given, and neither may exceed 8 or the number of the key's users.
     """
+    # Sorting by name puts the value for managing the key before that for using it.
     option_values = [asked.text(name) for name in sorted(asked.values) if name.endswith("quorum-value")]
     if not option_values:
         return {}

@@ -40,7 +40,9 @@ def stand_in(root: Path, header: Mapping[str, Any]) -> None:
 
     Args:
         root: The folder of the emulated SDK installation.
-        header: The first line that hsmctl sends to the agent, parsed.
+        header: The first line that hsmctl sends to the agent, parsed. It has the `seconds` after which the process must
+            end, `environment` variables, hsmctl's `version`, and `sources`: the name and size of each module whose code
+            follows.
     """
     limit_lifetime(header["seconds"])
     os.environ.update(header["environment"])
@@ -77,7 +79,12 @@ class _Library:
         self._hsm: HsmConnection | None = None
 
     def answer(self, request: Mapping[str, Any]) -> Iterator[Mapping[str, Any]]:
-        """Yield the replies to one request; raises Refused."""
+        """Yield the replies to one request; raises Refused.
+
+        A request has the operation `op`, its `args` and `deadline_ms`, and a reply has its result in `ok`. `hello`
+        stands for C_Initialize and connects to the clusters. `slots` and `login` are answered here too. Every other
+        request goes to the first HSM of the slot that was logged in to.
+        """
         try:
             if request["op"] == "hello":
                 with private_configuration():
@@ -91,6 +98,7 @@ class _Library:
                 raise Refused("CKR_USER_NOT_LOGGED_IN", f"{request['op']} before login")
             else:
                 for reply in self._hsm.replies(request["op"], request["args"], request["deadline_ms"] / 1000 + 1):
+                    # `total` counts the keys of all users, which the real library does not reveal.
                     reply["ok"].pop("total", None)
                     yield reply
         except HsmRefusal as refusal:
@@ -109,7 +117,11 @@ class _Library:
             raise Refused("CKR_GENERAL_ERROR", "C_Initialize failed") from error
 
     def _log_in(self, args: Mapping[str, Any]) -> Mapping[str, object]:
-        """Log in on every HSM of the selected slot. A wrong password counts on the first HSM only."""
+        """Log in on every HSM of the selected slot. A wrong password counts on the first HSM only.
+
+        `args["token"]` may select by `slot` and `label`, and exactly one slot must match. If `args["user"]` is empty,
+        `args["password"]` is the whole PIN, `user:password`.
+        """
         token_selector = args["token"]
         slots = [slot for slot in self._slots if token_selector.get("slot", slot) == slot]
         if token_selector.get("label", _LABEL) != _LABEL:

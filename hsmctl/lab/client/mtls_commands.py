@@ -31,6 +31,7 @@ def register(session: ToolSession, asked: ParsedCommand) -> Data:
     if any(anchor["certificate"] == certificate and anchor["cluster-coverage"] == "full" for anchor in anchors):
         raise CommandError(EXISTS)
     args = {"certificate": certificate, "reference": _choose_reference(anchors, certificate), **session.approval(asked)}
+    # The result lists the HSMs that answered "installed", because they already had the anchor.
     if cluster.change("anchor register", args, settled="installed"):
         raise CommandError(INSTALLED)
     return {"trust_anchor": next(anchor for anchor in _list_anchors(cluster) if anchor["certificate"] == certificate)}

@@ -22,7 +22,12 @@ _ADMIN_SERVICES = ("user", "quorum", "cluster")
 
 
 def generate(session: ToolSession, asked: ParsedCommand) -> Data:
-    """Get a random value from every HSM, and write the token file for approvers or a registering user."""
+    """Get a random value from every HSM, and write the token file for approvers or a registering user.
+
+    For `registration`, the file has challenges that the user signs to register a public key. For the admin services it
+    has a quorum token. For `key-usage` and `key-management`, the quorum token is tied to the key that `--filter`
+    selects. An HSM's answer calls its random value `number` (base64).
+    """
     cluster = session.connect_logged_in(asked)
     credentials = session.login_of(cluster)
     if credentials is None:
@@ -38,11 +43,16 @@ def generate(session: ToolSession, asked: ParsedCommand) -> Data:
         reference = select_key(session, cluster, asked.many("filter"))
         challenges = [answer["number"] for answer in cluster.ask_all("key token", service=service, reference=reference)]
         session.write_file(path, _approval_file(service, approval_data(challenges), key_reference=reference))
+    # `session.release` is the emulated SDK version, and KEY_QUORUM is version 5.16.
     return {"path" if session.release >= KEY_QUORUM else "filepath": path}  # `filepath` in the guide of 2023
 
 
 def list_tokens(session: ToolSession, asked: ParsedCommand) -> Data:
-    """List the open tokens; HSMs do not know the number of approvals, which are only in the token files."""
+    """List the open tokens; HSMs do not know the number of approvals, which are only in the token files.
+
+    Each HSM reports its own copy of a token, with the `required` approvals and the `seconds` left. A token for a key
+    also has the key's `reference`, and is printed in a shorter format.
+    """
     answers = session.connect_logged_in(asked).ask_all("tokens")
     copies_by_token: dict[tuple[str, str], list[dict[str, int]]] = {}
     for answer in answers:

@@ -60,8 +60,11 @@ class ToolSession:
     def connect(self, cluster_id: str) -> ClusterConnections:
         """Connect to the cluster with this id or, without an id, to the only configured one.
 
-        Raises:
-            SetupError: it is not configured, or none of its HSMs can be reached.
+        Earlier connections are reused, unless all of them were lost. If some HSMs of the cluster could not be reached
+        (`missing`), `members_missing` decides what happens. The setting `fixed_configuration` makes the tool ignore
+        CLOUDHSM_CONFIG_FILENAME.
+
+        Raises SetupError if the cluster is not configured, or none of its HSMs can be reached.
         """
         # The libraries of SDK 5 read this variable; for cloudhsm-cli that is UNCONFIRMED.
         file = self.environ.get("CLOUDHSM_CONFIG_FILENAME") or self.installation.configuration("cli")

@@ -64,6 +64,7 @@ def _install_library(installation: Installation, python_folder: Path) -> None:
             pythons[name] = python
     pythons["python3"] = sys.executable  # it has python-pkcs11, as a host has after `client fix`
     for name, python in pythons.items():
+        # hsmctl starts the agent with BOOT, its boot code, as the fourth argument; other calls get the real Python.
         unless_agent = f'[ "$4" = {shlex.quote(BOOT)} ] || exec {shlex.quote(python)} "$@"\n'
         _write_launcher(
             python_folder / name, unless_agent, "hsmctl.lab.client.python", str(installation.library), python
@@ -77,6 +78,7 @@ def configure(installation: Installation, cluster_id: str, addresses: Sequence[s
     availability check.
     """
     library = read(installation.configuration("pkcs11"))["clusters"][0]["cluster"]
+    # The first call always stores this option, so its absence marks an installation that was never configured.
     first_time = CERTIFICATE_STORAGE not in library.get("options", {})
     if not installation.customer_ca.exists():
         write_private(installation.customer_ca, authority)

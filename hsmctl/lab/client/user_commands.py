@@ -28,7 +28,11 @@ def activate(session: ToolSession, asked: ParsedCommand) -> Data:
 
 
 def hsm_info(session: ToolSession, asked: ParsedCommand) -> Data:
-    """Show hardware and firmware of every connected HSM."""
+    """Show hardware and firmware of every connected HSM.
+
+    With the lab setting `members_missing` at `list`, each HSM that could not be reached is shown too, with a made-up
+    serial number.
+    """
     cluster = session.cluster(asked)
     hsms = [answer["info"] for answer in cluster.ask_all("hsm info")]
     missing = range(cluster.missing if session.members_missing == "list" else 0)
@@ -78,7 +82,7 @@ def create(session: ToolSession, asked: ParsedCommand) -> Data:
 
 
 def delete(session: ToolSession, asked: ParsedCommand) -> Data:
-    """Delete a user on every HSM that has it."""
+    """Delete a user on every HSM that has it; the refusal `missing` is an error only if all HSMs give it."""
     args = {**_user_arguments(asked), **session.approval(asked)}
     session.connect_logged_in(asked).change("user delete", args, settled="missing")
     return _user_arguments(asked)
@@ -100,7 +104,11 @@ def change_password(session: ToolSession, asked: ParsedCommand) -> Data:
 
 
 def change_mfa(session: ToolSession, asked: ParsedCommand) -> Data:
-    """Register or remove the key for the second factor; this also sets the password."""
+    """Register or remove the key for MFA; this also sets the password.
+
+    To register a key, the user signs one challenge from each HSM. `tokens(hsm)` returns the signed entry that belongs
+    to that HSM.
+    """
     if asked.has_option("token") == asked.has_option("deregister"):
         raise CommandError("Either --token or --deregister must be provided")
     cluster = session.connect_logged_in(asked)

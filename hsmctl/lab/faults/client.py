@@ -84,6 +84,7 @@ class ClientFaults:
                 if hsm
                 else [addresses[0], unused_address]
             )
+            # Without NO_DISCOVERY, the client would learn the missing HSMs from those that remain.
             entry["servers"] = [
                 {**server, NO_DISCOVERY: True} for server in server_entries(remaining or [unused_address])
             ]

@@ -79,6 +79,7 @@ class TamperedService:
         real_answer = self._service.answer(call)
         body = real_answer.body
         for fault in self._active.of("csr-swapped"):
+            # The fault holds the real CSR as "true" and its substitute as "false"; [1:-1] drops JSON's quotes.
             real_csr, false_csr = (json.dumps(fault.detail[name])[1:-1].encode() for name in ("true", "false"))
             body = body.replace(real_csr, false_csr)
         if call.operation in ("CreateCluster", "CreateHsm"):

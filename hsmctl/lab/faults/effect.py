@@ -37,6 +37,7 @@ class Effects:
 
     def fails_creating(self, clone_of: str | None) -> bool:
         """Return whether a fault prevents creating an HSM from the HSM or backup `clone_of`."""
+        # `content` is the name of the damaged backup's folder, by which `clone_of` names a backup.
         damaged = (fault.detail["content"] for fault in self.active.of("backup-damaged"))
         return clone_of in damaged or bool(self.active.of("hsm-failed"))
 
@@ -46,7 +47,11 @@ class Effects:
         return Behavior(delay=max(delays, default=0.0), frozen=bool(self.active.of("node-frozen", hsm=hsm_id)))
 
     def replication_delay(self, source: str, target: str) -> float:
-        """Return the seconds that a change takes from one HSM to another; infinite if replication is cut."""
+        """Return the seconds that a change takes from one HSM to another; infinite if replication is cut.
+
+        Without a fault, it is between half of `copy_time` and all of it, depending on the target's id. The fault
+        `replication-slow` of the target can only make it longer.
+        """
         if any(self.active.of("replication-cut", hsm=hsm_id) for hsm_id in (source, target)):
             return math.inf
         # The same for all changes to one HSM, so that they arrive in order.
@@ -87,7 +92,11 @@ class Effects:
                 copy.write_bytes(path.read_bytes())
 
     def remove_faults(self, hsm_id: str) -> None:
-        """Remove a deleted HSM from the active faults, and the faults that affected only that HSM."""
+        """Remove a deleted HSM from the active faults, and the faults that affected only that HSM.
+
+        A fault that can change several HSMs has its changes in `detail["edits"]`, by HSM id, and ends when none is
+        left. Any other fault ends if it names this HSM.
+        """
         for fault in self.active.all():
             edits = fault.detail.get("edits", {})
             remaining_edits = {edited_hsm: edit for edited_hsm, edit in edits.items() if edited_hsm != hsm_id}

@@ -43,6 +43,9 @@ _FALSE = b"\0"
 def compute_key_edits(name: str, objects: Mapping[str, StoredObject], token_key: bytes) -> dict[str, Edit]:
     """Return the changes that the fault `name` makes to the objects of a key, by object name.
 
+    `key-missing` and `key-sole` delete the objects; the caller applies `key-sole` to all HSMs but the named one.
+    `key-different` gives them new key values, and `key-attribute` inverts CKA_EXTRACTABLE.
+
     Raises Conflict if the fault does not apply to this type of object.
     """
     edits_by_object: dict[str, Edit] = {}
@@ -91,7 +94,13 @@ class KeyFaults:
     """Runs the changes, so that no replication happens at the same time."""
 
     def prepare(self, fault: Fault) -> Fault:
-        """Store the fault's changes in its `detail`, by HSM and object file. Nothing is changed yet."""
+        """Store the fault's changes in its `detail`, by HSM and object file. Nothing is changed yet.
+
+        `detail["edits"]` maps an HSM's id to `{"TOKEN/FILE": edit}`. `key-sole` edits the cluster's other HSMs that
+        have the key, and every other fault edits the HSM that it names.
+
+        Raises Conflict if that HSM lacks the key, or if no other HSM has it for `key-sole`.
+        """
         hsm = str(fault.hsm)
         key = str(fault.key)
         if not self._find_original_objects(hsm, key)[0]:

@@ -34,6 +34,9 @@ class PolicyFaults:
     def prepare(self, fault: Fault) -> Fault:
         """Store each affected HSM's policies before and after the fault in the fault's `detail`.
 
+        `detail["edits"]` maps an HSM's id to its policies `before` and `after`. A fault that names no HSM affects all.
+        The only kind that does not last is `quorum-expired`, which needs no preparation.
+
         Raises Conflict if one of the HSMs already has a policy fault, or the fault would change nothing.
         """
         if not fault.kind.lasts:

@@ -64,6 +64,10 @@ class UserFaults:
     def apply(self, fault: Fault) -> None:
         """Update the user after this fault was injected or cleared, unless someone else changed the user.
 
+        The list of active faults already shows the new state, so the previous list is worked out: without this fault if
+        it is now active, and with it if it was just cleared. The user is rewritten only if the HSM still has exactly
+        what that previous list produces.
+
         Raises Unreachable if the HSM does not answer.
         """
         faults_after = self._faults_of_same_user(fault)
