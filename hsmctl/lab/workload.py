@@ -153,7 +153,11 @@ class Application:
         self._job_keys = deque[_TokenKey]()
 
     def step(self) -> None:
-        """Create or delete one token key, and use a token key and a session key; failures are logged."""
+        """Create or delete one token key, and use a token key and a session key; failures are logged.
+
+        The first step only finds or creates the master key. The request `bench` encrypts with the session key that
+        `bench-key` created, and `use` encrypts with the master key.
+        """
         self._renew_sessions()
         if not self._sessions:
             return

@@ -54,7 +54,9 @@ _NOT_RUNNING_STATES = ("dead", "unresponsive", "building", "stopped")
 _BLOCKING_FAULTS = {HsmState.DEGRADED: "hsm-degraded", HsmState.CREATE_IN_PROGRESS: "hsm-stuck"}
 """For each HSM state, the fault that keeps an HSM in it, so that the HSM never becomes ACTIVE."""
 _SKIPPED_ACTIONS = {*UpAction, ClusterAction.PROVE_LOGIN} - {UpAction.ADMIT_CLIENT}
-"""The steps of `cluster up` that `lab up` does not run."""
+"""The steps of `cluster up` that `lab up` does not run. `UpAction` has the steps that provide a password, export the
+CSR, set up client hosts, add a user, and check the result. Of those, the lab only admits its client hosts to the
+security group. It also skips the admin's test login."""
 
 
 class _ClockBehind(SystemClock):
@@ -163,7 +165,13 @@ class LabRunner(Service):
     def _run_round(
         self, connection: Connection, cluster: Cluster | None, status: LabStatus, options: LabOptions
     ) -> Iterator[str]:
-        """Run the steps that the cluster still needs or, if none is possible now, wait a moment."""
+        """Run the steps that the cluster still needs or, if none is possible now, wait a moment.
+
+        A cluster that is `migrating` to another HSM type, or back, is only waited for.
+
+        Args:
+            cluster: The lab's cluster; None if it does not exist yet.
+        """
         if cluster and cluster.state in (ClusterState.DEGRADED, ClusterState.DELETE_IN_PROGRESS):
             raise Conflict(f"{cluster.cluster_id} is {cluster.state}", cluster.message, "hsmctl lab reset --yes")
         if cluster:
@@ -215,7 +223,12 @@ class LabRunner(Service):
             yield f"created {created_count} sample keys"
 
     def _apply_plan(self, connection: Connection, plan: Plan, options: LabOptions) -> Iterator[str]:
-        """Run a plan and yield its progress lines, without repeating one. The lab's daemon does the activation."""
+        """Run a plan and yield its progress lines, without repeating one. The lab's daemon does the activation.
+
+        A playbook maps each action of a plan to the function that runs it; that for activation is replaced here. The
+        seed keys are created just before the second HSM. While a step is slow, the processes and faults are checked
+        every few seconds, so that a hopeless wait ends with an error.
+        """
         # Each round makes a new plan from the current state, so interrupted operations are not resumed.
         for operation in connection.operations.open_on(plan):
             connection.operations.abandon(operation.operation_id, "lab up continues with a new plan")
@@ -238,6 +251,7 @@ class LabRunner(Service):
                     self._check_faults(cluster)
                 next_check = event.elapsed + _SLOW_STEP_TIME
             for line in _progress_lines(event):
+                # Lines are compared without their indentation and step number.
                 text = line.lstrip(" 0123456789")
                 if text != previous_text:
                     yield line

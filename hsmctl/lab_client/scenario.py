@@ -207,7 +207,12 @@ def _parse_step(name: str, raw_step: object) -> Step:
 
 
 def _pop_action(table: dict[str, Any]) -> Step | None:
-    """Return the step that a table describes, or None if it has no action. The entries that were read are removed."""
+    """Return the step that a table describes, or None if it has no action. The entries that were read are removed.
+
+    `say` is a text. `fault` is a fault's name, with optional `hsm`, `key`, `user`, `region`, `seconds` and `heal`.
+    `generate` is a key type, with a `label` and optional `size`, `hsm` and `if_missing`. `wait` is a number of seconds
+    or "replicated", and `clear` is a fault's name or "all".
+    """
     if "say" in table:
         return Say(str(table.pop("say")))
     if "fault" in table:

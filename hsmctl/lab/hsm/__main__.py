@@ -68,7 +68,12 @@ def main() -> None:
 
 
 def _serve(node: Node, pipe: Pipe) -> None:
-    """Run the supervisor's commands until `quit` or the end of the input."""
+    """Run the supervisor's commands until `quit` or the end of the input.
+
+    Besides `quit`, two commands get no answer. `delay` sets the seconds by which answers to clients are delayed.
+    `replicated` releases the clients that wait for this HSM's key changes up to the report `number`; `settled` says
+    whether all other HSMs have them, or replication is delayed.
+    """
     hsm = Administration(node)
     listener = HsmListener(hsm)
     listener.start()
@@ -88,7 +93,15 @@ def _serve(node: Node, pipe: Pipe) -> None:
 def _run_command(
     hsm: Administration, listener: HsmListener, name: str, command: Mapping[str, Any]
 ) -> Mapping[str, object]:
-    """Run a command that expects an answer, and return `{"ok": result}` or `{"error": message}`."""
+    """Run a command that expects an answer, and return `{"ok": result}` or `{"error": message}`.
+
+    `snapshot` copies the HSM's keys, users and policies to `destination`; files that are unchanged since the backup
+    `earlier` become hard links. `certify` reloads the TLS certificate. `user` stores a user at the position `place` in
+    the user list, or removes the user if `user` is null.
+
+    `policies` replaces the policies, and `expire` deletes all quorum tokens. `face_clients` applies the injected
+    network faults, and `counts` returns the figures for CloudWatch's metrics.
+    """
     node = hsm.node
     try:
         match name:

@@ -109,8 +109,10 @@ class Administration:
     def approve(self, client: ClientLogin, service: ProtectedService, args: Mapping[str, Any]) -> None:
         """Check that an operation has the approvals its service requires, and use up the quorum token.
 
-        Raises:
-            Refused: approvals are missing or not valid.
+        `args["approval"]` has the approval `data` and the approvers' `signatures`. It may be missing if the service has
+        no quorum; then nothing is logged either.
+
+        Raises Refused if approvals are missing or not valid.
         """
         if self.quorum.approve(client.user, service, args.get("approval"), self.users):
             self.log_user_change("approve token", self.users.require(client.user))

@@ -139,7 +139,16 @@ class AuditTrail:
             self._append(place, _OPCODES["extract"], _key_details([name]), by=event["user"])
 
     def handle(self, place: HsmPlace, event: Mapping[str, Any]) -> None:
-        """Log an event of an HSM process, if CloudHSM logs such events."""
+        """Log an event of an HSM process, if CloudHSM logs such events.
+
+        `event["event"]` is the kind. `login` has the `user`, the `role`, and a CKR_* name as `response`. `user` is a
+        change of a user or a quorum action, and `key` is a change, wrap or unwrap of a key; both name the action in
+        `what`, a key of `_OPCODES`. `certificate` has the `fields` of an entry for certificate storage.
+
+        `key`, `created` and `destroyed` list the SoftHSM object files in `names`; for a wrap, the wrapping key comes
+        last. The acting user is `by`, or else `user`. Objects that are certificates are skipped here, because they have
+        their own event.
+        """
         actor = event.get("by") or event.get("user", "")
         match event["event"]:
             case "login":

@@ -32,7 +32,12 @@ _REQUEST_LIMIT = 64 * 1024
 
 @dataclass(eq=False, kw_only=True)
 class ClientConnection(Conversation):
-    """One connection to one HSM."""
+    """One connection to one HSM.
+
+    From the base class come `_greeted` (whether the client has sent `hello`), `_session` (the PKCS#11 session of a
+    logged-in crypto user), `limit` (the maximum bytes of the next request), and `lock` (held for each call into
+    SoftHSM, the `module`).
+    """
 
     hsm: Administration
     client: ClientLogin
@@ -41,7 +46,11 @@ class ClientConnection(Conversation):
         self.limit = _REQUEST_LIMIT
 
     def answer(self, request: Mapping[str, Any]) -> Iterator[dict[str, object]]:
-        """Answer one request; a locked token or a full disk fails the request, not the connection."""
+        """Answer one request; a locked token or a full disk fails the request, not the connection.
+
+        A request has an `id`, the operation `op` and its `args`. Each reply has that `id` and either `ok` or `error`,
+        and `more` if another reply follows.
+        """
         try:
             yield from self._dispatch(request)
         except OSError as error:

@@ -112,7 +112,11 @@ class Fleet:
         return free_address(self._zones[zone], used, wanted)
 
     def build(self, place: HsmPlace, clone_of: str | None) -> None:
-        """Create an HSM, empty or as a clone of another HSM or a backup; returns before it runs."""
+        """Create an HSM, empty or as a clone of another HSM or a backup; returns before it runs.
+
+        Faults can change this. If `clone-source` names an HSM of this cluster, that HSM is cloned instead of
+        `clone_of`. Under `hsm-failed`, or if the backup is damaged, the new HSM is FAILED and gets no process.
+        """
         members = {hsm.place.hsm_id for hsm in self.hsms() if hsm.place.cluster_id == place.cluster_id}
         clone_of = next((source for source in self._effects.clone_sources() if source in members), clone_of)
         hsm = self._add(place, clone_of)
@@ -205,7 +209,10 @@ class Fleet:
             self._run_in_background(self._start_or_create, hsm)
 
     def wait_started(self, seconds: float) -> None:
-        """Wait until no HSM is being created or started, at most `seconds`."""
+        """Wait until no HSM is being created or started, at most `seconds`.
+
+        An HSM has a `reported_state` only while its process is being changed, or after its creation has FAILED.
+        """
         deadline = time.monotonic() + seconds
         while (
             any(hsm.reported_state not in (None, ProcessState.FAILED) for hsm in self.hsms())

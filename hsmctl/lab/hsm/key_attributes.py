@@ -93,7 +93,12 @@ def label(stored: StoredObject, token_key: bytes) -> str:
 
 
 def attributes(stored: StoredObject, token_key: bytes) -> Attributes:
-    """Return all attributes that cloudhsm-cli shows for a key."""
+    """Return all attributes that cloudhsm-cli shows for a key.
+
+    The check value and the length come from the key's material: the value of a secret key, or the modulus or EC point
+    of an asymmetric one. An asymmetric key that is neither RSA nor on a curve that the lab supports gets no check
+    value, and the length 0.
+    """
     key_type = TYPES.get(stored.number(CKA_KEY_TYPE) or 0, "other")
     is_asymmetric = stored.number(CKA_CLASS) != CKO_SECRET_KEY
     is_supported = not is_asymmetric or key_type == "rsa" or (key_type == "ec" and bool(curve_name(stored, token_key)))

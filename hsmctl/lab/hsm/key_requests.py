@@ -48,8 +48,12 @@ _READ_ONLY_ATTRIBUTES = (
 def listing(hsm: Administration, client: ClientLogin, args: Arguments) -> Iterator[Mapping[str, object]]:
     """Yield the keys that the logged-in user can see, in batches; an empty batch ends the listing.
 
-    `args` can narrow the keys by `having` or `references`, and asks with `full` for all attributes instead of the
-    label.
+    An admin sees all keys. A crypto user sees public keys, and those that the user owns or that are shared with the
+    user.
+
+    Args:
+        args: `having` holds search criteria (see `_keys_having`). Without it, `references` can list the wanted keys.
+            `full` asks for all attributes instead of only the label.
     """
     with hsm.node.lock:
         if args.get("having"):
@@ -88,7 +92,11 @@ def _keys_having(hsm: Administration, having: Mapping[str, Any]) -> Iterator[Hsm
 
 
 def _digest(hsm: Administration, _: ClientLogin, args: Arguments) -> Answer:
-    """Return a digest of the stored keys, by which a client finds HSMs that list the same ones."""
+    """Return a digest of the stored keys, by which a client finds HSMs that list the same ones.
+
+    `args["continued"]` marks a later page of a listing, for which a cached digest may be used without checking every
+    file.
+    """
     with hsm.node.lock:
         return {"digest": hsm.node.listing.digest(continued=bool(args.get("continued")))}
 
@@ -138,7 +146,12 @@ def _open_token(hsm: Administration, client: ClientLogin, args: Arguments) -> An
 def _generate(hsm: Administration, client: ClientLogin, args: Arguments) -> Answer:
     """Generate or import a key or key pair, and answer after it was replicated to the other HSMs.
 
-    An import generates a key and then overwrites its value with `value`, `public` or `private` from `args`.
+    `args` has the key's `kind`, `size`, `label`, `id` and `extractable`, its other `attributes` by class (such as
+    `secret-key`), and optionally `quorum`: the approvals to manage and to use it. The answer has the new key references
+    by class.
+
+    An import generates a key and then overwrites its value with `value` (a secret in base64), `public` (the parts of a
+    public key in hex) or `private` (PKCS#8 in hex).
     """
     keyring = hsm.node.keyring
     attributes_by_class = args["attributes"]
@@ -175,11 +188,16 @@ def _delete(hsm: Administration, client: ClientLogin, args: Arguments) -> Answer
         hsm.node.keyring.destroy(key)
         hsm.node.lock.force_rescan()
     for user in (key.owner, *key.sharers):
+        # The supervisor logs and replicates the deletion. Number 0 means that no answer waits for that.
         hsm.node.send_event({"event": "destroyed", "user": user, "by": client.user, "names": [key.name], "number": 0})
     return {}
 
 
 def _set_attribute(hsm: Administration, client: ClientLogin, args: Arguments) -> Answer:
+    """Set the attribute `name` of the key `reference` to `value`, on this HSM only.
+
+    An admin can set `trusted` on any key, and nothing else. The other attributes can be set only by the key's owner.
+    """
     name = str(args["name"])
     value = str(args["value"])
     with hsm.node.lock:
@@ -201,6 +219,10 @@ def _set_attribute(hsm: Administration, client: ClientLogin, args: Arguments) ->
 
 
 def _share(hsm: Administration, client: ClientLogin, args: Arguments) -> Answer:
+    """Share the owner's key `reference` with the crypto user `username`, together with its public key.
+
+    `args["is_new"]` is set when the key is shared as part of its creation, which needs no quorum approvals.
+    """
     user = _require_crypto_user(hsm, args["username"])
     with hsm.node.lock:
         key = hsm.node.keyring.find_owned(str(args["reference"]), client.user)
@@ -241,7 +263,12 @@ def _require_crypto_user(hsm: Administration, name: object) -> str:
 
 
 def _use(hsm: Administration, client: ClientLogin, args: Arguments) -> Answer:
-    """Use a key: sign, verify, wrap, unwrap, or export the public key."""
+    """Use a key: sign, verify, wrap, unwrap, or export the public key.
+
+    `args` has the `action`, the key's `reference` and, for a wrap, the reference of the `payload` key, which the user
+    must own. Signing needs the key's approvals for usage. Wrapping and unwrapping need those for management, for each
+    key involved.
+    """
     with hsm.node.lock:
         keyring = hsm.node.keyring
         key = keyring.find(str(args["reference"]), client.user)
@@ -249,6 +276,7 @@ def _use(hsm: Administration, client: ClientLogin, args: Arguments) -> Answer:
     if args["action"] in ("sign", "wrap", "unwrap"):
         for used_key in filter(None, (key, payload)):
             _check_approvals(hsm, client, used_key, USAGE if args["action"] == "sign" else MANAGEMENT, args)
+    # True in FIPS mode under the fault `client-strict-hash`: ECDSA then refuses a hash weaker than the curve.
     args = {**args, "checks_hash": checks_hash_strength(hsm.node.folder, hsm.node.record)}
     result = key_use.use(key.stored, payload.stored if payload else None, args, keyring.token_key)
     if args["action"] in ("wrap", "unwrap"):
@@ -271,7 +299,12 @@ def _read(hsm: Administration, client: ClientLogin, args: Arguments) -> Answer:
 
 
 def _write(hsm: Administration, client: ClientLogin, args: Arguments) -> Answer:
-    """Import a key from a clone of this cluster; only clones share the masking key."""
+    """Import a key from a clone of this cluster; only clones share the masking key.
+
+    `args` is the answer of `_read` on the other cluster. The key's owner and shared users must exist here, and the
+    client must be that owner or an admin. An existing key with the same reference is overwritten only if its attributes
+    are equal.
+    """
     if args["family"] != _clone_family_id(hsm):
         raise Refused("", "The clusters are not clones of each other")
     stored = parse_complete(base64.b64decode(args["file"]))
@@ -313,5 +346,6 @@ OPERATIONS: Mapping[str, Operation] = {
     "key read": (USERS, _read),
     "key write": (USERS, _write),
 }
+"""For each request name, the roles that may send it and its handler. `USERS` are admins and crypto users."""
 LISTING = "key list"
 """The operation that is answered in batches."""

@@ -25,6 +25,10 @@ if TYPE_CHECKING:
     from cryptography.hazmat.primitives.hashes import HashAlgorithm
 
 Arguments = Mapping[str, Any]
+"""The arguments of a request, besides its `action`. `algorithm` is cloudhsm-cli's name, such as `ecdsa` or
+`aes-no-pad`. `data` is the message or the wrapped key, and `signature` the signature to verify, both in base64.
+Signatures also have `hash`, `is_digest` and, for PSS, the `salt` length. AES-GCM has `aad` in hex and `tag_bits`.
+`checks_hash` makes ECDSA refuse every hash that is weaker than the curve; without it, only SHA-1 is refused."""
 _WRAPPINGS = ("aes-no-pad", "aes-zero-pad", "aes-pkcs5-pad", "cloudhsm-aes-gcm")
 _GCM_IV_BYTES = 12
 

@@ -98,6 +98,7 @@ def new_values(objects: Mapping[str, StoredObject], token_key: bytes) -> dict[st
             pair_identity = public_part(stored, token_key)
             if pair_identity not in pairs:
                 pairs[pair_identity] = _new_pair(stored, token_key)
+            # A pair is (public values, private values).
             values_by_name[name] = pairs[pair_identity][object_class == CKO_PRIVATE_KEY]
     return values_by_name
 
@@ -149,6 +150,7 @@ def public_key(stored: StoredObject, token_key: bytes) -> rsa.RSAPublicKey | ec.
 
 def raw_point(octets: bytes) -> bytes:
     """Return an EC point without the header of its DER octet string."""
+    # A length of 128 or more takes two bytes, of which the first is 0x81.
     if octets[1:2] == b"\x81":
         return octets[3:]
     return octets[2:]

@@ -94,6 +94,7 @@ class _ClusterFacts:
 
     @cached_property
     def checks_hashes(self) -> bool:
+        """Whether ECDSA refuses a hash weaker than the curve: in FIPS mode, under the fault `client-strict-hash`."""
         return checks_hash_strength(self._folder, self._record)
 
     @cached_property
@@ -259,6 +260,11 @@ class EmulatedLibrary:
             self._softhsm.call("C_CreateObject", session, template, made)
 
     def _destroy(self, session: int, handle: int) -> None:
+        """Emulate C_DestroyObject. Only the owner can destroy a key.
+
+        So it refuses another user's public key, and the copy that stands for a shared key in this user's token, which
+        has CKA_SHARED.
+        """
         if handle in self._foreign_public_keys.get(self._slots.get(session, 0), ()):
             raise CallFailed(EmulatedCkr.ACTION_PROHIBITED)  # UNCONFIRMED: the return value
         is_certificate = self._class_and_key_type(session, handle).object_class == CERTIFICATE
@@ -275,6 +281,10 @@ class EmulatedLibrary:
     def _attributes(self, session: int, handle: int, address: int, count: int) -> int:
         """Emulate C_GetAttributeValue: add what only CloudHSM has, and hide what only SoftHSM has.
 
+        SoftHSM answers first, and its answer is corrected in three ways. The check value of a key pair and the EC point
+        of a private key (`ADDED`) are computed and filled in; if only those were missing, the call succeeds. Attributes
+        that CloudHSM lacks are marked as unavailable. An Edwards key is shown with the key type EC.
+
         `fields` is the caller's CK_ATTRIBUTE array, with three words for each attribute: type, buffer address and
         length.
         """
@@ -282,10 +292,12 @@ class EmulatedLibrary:
         if form.object_class == CERTIFICATE:
             self._apply_rate_limit(_READS_PER_SECOND, EmulatedCkr.DEVICE_ERROR)
         slot = self._slots.get(session, 0)
+        # Searches try the remembered handles of the user's own token first, which is faster than SoftHSM.
         if handle not in self._foreign_public_keys.get(slot, ()):
             self._objects.remember(slot, handle)
         fields = words(address, 3 * count)
         requested = tuple(fields[::3])
+        # Saved before the call, because SoftHSM overwrites the length of an attribute that it lacks.
         buffer_sizes = {position: fields[3 * position + 2] for position in _added_positions(form, requested)}
         return_value = self._read_attributes(session, handle, address, count)
         if buffer_sizes and (added := self._pairs.added_attributes(self._softhsm, session, handle, form)):
@@ -379,30 +391,31 @@ class EmulatedLibrary:
         self,
         session: int,
         mechanism: int,
-        public: int,
-        publics: int,
-        private: int,
-        privates: int,
-        one: int,
-        other: int,
+        public_address: int,
+        public_count: int,
+        private_address: int,
+        private_count: int,
+        public_handle_address: int,
+        private_handle_address: int,
     ) -> None:
         """Emulate C_GenerateKeyPair.
 
+        CloudHSM generates Ed25519 keys with the mechanism for EC pairs, but SoftHSM has a mechanism and key type of its
+        own for them.
+
         Args:
-            public: The address of the public key's template.
-            publics: The number of attributes in that template.
-            private: The address of the private key's template.
-            privates: The number of attributes in that template.
-            one: The address for the public key's handle.
-            other: The address for the private key's handle.
+            public_address: The address of the public key's template, which has `public_count` attributes.
+            private_address: The address of the private key's template, which has `private_count` attributes.
+            public_handle_address: The address for the public key's handle.
+            private_handle_address: The address for the private key's handle.
         """
         key_type = _generated_type(mechanism)
         raw_mechanism = RawMechanism.from_address(mechanism)
         public_template = self._complete_template(
-            TemplateUse.GENERATE, ClassAndKeyType(PUBLIC, key_type), template_at(public, publics)
+            TemplateUse.GENERATE, ClassAndKeyType(PUBLIC, key_type), template_at(public_address, public_count)
         )
         private_template = self._complete_template(
-            TemplateUse.GENERATE, ClassAndKeyType(PRIVATE, key_type), template_at(private, privates)
+            TemplateUse.GENERATE, ClassAndKeyType(PRIVATE, key_type), template_at(private_address, private_count)
         )
         if public_template.get(Cka.EC_PARAMS) == templates.ED25519:
             raw_mechanism = RawMechanism(mechanisms.EDWARDS_PAIR)
@@ -414,11 +427,11 @@ class EmulatedLibrary:
             raw_mechanism,
             public_template,
             private_template,
-            one,
-            other,
+            public_handle_address,
+            private_handle_address,
         )
-        self._count_generated(session, public_template, one)
-        self._count_generated(session, private_template, other)
+        self._count_generated(session, public_template, public_handle_address)
+        self._count_generated(session, private_template, private_handle_address)
 
     def _count_generated(self, session: int, template: dict[int, bytes], handle_address: int) -> None:
         """Record a generated key with its session if it is a session key."""
@@ -485,7 +498,16 @@ class EmulatedLibrary:
         self._operations[session, use] = _Operation(raw_mechanism.number, key, oaep_hash)
 
     def _run(self, use: str, session: int, data: int, size: int, address: int, length: int) -> None:
-        """Run C_Encrypt, C_Decrypt, C_Sign or C_Verify. SoftHSM is always called, which ends its operation."""
+        """Run C_Encrypt, C_Decrypt, C_Sign or C_Verify. SoftHSM is always called, which ends its operation.
+
+        CloudHSM's own refusals therefore come after that call. They are skipped if `address` is null, because the
+        caller then only asks for the length of the output.
+
+        Args:
+            data: The address of the input, which has `size` bytes.
+            address: The address of the output buffer or, for C_Verify, of the signature.
+            length: The address of the output's length or, for C_Verify, the length of the signature.
+        """
         operation = self._operations[session, use]
         if operation.oaep_hash and address:
             deliver(self._oaep(use, session, operation, data_at(data, size)), address, length)
@@ -557,9 +579,15 @@ class EmulatedLibrary:
                 raise CallFailed(EmulatedCkr.FUNCTION_FAILED)
 
     def _lacks_second_hsm(self) -> bool:
+        """Return whether the client has the key availability check on, and the cluster has only one HSM."""
         return self._cluster.settings.availability_check and self._cluster.hsms < 2
 
     def _check_certificate(self, session: int, template: dict[int, bytes]) -> None:
+        """Refuse a new certificate unless CloudHSM would store it.
+
+        Certificate storage must be enabled in the client's settings, and hsm1.medium has none. The certificates of all
+        users count towards the limit.
+        """
         if not self._cluster.settings.certificate_storage or self._record.place.hsm_type == "hsm1.medium":
             raise CallFailed(EmulatedCkr.FUNCTION_FAILED)
         templates.check_certificate(template)

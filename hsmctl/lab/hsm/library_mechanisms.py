@@ -122,8 +122,10 @@ def to_softhsm_mechanism(mechanism: RawMechanism, *, signs: bool) -> RawMechanis
     """
     if not LISTED.get(mechanism.number, Info(0, 0, 0)).flags & (_CKF_SIGN_VERIFY if signs else _CKF_ENCRYPT_DECRYPT):
         raise CallFailed(EmulatedCkr.MECHANISM_INVALID)
+    # Only a check: the first two members of the parameter, hash and MGF, must match.
     if mechanism.number in _PSS:
         _hash_name(*mechanism.fields(3)[:2])
+    # SoftHSM does raw RSA, and the caller handles the OAEP padding.
     if mechanism.number == OAEP:
         return RawMechanism(RSA_X_509)
     if mechanism.number == _VENDOR | _EDDSA:
@@ -156,7 +158,7 @@ def _hash_name(digest: int, mgf: int) -> str:
 
 
 def oaep_decode(block: bytes, hash_name: str) -> bytes:
-    """Return the message in a decrypted block; raises Failed if its padding is invalid."""
+    """Return the message in a decrypted block; raises CallFailed if its padding is invalid."""
     message = oaep_message(block, Padding(name="RSA_PKCS_OAEP", hash=hash_name))
     if message is None:
         raise CallFailed(EmulatedCkr.ENCRYPTED_DATA_INVALID)
@@ -171,7 +173,15 @@ class KeyWraps:
         self._session = session
 
     def wrap(self, mechanism: RawMechanism, wrapping_key: int, key: int) -> bytes:
-        """Return the wrapped key."""
+        """Return the wrapped key.
+
+        SoftHSM itself wraps with AES key wrap without padding, and with zero padding if the key has
+        CKA_WRAP_WITH_TRUSTED. In all other cases the key's plain value is extracted and wrapped here. For AES, only the
+        encryption of blocks or of the GCM message is left to SoftHSM, so the wrapping key's value is not needed.
+
+        RSA-AES gives a random AES key under OAEP, followed by the key wrapped with it. CloudHSM's own GCM puts its IV
+        before the ciphertext; standard GCM writes it into the mechanism's parameter.
+        """
         from cryptography.hazmat.primitives.keywrap import aes_key_wrap_with_padding
 
         number = mechanism.number
@@ -206,7 +216,12 @@ class KeyWraps:
     def unwrap(
         self, mechanism: RawMechanism, unwrapping_key: int, data: bytes, template: dict[int, bytes], handle_address: int
     ) -> None:
-        """Unwrap `data` into a new key with this template, and write its handle to `handle_address`."""
+        """Unwrap `data` into a new key with this template, and write its handle to `handle_address`.
+
+        There are three ways. SoftHSM unwraps directly if it has the mechanism (`_NATIVE`), except for AES keys and
+        unpadded secrets. Otherwise the plain value is recovered first, and a secret key is created from it. A private
+        key is wrapped again under a temporary key, so that SoftHSM parses its PKCS#8 while it unwraps it.
+        """
         from cryptography.hazmat.primitives.keywrap import aes_key_wrap_with_padding
 
         self._check_use(unwrapping_key, Cka.UNWRAP)
@@ -298,6 +313,7 @@ class KeyWraps:
         value = aes_key_unwrap_with_padding(transport_key, wrapped)
         if number_of(self._read(key, Cka.CLASS)) == SECRET:
             return value[: number_of(self._read(key, Cka.VALUE_LEN)) or None]
+        # Cut after the DER value. Its second byte is the length itself, or 0x80 + N if N length bytes follow.
         der_length_bytes = value[1] & 0x7F if value[1] & 0x80 else 0
         return value[: 2 + der_length_bytes + (int.from_bytes(value[2 : 2 + der_length_bytes]) or value[1])]
 
@@ -344,6 +360,7 @@ def _inner_hash(mechanism: RawMechanism) -> str:
 
 def _with_iv(mechanism: RawMechanism, iv: ctypes.Array[ctypes.c_char]) -> RawMechanism:
     """Convert CloudHSM's own AES-GCM, whose IV precedes the data, to standard AES-GCM with that IV."""
+    # CK_GCM_PARAMS: IV address, bytes and bits, then the caller's AAD address, AAD length and tag bits.
     return RawMechanism(GCM, pack_ulongs(ctypes.addressof(iv), len(iv), 8 * len(iv), *mechanism.fields(6)[3:]))
 
 
@@ -367,7 +384,7 @@ def _key_wrap(encrypt: Callable[[bytes], bytes], head: bytes, padded: bytes) -> 
 
 
 def _pkcs5_key_unwrap(decrypt: Callable[[bytes], bytes], data: bytes) -> bytes:
-    """Undo RFC 3394, then remove PKCS#5 padding; raises Failed if either is invalid."""
+    """Undo RFC 3394, then remove PKCS#5 padding; raises CallFailed if either is invalid."""
     if len(data) % 8 or len(data) < 24:
         raise CallFailed(EmulatedCkr.WRAPPED_KEY_INVALID)
     head, *parts = (data[start : start + 8] for start in range(0, len(data), 8))

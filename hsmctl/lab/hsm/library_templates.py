@@ -81,7 +81,14 @@ def has_attribute(call: TemplateUse, form: ClassAndKeyType, attribute: int) -> b
 
 
 def key_template(call: TemplateUse, form: ClassAndKeyType, template: Template, *, fips: bool) -> dict[int, bytes]:
-    """Return the template with CloudHSM's defaults added. Raises CallFailed if CloudHSM refuses it."""
+    """Return the template with CloudHSM's defaults added. Raises CallFailed if CloudHSM refuses it.
+
+    By default a key is private, sensitive and extractable, and allows no use; only a generated secret key can sign and
+    verify. Defaults that the key's class cannot have are left out.
+
+    Args:
+        fips: Whether the cluster is in FIPS mode.
+    """
     if form.object_class not in _NOT_IN_CLASS:
         raise CallFailed(EmulatedCkr.TEMPLATE_INCOMPLETE)
     for attribute, value in template.items():
@@ -100,7 +107,7 @@ def key_template(call: TemplateUse, form: ClassAndKeyType, template: Template, *
 
 
 def check_certificate(template: Template) -> None:
-    """Raise Failed if certificate storage refuses this template."""
+    """Raise CallFailed if certificate storage refuses this template."""
     if not template.get(Cka.SUBJECT):
         raise CallFailed(EmulatedCkr.TEMPLATE_INCOMPLETE)
     too_long = any(len(template.get(attribute, b"")) > max_bytes for attribute, max_bytes in _MAX_VALUE_BYTES.items())
@@ -124,21 +131,26 @@ def _check_attribute(call: TemplateUse, form: ClassAndKeyType, attribute: int, v
 
 
 def _check_type(call: TemplateUse, form: ClassAndKeyType, template: Template, *, fips: bool) -> None:
-    """Check type, size and curve, as far as the template shows them."""
+    """Check type, size and curve, as far as the template shows them.
+
+    A type, size or curve that CloudHSM does not offer gives CKR_ATTRIBUTE_VALUE_INVALID; Ed25519 is offered only for
+    generation outside FIPS mode. Three cases give CKR_FUNCTION_FAILED instead: importing a private RSA key of a wrong
+    size and, in FIPS mode, a generic secret that is too short or generating a DES3 key.
+    """
     length = len(template[Cka.VALUE]) if Cka.VALUE in template else number_of(template.get(Cka.VALUE_LEN))
     if form.key_type == RSA:
         bits = int.from_bytes(template.get(Cka.MODULUS, b"")).bit_length() or number_of(template.get(Cka.MODULUS_BITS))
-        valid = bits is None or bits in _RSA_BITS
-        fails = not valid and (call, form.object_class) == (TemplateUse.CREATE, PRIVATE)
+        is_offered = bits is None or bits in _RSA_BITS
+        is_function_failed = not is_offered and (call, form.object_class) == (TemplateUse.CREATE, PRIVATE)
     elif form.key_type == EC:
         curve = template.get(Cka.EC_PARAMS)
-        valid = curve in (None, *_CURVES) or (curve == ED25519 and call is TemplateUse.GENERATE and not fips)
-        fails = False
+        is_offered = curve in (None, *_CURVES) or (curve == ED25519 and call is TemplateUse.GENERATE and not fips)
+        is_function_failed = False
     elif form.key_type == GENERIC:
-        valid = length is None or length in _GENERIC_BYTES
-        fails = fips and length is not None and length < _FIPS_GENERIC_BYTES
+        is_offered = length is None or length in _GENERIC_BYTES
+        is_function_failed = fips and length is not None and length < _FIPS_GENERIC_BYTES
     else:
-        valid = form.key_type == DES3 or (form.key_type == AES and length in (None, 16, 24, 32))
-        fails = fips and (call, form.key_type) == (TemplateUse.GENERATE, DES3)
-    if fails or not valid:
-        raise CallFailed(EmulatedCkr.FUNCTION_FAILED if fails else EmulatedCkr.ATTRIBUTE_VALUE_INVALID)
+        is_offered = form.key_type == DES3 or (form.key_type == AES and length in (None, 16, 24, 32))
+        is_function_failed = fips and (call, form.key_type) == (TemplateUse.GENERATE, DES3)
+    if is_function_failed or not is_offered:
+        raise CallFailed(EmulatedCkr.FUNCTION_FAILED if is_function_failed else EmulatedCkr.ATTRIBUTE_VALUE_INVALID)

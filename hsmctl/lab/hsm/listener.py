@@ -67,7 +67,9 @@ class HsmListener:
     def apply_network_faults(self) -> None:
         """Apply the faults that files in the HSM's folder set: a false outer certificate, or blocked clients.
 
-        The file `closed` lists the client hosts to block; if it is empty, all clients are blocked.
+        Without the file `closed`, no client is blocked. If the file names client hosts, their connections are accepted
+        and then reset. If it is empty, all clients are blocked: the kernel drops their packets or, where it cannot,
+        their connections are reset.
         """
         folder = self._node.folder
         certificate = folder.foreign_certificate if folder.foreign_certificate.exists() else folder.outer_certificate
@@ -202,6 +204,10 @@ class _ConnectionHandler:
         self._write(data)
 
     def _authenticate(self, user: str, password: str, token: Mapping[str, Any]) -> tuple[int, str]:
+        """Log in a crypto user, and return the slot and internal PIN of the user's SoftHSM token.
+
+        `token["tokens"]` has the entries of the signed MFA token file, if there is one.
+        """
         return self._hsm.log_in_crypto_user(self._client, user, password, token.get("tokens"))
 
     def _check_key_limit(self, arguments: Mapping[str, Any]) -> None:
@@ -211,7 +217,16 @@ class _ConnectionHandler:
     def _with_change_report(
         self, operation: TokenOperation, check: _Check, *, destroys: bool = False, rewrites: bool = False
     ) -> TokenOperation:
-        """Wrap an operation so that it reports the object files that it created, rewrote or deleted."""
+        """Wrap an operation so that it reports the object files that it created, rewrote or deleted.
+
+        The report goes to the lab's main process, which replicates the files. Its number is kept, so that `write` can
+        hold back the answer until then.
+
+        Args:
+            check: Runs before the operation, and may refuse its arguments.
+            destroys: Whether the operation deletes objects.
+            rewrites: Whether the operation changes existing objects.
+        """
 
         def run(module: Module, session: ModuleSession, arguments: Mapping[str, Any]) -> Mapping[str, object]:
             check(arguments)

@@ -160,7 +160,9 @@ class Node:
         Raises Refused if the HSM is full, the key is not allowed, or `set_attributes` fails; then no key is created.
 
         Args:
-            key_request: The arguments of cloudhsm-cli's request.
+            key_request: The arguments of cloudhsm-cli's request, of which `kind`, `size`, `label`, `id` and
+                `extractable` are used. If it has the `value` of a secret to import, an AES key is generated for
+                `set_attributes` to overwrite.
             set_attributes: Called with the new object files, to change them before they are replicated.
         """
         from hsmctl.agent.operations_create import generate
@@ -188,14 +190,27 @@ class Node:
         return tuple(name for name in names if (self.folder.tokens / user / name).exists())
 
     def begin(self, user: str, *, destroys: bool = False, rewrites: bool = False) -> TrackedCall:
-        """Record that a call follows which may create or delete objects of a user; the lock must be held."""
+        """Record that a call follows which may create or delete objects of a user; the lock must be held.
+
+        Args:
+            destroys: Whether the call deletes objects instead of creating them.
+            rewrites: Whether the call changes existing objects.
+        """
         before = frozenset(object_files(self.folder.tokens / user))
         self.library.changed_certificate = False
         times = frozenset(change_times(self.folder.tokens / user)) if rewrites else None
         return TrackedCall(self._outbox.begin(user, destroys=destroys), before, times)
 
     def finish(self, call: TrackedCall) -> int:
-        """Report the objects that the call changed, and return the report's number; 0 if there are none."""
+        """Report the objects that the call changed, and return the report's number; 0 if there are none.
+
+        These are the files that have vanished after a call that destroys, those with a new modification time after one
+        that rewrites, and otherwise the new ones. Deleting a key also deletes its copies in the tokens of the users it
+        was shared with.
+
+        The report is marked `is_certificate` if the call changed certificate storage, which has an audit log of its
+        own.
+        """
         after = set(object_files(self.folder.tokens / call.entry.user))
         if call.entry.destroys:
             for name in call.before - after:

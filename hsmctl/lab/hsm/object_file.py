@@ -143,6 +143,7 @@ def parse_complete(data: bytes) -> StoredObject:
 def _parse_attributes(data: bytes) -> dict[int, Attribute]:
     """Parse the attributes of a file. This is one loop for speed: an HSM reads every file at its start."""
     attributes: dict[int, Attribute] = {}
+    # After the write count, each attribute has 16 bytes for type and encoding, then its value or a length.
     offset = 8
     end = len(data)
     boolean = AttributeEncoding.BOOLEAN
@@ -168,7 +169,11 @@ def _parse_attributes(data: bytes) -> dict[int, Attribute]:
 
 
 def _required_attributes(stored: StoredObject) -> tuple[int, ...]:
-    """The attributes that a complete token or object must have, with a value."""
+    """Return the attributes that a complete token or object must have, with a value.
+
+    Only `token.object` has LABEL. The classes 2, 3 and 4 are public, private and secret keys; the other two curve types
+    are Edwards and Montgomery.
+    """
     if LABEL in stored.attributes:
         return (SERIAL, FLAGS, SO_BLOB, USER_BLOB)
     key_type = stored.number(CKA_KEY_TYPE)

@@ -32,6 +32,10 @@ def _set_value(hsm: Administration, client: ClientLogin, args: Arguments) -> Ans
 
 
 def _open_token(hsm: Administration, client: ClientLogin, args: Arguments) -> Answer:
+    """Issue a quorum token for an admin service, and return its random value as `number`, in base64.
+
+    The token expires with the connection, whose serial number is `client.number`.
+    """
     service = ProtectedService(args["service"])
     number = hsm.quorum.open(client.user, service, client.number)
     hsm.log_user_change("get token", hsm.users.require(client.user))
@@ -89,7 +93,11 @@ def _enforcement(hsm: Administration, _: ClientLogin, __: Arguments) -> Answer:
 
 
 def _enforce(hsm: Administration, client: ClientLogin, args: Arguments) -> Answer:
-    """Turn client certificate enforcement on or off; connections without a certificate are closed at once."""
+    """Turn client certificate enforcement on or off; connections without a certificate are closed at once.
+
+    Only the user named `admin` may do this. Turning it on also requires that this connection uses mutual TLS
+    (`client.mutual`).
+    """
     level = Enforcement(args["level"])
     if client.user != "admin":
         raise Refused("", "An Admin must be logged in to set policy on an HSM")

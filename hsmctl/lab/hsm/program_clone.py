@@ -166,7 +166,14 @@ class Cloner:
         return self.replicator.run_in_order(partial(self._provide, order, order.pin or lab_pin, owner)).result()
 
     def _provide(self, order: CloneOrder, pin: str, owner: pwd.struct_passwd | None) -> ProgramClone:
-        """Reuse, recreate or create the copy, and give its files to the owner."""
+        """Reuse, recreate or create the copy, and give its files to the owner.
+
+        An order without a PIN reuses any copy of that name. An order with a PIN must name the folder of the existing
+        copy, which is recreated if its cluster or PIN differs.
+
+        Args:
+            pin: The PIN for a new copy, `user:password`; it also selects the user whose keys are copied.
+        """
         clone = self.clones.get(order.name)
         if clone and order.pin and clone.path != order.out:
             raise Conflict(f"the lab has a copy {order.name}", f"it is in {clone.path}", "choose another name")

@@ -60,7 +60,15 @@ class Quorum:
         self._tokens: tuple[OpenToken, ...] = ()
 
     def open(self, user: str, service: str, client: int, key: GuardedKey | None = None) -> bytes:
-        """Create a token and return its number. UNCONFIRMED: the wording of the refusals."""
+        """Create a token and return its random value. UNCONFIRMED: the wording of the refusals.
+
+        Raises Refused if the service needs no quorum (a value of `OFF`, which is 1, or less), or the user already has a
+        token for it.
+
+        Args:
+            client: The number of the connection that asks.
+            key: The key, for a key service; its own quorum value then counts instead of the HSM's policy.
+        """
         if self._required_approvals(service, key) <= OFF:
             raise Refused("", f"No quorum token can be generated while the quorum value of service {service} is {OFF}")
         if any((token.user, token.service) == (user, service) for token in self._unexpired_tokens()):
@@ -151,6 +159,7 @@ class Quorum:
         return self._tokens
 
     def _seconds_left(self, token: OpenToken) -> float:
+        # `generated` is the policy's lifetime of a token, in seconds.
         return token.born + self._policies().generated - self._clock()
 
 
@@ -177,7 +186,8 @@ def check_challenge(public_key: str | None, number: bytes | None, tokens: object
 
     Args:
         number: The challenge; None if none was issued.
-        tokens: The entries of the file.
+        tokens: The entries of the file, one for each HSM, with the challenge in `unsigned` and its signature in
+            `signed`.
     """
     entries = tokens if isinstance(tokens, list) else []
     for entry in entries:
@@ -193,7 +203,8 @@ def _approvers(
 ) -> set[str] | None:
     """Return the names of the approvers who signed the digest: admins, or the users of `key`.
 
-    Returns None if any signature is invalid or comes from a user who may not approve.
+    Each entry of `signatures` has a `username`, a `role` and the `signature` in base64. Returns None if any signature
+    is invalid, or comes from a user who may not approve or is not registered for quorum approval.
     """
     names = set()
     role = UserRole.CRYPTO_USER if key else UserRole.ADMIN

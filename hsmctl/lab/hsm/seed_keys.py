@@ -62,12 +62,14 @@ def write_seed_keys(folder: NodeFolder, user: str, count: int) -> Iterator[tuple
     """
     record = NodeRecord.read(folder)
     keyring = Keyring(folder.tokens, lambda: record)
+    # By label and whether the key is public. A pair's private key is written last, and marks it as complete.
     existing_files = {
         (decrypt_attribute(key.stored, CKA_LABEL, keyring.token_key), key.public): key.name
         for key in keyring.visible_keys(user)
         if key.owner == user
     }
     key_limits = KeyLimits(folder.tokens, limits(record.place.hsm_type))
+    # One key more than the HSM can hold is enough to make `_check_room` fail.
     missing = [
         spec for spec in seed_specs(min(count, key_limits.most.keys + 1)) if (spec.label, False) not in existing_files
     ]
@@ -96,7 +98,11 @@ def _check_room(key_limits: KeyLimits, specs: Sequence[KeySpec]) -> None:
 
 
 def _seed_kind(number: int) -> tuple[KeyKind, str]:
-    """Type and size of the seed key with this number."""
+    """Return the type and size of the seed key with this number.
+
+    Of every eight keys, the second is RSA and the third and sixth are EC, until their limits are reached. All others
+    are AES, in three sizes.
+    """
     if number % 8 == 1 and number // 8 < _RSA_PAIRS:
         return KeyKind.RSA, "2048"
     if number % 8 in (2, 5) and number < _ONLY_AES_FROM:

@@ -99,6 +99,11 @@ def _sign_in(hsm: Administration, client: ClientLogin, args: Arguments) -> Answe
 
 
 def _create(hsm: Administration, client: ClientLogin, args: Arguments) -> Answer:
+    """Create an admin or crypto user.
+
+    As in the other changes of users, `hsm.approve` raises Refused unless `args` has the quorum approvals that user
+    management needs. The refusal code `exists` tells the client that this HSM does not need the change.
+    """
     hsm.approve(client, ProtectedService.USER, args)
     role = UserRole(args["role"])
     if role not in (UserRole.ADMIN, UserRole.CRYPTO_USER):
@@ -136,7 +141,11 @@ def _change_password(hsm: Administration, client: ClientLogin, args: Arguments) 
 
 
 def _change_mfa(hsm: Administration, client: ClientLogin, args: Arguments) -> Answer:
-    """Register or remove the key for the second factor; both also set the password."""
+    """Register or remove the key for MFA; both also set the password.
+
+    Without `public_key` in `args`, MFA is removed. With it, `tokens` must have this HSM's challenge signed by that key.
+    A user who is registered for quorum approval with another key is refused, unless `change_quorum` is set.
+    """
     user = _find_changeable_user(hsm, client, args)
     hsm.approve(client, ProtectedService.USER, args)
     key = args.get("public_key")
@@ -153,6 +162,10 @@ def _change_mfa(hsm: Administration, client: ClientLogin, args: Arguments) -> An
 
 
 def _register_quorum(hsm: Administration, client: ClientLogin, args: Arguments) -> Answer:
+    """Register `public_key` as the key with which the logged-in user signs approvals.
+
+    `args["tokens"]`, the entries of a signed token file, must have this HSM's challenge signed by that key.
+    """
     user = hsm.users.require(client.user)
     key = str(args["public_key"])
     if user.mfa and user.public_key != key:

@@ -249,6 +249,7 @@ def _gateway_association(plan: NetworkPlan, dx_id: str, gateway_id: str) -> Row:
 
 def healthy_network(plan: NetworkPlan) -> Document:
     """Return the document of the network without faults."""
+    # The sections in READ_ONE_BY_ONE map an owner's id to its rows, such as a route table's to its routes.
     document: Document = {str(kind): {} if kind in READ_ONE_BY_ONE else [] for kind in NetworkKind}
     document |= {
         "Vpcs": [vpc(plan, plan.vpc_id, plan.vpc_cidr)],

@@ -141,6 +141,7 @@ def with_key_store(document: Document, plan: NetworkPlan, store_id: str, cluster
     `group_id` is the security group of the key store's cluster.
     """
     kms_group_id = plan.id("sg", store_id)
+    # Each cluster gets its own host number at the end of the subnet; the last cluster gets 254.
     host_number = 255 - len(plan.groups) + plan.groups.index(group_id)
     interfaces = [
         interface(

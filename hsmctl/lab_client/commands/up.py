@@ -221,6 +221,7 @@ def _check_workload(*, workload: bool, empty: bool) -> None:
 
 
 def _check_can_harden(options: LabOptions, *, empty: bool) -> None:
+    """Raise UsageError if the lab cannot be hardened. A lab with `key_changes` above 0 runs applications."""
     if empty:
         raise UsageError("--hardened with --empty", "there is no cluster to harden", "leave out one of them")
     if options.key_changes:
@@ -233,7 +234,8 @@ def _check_can_harden(options: LabOptions, *, empty: bool) -> None:
 def _merge_with_existing(requested: LabOptions, existing: LabOptions | None) -> LabOptions:
     """Return the options of the existing lab, overridden by those that the user gave on the command line.
 
-    If there is no lab yet, `existing` is None and the requested options are returned.
+    If there is no lab yet, `existing` is None and the requested options are returned; for a new demo lab it is `DEMO`.
+    An existing lab cannot change its options, so its start is refused if the result differs from them.
     """
     typed_names = {name for name in _PARAMETER_NAMES if was_typed(_PARAMETER_NAMES[name])}
     if existing and requested.key_changes and not existing.key_changes:
