@@ -48,7 +48,9 @@ class AllClusterChecks(Service):
         """
         request = replace(request, via=request.via or self._default_level(request))
         choose_sources(self.context, request, None)  # refuses wrong options once, and not in every row
+        # Without any cluster, `cluster_or_only` is called for its error.
         clusters = self.account.clusters() or (self.account.cluster_or_only(None),)
+        # Levels that log in need passwords. Ask for them now, because the threads cannot prompt.
         if request.via not in (EvidenceLevel.CONTROL, EvidenceLevel.HOST):
             for cluster in clusters:
                 if cluster.active_hsms and not self._why_skipped(cluster):
@@ -69,7 +71,9 @@ class AllClusterChecks(Service):
     def _default_level(self, request: SyncRequest) -> EvidenceLevel:
         """Return the most thorough `--via` level that the context's settings allow.
 
-        Without an explicit level, each cluster's check would also compare the tokens of other clusters.
+        That is `login`, which lists keys on a client host, if `--client` is given or something in the context reaches
+        the HSMs. Otherwise it is `control`, which reads only CloudWatch's counts. Without an explicit level, each
+        cluster's check would also compare the tokens of other clusters.
         """
         if request.client or EvidenceLevel.LOGIN in default_levels(self.context):
             return EvidenceLevel.LOGIN

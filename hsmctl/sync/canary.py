@@ -87,6 +87,7 @@ class Canaries(Service):
             return self._test_keys(replicas, count, seconds)
 
     def _test_keys(self, replicas: Sequence[Replica], count: int, seconds: float) -> CanaryRun:
+        # `absent` says why a replica cannot be read yet, such as an HSM that is being created.
         ready = [replica for replica in replicas if not replica.absent]
         if not ready:
             raise Conflict(
@@ -101,7 +102,11 @@ class Canaries(Service):
         return CanaryRun(canaries=canaries, cleared=cleared, left=leftovers, joining=joining)
 
     def _check_user(self, replica: Replica) -> None:
-        """Refuse a user who has other keys, because a mistake could destroy them. Every user sees all public keys."""
+        """Refuse a crypto user who has other keys, because a mistake could destroy them.
+
+        Public keys and certificates do not count, because every user sees them. The check is skipped in the lab,
+        hsmctl's emulator, where all keys are samples (`sample_keys`).
+        """
         if self.context.conveniences.sample_keys:
             return
         with self.connection.tokens.open(replica, self.connection.login(replica), end_of_limit(self.clock)) as token:
@@ -116,7 +121,11 @@ class Canaries(Service):
             )
 
     def _test_key(self, origin: Replica, replicas: Sequence[Replica], seconds: float) -> Canary:
-        """Create one test key on `origin`, wait up to `seconds` for its replication, and destroy it."""
+        """Create one test key on `origin`, wait up to `seconds` for its replication, and destroy it.
+
+        The wait has two stages. First every replica must list the key. Then, if a replica is the token of a whole
+        cluster, cloudhsm-cli must report the key on every HSM; without such a token `coverage` is None.
+        """
         identity = Identity(ObjectClass.SECRET, secrets.token_bytes(8), f"{LABEL}{secrets.token_hex(8)}".encode())
         spec = KeySpec(kind=KeyKind.AES, size="256", label=identity.label, key_id=identity.key_id)
         login = self.connection.login(origin)
@@ -172,7 +181,12 @@ class Canaries(Service):
                 yield identity.label.decode()
 
     def _leftovers(self, replicas: Sequence[Replica]) -> list[Identity]:
-        """Return the journaled test keys that may still exist on these replicas, oldest first."""
+        """Return the journaled test keys that may still exist on these replicas, oldest first.
+
+        The journal's summary keeps an `_INTENDED` record only until its `_GONE` record follows. The record has the
+        key's `label` and `id` in hex, the `crypto_user` who created it, and as `place` the cluster's id, or the name of
+        a token outside a cluster.
+        """
         # Older records have no place and no user. Another user does not see the key, and would call it gone.
         users = {None, *(self.connection.login(replica).user.lower() for replica in replicas)}
         places = {None, *(replica.cluster_id or replica.name for replica in replicas)}

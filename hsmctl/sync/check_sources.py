@@ -41,6 +41,19 @@ class Sources:
 def choose_sources(context: Context, request: SyncRequest, cluster_id: str | None) -> Sources:
     """Return the sources of a check. The lab is checked like a real cluster, unless its HSMs are requested.
 
+    `request.reads_tokens` means that an option such as --replica or --deep needs the keys to be read over PKCS#11. The
+    first of these cases that applies decides:
+
+    1. `--via each-hsm` reads the HSMs one by one. `--via control`, `host` or `login` reads that level of evidence and
+    the levels below it. None of these can be combined with `reads_tokens`.
+
+    2. Only replicas are compared with `--via lab-node`, with `reads_tokens`, or if there is no cluster to collect
+    evidence about. `lab-node` needs `hsms_are_tokens`, which is true only in the lab.
+
+    3. If the context has several tokens, they are compared and the evidence is read too.
+
+    4. Otherwise only the evidence is read: all levels with `--client`, else the default ones.
+
     Raises UsageError if the options do not fit together.
 
     Args:
@@ -63,6 +76,7 @@ def choose_sources(context: Context, request: SyncRequest, cluster_id: str | Non
         all_levels = list(EvidenceLevel)
         return Sources(levels=frozenset(all_levels[: all_levels.index(EvidenceLevel(via)) + 1]))
     has_several_tokens = _compares_tokens(context, cluster_id)
+    # Replicas that --replica names, and the lab's HSMs, are compared instead of all tokens.
     all_tokens = has_several_tokens and not (request.names or context.conveniences.hsms_are_tokens)
     if request.reads_tokens and cluster_id and not cluster_tokens(context, cluster_id):
         all_tokens = False  # other tokens that agree say nothing about the named cluster
@@ -76,7 +90,13 @@ def choose_sources(context: Context, request: SyncRequest, cluster_id: str | Non
 def has_evidence(context: Context, cluster_id: str | None) -> bool:
     """Return whether the context refers to a CloudHSM cluster, about which evidence can be collected.
 
-    A client host alone does not imply one: it may be there only to reach tokens outside AWS.
+    Outside the lab, a context without a token (for this cluster) has nothing else to check, so the answer is True. Any
+    other context needs a client host or the setting `clusters`.
+
+    A client host alone does not imply a cluster: it may be there only to reach tokens outside AWS. So a context with
+    tokens needs one more sign. It sets clusters, account, region or profile (`names_aws`). Or its only token has a
+    user, or comes with a setting that only a cluster needs, such as subnets. Or one of its tokens names a cluster or
+    uses CloudHSM's library (`is_cluster_token`).
     """
     has_token = bool(cluster_tokens(context, cluster_id) if cluster_id else context.tokens)
     if not (has_token or context.conveniences.hsms_are_tokens):

@@ -124,6 +124,15 @@ class SyncChecks(Service):
     ) -> SyncResult:
         """Check the target: by its evidence, by comparing its HSMs or tokens, or both, as the request asks.
 
+        `choose_sources` says which. `each_hsm` reads a real cluster's HSMs one by one, `compares` reads replicas over
+        PKCS#11, and `levels` is the evidence to read: `control` (CloudWatch's counts), `host` (users and policies from
+        cloudhsm-cli on a client host) and `login` (also the keys).
+
+        A comparison is followed by the evidence of its clusters if `levels` is not empty. Otherwise that evidence is
+        read only if `--min-copies` demands more copies than there are replicas, because one cluster's token then has to
+        count for each of its HSMs. The request's requirements are applied last, and can make the exit code worse;
+        `listed_keys` is `--require-keys`.
+
         Raises UsageError if the options do not fit each other or the context, and HsmctlError if no source answered.
 
         Args:
@@ -187,6 +196,7 @@ class SyncChecks(Service):
         if not request.deep:
             return None
         nonce = self.use(ReplicaChecks).nonce()
+        # `confirmed` is --yes. `sample_keys` is true in the lab, whose keys may be used freely.
         if not (request.confirmed or self.context.conveniences.sample_keys):
             patterns = ", ".join(self.context.deep_allow)
             raise UsageError(
@@ -292,6 +302,7 @@ class SyncChecks(Service):
         return with_listed_keys(result, required)
 
     def _required_users(self, cluster_id: str) -> RequiredUsers:
+        """Return which crypto users must list their keys, and where the settings say so for this cluster."""
         required = required_users(self.connection.context_of(cluster_id))
         return replace(required, section=self.use(PasswordPlaces).section(cluster_id))
 
@@ -346,7 +357,12 @@ class SyncChecks(Service):
         requirements: Requirements,
         deadline: float | None,
     ) -> EvidenceResult:
-        """Check one cluster by its evidence, and apply the requirements and the setting `count_only`."""
+        """Check one cluster by its evidence, and apply the requirements and the setting `count_only`.
+
+        That setting accepts a check by CloudWatch's counts alone for a cluster whose HSMs nothing in the context
+        reaches. Unless `host` names a client host, only the counts are then read, and `--require-keys` is dropped. If
+        such a cluster lacks the setting and its check has problems, the report may offer the setting as a next step.
+        """
         context = self.connection.context_of(cluster)
         required = self._required_users(cluster.cluster_id)
         if is_only_counted(context) and not host:

@@ -34,10 +34,12 @@ class Dismissals(Service):
     def dismiss(self, cluster: Cluster, name: str, reason: str) -> tuple[str, ...]:
         """Dismiss the open problems with this name or key reference, and return what they said.
 
-        Raises:
-            UsageError: the reason is empty.
-            Denied: the context allows no change.
-            Conflict: there is no such problem.
+        The name can also select certificates, as in `_dismissible_certificates`. These are not problems but part of a
+        *reading*, the stored list of the certificates of one kind on one host. That list is stored again with the
+        certificates marked as dismissed.
+
+        Raises UsageError if the reason is empty, Denied if the context allows no change, and Conflict if there is no
+        such problem.
         """
         check_reason(reason)
         break_glass = self.connection.check_may_write()
@@ -101,7 +103,12 @@ class Dismissals(Service):
 
 
 def _dismissal_names(finding: StoredFinding) -> list[str]:
-    """Return the names by which the operator can dismiss a finding; the first is the one to show."""
+    """Return the names by which the operator can dismiss a finding; the first is the one to show.
+
+    A refused password (topic LOGIN) goes by the name of its user. A check that could not finish (topic CHECK), and any
+    finding without a name, goes by the word `check`. Anything else goes by its own name, and a key also by its
+    reference.
+    """
     if finding.subject.topic is Topic.LOGIN:
         return [finding.subject.name]
     if finding.subject.topic is Topic.CHECK or not finding.name:

@@ -169,6 +169,7 @@ class EvidenceChecks(Service):
             parts[EvidenceLevel.CONTROL] = lambda: _with_counts(description, metrics, self.clock.now())
         host_deadline = self._host_deadline(deadline) if deadline else deadline
         if levels & {EvidenceLevel.HOST, EvidenceLevel.LOGIN}:
+            # The listing can wait for keys that are being copied; the counts tell whether that is likely.
             wait = None
             if EvidenceLevel.CONTROL in levels:
                 wait = self._copy_wait(description, memory, metrics, host_deadline)
@@ -177,6 +178,7 @@ class EvidenceChecks(Service):
             )
         began = self.clock.now()
         evidence = _join_evidence(description, self._read_parts(parts, host_deadline))
+        # If only AWS's count, which is minutes old, shows the listing to be complete, seek newer keys.
         if evidence.key_scope and evidence.key_scope.rests_on_count:
             has_uncounted_key = self.use(KeyListings).has_uncounted_key(
                 cluster.cluster_id, evidence.series[KEY_METRIC], evidence.keys or (), began, deadline
@@ -248,6 +250,11 @@ class EvidenceChecks(Service):
     ) -> CoverageReport:
         """Return the report merged with earlier checks, and with the observation to store. Store nothing.
 
+        Merging gives each finding the start time and the suspected HSMs that earlier checks found. The observation is
+        placed right after those in `memory` (`position`), and can close only their problems (`follows`). The report
+        also gets `certificate_notes`, further observations that record the trust anchors and the host's client
+        certificate, so that `status` can warn before they expire.
+
         Args:
             began: When the check began to read.
             is_sync_check: Whether to put the verdict into the observation, and to report keys and users that an earlier
@@ -280,7 +287,11 @@ class EvidenceChecks(Service):
 
         The observation's `sightings` say what became of each open problem. Return the observation with each `ABSENT`
         replaced by what the logs show: deleted, not deleted, or still unknown. The logs are read once for each period
-        from the check that last found a problem to the first check that missed its key or user.
+        from the check that last found a problem (`found_in`) to the first check that missed its key or user
+        (`vanished_in`).
+
+        No search is needed for a key that was only being copied (`is_new`), or whose deletion hsmctl sent itself
+        (`deleted_in`): its absence closes the problem.
         """
         sightings = dict(observation.sightings)
         absent_by_period: dict[tuple[datetime, datetime], list[OpenProblem]] = {}
@@ -336,7 +347,12 @@ class EvidenceChecks(Service):
         began: datetime,
         deadline: float | None,
     ) -> ClusterEvidence:
-        """Add the audit logs and the ages of keys to the evidence; they are read only if there are problems."""
+        """Add the audit logs and the ages of keys to the evidence; they are read only if there are problems.
+
+        The logs of the ACTIVE HSMs are read for 24 hours, if they can show which HSM causes a finding. If keys are
+        missing, the last 15 minutes (`SETTLED`) of HSMs that have just left are read too, because one of them may have
+        created the key. Those logs serve only to tell a key's age.
+        """
         evidence = report.evidence
         logs: dict[str, HsmLog] = {}
         if EvidenceLevel.CONTROL in levels and any(map(_logs_can_locate, report.findings)):
@@ -526,6 +542,7 @@ class EvidenceChecks(Service):
                 logins = self.use(KeyListings).logins(evidence.cluster_id, evidence.users or (), may_prompt=may_prompt)
                 return self._add_keys(evidence, console, logins, deadline, absent_users, wait)
         except HsmctlError as error:
+            # `NotServed`: the hosts that were asked are not configured for this cluster.
             if host and (isinstance(error, NotServed) or host not in host_names):
                 evidence = replace(evidence, asked_wrong_host=True)
             if not host or host in host_names:
@@ -542,7 +559,12 @@ class EvidenceChecks(Service):
         absent_users: Collection[str],
         wait: CopyWait | None,
     ) -> ClusterEvidence:
-        """Add the keys that these crypto users list, and whether mTLS is enforced."""
+        """Add the keys that these crypto users list, and whether mTLS is enforced.
+
+        A user's error is added as a failure, unless the user is in `absent_users` or its keys need not be listed
+        (`kmsuser` and users that the settings exempt). If access was refused, or the login could not even be tried
+        (`logins.left_out`), the evidence also says where the password is stored.
+        """
         enforcement = ""
 
         def read_enforcement(session: CliSession) -> None:
@@ -629,6 +651,7 @@ def _join_evidence(
         part = outcome.value
         failures = {**evidence.failures, **part.failures}
         hints = {**evidence.hints, **part.hints}
+        # CloudWatch's part has only the counts; the client host's part has everything else.
         if level is EvidenceLevel.CONTROL:
             evidence = replace(evidence, counts=part.counts, series=part.series, failures=failures, hints=hints)
         else:

@@ -64,7 +64,12 @@ class FurtherUsers:
         FanOut(cluster_ids, lambda cluster_id: self._logins_of(cluster_id, deadline), self._connection.clock)
 
     def logins(self, replica: Replica, inventory: Inventory, deadline: float) -> Sequence[Login]:
-        """Return the logins that may show more keys than `inventory`, which the replica's own user has read."""
+        """Return the logins that may show more keys than `inventory`, which the replica's own user has read.
+
+        There are none for a token outside a cluster. Nor are there any if the own user saw as many objects as the
+        replica has in total, and the settings name no further user. Users who have failed earlier in this comparison
+        are left out.
+        """
         cluster_id = replica.cluster_id
         if not cluster_id:
             return ()
@@ -111,7 +116,15 @@ class FurtherUsers:
         return tuple(sentences)
 
     def _key_scope(self, cluster_id: str, inventories: Sequence[tuple[Replica, Inventory]]) -> KeyScope:
-        """Return whose keys of one cluster were compared, and why those of the other users were not."""
+        """Return whose keys of one cluster were compared, and why those of the other users were not.
+
+        The number of listed keys is set against the total that the HSMs report, or else against CloudWatch's count. A
+        user whose keys are not in the inventories is *unlisted*. `logins.left_out` has the reason if the user could not
+        log in to this cluster; otherwise another side of the comparison lacked the user.
+
+        The unlisted users are given as None, which means unknown, in two cases: the cluster's users could not be read,
+        or every known user was listed and an HSM still has more objects.
+        """
         listed_keys = max(key_count(replica, inventory) for replica, inventory in inventories)
         listed_by = list(dict.fromkeys(user for _, inventory in inventories for user in inventory.users))
         logins = self._logins.get(cluster_id, ListingLogins((), ClusterKeyListing()))
@@ -131,7 +144,11 @@ class FurtherUsers:
         return KeyScope.of(listed_keys, listed_by, unlisted_users, counted_keys)
 
     def _users_to_leave_out(self) -> set[str]:
-        """Return the users that a cluster has, or may have, and did not list."""
+        """Return the users that a cluster has, or may have, and did not list.
+
+        A cluster whose users could not be read may have any user who logs in to another cluster. A cluster's own users
+        never count as not listed there.
+        """
         all_logins = dict(self._logins)
         attempted_users = {login.user.lower() for logins in all_logins.values() for login in logins.logins}
         users: set[str] = set()
@@ -179,6 +196,7 @@ class FurtherUsers:
         left_out_users = {unlisted_user.user for unlisted_user in logins.left_out.unlisted} - self._own_users_of(
             cluster_id
         )
+        # In the lab (`hsms_are_tokens`) each HSM reports its own total, so AWS's count is not needed.
         if not left_out_users or self._connection.context.conveniences.hsms_are_tokens:
             return logins
         count = self._listings.count(self._connection.account.find_in_any_region(cluster_id), deadline=deadline)

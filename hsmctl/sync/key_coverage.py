@@ -89,6 +89,7 @@ class KeyCoverage(Service):
         except HsmctlError as error:
             _logger.warning("quorum values of keys were not read: %s", error)
             return frozenset()
+        # `use_quorum` is the number of approvals that a use needs: 0 and 1 mean none, None is unknown.
         without_quorum = {(key.object_class, key.label) for key in reported if key.use_quorum in (0, 1)}
         # A label can be shared: it counts only if none of its keys needs an approval.
         without_quorum -= {(key.object_class, key.label) for key in reported if key.use_quorum not in (0, 1)}
@@ -99,6 +100,12 @@ class CoverageWatch:
     """Polls the coverage of new keys, in a cloudhsm-cli session that starts while they are being created."""
 
     def __init__(self, connection: Connection, replicas: Sequence[Replica]) -> None:
+        """Start the session, if there is something to ask and a client host to ask it.
+
+        Nothing is asked if no replica is a CloudHSM cluster's token, or if the lab's HSMs are read individually. If the
+        token names no cluster, or the cluster has no client host, `_without_asking` holds the result "unknown" with the
+        setting to add.
+        """
         self._connection = connection
         self._without_asking: KeyPresence | None = None
         self.session: BackgroundSession | None = None

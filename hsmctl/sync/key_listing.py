@@ -109,7 +109,19 @@ class KeyListings(Service):
     ) -> ListingLogins:
         """Choose the crypto users who will list keys, and read their passwords.
 
-        No password is read for a user whose login would fail, such as a locked user or one with MFA.
+        The candidates are `first`, the users that the settings name, and every user of the cluster who may own keys.
+        Each gets a login, or a reason in the result's `left_out`. A reason is either a plain omission (`with_unlisted`)
+        or a failure (`with_error`):
+
+        A user for whom no login is to be tried, such as one without a stored password, is omitted; see
+        `_reason_to_skip`. That never applies to `first`.
+
+        A user with MFA cannot log in with a password alone. That is a failure if the user is `first`, or if a login
+        would have been tried and the user's keys are required. Otherwise the user is omitted.
+
+        A user whose login would fail, such as a locked one, is a failure, and so is a password that cannot be read. No
+        password is read for a user whose login would fail. A name that is no crypto user of the cluster has only its
+        error recorded, since it has no keys to miss.
 
         Args:
             users: All users of the cluster.
@@ -153,7 +165,11 @@ class KeyListings(Service):
         return ListingLogins(tuple(logins), left_out)
 
     def empty_listing(self, cluster_id: str) -> ClusterKeyListing:
-        """Return a listing without keys, which knows whose keys the cluster's settings do not require."""
+        """Return a listing without keys, which knows whose keys the cluster's settings do not require.
+
+        These `accepted_users` are `kmsuser` and the users in the settings `count_only_users` and `retired_users`,
+        unless the context logs in as them.
+        """
         return ClusterKeyListing(accepted_users=required_users(self.connection.context_of(cluster_id)).accepted)
 
     def ask_passwords(self, cluster_id: str) -> None:
@@ -252,6 +268,7 @@ class KeyListings(Service):
         if not counts or len(counts) != len(hsm_ids):
             return HighestKeyCount()
         count = HighestKeyCount(max(counts.values()), keeps_changing(samples.values()))
+        # `rests_on_count`: users are unlisted, but the count leaves no keys for them.
         if count.is_changing or (listing and not replace(listing, count=count).scope.rests_on_count):
             return count
         keys = listing.keys if listing else ()
@@ -352,7 +369,12 @@ def _count_user_keys(console: CliConsole, _wait: CopyWait | None, *, login: Logi
 
 
 def _with_first_pages(listing: ClusterKeyListing, user: str, activity: Activity) -> ClusterKeyListing:
-    """Add the keys that a user had listed when the time ran out, if it is known how many are missing."""
+    """Add the keys that a user had listed when the time ran out, if it is known how many are missing.
+
+    Args:
+        activity: The progress that the user's session has recorded: the keys read so far, and a tally with the total
+            that cloudhsm-cli announced.
+    """
     tally = activity.slowest
     keys = activity.read_so_far(ReportedKey)
     if tally is None or tally.total is None or tally.total <= len(keys):

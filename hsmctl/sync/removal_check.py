@@ -2,6 +2,10 @@
 
 A *last copy* is a key or user that only the HSMs to be removed have. This file gathers the facts, with a new sync check
 and the problems that earlier checks have left open. `rules/last_copy.py` judges them.
+
+A key or user is *uneven* if only some HSMs have it, or have it with that value or role. *Unlisted owners* are crypto
+users as whom hsmctl has not logged in, so that their keys show only in CloudWatch's counts. A *waiver* is the
+operator's reason for going on although a precondition fails.
 """
 
 from __future__ import annotations
@@ -61,7 +65,16 @@ class RemovalCheck(Service):
     """Keeps plans from deleting the last copy of a key or user. It never asks for a password."""
 
     def add_last_copy_check(self, plan: Plan, waivers: Waivers) -> Plan:
-        """Add the check as a precondition to each deletion after which an HSM remains."""
+        """Add the check as a precondition to each deletion after which an HSM remains.
+
+        The risks are searched once, for all HSMs that the plan deletes. Some keys may be known only from CloudWatch's
+        counts (`rests_on_counts`), which outside the lab arrive minutes late (`late_counts`). Each deletion then also
+        waits for new counts.
+
+        Args:
+            waivers: The operator's reasons by safety check. That for `LAST_COPY` accepts the loss of the keys and users
+                at risk. Either it or that for `COUNTS` also accepts that the keys cannot be checked.
+        """
         deletions = [step for step in plan.steps if _leaving_hsm_ids(step, plan)]
         if not deletions:
             return plan
@@ -128,7 +141,19 @@ class _LastCopySearch:
         self._obstacle = ""  # why the HSMs were not read one by one
 
     def risks(self) -> RemovalRisks:
-        """Search until nothing is at risk, or waiting cannot help."""
+        """Search until nothing is at risk, or waiting cannot help.
+
+        Each round runs a sync check and takes the uneven keys and users from it. One that is seen on an HSM that
+        remains is safe from then on; the others are at risk. The HSMs are read one by one at most once: as soon as a
+        problem is not just a new key that is being copied, or after `PAUSES` pauses. A problem that only this reading
+        reveals is ignored in that round.
+
+        The search pauses and repeats only while AWS may still be copying every key at risk. It ends at the shortest
+        wait that `allowed_pauses` grants any of them, or when a check could not see all keys.
+
+        If there are unlisted owners, an HSM to be removed that has missed a key is a risk too, because it may also have
+        a key of theirs that the others lack.
+        """
         began = self._service.clock.now()
         first_listed: dict[str, int] = {}  # by key reference, after how many pauses
         safe_ids: set[str] = set()  # the problems whose key or user was seen on an HSM that remains
@@ -162,6 +187,7 @@ class _LastCopySearch:
             PROGRESS.debug("waiting for AWS to copy %s", pluralize(len(at_risk), "new key"))
             self._service.clock.sleep(self._service.connection.poll_interval)
         copies = list(copies_at_risk(at_risk, report, self._leaving, began))
+        # None if every key was listed; empty if not even the names of the unlisted owners are known.
         owners = unlisted_owners(report.evidence, self._observations(report), self._service.clock.now())
         owners_to_list = owners_worth_listing(at_risk, report.evidence, self._obstacle)
         if owners is not None:

@@ -98,6 +98,7 @@ class KeyRepair(Service):
 
     def playbook(self) -> Playbook:
         """Return the runner of each kind of step. Every step can safely be repeated after a crash."""
+        # A runner's second function tells after a crash whether the step happened; None runs it again.
         runners: dict[str, Runner] = {
             RepairAction.HOLD: Runner(self._set_hold, self._existing_hold),
             RepairAction.SET_ATTRIBUTE: Runner(self._set_attribute, lambda _, __: None),
@@ -152,6 +153,7 @@ class KeyRepair(Service):
         """
         user = check_name(user)
         reported_key = self._repairable_key(cluster, access, key, owner)
+        # `shared` has each user's coverage: `full` if the key is shared with the user on every HSM.
         if reported_key.shared.get(user, FULL) == FULL:
             sharing = "with them" if user in reported_key.shared else "not with them"
             raise Conflict(
@@ -196,6 +198,7 @@ class KeyRepair(Service):
             raise KeyNotEverywhere(
                 _key_title(reported_key), why, hint, self._steps_for_missing(cluster, access, reported_key)
             )
+        # The approvals needed to change the key; None if the HSMs disagree or give no number.
         if reported_key.manage_quorum != 0:
             approvals = (
                 "an unknown number of" if reported_key.manage_quorum is None else str(reported_key.manage_quorum)

@@ -179,7 +179,11 @@ class ReplicaChecks(Service):
     ) -> Report:
         """Compare replicas, reading those of a cluster as all its crypto users. Confirm each difference.
 
-        The report includes the observation for the caller to store.
+        There are two rounds, which end at half of `seconds` and at the deadline. Each takes the first readings that
+        arrive by then, and confirms their differences by reading again. A difference that stays unconfirmed is marked
+        as changing, and a missing key that is new as being copied; neither is an error.
+
+        The report includes the observation, the stored form of the result, for the caller to store.
 
         Args:
             memory: The stored observations of the replicas' cluster, which show the problems that are open.
@@ -267,6 +271,7 @@ class ReplicaChecks(Service):
         A key is left out if a replica that lacks it had it earlier: that key was lost, and is not being copied.
         """
         now = self.clock.now()
+        # When an earlier check of the same clusters and tokens first found each key.
         first_seen = self.connection.history.sighted(history_scope(report))
         checks = self.connection.history.checks(history_scope(report), now - SETTLED)
         recent_checks = [check for check in checks if now - check.at < self.grace]
@@ -279,7 +284,14 @@ class ReplicaChecks(Service):
     ) -> Inventory:
         """Read the inventory, and let each permitted key that is not in `seen` make a proof.
 
-        The keys are chosen before the first use. Raises Unreachable if there is too little time to use all of them.
+        The keys are chosen before the first use: `prove` with an empty `only` just lists them. The candidates are the
+        private and secret keys that no earlier user has listed, less those against which `forbidden_keys` has a reason.
+        On CloudHSM, cloudhsm-cli is first asked which keys can be used without a quorum's approval.
+
+        In the lab (`permission.everything`) the keys are used at full speed. Elsewhere at most `USES_PER_SECOND` are,
+        and each key that is not used carries the reason.
+
+        Raises Unreachable if there is too little time to use all chosen keys.
         """
         if self.permission.everything and not seen:
             return token.prove(nonce)

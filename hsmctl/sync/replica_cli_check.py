@@ -111,6 +111,10 @@ class ReplicaCliChecks(Service):
     ) -> tuple[Report, Mapping[Identity, datetime], ListedKeys, ClusterKeyListing]:
         """List the cluster and each HSM, repeat what is doubtful, and compare the HSMs.
 
+        An HSM is doubtful if it differs from the others, or lists a key that the cluster does not. If there is such an
+        HSM, or the listings contradict each other, the doubtful HSMs and the cluster are listed once more, and keys
+        that changed in between are dropped. A contradiction that remains is an error.
+
         Return four values: the comparison, the creation times of new missing keys, the keys behind each row of the
         comparison, and the cluster's listing, which says whose keys were covered.
         """
@@ -188,6 +192,7 @@ class ReplicaCliChecks(Service):
             holders = {hsm_id for hsm_id, listing in listings.items() if key.reference in listing.keys}
             if age.made_at and not age.was_everywhere and not events.deleted and events.holders <= holders:
                 made_at[as_key(key).identity] = age.made_at
+        # An age is known from a creation time, a listing on all HSMs, or a problem 15 minutes old.
         if all(age.earliest or age.was_everywhere or age.is_overdue for age in ages.values()):
             return made_at, ""
         return made_at, why_logs_are_incomplete(hsm_logs.values(), began)
@@ -247,6 +252,7 @@ class _ListingRun:
         """
         keys: dict[str, ReportedKey] = {}
         for login in self.logins:
+            # Without an HSM's id and address, the session reaches the whole cluster.
             with self._cli.open("", "", self._deadline) as session:
                 if len(session.serials) != len(self._addresses):
                     why = f"it is connected to {connected_hsms(len(session.serials), len(self._addresses))}"

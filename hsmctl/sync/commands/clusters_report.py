@@ -122,7 +122,11 @@ def _lines(report: ClustersReport, page: Page) -> Iterator[str]:
 
 
 def _cluster_lines(row: ClusterSyncRow, page: Page) -> Iterator[str]:
-    """Yield the default output for one cluster: one line if it passed, else its problems."""
+    """Yield the default output for one cluster: one line if it passed, else its problems.
+
+    A cluster that passed still shows its findings if a client host was skipped or the HSMs' counts differ. The note on
+    keys that were not listed ends the one line, or follows the problems.
+    """
     name = page.clusters.short(row.cluster_id)
     if row.coverage is None:
         if row.comparison and row.exit:

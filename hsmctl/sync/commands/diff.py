@@ -379,7 +379,12 @@ def _clone_lacks_keys(diff: SyncDiff) -> bool:
 
 
 def _mark(diff: SyncDiff) -> Mark:
-    """Return the symbol of the result, which also shows how well equal keys were verified."""
+    """Return the symbol of the result, which also shows how well equal keys were verified.
+
+    Without a difference or a failure there are three grades. UNPROVEN: a key's value was not compared, or a cluster may
+    have keys of crypto users who were not listed (its `key_scope` is not complete). PROVED: every equal key was
+    verified cryptographically. REPORTED: anything else.
+    """
     if diff.exit == ExitCode.NO:
         return Mark.BAD
     if diff.exit:

@@ -243,7 +243,9 @@ def has_evidence(coverage: CoverageDocument) -> bool:
 def unchecked_keys_note(coverage: CoverageDocument) -> str:
     """Return one sentence on which keys were not listed; empty if there is nothing to add.
 
-    A user whose listing failed is left out if a finding says so already.
+    The sentence names the crypto users who did not list their keys (`scope.unlisted`). A user whose listing failed is
+    left out if a finding says so already. If no keys were listed at all, no such user is known, or the listing covers
+    every key anyway (`scope.complete`), it is the first sentence of `not_checked` instead.
     """
     scope = coverage.key_scope
     if scope is None or scope.complete or not scope.unlisted:

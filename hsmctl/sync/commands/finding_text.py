@@ -30,6 +30,7 @@ def current_steps(steps: Sequence[NextStep], *, wide: bool) -> tuple[Fix, ...]:
     """
     due_steps = [step for step in steps if step.due]
     fixes = [Fix(command=step.command, says=step.sentence if wide else _short_sentence(step)) for step in due_steps]
+    # Asking AWS Support (EVIDENCE) and replacing an HSM are alternatives, so the second gets "Or".
     is_choice = len(fixes) > 1 and due_steps[0].action in (StepAction.EVIDENCE, StepAction.REPLACE)
     if is_choice and not fixes[1].says.startswith("Or "):
         fixes[1] = replace(fixes[1], says=f"Or {fixes[1].says[:1].lower()}" + fixes[1].says[1:])

@@ -189,8 +189,10 @@ def comparison_document(result: ComparisonResult, aws_requests: int) -> SyncRepo
     report = result.report
     names = [reading.replica.name for reading in report.readings]
     baseline = _baseline_row(result.baseline) if result.baseline else None
+    # The limit is `MAX_READS` for each crypto user on each replica that is ready to be read.
     most_users = max((len(scope.listed_by) + len(scope.failures) for scope in report.key_scopes.values()), default=1)
     reads_limit = MAX_READS * most_users * sum(not reading.replica.absent for reading in report.readings)
+    # With --via each-hsm, the limit for each user is one listing of the cluster and two of each HSM.
     if result.each_hsm_of:
         reads_limit = max(report.reads, len(report.scope.users) * (1 + 2 * len(report.readings)))
     return SyncReport(

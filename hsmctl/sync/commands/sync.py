@@ -237,7 +237,11 @@ def _advise_set_up(session: Session, outcomes: Mapping[str, ClusterOutcome]) -> 
 
 
 def _lacks_set_up(session: Session, outcome: ClusterOutcome) -> bool:
-    """Return whether a cluster's check was incomplete because it has no client host or no crypto user."""
+    """Return whether a cluster's check was incomplete because it has no client host or no crypto user.
+
+    That includes a cluster whose client hosts are all configured for another cluster (`is_unserved`). It excludes a
+    cluster without an ACTIVE HSM, and one on which no crypto user has to list keys (`needs_no_login`).
+    """
     if not isinstance(outcome, EvidenceResult) or outcome.exit_code in (ExitCode.OK, ExitCode.NO):
         return False
     cluster = outcome.cluster
@@ -271,14 +275,25 @@ def _show_evidence(session: Session, result: EvidenceResult, request: SyncReques
 
 
 def _advise_password(session: Session, result: EvidenceResult) -> None:
-    """Say how to cover the keys that a passing check has left out, unless the settings accept that."""
+    """Say how to cover the keys that a passing check has left out, unless the settings accept that.
+
+    `scope.fix` is the next step for a crypto user whose keys are required and were not listed; it is empty if there is
+    no such user.
+    """
     scope = result.report.evidence.key_scope
     if scope and scope.fix:
         session.out.advise(scope.fix)
 
 
 def _advise_setting(session: Session, result: EvidenceResult) -> None:
-    """Name the missing setting, a client host or a password, that kept users or keys from being listed."""
+    """Name the missing setting, a client host or a password, that kept users or keys from being listed.
+
+    Nothing is missing if every crypto user's keys may be compared by count alone (`needs_no_login`); such a user is
+    called `accepted`. If not even the users were listed, a client host is advised, unless the context has one.
+
+    If only the keys were not listed and no token has a user of its own, a login is advised in two cases: the context
+    names no user with a password, or the password has to be typed and the login failed without a terminal.
+    """
     context = session.connection.context_of(result.cluster)
     evidence = result.report.evidence
     if evidence.needs_no_login:
@@ -327,6 +342,7 @@ def _suggest_next_check(session: Session, result: ComparisonResult, request: Syn
     evidence tells more.
     """
     report = result.report
+    # A gap is a finding of --require-keys: the keys of a required crypto user were not listed.
     for gap in result.gaps:
         for step in gap.steps:
             session.out.advise(str(Fix(command=step.command, says=step.title or step.says)))
@@ -352,6 +368,7 @@ def _save_baseline(session: Session, result: ComparisonResult, file: Path, earli
     Raises Unreachable if a replica or some keys could not be read, because the baseline would lack those keys.
     """
     report = result.report
+    # `kept` means that every key of the earlier baseline still exists without a known change.
     keys_changed = result.baseline is not None and (not result.baseline.kept or result.baseline.unread_users)
     if keys_changed and earlier_file and file.exists() and file.samefile(earlier_file):
         why = "because keys are missing, changed or not listed; to accept that, omit --baseline"
