@@ -196,6 +196,12 @@ class EntryLog:
 
     @property
     def _chain(self) -> Chain:
+        """The result of reading the copied entries, loaded on first use.
+
+        Its `last` is the number of the newest entry, `ids` are the entries' unique ids, and `problems` describes
+        damaged or missing entries by their number. `_last_version` is the ETag of the newest entry, by which a change
+        to it is noticed.
+        """
         if self._loaded_chain is None:
             self._loaded_chain = self._load()
             last = entry_key(self._loaded_chain.last)
@@ -203,7 +209,11 @@ class EntryLog:
         return self._loaded_chain
 
     def _load(self) -> Chain:
-        """Build the chain from this machine's stored summary and the later entries of its copy."""
+        """Build the chain from this machine's stored summary and the later entries of its copy.
+
+        A copy that does not begin with entry 1 depends on its summary. If that is gone, the older entries are noted as
+        missing, which makes the next read download them.
+        """
         stored_chain = self._summary.load()
         chain = stored_chain or Chain()
         first_copied = self._entries.first
@@ -241,6 +251,7 @@ class EntryLog:
     def _put(self, entry: SharedEntry) -> bool:
         """Write an entry under the next number. Return False if another writer has taken that number."""
         key = entry_key(self._chain.last + 1)
+        # `previous` is the hash of this machine's last entry, and `after` that of the journal's last.
         body = replace(entry, previous=self._last_digest_of(entry.machine), after=self._chain.last_digest).encoded()
         version = self._bucket.put(key, body, None)
         if version:
@@ -266,6 +277,7 @@ class EntryLog:
         elif not self._chain.last and not self._has_sought_summary:
             self._begin_with_summary()
         last = self._chain.last
+        # The listing starts after this key, so it includes the last known entry.
         bucket_versions = self._bucket.versions(ENTRIES, entry_key(max(0, last - 1)))
         if last and bucket_versions.get(entry_key(last)) != self._last_version:
             self._check_last()
@@ -290,6 +302,7 @@ class EntryLog:
         """
         while (first_copied := self._entries.first) > first:
             keys = [entry_key(number) for number in range(max(first, first_copied - _OLDER_AT_ONCE), first_copied + 1)]
+            # The last key is the copy's first entry: it is not downloaded, but must link to the others.
             objects = {key: stored for batch in self._bucket.batches(keys[:-1]) for key, stored in batch.items()}
             bodies = {key: stored.body for key, stored in objects.items()} | self._copy.bodies(keys[-1])
             if not are_linked([bodies.get(key, b"") for key in keys]):
@@ -299,13 +312,19 @@ class EntryLog:
             self._entries.extend_back(entry_number(keys[0]), objects)
 
     def _read_damaged(self) -> None:
-        """Download damaged and missing entries again, because they may have been restored."""
+        """Download damaged and missing entries again, because they may have been restored.
+
+        This fetches every entry from the first problem on that the copy lacks or has damaged; without a known problem
+        it starts at entry 1. The chain is rebuilt on its next use.
+        """
         problems = self._chain.problems
         first = min(problems, default=1)
+        # Number 0 stands for objects in the folder that are not entries.
         intact = {0, *self._entries.numbers()} - problems.keys()
         bucket_versions = self._bucket.versions(ENTRIES, entry_key(first - 1))
         for batch in self._bucket.batches(sorted(key for key in bucket_versions if entry_number(key) not in intact)):
             self._copy.keep(batch)
+        # Note that the copy now begins with entry 1.
         if first == 1:
             self._entries.extend_back(1, {})
         self._loaded_chain = None

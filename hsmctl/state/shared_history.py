@@ -98,6 +98,7 @@ class SharedHistory:
         While the bucket fails, this machine's copy is returned.
         """
         local_memory = self._local.memory(cluster_id)
+        # This id stands for a context's hosts and not for a cluster; that data is not shared.
         if cluster_id.startswith(HOSTS_OF):
             return local_memory
         try:
@@ -153,6 +154,7 @@ class SharedHistory:
                     for observation in memory.observations
                     if not observation.is_private
                 )
+                # `rows_until` says how far this machine's old data is converted, so the team's copy has none.
                 sent = replace(memory, observations=shared, rows_until=NEVER)
                 if self._bucket.put(key, pack_memory(sent), version):
                     self._keep_copy(cluster_id, sent)

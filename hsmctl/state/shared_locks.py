@@ -88,6 +88,9 @@ class HeldLease:
     def _version_to_replace(self, stored: BucketObject | None) -> str | None:
         """Return the version that this process may overwrite, or None if no lease is stored.
 
+        A version is the ETag of the lease's object, and `_version` is set once this process has written it. A lease is
+        valid for 60 seconds after its last write, unless `ended` says that it was released or broken.
+
         Raises Conflict if this process has lost its lease, or another machine holds a valid one.
         """
         stored_lease = parse_lease(stored.body) if stored else None

@@ -108,11 +108,20 @@ class SharedLogins:
 
     @contextmanager
     def gate(self, breaker: FileBreaker, replica: Replica, login: Login, deadline: float) -> Iterator[None]:
-        """Allow one login, which is made inside the context.
+        """Allow one login, which is made inside the `with` block.
 
-        Raises:
-            LoginBlocked: this machine knows that the password was refused, or the team knows that of its source.
-            Unreachable: other logins of the user took until the deadline.
+        The breaker always guards it, and is the only guard of a password without a source. The first login with a
+        source on this machine also waits for its turn and is announced in the bucket; its result then replaces the
+        announcement. A refusal is always shared. If this machine blocked the source and somebody has reset that since,
+        the breaker forgets the refusal too.
+
+        Raises LoginBlocked if this machine knows that the password was refused, or the team knows that of its source.
+
+        Raises Unreachable if other logins of the user took until the deadline.
+
+        Args:
+            replica: The HSM or token to log in to.
+            deadline: The monotonic time until which to wait for other logins.
         """
         password = login.password
         if password.source is None:

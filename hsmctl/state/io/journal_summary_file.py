@@ -80,6 +80,7 @@ class JournalSummaryFile:
                 damage.add(incomplete_line, record)
                 if record is not None:
                     last_records.append(record)
+            # A journal that exists but is empty has lost its content; that is reported as line 1.
             elif not progress.size and self._journal.exists():
                 damage.unreadable.append(1)
             return progress.summarizer.summary_with(last_records), damage
@@ -106,6 +107,7 @@ class JournalSummaryFile:
             if not is_untouched and _checksum(stream, progress.size) != progress.checksum:
                 progress = _Progress()
             self._progress = progress
+            # The file has changed since the last stamp, but not within the last two seconds.
             has_settled = bool(stamp) and stamp != progress.stamp
             progress.stamp = stamp
             stored_size = progress.size

@@ -76,7 +76,13 @@ def _convert_check(check: PastCheck, rows: Sequence[ProblemRow]) -> Observation:
     """Convert an old sync check to an observation.
 
     The check does not say which crypto user listed the keys. So it can close only what other old checks found, not a
-    problem with a particular user's keys.
+    problem with a particular user's keys. Those findings have one of two *subjects*, the parts of a cluster that a
+    check must cover to close them. `UNATTRIBUTED_KEYS` is for keys of an unknown user, and is covered by a finished
+    check that listed keys. `UNEXPLAINED_VERDICT` is for a check of which only the verdict is known, and is covered by
+    every check.
+
+    Each key that differed (`check.troubles`) becomes a finding. A failed check also gets one with its sentence, if no
+    key explains the failure or an HSM or token could not be read.
     """
     subjects = {UNEXPLAINED_VERDICT}
     subject = UNEXPLAINED_VERDICT
@@ -127,7 +133,13 @@ def _key_findings(check: PastCheck) -> Iterator[StoredFinding]:
 
 
 def _convert_rows(stored_at: datetime, rows: Sequence[ProblemRow]) -> Iterator[Observation]:
-    """Convert the rows that were stored at one time: one observation for each connection test, one for the rest."""
+    """Convert the rows that were stored at one time: one observation for each connection test, one for the rest.
+
+    The first word of a row's subject says what it is. `inventory` and `listing` are no problems, but data from which
+    the next check tells the age of keys. `gap` is something that a check could not read, with that source of evidence
+    in `details["source"]`. `probe` is a connection test. Any other word is the topic of a problem, followed by the name
+    of a user or host.
+    """
     observation = Observation(at=stored_at, position=stored_at, scope=Scope())
     findings: list[StoredFinding] = []
     details = {}
@@ -143,6 +155,7 @@ def _convert_rows(stored_at: datetime, rows: Sequence[ProblemRow]) -> Iterator[O
             findings += _findings_of_row(Subject(Topic(topic_word), name.removeprefix("of ").lower()), row)
         elif row.says:
             findings += _findings_of_row(Subject(Topic(topic_word), name), row)
+    # Only a check that read each HSM separately stored keys without a reference.
     if any(finding.key and not finding.key.reference for finding in findings):
         observation = replace(observation, scope=Scope(method=Method.READING))
     yield replace(observation, findings=tuple(findings), details=details)
@@ -158,7 +171,12 @@ def _convert_probe(subject: Subject, row: ProblemRow, template: Observation) -> 
 
 
 def _findings_of_row(subject: Subject, row: ProblemRow) -> Iterator[StoredFinding]:
-    """Yield the findings of a row; a row about keys gives one for each key reference."""
+    """Yield the findings of a row; a row about keys gives one for each key reference.
+
+    The row's details are either a sync check's finding as a dictionary, with `kind`, `name`, `says`, `headline`,
+    `cause`, `hsms` and `references`, or just a word for the cause, or None. A row that was stored under the keys but is
+    of another kind is about mTLS enforcement.
+    """
     details = row.details
     if not isinstance(details, dict):
         yield sentence_finding(subject, row.says, cause=details or "")

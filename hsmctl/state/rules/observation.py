@@ -29,7 +29,13 @@ NEVER = datetime.min.replace(tzinfo=UTC)
 
 
 class Topic(StrEnum):
-    """The parts of a cluster that can be checked separately."""
+    """The parts of a cluster that can be checked separately.
+
+    POLICIES are the quorum values and trust anchors, and ENFORCEMENT is whether mutual TLS is required. LOGIN is a
+    crypto user's password. CLIENT is a client host, ADDRESSES are the HSM addresses in its configuration, and
+    AVAILABILITY is its key availability check. PROBE is a connection test to one HSM, and TOKENS a comparison of
+    PKCS#11 tokens.
+    """
 
     KEYS = "keys"
     USERS = "users"

@@ -100,7 +100,12 @@ def unclosed_problems(observations: Iterable[Observation]) -> list[OpenProblem]:
 def _problem_when_found(finding: StoredFinding, observation: Observation, earlier: OpenProblem | None) -> OpenProblem:
     """Return the open problem after an observation has reported `finding`.
 
-    An earlier reading of each HSM is carried over if the new finding agrees with it.
+    The new finding replaces the earlier one, with two exceptions. A key that was reported as missing on some HSM
+    (`is_partial`) does not go back to being copied (`is_new`). And an observation that did not see the finding's
+    subject on every HSM cannot change the cause, except to say that the key or user is missing.
+
+    An earlier reading of each HSM is carried over if the new finding agrees with it: both say that the key or user is
+    missing, or both have the same cause. It is dropped if the key or user had vanished in between.
 
     Args:
         earlier: The open problem with the same id before this observation, if any.
@@ -121,7 +126,19 @@ def _problem_when_found(finding: StoredFinding, observation: Observation, earlie
 
 
 def _problem_when_not_found(problem: OpenProblem, observation: Observation) -> OpenProblem | None:
-    """Return the problem after an observation that did not report it, or None if that closes it."""
+    """Return the problem after an observation that did not report it, or None if that closes it.
+
+    An observation that began before the problem was stored (`follows`) changes nothing. Otherwise its sighting decides:
+
+    Without a sighting, the problem is closed if the observation covered its subject. That does not apply to one key or
+    user (`can_be_lost`), whose absence may be a loss.
+
+    DELETION_SENT, a deletion by hsmctl, is only noted, because it may not have reached every HSM. IN_ORDER, DELETED and
+    DISMISSED close the problem.
+
+    ABSENT marks the key or user as vanished, and NO_DELETION also as lost. Both close the problem instead if the key
+    was only being copied, or if hsmctl had sent its deletion.
+    """
     finding = problem.finding
     if observation.follows < problem.found_in.position:
         return problem
@@ -154,7 +171,13 @@ def _judge_standing(problem: OpenProblem, hsm_ids: set[str], now: datetime) -> P
 def compact(memory: Memory) -> Memory:
     """Drop what can no longer change an answer, so that the stored memory stays small.
 
-    What remains are the observations that open problems rest on, and the newest of each scope.
+    Two kinds of observation remain. The first are those that open problems rest on. The second is the newest of each
+    scope, for 30 days, or for ever if it has a key count or certificates. Only the newest of a scope keeps its
+    `details`.
+
+    An observation keeps the findings of the open problems that rest on it. It also keeps a later finding of an open
+    problem that did not replace the earlier one, because without it the observation could close that problem in the
+    next replay.
     """
     observations = sorted(memory.observations, key=lambda observation: observation.position)
     if not observations:

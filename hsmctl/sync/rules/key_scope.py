@@ -123,7 +123,11 @@ class KeyScope:
 
     @property
     def is_enough(self) -> bool:
-        """Whether a check or an audit may pass with this listing. The guard of a change demands `complete`."""
+        """Whether a check or an audit may pass with this listing. The guard of a change demands `complete`.
+
+        A listing that is not complete is still enough if the cluster's users are known, and every unlisted one is
+        `accepted`.
+        """
         return self.complete or (self.unlisted is not None and not self.missing)
 
     @property

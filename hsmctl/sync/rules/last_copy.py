@@ -107,8 +107,12 @@ class RemovalRisks:
 def uneven_copies(problems: Sequence[OpenProblem], evidence: ClusterEvidence, leaving: int) -> list[OpenProblem]:
     """Return the problems of keys and users that only some HSMs hold, or hold in that form.
 
-    Here `leaving` is the number of HSMs that are removed. If the client host reaches more HSMs than that, a key or
-    user that all of them have is left out, because one of those HSMs remains.
+    A user is uneven if its role differs or an HSM lacks it (`is_partial`). A key is uneven with any problem but
+    differing attributes or sharing. What no HSM lists any more (`vanished_in`) is left out, because a removal cannot
+    lose it.
+
+    Here `leaving` is the number of HSMs that are removed. If the client host reaches more HSMs than that, a missing key
+    or user that all of them have is left out, because one of those HSMs remains.
     """
     if (evidence.connected or 0) <= leaving:
         evidence = replace(evidence, keys=None, users=None)
@@ -145,8 +149,15 @@ def without_outdated_holders(problems: Sequence[OpenProblem], observations: Sequ
 def is_at_risk(problem: OpenProblem, leaving: Collection[str], evidence: ClusterEvidence, now: datetime) -> bool:
     """Return whether the removal may lose the uneven key or user of this problem.
 
-    It is safe only if a check of the last 24 hours shows it on a healthy HSM that remains. Where a key has two values,
-    each HSM that is removed must have been read with the usual value.
+    It is safe only if a check of the last 24 hours shows it on a healthy HSM that remains. A user is never safe while
+    an HSM to be removed is among its holders.
+
+    `problem.finding` is the latest report, whose holders may come from counts. `problem.reading` is what the last
+    reading of each HSM found, in the observation `read_in`. In both, `hsms` are the HSMs on which the key is wrong.
+
+    Where a key has two values, the removal could lose the rarer one. So after a recent reading, each HSM that is
+    removed must have been read with the usual value. If the reading found the key missing somewhere (`is_partial`), an
+    HSM that lacks it or was not read passes too.
     """
     if now - problem.found_in.at > RECENT:
         return True
@@ -189,7 +200,12 @@ def _remaining(evidence: ClusterEvidence, leaving: Collection[str]) -> set[str]:
 
 
 def allowed_pauses(finding: StoredFinding, report: CoverageReport) -> int:
-    """Return for how many pauses AWS may still copy a key that is at risk, before the removal is refused."""
+    """Return for how many pauses AWS may still copy a key that is at risk, before the removal is refused.
+
+    A key that is known to be new gets `PAUSES`, or `BUSY_PAUSES` if the counts change so quickly that they would not
+    show a single key (`smallest_gap` above 1). A missing key of unknown age gets `PAUSES`. Waiting cannot help with
+    anything else, such as a user or a key that had been on every HSM.
+    """
     age = report.evidence.ages.get(finding.key.reference) if finding.key else None
     if age is None or age.was_everywhere:
         return 0
@@ -234,6 +250,7 @@ def copies_at_risk(
         name = finding.key.label if finding.key else ""
         yield CopyAtRisk(name or finding.name or finding.says, says, finding.subject.topic is Topic.USERS)
     lists_all_users = report.evidence.users is not None and report.evidence.reaches_all
+    # If the users were not all listed, counts that are behind on every remaining HSM are a risk.
     for gap in report.findings:
         is_unexplained = gap.name == USER_METRIC and not lists_all_users
         if is_unexplained and gap.hsms and {*gap.hsms} >= _remaining(report.evidence, leaving):
@@ -321,8 +338,12 @@ def why_incomplete(report: CoverageReport) -> str:
 def no_last_copy(cluster_id: str, risks: RemovalRisks, inputs: LastCopyInputs) -> Precondition:
     """Return the precondition that no key or user is known to be only on the HSMs that are removed.
 
-    It fails if `risks` has a copy at risk, and is unknown if the keys could not be checked. The names of the copies are
-    stored with `inputs`, so that a waiver covers these and no later ones.
+    It fails if `risks` has a copy at risk. The names of the copies are stored with `inputs`, so that a waiver covers
+    these and no later ones. If the keys could not be checked, it is unknown and fails too, unless `inputs` has the
+    operator's reason for going on.
+
+    Otherwise it holds. If some keys were only counted, it holds but is marked as `unknown`, and the input `LIMIT` says
+    what was left out.
     """
     names = tuple(sorted(set(map(_stored_name, risks.copies))))
     kinds = sorted({"user" if copy.is_user else "key" for copy in risks.copies}) or ["key"]

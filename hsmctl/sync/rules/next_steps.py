@@ -103,7 +103,25 @@ def _due_verbs(steps: Steps) -> list[str]:
 
 
 def _steps_for_finding(finding: SyncFinding, situation: Situation) -> Steps:
-    """Return the steps for one finding, by its kind and cause. The fallback is to check again in 15 minutes."""
+    """Return the steps for one finding, by its kind and cause. The first case that applies decides.
+
+    1. A finding that is named after an HSM gets the steps for a failed HSM, or for one that joins or leaves.
+
+    2. A key that is being copied is checked again 15 minutes after it was made.
+
+    3. A client host or a listing failed while HSMs have failed and fewer than two work: these HSMs come first. A
+    refused password, whose finding names a user in `listed_by`, is not blamed on them.
+
+    4. A client host that does not reach all HSMs gets a test of the network.
+
+    5. A key that is wrong and has no repair command gets the steps for a missing or a differing key.
+
+    6. An HSM that stays behind in the key counts is treated as lacking a key, once a check of the keys has not
+    explained that.
+
+    7. Any other finding keeps its own steps, or gets its repair command as one; a locked user may also stay locked. The
+    fallback is to check again in 15 minutes.
+    """
     hsm = next((hsm for hsm in situation.cluster.hsms if hsm.hsm_id == finding.name), None)
     if hsm and finding.kind is EvidenceKind.HSM:
         return failed_hsm_steps(hsm, situation)
@@ -196,6 +214,12 @@ class _MissingKeyAdvice:
     """
 
     def __init__(self, finding: SyncFinding, situation: Situation) -> None:
+        """Work out which HSMs have joined since the problem began, and which were ordered for it.
+
+        `_is_listed` is False for a gap in the counts. `_original_ids` are the HSMs that the cluster had when the
+        problem was first found (`first_hsms`). A gap in the counts does not store those, so for it they are the present
+        HSMs that were not ordered for it.
+        """
         self._finding = finding
         self._situation = situation
         self._is_listed = finding.kind is EvidenceKind.KEY
@@ -244,10 +268,12 @@ class _MissingKeyAdvice:
             if done_addition.title != add.title:  # the HSM was added by another command than the advised one
                 done_addition = replace(done_addition, command="")
             return self._steps_after_purchase(hold, (wait, done_addition), verify, removal)
+        # One HSM was ordered already for each original HSM that is faulty, failed or gone.
         if len(self._purchases) >= max(1, len(self._original_ids - {hsm.hsm_id for hsm in self._remaining_hsms})):
             return _mark_due(hold, wait, _support_step(situation, _REPLACEMENT_DID_NOT_HELP))
         if situation.copies_at_risk(self._faulty_ids):
             return self._locating_steps(hold, wait)
+        # These are the crypto users whose keys the last check did not list.
         if situation.unlisted_owners:
             return self._steps_with_unlisted_owners(hold, wait, add)
         return _with_choice(
@@ -324,9 +350,10 @@ class _MissingKeyAdvice:
     def _was_bought_for_problem(self, purchase: Purchase) -> bool:
         """Return whether an HSM was ordered because of this problem.
 
-        For a stored problem, that is any HSM ordered since. A gap in the counts is not stored, so the HSM must have
-        been ordered in the AZ of a faulty HSM, and either after the gap or hold began, or leave the cluster with an HSM
-        to spare.
+        For a stored problem, which has `first_hsms`, that is any other HSM ordered since it began. A gap in the counts
+        is not stored, so two conditions apply instead. The HSM was ordered in the AZ of a faulty HSM (`beside` are the
+        HSMs that were in that AZ). And it was ordered after the gap or the hold began, or the cluster can now do
+        without the faulty HSMs (`has_spare`).
         """
         situation = self._situation
         if self._finding.first_hsms:
@@ -457,8 +484,15 @@ def moving_hsm_step(hsm: Hsm, situation: Situation) -> NextStep:
 def failed_hsm_steps(hsm: Hsm, situation: Situation) -> Steps:
     """Return the steps for an HSM that is degraded or unhealthy: add another, check the keys, remove it.
 
-    The removal is left out if the HSM may have the last copy of a key. `hsm replace` is not advised, because it would
-    be refused: it checks the keys first, and they cannot be listed without two working HSMs.
+    While any HSM joins or leaves, the only step is to wait. An HSM that AWS could not create has no keys, and is just
+    removed. The addition is done once a replacement works, or if the cluster can do without this HSM (`has_spare`). If
+    a replacement was ordered and the addition is still not done, the step is AWS Support.
+
+    The removal is left out if the HSM may have the last copy of a key: an open problem says so, it counts more keys
+    than all others, or it has missed a key while some crypto users' keys are unlisted.
+
+    `hsm replace` is not advised, because it would be refused: it checks the keys first, and they cannot be listed
+    without two working HSMs.
     """
     leaving_ids = (hsm.hsm_id,)
     if moving_hsm := next((other for other in situation.cluster.hsms if not other.state.settled), None):

@@ -104,8 +104,11 @@ def _merge_with_earlier(
 ) -> SyncFinding:
     """Merge a fresh finding with the earlier one of the same problem.
 
-    The earlier start is kept, unless the key was created after it and so is another key. A command that only lists
-    users has no evidence about HSMs, so it keeps the HSM that a check has named.
+    The earlier start is kept, unless the key was created after it and so is another key.
+
+    A command that only lists users reads no counts or logs, so its finding has just one clue and names no HSM. If the
+    user's defects (`troubles`) are unchanged, the earlier finding is kept instead, unless an HSM that it names has left
+    the cluster.
     """
     same_user_troubles = bool(finding.troubles) and finding.troubles == earlier.troubles
     only_listed = len(finding.clues) <= 1

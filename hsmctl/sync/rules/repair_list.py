@@ -115,6 +115,7 @@ def finish_repair(repair: Repair, situation: Situation, began: datetime, now: da
     """
     is_removed = repair.is_hsm_removed(situation)
     if not repair.is_of_keys:  # the repair of a failed HSM ends with its removal
+        # The first row of a failed HSM's list is the addition of its replacement.
         if not (is_removed and repair.rows[0].is_done):
             return None
         final_ticks = {len(repair.rows) - 1: True}
@@ -173,7 +174,9 @@ def repair_of_finding(finding: SyncFinding, situation: Situation) -> Repair | No
 def repair_of_hsm(hsm: Hsm, steps: Sequence[NextStep], situation: Situation) -> Repair | None:
     """Return the checklist for an HSM that has failed, or is being deleted after it was replaced.
 
-    Its rows are: add an HSM, check the keys, and remove the HSM. Any other HSM gets a plain list of its steps.
+    Its rows are: add an HSM (0), check the keys (1), and remove the HSM (2). Row 0 is current while a replacement is
+    still to be ordered or does not work yet. Row 2 is current once a recent check has covered the remaining HSMs, or
+    the deletion has begun. Any other HSM gets a plain list of its steps.
     """
     repair = checklist_of_steps(steps)
     bought_ids = replacement_ids(hsm, situation)
@@ -204,6 +207,12 @@ class _MissingKeyRows:
     """Builds the eight rows for a key that an HSM lacks, from the plain list of the finding's steps."""
 
     def __init__(self, finding: SyncFinding, situation: Situation, plain_list: Repair) -> None:
+        """Work out which HSMs have joined since the problem began, and which are faulty.
+
+        `first_hsms` are the HSMs that the cluster had when the problem was first found. The faulty HSMs are those of
+        them that the finding names, or that an earlier check named. Failing that, they are `_removed_ids`: the HSMs of
+        a stored problem with the same name, of which one has left the cluster.
+        """
         self._finding = finding
         self._situation = situation
         self._plain_list = plain_list
@@ -224,7 +233,12 @@ class _MissingKeyRows:
         self._faulty_ids = tuple(hsm_id for hsm_id in named_ids if hsm_id in original_ids) or self._removed_ids
 
     def repair(self) -> Repair:
-        """Return the checklist; only the plain list if the keys must be checked before anything else can be said."""
+        """Return the checklist; only the plain list if the keys must be checked before anything else can be said.
+
+        The eight rows apply if the finding's steps begin with the hold, or if the faulty HSM was replaced and only the
+        last check is left. The due step takes the title of the current row. It keeps its own if it is a wait, a request
+        to AWS Support (EVIDENCE) or the resumption of an operation.
+        """
         checklist = self._plain_list
         is_replaced = bool(self._joined_hsms and self._removed_ids) and not self._finding.hsms
         if not is_replaced and self._finding.steps[0].action is not StepAction.HOLD:
@@ -296,6 +310,7 @@ class _MissingKeyRows:
     def _has_waited(self) -> bool:
         """Return whether the 15 minutes have passed, and a check after them is no longer awaited."""
         steps = self._finding.steps
+        # The step after the hold is the check that is due when the 15 minutes have passed.
         is_awaited = len(steps) > 1 and _verb(steps[1]) == "sync check" and not steps[1].done
         return self._situation.now >= self._since + SETTLED and not is_awaited
 

@@ -82,6 +82,13 @@ def accept_command(users: Sequence[str], section: ClusterSection | None) -> Comm
 def listing_gap(scope: KeyScope | None, required: RequiredUsers) -> SyncFinding | None:
     """Return a finding that says why the listing of a cluster's keys is not enough; None if it is.
 
+    Every user that the context logs in as must have listed keys. Beyond that, the listing is enough (`scope.is_enough`)
+    if it covers every key, or if all crypto users that it lacks are accepted.
+
+    Otherwise the finding names the first cause that applies: the cluster's users are unknown (`scope.unlisted` is
+    None), a user's listing is incomplete, or users that are not accepted were left out (`scope.missing`). Only the last
+    has steps: to list the first such user's keys, or to accept those users.
+
     Args:
         scope: Whose keys were listed; None if no crypto user logged in.
     """
@@ -115,7 +122,12 @@ def _gap_finding(says: str) -> SyncFinding:
 
 
 def require_keys(report: CoverageReport, required: RequiredUsers) -> CoverageReport:
-    """Return the report as incomplete if required keys were not listed. One that fails anyway is unchanged."""
+    """Return the report as incomplete if required keys were not listed. One that fails anyway is unchanged.
+
+    Nothing has to be listed if all crypto users are accepted and AWS has key counts to compare instead
+    (`are_counts_enough`). If nobody logged in and a user is not accepted, an empty scope stands in, so that the finding
+    can name the users.
+    """
     evidence = report.evidence
     if evidence.are_counts_enough:
         return report
@@ -150,7 +162,11 @@ def settled_exit(report: CoverageReport) -> ExitCode:
 
 
 def comparison_exit(report: Report) -> ExitCode:
-    """Return the exit code of a comparison, ignoring keys that are being copied and HSMs that are joining."""
+    """Return the exit code of a comparison, ignoring keys that are being copied and HSMs that are joining.
+
+    PARTIAL becomes OK, unless a replica failed that is not just joining (`absent`), some keys could not be read, or the
+    HSMs have different numbers of objects that the users cannot see (`scope.uneven`).
+    """
     if report.exit_code is not ExitCode.PARTIAL:
         return report.exit_code
     has_failed_reading = any(not reading.replica.absent for reading in report.unreadable)

@@ -77,7 +77,12 @@ def evidence_result(
     requirements: Requirements,
     required: RequiredUsers,
 ) -> EvidenceResult:
-    """Return the result of a cluster's evidence under these requirements."""
+    """Return the result of a cluster's evidence under these requirements.
+
+    With `--require-keys` (`listed_keys`), the check is incomplete unless the `required` crypto users listed their keys,
+    but keys that are only being copied pass. With `--require-scope` (`full_scope`), a check that passes becomes PARTIAL
+    unless it saw every key on every HSM.
+    """
     code = report.exit_code
     if report.parking:  # a parked cluster has no HSM, so no keys to list
         requirements = Requirements()
@@ -105,7 +110,11 @@ def comparison_result(report: Report, vanished: Sequence[SyncFinding] = ()) -> C
 
 
 def with_listed_keys(result: ComparisonResult, required: Mapping[str, RequiredUsers]) -> ComparisonResult:
-    """Return the result under --require-keys. `required` says, by cluster id, whose keys must be listed."""
+    """Return the result under --require-keys. `required` says, by cluster id, whose keys must be listed.
+
+    Keys that are being copied and HSMs that are joining no longer fail the check, unless a key or user has vanished. A
+    check that then passes becomes PARTIAL if a cluster has a *gap*, a finding that required keys were not listed.
+    """
     report = result.report
     code = result.exit_code if result.vanished else comparison_exit(report)
     findings = (listing_gap(report.key_scopes.get(cluster_id), users) for cluster_id, users in required.items())
@@ -121,7 +130,7 @@ def with_requirements(result: ComparisonResult, requirements: Requirements) -> C
     Sentences about unmet requirements are put before the result's own.
     """
     report = result.report
-    # A key that seems to be missing may be among what could not be read.
+    # If a replica or some of its objects could not be read, a key that seems missing may be there.
     missing_code = ExitCode.PARTIAL if report.unreadable or report.unread_keys != report.user_failures else ExitCode.NO
     if requirements.baseline:
         result = _with_baseline(result, requirements.baseline, missing_code)
@@ -150,8 +159,10 @@ def _with_baseline(result: ComparisonResult, baseline: Baseline, missing_code: E
     """
     unlisted_users = set()
     for scope in result.report.key_scopes.values():
+        # If a cluster's users are unknown, any further user of the baseline may have been left out.
         if scope.unlisted is None and not scope.complete:
             unlisted_users |= baseline.further_keys.keys() - {*scope.listed_by}
+        # `open_users` did not list their keys, and AWS's count does not show that they have none.
         unlisted_users.update(scope.open_users)
     changes = changes_since(baseline, result.report.readings, unlisted_users)
     result = replace(result, baseline=changes)

@@ -142,11 +142,17 @@ def key_sightings(
 def logged_sighting(problem: OpenProblem, logs: Mapping[str, HsmLog], observation: Observation) -> Sighting | None:
     """Return what the audit logs show about a key or user that a check no longer lists.
 
-    `DELETED` needs one logged deletion, also by an HSM that has left since. `NO_DELETION` needs complete logs of all
-    HSMs, 15 minutes after the key or user was first missed. Anything else stays `ABSENT`. The result is None if the key
-    may only have become invisible, because its owner was not listed and no HSM has left.
+    `DELETED` needs one logged deletion, also by an HSM that has left since.
+
+    A private or secret key may only have become invisible if its owner's keys were not listed. The result is then None,
+    or `ABSENT` if an HSM has left.
+
+    `NO_DELETION` needs complete logs of all HSMs of then and now, 15 minutes after the key or user was first missed
+    (`vanished_in`). A key must also have a reference to search for, and the logs must not be late. Anything else stays
+    `ABSENT`.
 
     Args:
+        problem: The open problem. `found_in` is the observation that last reported it.
         observation: The observation of the check that is running.
     """
     key = problem.finding.key
@@ -185,8 +191,12 @@ def _are_logs_late(logs: Mapping[str, HsmLog], problem: OpenProblem) -> bool:
 def _has_deletion(problem: OpenProblem, logs: Mapping[str, Sequence[AuditEntry]]) -> bool:
     """Return whether an HSM logged the deletion of the problem's key or user, or of the key's owner.
 
-    For a half deleted key, the deletions that caused the problem do not count again: an HSM that lacked the key must
-    have received it back and deleted it once more.
+    Each HSM's log is judged alone, by the entries with the key's handle and by those about `finding.owner`. That is the
+    key's owner, or the user whom the problem is about. If the handle was given to a new key since, the copies of that
+    key are ignored, so that they do not undo the deletion.
+
+    A key is half deleted if some HSMs (`finding.hsms`) logged its deletion and others kept it. Those deletions do not
+    count again: such an HSM must have received the key back and deleted it once more.
     """
     finding = problem.finding
     last_seen = problem.found_in.at

@@ -67,7 +67,12 @@ class EarlierActions:
 
 
 def earlier_actions(records: Sequence[Mapping[str, Any]], operations: Sequence[Operation]) -> dict[str, EarlierActions]:
-    """Return what was done, by cluster id, according to the journal's records and the operations in them."""
+    """Return what was done, by cluster id, according to the journal's records and the operations in them.
+
+    A hold's record has its `cluster`, its time `at`, and `for_keys`, whether keys differed then. Each step that created
+    an HSM is a purchase. Its results (`found`) have the new HSM's id under the step's input `name`. What it stored at
+    its start (`before`) has, as `known_hsms`, the ids of the HSMs in that AZ.
+    """
     holds = {record.get("cluster", ""): record for record in records if record["kind"] == HOLD_SET}
     purchases: dict[str, list[Purchase]] = {}
     for operation in operations:
@@ -221,6 +226,7 @@ class Situation:
     def counts_most_keys(self, leaving: Collection[str]) -> bool:
         """Return whether a `leaving` HSM last counted more keys than all others, and so may have a last copy."""
         removal = Removal(hsm_ids=frozenset(leaving), keep={})
+        # The guard names this waiver only when it refuses because of a possible last copy.
         return most_keys_remain(self.cluster, removal, Ok(self.key_counts), self.now).waiver == LAST_COPY_WAIVER
 
     def _evidence(self, hsms: Sequence[Hsm]) -> ClusterEvidence:

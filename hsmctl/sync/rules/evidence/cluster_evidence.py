@@ -399,7 +399,11 @@ class ClusterEvidence:
 
     @property
     def key_scope(self) -> KeyScope | None:
-        """Return whose keys were listed, and whose were not; None if no crypto user listed any."""
+        """Return whose keys were listed, and whose were not; None if no crypto user listed any.
+
+        If every ACTIVE HSM has a key count, the highest is compared with the number of listed token keys. Equal numbers
+        show that the other crypto users have no keys, unless the count keeps changing or misses a newer key.
+        """
         if self.keys is None:
             return None
         counts = self.counts.get(KEY_METRIC, {})
@@ -414,8 +418,8 @@ class ClusterEvidence:
     def needs_no_login(self) -> bool:
         """Whether no keys were listed and none have to be.
 
-        That is so if every crypto user is `kmsuser` or in `count_only_users`, whose keys may be compared by count
-        alone.
+        That is so if no login failed and every crypto user is `accepted`: it is `kmsuser`, or in the setting
+        `count_only_users` or `retired_users`, so that its keys may be compared by count alone.
         """
         if self.keys is not None or EvidenceLevel.LOGIN in self.failures:
             return False
@@ -423,7 +427,10 @@ class ClusterEvidence:
 
     @property
     def are_counts_enough(self) -> bool:
-        """Whether no login is needed, and AWS has key counts that can be compared instead."""
+        """Whether no login is needed, and AWS has key counts that can be compared instead.
+
+        That takes the counts of two HSMs, or of the only one.
+        """
         return self.needs_no_login and len(self.counts.get(KEY_METRIC, {})) >= min(2, len(self.active))
 
     @property

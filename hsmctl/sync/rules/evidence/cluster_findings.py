@@ -74,7 +74,14 @@ def cluster_findings(evidence: ClusterEvidence, key_counts: CountHistory) -> Ite
 
 
 def _login_findings(evidence: ClusterEvidence) -> Iterator[SyncFinding]:
-    """Report the crypto users who could not log in, unless the finding about the user says why."""
+    """Report the crypto users who could not log in, unless the finding about the user says why.
+
+    Most errors only get their hint as the next step. A password that was refused, now (`PinRefused`) or earlier
+    (`LoginBlocked`), gets a step to supply the current one. Its wording depends on what the journal knows: `change` is
+    hsmctl's last change of the password, None if there was none, and `moved_to` is where hsmctl stored it, if the
+    context reads it elsewhere. `SourceBlocked` means that the team's shared state records a refusal of the password
+    from the same file or secret.
+    """
     users_with_problems = {user.name for user in evidence.users or () if user.troubles}
     level = EvidenceLevel.LOGIN
     cluster_id = evidence.cluster_id
@@ -130,7 +137,12 @@ def _hint_steps(hint: str) -> tuple[NextStep, ...]:
 
 
 def _connection_findings(evidence: ClusterEvidence) -> Iterator[SyncFinding]:
-    """Report the levels of evidence that failed, a host that misses HSMs, and HSMs that join or leave."""
+    """Report the levels of evidence that failed, a host that misses HSMs, and HSMs that join or leave.
+
+    A level's failure is left out if another finding explains its error: a failed login, or a listing that was refused
+    because a key is on one HSM only (`unavailable_keys`). `members` is the number of HSMs that hold keys, the ACTIVE
+    and the DEGRADED ones.
+    """
     kind = EvidenceKind.CONNECTION
     connected = evidence.connected
     active_count = len(evidence.active)
@@ -221,6 +233,10 @@ def _quorum_findings(
     evidence: ClusterEvidence, users: Sequence[HsmUser], values: QuorumValues
 ) -> Iterator[SyncFinding]:
     """Report quorum values that differ between HSMs, and too few approvers.
+
+    Differing values are repaired by setting the number again, which takes three registered approvers. With fewer, the
+    advice is to switch that quorum off if changes of quorums need no approval themselves, and else to ask the
+    administrators.
 
     The largest quorum needs one spare approver. For a quorum of 2, three approvers pass, two give a note, and one is an
     error.

@@ -76,6 +76,7 @@ class CoverageReport:
     full_scope: bool
     """Whether the check saw every key on every HSM."""
     key_trend: GapTrend = field(default_factory=GapTrend)
+    """Which HSMs have stayed behind in the key counts, and the smallest loss that the counts would show."""
     observation: Observation | None = None
     """What the history stores of this check; None if the check only read counts."""
     certificate_notes: tuple[Observation, ...] = ()
@@ -102,7 +103,10 @@ class CoverageReport:
 
     @property
     def problems(self) -> tuple[SyncFinding, ...]:
-        """Return the findings that decide the verdict, worst first."""
+        """Return the findings that decide the verdict, worst first.
+
+        A NOTE does not, except that about a key which is still being copied: it makes the check incomplete.
+        """
         return tuple(
             finding
             for finding in self.findings
@@ -161,7 +165,13 @@ class CoverageReport:
 
     @property
     def _other_keys(self) -> str:
-        """Return the sentence about the keys that were not listed."""
+        """Return the sentence about the keys that were not listed; empty if there is nothing to say.
+
+        The key scope is `complete` if every crypto user listed its keys, or if AWS counts no key beyond those listed.
+        `unseen_keys` is by how many keys AWS's count exceeds the listing, and `unlisted` are the crypto users who did
+        not list theirs. So a complete scope gets a sentence only to explain a higher count, or to say that the unlisted
+        users have no keys.
+        """
         scope = self.evidence.key_scope
         if scope is None:
             return ""
@@ -204,7 +214,12 @@ class CoverageReport:
 
 
 def _compared_items(evidence: ClusterEvidence, problems: Sequence[SyncFinding]) -> Iterator[ComparedItem]:
-    """Yield a row for the keys, users, trust anchors and quorum settings that `problems` do not name."""
+    """Yield a row for the keys, users, trust anchors and quorum settings that `problems` do not name.
+
+    For example, 12 listed keys of which 2 have a problem give "10 of 12 keys", "on every HSM". Keys that only AWS's
+    count shows are added to the total, and get a last row as not listed. A problem with the cause GONE is not
+    subtracted, because its key or user is no longer in the listing.
+    """
     everywhere = "on every connected HSM"
     if evidence.reaches_all:
         everywhere = "on every HSM"
@@ -272,7 +287,11 @@ def judge_parked(cluster_id: str, parking: Parking, now: datetime) -> CoverageRe
 
 
 def _scope(evidence: ClusterEvidence) -> tuple[str, bool]:
-    """Return how much could be seen, in one line, and whether that was everything."""
+    """Return how much could be seen, in one line, and whether that was everything.
+
+    Everything was seen if the client host reaches all HSMs, cloudhsm-cli listed as many keys as it announced (`total`),
+    AWS has a count that is no higher, and no crypto user's keys are left out (`key_scope.complete`).
+    """
     parts = [pluralize(len(evidence.active), "ACTIVE HSM")]
     if evidence.connected is not None:
         parts.append(f"{evidence.host} is connected to {evidence.connected}")
@@ -306,7 +325,12 @@ def _count_surplus(surplus: int) -> str:
 
 
 def _verdict(evidence: ClusterEvidence, findings: Sequence[SyncFinding]) -> SyncVerdict:
-    """Return the verdict word. A known error counts more than missing evidence."""
+    """Return the verdict word. A known error counts more than missing evidence.
+
+    The severities are DRIFT (something is wrong), ATTRIBUTES (only a key's attributes differ) and UNSEEN (something
+    could not be checked). The verdict is UNKNOWN if neither users nor keys were listed, and a source failed or there is
+    no ACTIVE HSM.
+    """
     severities = {finding.severity for finding in findings}
     if SyncSeverity.DRIFT in severities:
         return SyncVerdict.NOT_IN_SYNC

@@ -41,8 +41,9 @@ COUNTED = {KEY_METRIC: "keys", USER_METRIC: "free user slots"}
 def key_count_finding(evidence: ClusterEvidence, history: CountHistory, locator: KeyLocator) -> SyncFinding | None:
     """Return a finding about key counts that the listed keys do not explain; None if there is none.
 
-    Lasting gaps come first. A gap in only the latest counts must exceed both the number of missing keys and the gaps
-    that are usual on this cluster.
+    Gaps that have lasted (`trend.lasting`) come first. A gap in only the latest counts must exceed the number of
+    missing keys. It must also reach `trend.smallest`, the smallest loss that stands out from this cluster's usual
+    fluctuation.
 
     Args:
         locator: Matches the missing keys with the counts, and so knows which gaps they explain.
@@ -73,7 +74,11 @@ def user_count_finding(evidence: ClusterEvidence) -> SyncFinding | None:
 
 
 def _is_too_early(evidence: ClusterEvidence, gaps: Mapping[str, LastingGap]) -> bool:
-    """Return whether there are gaps, but too few minutes of counts to show that they last."""
+    """Return whether there are gaps, but too few minutes of counts to show that they last.
+
+    A gap `is_young` if the counts began less than 15 minutes ago. That does not matter in the lab, where copies are
+    immediate and `copies_take_time` is false.
+    """
     return bool(gaps) and evidence.copies_take_time and all(gap.is_young for gap in gaps.values())
 
 
@@ -124,6 +129,7 @@ def _base_finding(evidence: ClusterEvidence, metric: str, says: str, severity: S
     steps: tuple[NextStep, ...] = ()
     if listing is None:
         effect = "A key or user is probably not on every HSM."
+        # A further check would list no keys if the settings let every user's keys be only counted.
         if not evidence.needs_no_login:
             check = Command("sync check", cluster=evidence.cluster_id)
             steps = (NextStep(StepAction.CHECK, "Run a sync check", "It shows which key or user differs.", check),)

@@ -76,9 +76,13 @@ class CountHistory:
     def persistent_gaps(self) -> CountGaps | None:
         """Return the gaps without those that come and go; None unless every HSM has a recent count.
 
-        On a quiet cluster these are the gaps of the last minute. On a busy one, an HSM keeps its lasting gap, or else
-        its smallest gap of the last three minutes if that is larger than usual. For example, gaps of 3, 0 and 2 count
-        as 0.
+        On a quiet cluster these are the gaps of the last minute. On a busy one, an HSM keeps its lasting gap, which is
+        the least by which it was behind in the last 15 minutes. Without one, it keeps its smallest gap of the last
+        three minutes, if that reaches `trend.smallest` and so stands out from the usual fluctuation. For example, gaps
+        of 3, 0 and 2 count as 0.
+
+        In the result, `since` is when the newest of these gaps began, and `steady_since` the time since which none was
+        smaller than it is now.
         """
         last_gaps = self.last_minute()
         if last_gaps is None or last_gaps.counts.keys() != {*self._evidence.active}:
@@ -101,7 +105,7 @@ class CountHistory:
                 beginnings.append(first_minute)
                 steady_times.append(first_minute)
         since = max(beginnings, default=last_gaps.at)
-        # `before` is dropped: a falling count means nothing on a cluster where keys are deleted all the time.
+        # Drop the counts from before the gaps: a fall means nothing where keys are deleted all the time.
         return replace(
             last_gaps, gaps=gaps, since=since, steady_since=max(steady_times, default=last_gaps.at), before=None
         )

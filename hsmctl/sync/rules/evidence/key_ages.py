@@ -118,7 +118,11 @@ def key_digests(evidence: ClusterEvidence, began: datetime) -> StoredKeyDigests 
 
 
 def listing_details(evidence: ClusterEvidence, began: datetime, now: datetime) -> dict[str, object]:
-    """Return the details to store, from which the next check tells a key's age and how long it has been missing."""
+    """Return the details to store, from which the next check tells a key's age and how long it has been missing.
+
+    One detail has the digests of all keys, if the listing is complete. The other has, as `keys`, a digest of the
+    missing keys that are not new (`overdue_keys`), and as `times` when checks found exactly those keys missing.
+    """
     if evidence.keys is None:
         return {}
     times = evidence.listed_at
@@ -143,8 +147,9 @@ def key_ages(
 ) -> Mapping[str, KeyPast]:
     """Return the age of each key that is not on every HSM, by key reference.
 
-    The previous listing, the audit logs and the open problems all contribute. A log with gaps is still used, because it
-    can show a creation.
+    The previous listing tells whether the key had been on every HSM, or after which time it was made. The audit logs
+    give its creation time; a log with missing entries is still used, because it can show a creation. The open problems
+    tell whether the key was reported before as more than being copied, and whether that was 15 minutes ago or more.
     """
     previous_listing = last_key_digests(evidence, memory)
     ages = {key.reference: _age_from_previous_listing(key, evidence, previous_listing) for key in evidence.missing_keys}
@@ -199,7 +204,14 @@ def _missing_digest(evidence: ClusterEvidence) -> str:
 def _age_from_previous_listing(
     key: ReportedKey, evidence: ClusterEvidence, previous_listing: StoredKeyDigests | None
 ) -> KeyPast:
-    """Return what the previous listing alone tells about a key's age."""
+    """Return what the previous listing alone tells about a key's age.
+
+    A key that was on all HSMs then `was_everywhere`, unless an HSM has joined since. A key that was already missing
+    somewhere keeps the time that was stored with it. A key that the listing lacks was made after it, provided that the
+    listing would have shown the key: its user took part, and sees the key not just through sharing.
+
+    Nothing is known of a key without a check value that was only inferred from a refused listing (`unavailable_keys`).
+    """
     if previous_listing is None or (key in evidence.unavailable_keys and not key.check_value):  # its digest is unknown
         return KeyPast()
     digest = _digest(key)

@@ -102,7 +102,15 @@ def _base_finding(key: ReportedKey, evidence: ClusterEvidence, says: str, severi
 
 
 def _missing_key_finding(key: ReportedKey, location: KeyLocation, evidence: ClusterEvidence) -> SyncFinding:
-    """Return the finding about a key that is not on every HSM, worded by its age and by how well it is located."""
+    """Return the finding about a key that is not on every HSM, worded by its age and by how well it is located.
+
+    The severity is DRIFT, with two exceptions. Both need a key that is simply missing, so neither lost, half deleted
+    nor different in its value, and that is known to be younger than 15 minutes (`is_young`). If no earlier check
+    reported it as a problem (`is_new`), it is a NOTE. If one did, it is UNSEEN, which makes the check incomplete.
+
+    The sentence adds that AWS may still be copying the key if nothing rules that out: no check saw it on every HSM, no
+    log shows its creation, and neither its problem (`is_overdue`) nor its absence (`settled`) has lasted 15 minutes.
+    """
     age = evidence.ages.get(key.reference, KeyPast())
     if evidence.is_new(key) and location.cause == MISSING and not _differing_value_attributes(key):
         return _new_key_finding(key, age, location, evidence)

@@ -70,6 +70,13 @@ class KeyLocator:
     """Locates the keys that are not on every HSM, from one check's evidence and the last hour of key counts."""
 
     def __init__(self, evidence: ClusterEvidence, history: CountHistory) -> None:
+        """Prepare what all missing keys have in common.
+
+        `_missing_count` is the number of missing keys that can cause the gaps: all on a quiet cluster, and on a busy
+        one only those that are not new (`overdue_keys`). `_whole_logs` are the audit logs without any known omission,
+        in which the absence of an entry means something. `_deletions_fit` says that every missing key has a logged
+        deletion, and that each HSM's gap equals the number of deletions that it logged.
+        """
         self._evidence = evidence
         self._history = history
         self._now = evidence.at or NEVER  # evidence without a time has no counts, and nothing in it has lasted
@@ -151,7 +158,28 @@ class KeyLocator:
     def _suspects(
         self, key: ReportedKey, logged: LoggedKey, counts: CountGaps | None
     ) -> tuple[set[str], set[str], bool]:
-        """Return the HSMs that lack the key, the candidates, and whether the HSMs that lack it are certain."""
+        """Return the HSMs that lack the key, the candidates, and whether the HSMs that lack it are certain.
+
+        The counts name an HSM that is behind by as many keys as are missing. The logs name an HSM that deleted the key,
+        or the one HSM that got no copy. Every HSM that is behind at all is a candidate. The first of these cases that
+        applies decides:
+
+        1. The listing and the counts may cover different HSMs (not `sees_every_hsm`). Only a logged deletion names an
+        HSM, and a failed copy makes it a candidate.
+
+        2. HSMs logged the key's deletion. They lack it, and so do the others that the counts name, if the counts name
+        the deleting HSMs too.
+
+        3. The counts name HSMs. They are believed if the keys of all crypto users were listed (`sees_every_key`), or if
+        the logs name no other HSM.
+
+        4. The logs name an HSM. It is believed if no HSM is behind, or if it is behind itself and the counts name none.
+
+        5. Otherwise there are only candidates.
+
+        Only cases 2 and 3 can be certain. That needs gaps that were steady for 15 minutes and have no other
+        explanation: all keys were listed, or the logged deletions match the gaps exactly.
+        """
         evidence = self._evidence
         deleted = set(logged.deleted)
         key_gaps = counts.gaps if counts else {}
@@ -186,8 +214,12 @@ class KeyLocator:
     def _left_out_of_copy(self, key: ReportedKey, logged: LoggedKey) -> set[str]:
         """Return the one HSM that got no copy of the key, if the logs show one.
 
-        The client that makes a key copies it to the other HSMs, which log that. AWS copies keys too, without an entry.
-        So if only the HSM that made the key has an entry, that shows nothing once AWS has had time to copy it.
+        The client that makes a key copies it to the other HSMs, which log that. If exactly one HSM has no such entry,
+        it is returned if it logged a failed copy or the key is younger than 15 minutes.
+
+        AWS copies keys too, without an entry. So if only the HSM that made an older key has an entry, that shows
+        nothing. Neither does the lack of an entry in a log that has omissions, or that began (with sequence number 0)
+        more than 15 minutes after the key was made.
         """
         without_entry = {*self._evidence.active} - logged.holders
         if not logged.holders or len(without_entry) != 1:
@@ -205,7 +237,12 @@ class KeyLocator:
     def _holders(self, counts: CountGaps | None) -> set[str]:
         """Return the HSMs with the highest count, if recent and exact counts show that they have every missing key.
 
-        That is so if another HSM is behind by all missing keys, or if they count as many keys as were listed.
+        The counts are exact if they are at most 5 minutes old (`FRESH`), would show the loss of a single key
+        (`trend.smallest` is 1), and the listing covers every HSM and every crypto user.
+
+        The HSMs then have every missing key if another HSM is behind by all of them. On a quiet cluster it is also
+        enough that they count as many keys as were listed, and that the gaps add up to at least the number of missing
+        keys.
         """
         evidence = self._evidence
         if counts is None or self._now - counts.at > FRESH:
@@ -219,7 +256,11 @@ class KeyLocator:
         return set()
 
     def _has_lost(self, hsm_id: str, logged: LoggedKey, age: KeyPast, counts: CountGaps | None) -> bool:
-        """Return whether an HSM that lacks the key once had it: its count fell, or its log shows the key."""
+        """Return whether an HSM that lacks the key once had it: its count fell, or its log shows the key.
+
+        The fall counts only if the HSM is behind by all missing keys and the key is not newer than the gap. In either
+        case the HSM's log must have no omissions, because it could otherwise hide a deletion.
+        """
         count_fell = counts is not None and counts.count_fell(hsm_id) and self._missing_count == counts.gaps[hsm_id]
         earliest = logged.created_at or age.earliest
         if counts and earliest and earliest >= counts.since:

@@ -70,6 +70,7 @@ def observe_report(report: CoverageReport, problems: Sequence[OpenProblem], now:
             subjects.add(addresses)
             findings += [sentence_finding(addresses, says) for says in sentences]
     for host in evidence.skipped_hosts:
+        # A host is stranded if all HSM addresses in its configuration are out of date.
         if host.is_stranded:
             addresses = Subject(Topic.ADDRESSES, host.name)
             subjects.add(addresses)
@@ -89,8 +90,18 @@ def observe_report(report: CoverageReport, problems: Sequence[OpenProblem], now:
 def as_sync_check(observation: Observation, report: CoverageReport) -> Observation:
     """Return the observation with what only a full sync check stores: its verdict, and why it was incomplete.
 
-    Each level of evidence that the check tried becomes a `CHECK` subject, and what went wrong at that level is stored
-    under it. So a later check that reads the level closes those findings.
+    The levels of evidence are `control` (CloudWatch), `host` (cloudhsm-cli on a client host) and `login` (the keys of
+    crypto users). Each level that the check tried becomes a `CHECK` subject, and what went wrong at that level is
+    stored under it. So a later check that reads the level closes those findings. `login` also counts as tried if no
+    user's keys have to be listed (`needs_no_login`). If the operator named a host that does not serve the cluster, only
+    `control` counts.
+
+    Two more subjects can be added. `UNEXPLAINED_VERDICT` closes the failed checks of earlier releases, which stored
+    only a verdict. `COUNTED_KEYS` marks a check that compared all keys by count alone, as the settings allow
+    (`are_counts_enough`).
+
+    `unlisted_users` are the crypto users who may have keys that were not listed. The detail `UNLISTED_OWNERS` also has
+    those for whom AWS's count leaves no keys.
     """
     evidence = report.evidence
     levels = {EvidenceLevel.CONTROL, *evidence.failures}
@@ -136,7 +147,15 @@ def count_keys(object_classes: Iterable[str]) -> ListedKeyCount:
 
 
 def subjects_seen(report: CoverageReport) -> set[Subject]:
-    """Return the subjects that a check saw completely, on every HSM."""
+    """Return the subjects that a check saw completely, on every HSM.
+
+    There are none unless the client host was connected to all HSMs. A crypto user who logged in covers its LOGIN
+    subject, which closes the problem of a refused password. It also covers its keys, if cloudhsm-cli listed as many as
+    it announced (`total`). `UNATTRIBUTED_KEYS`, the keys without regard to their user, also needs that no login failed.
+
+    A subject is taken out again if a finding says that part of it could not be checked (UNSEEN), unless that finding is
+    only about a missing key that may be new.
+    """
     evidence = report.evidence
     subjects: set[Subject] = set()
     if not evidence.reaches_all:
@@ -148,7 +167,7 @@ def subjects_seen(report: CoverageReport) -> set[Subject]:
     if evidence.enforcement:
         subjects.add(Subject(Topic.ENFORCEMENT))
     subjects.update(Subject(Topic.LOGIN, user.lower()) for user in evidence.as_users)
-    # No later login could clear a refusal of the password that KMS manages.
+    # hsmctl does not log in as KMS's user, so an old refusal of its password would stay open for ever.
     subjects.update(
         Subject(Topic.LOGIN, unlisted_user.user)
         for unlisted_user in evidence.unlisted
@@ -186,6 +205,7 @@ def is_cluster_problem(finding: SyncFinding) -> bool:
     Such problems are differences, missing or new keys, and refused passwords.
     """
     is_wrong = finding.severity in (SyncSeverity.DRIFT, SyncSeverity.ATTRIBUTES)
+    # Of the findings about connections, only that of a refused password names a user.
     is_refused_password = finding.kind is EvidenceKind.CONNECTION and bool(finding.listed_by)
     return subject_of(finding) is not None and (is_wrong or is_refused_password or finding.cause in (COPYING, MISSING))
 
@@ -235,7 +255,11 @@ def _findings_to_store(report: CoverageReport) -> Iterator[StoredFinding]:
 def _sightings(report: CoverageReport, problems: Sequence[OpenProblem], subjects: set[Subject]) -> dict[str, Sighting]:
     """Return what the check saw of each open problem, by problem id; nothing unless it reached every HSM.
 
-    A key whose proof had failed is never marked as in order here, because a listing does not use the key.
+    A listed key is in order if every HSM has it and no finding names it. A key whose proof had failed is never marked
+    as in order here, because a listing does not use the key. The problem that this client host did not connect to the
+    HSMs (`cut_off_id`) is in order, since it just has.
+
+    If the users were listed, what `_user_sightings` says overrides the other sightings, except those that are in order.
     """
     evidence = report.evidence
     if not problems or not evidence.reaches_all:

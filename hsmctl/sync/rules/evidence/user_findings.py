@@ -129,7 +129,11 @@ def _locate_problem(
 ) -> tuple[tuple[str, ...], datetime | None, tuple[Clue, ...]]:
     """Return the HSMs on which the user is missing or locked, since when, and the evidence for that.
 
-    No HSM is returned if the counts and logs cannot tell.
+    A missing user is located by the free user slots. A lock is located by the logged failed logins, but only if it is
+    on some HSMs and not all of them logged those. No HSM is returned if the counts and logs cannot tell.
+
+    Args:
+        changes: The changes of this user that some HSMs logged and one did not.
     """
     clues = tuple(map(missed_clue, changes))
     since = changes[-1].at if changes else None

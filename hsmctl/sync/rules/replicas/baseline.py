@@ -68,6 +68,7 @@ def make_baseline(readings: Sequence[Reading], taken_at: datetime) -> Baseline:
     own_keys: list[Key] = []
     further_keys: dict[str, list[Key]] = {}
     for inventory in inventories:
+        # The replica's own user comes first; each further user has only the keys that it adds.
         (_, keys), *further_additions = added_keys_by_user(inventory.by_user)
         own_keys += keys
         for user, added_keys in further_additions:
@@ -84,6 +85,9 @@ def changes_since(
     earlier_baseline: Baseline, readings: Sequence[Reading], unlisted_users: Collection[str] = ()
 ) -> BaselineChanges:
     """Return the changes from a baseline to these readings.
+
+    A key is unchanged if any user sees it with one of its old fingerprints. Otherwise it is gone if its own user no
+    longer lists it, changed if the fingerprints are comparable, and else not compared.
 
     Args:
         unlisted_users: The crypto users whose keys the readings lack. Their keys in the baseline are not compared.

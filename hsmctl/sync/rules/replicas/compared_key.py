@@ -54,7 +54,11 @@ class ComparedKey:
 
     @property
     def worst(self) -> Cell:
-        """Return the worst cell, ignoring unreadable replicas."""
+        """Return the worst cell, ignoring unreadable replicas.
+
+        A lower `rank` is worse. The order is missing, different, attributes, changing, healing, unproven, reported,
+        proved.
+        """
         return _worst(self.cells)
 
     @property

@@ -134,7 +134,13 @@ def observe_hsms(
 ) -> Observation:
     """Return the observation of a check that read each HSM separately.
 
-    It can close earlier problems only if every HSM of the cluster was read completely.
+    It can close earlier problems only if every HSM of the cluster was read completely; a crypto user who failed only
+    leaves its own keys out. It then covers the keys and the login of each user who listed keys, and the failures of
+    earlier checks (the CHECK subjects and `UNEXPLAINED_VERDICT`). If no user failed, it also covers
+    `UNATTRIBUTED_KEYS`, the key problems that were stored without a user.
+
+    A check that did not pass gets a finding with its verdict if no key has a finding, or if an HSM was unreadable and
+    no key differs.
 
     Args:
         listed: The keys behind the rows, and also those that changed during the check and were not compared.
@@ -145,6 +151,7 @@ def observe_hsms(
     findings = list(with_problem_ids(_key_findings(report, listed, problems, now), problems))
     subjects: set[Subject] = set()
     sightings = {}
+    # `unread_keys` are the users' failures plus the objects that a token refused to read.
     has_whole_listings = not report.unreadable and report.unread_keys == report.user_failures
     if every_hsm and has_whole_listings:
         subjects = {UNEXPLAINED_VERDICT, *map(keys_of, users)}
