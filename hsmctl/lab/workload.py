@@ -73,7 +73,7 @@ class Workload:
         for user in self.users:
             application = Application(
                 user,
-                self._lab.secret(user).read_text(),
+                self._lab.secret(user).read_text().removesuffix("\n"),
                 cluster,
                 lambda: self._addresses(cluster_id),
                 self._options.copy_time,
