@@ -100,7 +100,11 @@ class Admins(Service):
         return self.login_secrets(AdminAccess.of(step.inputs), role)
 
     def login_secrets(self, access: AdminAccess, role: Role = Role.ADMIN) -> Iterator[StepSecret]:
-        """Yield the passphrase of the admin's MFA key, and the password unless it is stored."""
+        """Yield the passphrase of the admin's MFA key, and the password unless it is stored.
+
+        Nothing is read yet. Each `StepSecret` has a function `read` that gets the secret, and may have a function
+        `test` that logs in with it. The terminal UI uses them to prompt before the operation starts.
+        """
 
         def log_in() -> None:
             with self.logged_in(access, role):
@@ -124,7 +128,11 @@ class Admins(Service):
         return self.use(SigningKeyOpener).open(place, lambda: self.connection.secret_for_change(prompt, None))
 
     def password(self, access: AdminAccess) -> Secret:
-        """Return the password that the admin logs in with."""
+        """Return the password that the admin logs in with.
+
+        `access.admin_sink`, if set, names the store that holds it, such as `file:PATH`. Otherwise the password comes
+        from the source that the cluster's settings name, or from a prompt.
+        """
         if access.admin_sink:
             return self.use(Passwords).read_saved(access.admin_sink, access.admin, access.cluster_id)
         return self.connection.secret_for_change(Prompt(PromptKind.PASSWORD, access.admin), access.cluster_id)
@@ -183,6 +191,7 @@ class Admins(Service):
         """
         from hsmctl.key.io.signing_key_file import public_key_if_unencrypted  # loads cryptography
 
+        # A `pkcs11:` URI: reading a key on a token needs the PIN.
         if place.startswith(SCHEME):
             return ""
         public_key = public_key_if_unencrypted(place)
@@ -196,7 +205,11 @@ class Admins(Service):
         return AdminAccess(cluster_id=cluster_id, host=host, admin=admin, admin_key=admin_key)
 
     def key_setting(self, cluster: Cluster, name: str, place: str) -> NewSettings:
-        """Return the setting that says where a user's key for MFA and approvals is."""
+        """Return the setting that says where a user's key for MFA and approvals is; nothing is saved.
+
+        Args:
+            name: The name of the HSM user.
+        """
         section = section_if_needed(self.context, cluster, self.account)
         return NewSettings(about=f"the place of {name}'s key", values={f"admin_keys.{name}": place}, section=section)
 

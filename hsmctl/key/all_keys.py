@@ -57,6 +57,18 @@ class AllKeyListings(Service):
             return self._list(replicas, seconds=seconds, may_prompt=may_prompt)
 
     def _list(self, replicas: Sequence[Replica], *, seconds: float, may_prompt: bool) -> AllKeys:
+        """List the keys through PKCS#11, and add what cloudhsm-cli reports if they belong to a cluster.
+
+        If a replica belongs to no cluster, the first replica that answers is listed, and cloudhsm-cli is asked only if
+        that one has a cluster.
+
+        If all replicas belong to a cluster, passwords are read first, so that typing does not count against `seconds`.
+        If PKCS#11 then cannot be used, for example without a library or after a refused login, cloudhsm-cli alone lists
+        the keys.
+
+        `scope.missing` are the users whose keys are required but were not listed. If there are any, the result also
+        gets the cluster's section of the settings, which the suggested `config set` command must name.
+        """
         if not replicas or not all(replica.cluster_id for replica in replicas):
             listing = self.use(Keys).list(replicas, seconds=seconds, skip_unreadable=True)
             if not listing.replica.cluster_id:
@@ -94,6 +106,7 @@ class AllKeyListings(Service):
         try:
             reported = self._list_through_cli(listing.replica, deadline, may_prompt=may_prompt, has_login=True)
         except HsmctlError as error:
+            # AWS's count still shows how many keys are hidden; it is None if it is unknown or unreliable.
             counted_keys = self.count(listing).comparable_count(listing.inventory.key_count)
             return replace(visible_keys(listing, counted_keys), reports=_missing_reports_doubt(error))
         return merge_reported_keys(listing, reported)
@@ -187,6 +200,13 @@ def merge_reported_keys(listing: ReplicaListing, reported: ClusterKeyListing) ->
 
 def _join_listings(own_keys: Sequence[Key], user: str, reported: ClusterKeyListing) -> tuple[Key, ...]:
     """Return the token's objects with their owners, followed by the reported keys that the token lacks.
+
+    A report is *seen* if it describes one of `own_keys`; it then only supplies that key's owner. Any other report
+    becomes a further key, unless it is of a session key (`report.token` is false).
+
+    Normally a report is seen if `user` was the first to list it with cloudhsm-cli, which `reported.lister` records. In
+    two cases its class, id and label must be among `own_keys`: if cloudhsm-cli listed nothing as `user`, and if the key
+    is on only some HSMs.
 
     Args:
         own_keys: The objects that `user` listed through PKCS#11.

@@ -85,6 +85,7 @@ class ApprovedSignatures(Service):
             if report.use_quorum is None:
                 why = "cloudhsm-cli does not report its quorum, or the HSMs disagree"
                 raise Conflict(what, why, Command("sync check", cluster=SAME_CLUSTER, options={"--via": "login"}))
+            # A quorum value of 0 or 1 means that no approval is needed.
             approvals_needed = approvals(report.use_quorum)
             approvers = key_approvers(report, console.users())
             if len(approvers) < approvals_needed:

@@ -3,6 +3,9 @@
 `key csr`, `key selfsign` and `key cert` call this service, and so does cluster initialization if the CA key is on a
 token. The public methods take `replicas`, the HSMs or tokens to try in turn, and `seconds`, the time limit. `Imported`
 is a certificate that was parsed from a file or a token; its DER encoding is `template["value"]`.
+
+`token_opener.read` may repeat its function on another replica. `token_opener.change` runs it only once, so everything
+that signs goes through that. In searches, PKCS#11's class 1 is a certificate and class 3 a private key.
 """
 
 from __future__ import annotations
@@ -320,6 +323,7 @@ def _read_certificate(token: Token, key: Key, private_fingerprints: Callable[[],
     public = certified_key(der)
     if key_id:
         private_keys = token.objects.find({"class": 3, "id": key_id})
+        # Empty bytes mean that the private key's public key is unknown; the equal id then suffices.
         has_private = any(known_public_key(token, private) in (b"", public) for private in private_keys)
     else:
         has_private = token_fingerprint(public) in private_fingerprints()

@@ -2,13 +2,14 @@
 
 Commands call a `plan_*` method, which returns a `Plan`: steps and preconditions as data. After the operator has
 confirmed, the functions in `runners` perform the steps. Disabling a key sets its *uses* (sign, decrypt and so on) to
-false and records them in the journal. A *half* is the private or public key of a pair.
+false and records them in the journal, this machine's log of changes. A *half* is the private or public key of a pair.
 
-Before each step the object is found again by class, id, label and fingerprint, and it is changed only if all match.
-PKCS#11 cannot change the attributes of a cluster's keys, so cloudhsm-cli does that.
+Before each step the object is found again by class, id and label (`identity`) and by fingerprint (`material`), and it
+is changed only if all match. PKCS#11 cannot change the attributes of a cluster's keys, so cloudhsm-cli does that.
 
 A *replica* is one place where the keys can be reached: a token, a cluster, or a single HSM of the lab. In every method,
-`choose` picks the keys to change from a listing, and `seconds` is the time limit for reading them.
+`choose` picks the keys to change from a listing, and `seconds` is the time limit for reading them. `key.attributes`
+names the boolean attributes that are true, and `key.unknown` those that the token does not report.
 """
 
 from __future__ import annotations
@@ -140,6 +141,7 @@ class KeyChange(Service):
         """
         replica, token, keys, selected = self.select_keys(scope, choose, seconds, _find_other_unwrapper)
         to_delete = set(selected)
+        # One remaining key that can unwrap is enough to allow the deletion.
         other_unwrappers = [key for key in keys if key not in to_delete and "unwrap" in key.attributes][:1]
         for key in selected:
             if is_only_unwrapper(key, [key, *other_unwrappers]):
@@ -218,8 +220,11 @@ class KeyChange(Service):
     def plan_enable(self, scope: ChangeScope, choose: ChooseKeys, *, seconds: float) -> Plan:
         """Plan to give disabled keys the uses that the journal has kept.
 
-        Raises:
-            Conflict: No key was chosen, or this machine's journal has no record of a key's uses.
+        A selected key without such a record is skipped if it is the other half of a selected key that has one, as with
+        --pair after only the private key was disabled.
+
+        Raises Conflict if no key was chosen, or this machine's journal has no record of the uses of any other selected
+        key.
         """
         self._check_changeable(scope)
         replica, token, keys, selected = self.select_keys(scope, choose, seconds)
@@ -453,9 +458,15 @@ class KeyChange(Service):
                 raise Conflict(what, f"{key.identity.object_class} {key.identity} has this id", "choose another")
 
     def _check_changeable(self, scope: ChangeScope) -> None:
+        """Raise UsageError for a CloudHSM token without a cluster setting, which cloudhsm-cli needs."""
         self.use(CloudHsmLimits).check(scope.replicas, "change the attributes of keys", CloudHsmToken.change_limit)
 
     def _backup_warnings(self, scope: ChangeScope, keys: Sequence[Key], selected: Sequence[Key]) -> tuple[str, ...]:
+        """Return warnings that say whether a backup could restore the keys to delete.
+
+        The latest backup is compared with each key's *origin*: when this machine created, imported or first saw the
+        key. A `Doubt` means that those records cannot be read, so that every key's age is unknown.
+        """
         if scope.cluster_id is None:
             return ("hsmctl knows of no backup of this token",)
         recorded = self.use(KeyLinter).origins(scope.replicas[0], [replica.name for replica in scope.replicas])
@@ -479,6 +490,10 @@ class KeyChange(Service):
         self, key: Key, name: str, disabled: Disabled | None, disable: str, waiver_reason: str
     ) -> Precondition:
         """Check that a key has been disabled for a week.
+
+        An object without a secret value always passes. A private or secret key passes only if it has no uses now, and
+        the journal says that it was disabled at least `QUARANTINE` ago. Any other key fails, but the plan may go on if
+        `waiver_reason`, the value of --now, is given.
 
         Args:
             key: The key as the token lists it now.
@@ -552,6 +567,7 @@ class KeyChange(Service):
             )
         self.journal.append("key-deleted", {**key_inputs(key), "on": TokenInputs.at(step.inputs).name})
 
+        # Picks the stored findings of sync checks that are about this key, which are marked as deleted by hsmctl.
         def is_deleted(finding: StoredFinding) -> bool:
             if finding.key is None or finding.key.object_class not in ("", key.identity.object_class):
                 return False
@@ -568,6 +584,12 @@ class KeyChange(Service):
         return {}
 
     def _change(self, step: Step, results: StepResults) -> Wait[StepResults]:
+        """Run a step that sets attributes of one object.
+
+        The step has a `reference`, cloudhsm-cli's number for the key, if it changes a key of a cluster; cloudhsm-cli
+        then makes the change. Certificates and the keys of other tokens are changed over PKCS#11. The journal is
+        written first in both cases, so that the previous uses survive an interruption.
+        """
         key = key_of_inputs(step.inputs)
         wanted = attributes_of_inputs(step.inputs)
         yield f"setting {', '.join(wanted)}"
@@ -587,7 +609,12 @@ class KeyChange(Service):
         return {}
 
     def _record_change(self, step: Step) -> None:
-        """Write to the journal that a key is disabled, enabled or renamed; a later deletion or `enable` reads that."""
+        """Write to the journal that a key is disabled, enabled or renamed.
+
+        A later deletion or `enable` reads that. In the step's inputs, `why` is "disable", "enable" or empty, which
+        gives the record `key-disabled`, `key-enabled` or none. `uses` are the key's uses before the change, and `place`
+        is the token's cluster id, serial number or name; plans of earlier versions lack it.
+        """
         key = key_of_inputs(step.inputs)
         wanted = attributes_of_inputs(step.inputs)
         change = ChangeInputs.of(step.inputs)
@@ -731,6 +758,7 @@ def _old_id_warning(wanted: Mapping[str, bool | bytes], selected: Sequence[Key],
     if not old_id or wanted.get("id", old_id) == old_id:
         return ""
     warning = f"applications that find the key by the id {old_id.hex()} stop working"
+    # The first two fields of an identity are its class and its id.
     if any(key.identity[:2] == (ObjectClass.CERTIFICATE, old_id) for key in keys if key not in selected):
         warning += "; its certificate keeps that id, so import it again"
     return warning

@@ -99,6 +99,7 @@ class ClusterAttributes(Service):
             with after_change(f"{identity} was changed"):
                 reports = reported_keys(session, identity_after(identity, wanted))
             report = next((report for report in reports if report.reference == reference), None)
+            # `differing` names the attributes whose values are not the same on every HSM.
             if report is None or report.differing:
                 differing = ", ".join(report.differing) if report else identity
                 what = f"{differing} of {reference}"
@@ -179,7 +180,11 @@ def _key_of_step(listed: Reports, step: Step) -> ReportedKey:
 
 
 def _changeable_precondition(key: Key, reported: ReportedKey) -> Precondition:
-    """Return the precondition that every HSM has the key and that all agree on its management quorum."""
+    """Return the precondition that every HSM has the key and that all agree on its management quorum.
+
+    `coverage` is `FULL` if every HSM has the key. `manage_quorum`, the number of approvals that a change needs, is None
+    if the HSMs disagree.
+    """
     holds = True
     why = ""
     fix = ""

@@ -236,7 +236,11 @@ class KeyCopy(Service):
         return {}
 
     def _copy_secret(self, step: Step, key: Key) -> Wait[Key]:
-        """Copy one private or secret key, and return it as the source lists it."""
+        """Copy one private or secret key, and return it as the source lists it.
+
+        The wrap and the unwrap are tried at most twice: with the OAEP hash that the two tokens are expected to support,
+        and with SHA-1 if the target could not unwrap that. The target's temporary key pair is deleted in either case.
+        """
         with self._transport.reserve_name() as name:
             with self._open_token(step, "to") as (target, token):
                 self.use(LabelChecks).check(target, [key.identity])
@@ -288,6 +292,7 @@ class KeyCopy(Service):
             point = _point_for_nss(token, original)
         with self._transport.temporary(source, token) as name:
             aes_key = self._transport.create_aes_key(token, name)
+            # Class 2 is a public key, and key type 0 is RSA.
             public: dict[str, Value] = {"class": 2, "key_type": 0, "label": name.label, "id": name.key_id, "wrap": True}
             rsa_key = token.objects.create({**public, **public_numbers, "encrypt": False, "verify": False})
             sealed = token.uses.wrap(rsa_key, aes_key, Mechanism(name="RSA_PKCS_OAEP", hash=hash_name)).data
@@ -335,7 +340,15 @@ class KeyCopy(Service):
                 self.use(CertificateNotes).note_stored(target, token)
 
     def _compare(self, step: Step, original: Key) -> _ChallengeResult:
-        """Give the original and the copy the same random challenge, and compare their answers."""
+        """Give the original and the copy the same random challenge, and compare their answers.
+
+        Each token uses its key on the challenge, and returns a *proof*: a digest of the output, or an ECDSA signature.
+        Such signatures differ each time, so `verify_signatures` checks them with the public keys and replaces them by
+        digests.
+
+        The answers are compared only if there is a digest and both tokens used the same operation and mechanism
+        (`how`). Otherwise `same` is None: the copy is kept, but reported as not proved.
+        """
         from hsmctl.token.io.ecdsa import SignatureVerifier
 
         nonce = secrets.token_bytes(NONCE_BYTES)
@@ -370,7 +383,14 @@ def _identities_for_proof(token: Token, key: Key) -> set[Identity]:
 
 
 def _proof_results(results: StepResults, key: Key, comparison: _ChallengeResult) -> StepResults:
-    """Return the step results that record a comparison. A success never overwrites an earlier "not proved"."""
+    """Return the step results that record a comparison. A success never overwrites an earlier "not proved".
+
+    `proved` is the sentence for the operator, and `not_proved` lists the keys of this operation that could not be
+    compared.
+
+    Args:
+        results: The results of the operation's earlier steps.
+    """
     if not comparison.same:
         not_proved = ", ".join(filter(None, (results.get("not_proved"), str(key.identity))))
         return {"proved": f"not proved: {comparison.why_not}", "not_proved": not_proved}
@@ -386,6 +406,7 @@ def _check_earlier_plan(step: Step, source_facts: TokenFacts, target_facts: Toke
     """
     source = TokenInputs.at(step.inputs, "from")
     target = TokenInputs.at(step.inputs, "to")
+    # `token` is the identity that the plan stored for an end; None if it stored none.
     if None in (source.token, target.token) and is_software(target_facts) and not is_software(source_facts):
         why = f"{target.name} is a software token"
         raise Conflict("keys of an HSM are not copied to software tokens", why, "abandon the operation")
@@ -395,6 +416,7 @@ def _point_for_nss(token: Token, original: Key) -> dict[str, Value]:
     """Return the point of an EC key, which NSS needs to unwrap it; it is the end of the SubjectPublicKeyInfo."""
     size = ORDER_BYTES.get(original.curve or "")
     if original.key_type == "EC" and size:
+        # An uncompressed point is the byte 0x04 followed by two coordinates of `size` bytes.
         return {"nss_db": public_key_of(token, original)[-1 - 2 * size :]}
     return {}
 

@@ -78,6 +78,7 @@ class KeyDerive(Service):
         transport.delete_leftovers(replica, token)
         with transport.temporary(replica, token) as name:
             names: dict[str, Value] = {"label": name.label, "id": name.key_id}
+            # Key type 0x10 is CKK_GENERIC_SECRET.
             secret = token.uses.derive(
                 key, mechanism, {**names, "key_type": 0x10, "bits": 8 * size, "extractable": True}
             )
@@ -99,6 +100,7 @@ class KeyDerive(Service):
             key = find_one(token, name, (ObjectClass.SECRET,), replica.name)
             try:
                 with explain_unsupported(token, f"{replica.name} does not support HKDF", [mechanism.name], DERIVES):
+                    # Despite its name, `agree` derives with any mechanism and returns the secret's value.
                     return token.uses.agree(key, mechanism, size)
             except DeviceError as error:
                 if error.ckr not in _NOT_REVEALED or "sensitive" not in key.attributes:

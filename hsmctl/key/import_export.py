@@ -64,7 +64,9 @@ _WRITE_SECONDS = 1.0
 """CloudHSM stores one certificate a second, and libraries before 5.18 fail instead of waiting."""
 _TYPE_ATTRIBUTES = ("class", "key_type")
 _EDWARDS = 0x40
+"""CKK_EC_EDWARDS."""
 _MONTGOMERY = 0x41
+"""CKK_EC_MONTGOMERY."""
 
 
 class KeyImportExport(Service):
@@ -169,6 +171,7 @@ class KeyImportExport(Service):
                 for index, template in enumerate(certificate_templates(imported, wanted)):
                     certificate = _find_stored_certificate(token, template)
                     if certificate is None:
+                        # Index 0 is the certificate itself; the later ones are its issuers.
                         if index and imported.object_class is ObjectClass.CERTIFICATE:
                             template["label"] = _free_issuer_label(token, wanted.label, index)
                         _check_certificate_label(replica, token, template, wanted)
@@ -200,6 +203,7 @@ class KeyImportExport(Service):
         An existing one is kept. A new one is deleted again if the token refuses the private key in the block.
         """
         public_keys: Sequence[Key] = ()
+        # `imported.public` is the public key to store beside a private key, or None. Class 2 is a public key.
         if imported.public:
             public_keys = token.objects.find({"class": 2, "id": wanted.key_id})
         if imported.public is None or any(shown_public_key(token, key) == imported.public_key for key in public_keys):
@@ -213,7 +217,11 @@ class KeyImportExport(Service):
             raise
 
     def _create_object(self, replica: Replica, token: Token, imported: Imported, template: Mapping[str, Value]) -> Key:
-        """Create the object from its plain value, or by unwrapping if the token refuses plain secrets."""
+        """Create the object from its plain value, or by unwrapping if the token refuses plain secrets.
+
+        Unwrapping is tried only if the error is one of `_NO_PLAINTEXT`, and the object has a `wrapped_form`: the bytes
+        to wrap, which only private and secret keys have.
+        """
         template = {**template, **_token_key_type(token, template)}
         try:
             return remove_excess_rights(token, token.objects.create(template), template)
@@ -237,6 +245,7 @@ class KeyImportExport(Service):
         transport = self.use(TransportKeys)
         wrap = aes_key_wrap(facts)
         hash_name = oaep_hash(facts)
+        # Leave out the key's values, which travel in the wrapped data; class and type must still be named.
         attributes = {
             name: value for name, value in template.items() if name not in imported.template or name in _TYPE_ATTRIBUTES
         }

@@ -31,7 +31,11 @@ from hsmctl.token.rules.key_pairs import JoinedBy, KeyGroup, group_of, group_pai
 
 
 def known_public_key(token: Token, key: Key) -> bytes:
-    """Return an object's public key from its own values or by its unique id, without signing; else empty."""
+    """Return an object's public key from its own values or by its unique id, without signing; else empty.
+
+    The id counts only if exactly one private key has it. The public key objects with that id are then read, or if there
+    are none, all objects with it, such as certificates. Those that show a public key must all show the same one.
+    """
     if public_key := shown_public_key(token, key):
         return public_key
     if not key.identity.key_id:
@@ -99,7 +103,8 @@ def token_fingerprint(public_key: bytes) -> bytes:
 def public_fingerprints(pair: KeyGroup) -> set[bytes]:
     """Return the fingerprints of a pair's public key that the listing has.
 
-    The public key object is ignored if there are several candidates for it.
+    They come from each half's own fingerprint (`material`), and from `pair_hint`, the fingerprint of the other half
+    that some tokens show for an EC key. The public key object is ignored if there are several candidates for it.
     """
     halves = [pair.key]
     if len(pair.public) == 1:
@@ -111,7 +116,8 @@ def public_fingerprints(pair: KeyGroup) -> set[bytes]:
 def find_renamed(token: Token, private: Key, public_key: bytes) -> Key | None:
     """Find a private key again after its label may have changed, without using it.
 
-    Return None if no key matches, or several do.
+    A candidate has the class, id and fingerprint of `private`. If `private` has neither an id nor a fingerprint, the
+    candidate's public key must also be `public_key`. Return None if no key matches, or several do.
     """
     fingerprint = token_fingerprint(public_key)
     is_recognizable = private.identity.key_id or private.material
@@ -136,6 +142,7 @@ def signer(token: Token, private: Key) -> Sign:
 
     def sign(data: bytes, algorithm: str, digest: str) -> bytes:
         signing = signing_method(private, algorithm, digest or "sha256")
+        # EdDSA takes the data itself; RSA and ECDSA take a digest that is computed here.
         if signing.token_hashes:
             token_input = data
         else:
@@ -154,7 +161,11 @@ def _distinct_public_keys(token: Token, keys: Sequence[Key]) -> list[bytes]:
 
 
 def _possible_halves(token: Token, key: Key) -> Iterator[Key]:
-    """Yield the objects that may hold a private key's public key, the likely ones first."""
+    """Yield the objects that may hold a private key's public key, the likely ones first.
+
+    These are the objects with its id or label, then the public keys that the listing pairs with it, and last the public
+    keys of its type that are unpaired or paired only by a label, which proves nothing.
+    """
     yield from objects_with_same_name(token, key)
     search = KeySearch.for_token(token)
     search.find_related([key])

@@ -66,7 +66,11 @@ class KeyProblems(Service):
         return tuple(failures.values())
 
     def _open_key_problems(self, cluster_id: str) -> list[tuple[SeenKey, OpenProblem]]:
-        """Return the keys with open problems, except those that were being copied or that hsmctl has deleted."""
+        """Return the keys with open problems, except those that were being copied or that hsmctl has deleted.
+
+        `finding.is_new` marks a key that was probably still on its way to the other HSMs, and `deleted_in` is set once
+        hsmctl has sent a deletion. Findings that are not about one key have no `key`.
+        """
         if not cluster_id:
             return []
         memory = recall(self.connection.history, cluster_id, self.clock.now())
@@ -89,4 +93,5 @@ class KeyProblems(Service):
 
 
 def _is_missing(problem: OpenProblem) -> bool:
+    """Return whether the key was not on every HSM (`is_partial`), or a later check no longer listed it."""
     return problem.finding.is_partial or problem.vanished_in is not None

@@ -106,6 +106,7 @@ class Keys(Service):
                 return opener.read([replica], replica_seconds, read)
             except (Conflict, DeviceError, Unreachable) as failure:
                 error = failure
+                # `absent` says why the HSM cannot be read yet, for example because it is being created.
                 if replica.absent:
                     error = Unreachable(replica.name, replica.absent, Command("hsm list", cluster=SAME_CLUSTER))
         raise error
@@ -179,6 +180,7 @@ class Keys(Service):
         journal_fields = {"on": first_replica.name, "cluster_id": first_replica.cluster_id or None}
         with closing(self.use(KeyCoverage).watch(replicas)) as watch, ExitStack() as open_token:
             token = open_token.enter_context(self._open_token(first_replica, login, deadline))
+            # `watch` runs cloudhsm-cli in the background. It may log in now that the token has accepted the password.
             if watch.session:
                 watch.session.log_in()
             if not allow_duplicate:
@@ -207,7 +209,9 @@ class Keys(Service):
     ) -> None:
         """Refuse a label or id that is in use, or that could not be checked; `token` is the first replica.
 
-        Any ACTIVE HSM may have the label. If the HSMs cannot be read one by one, cloudhsm-cli asks them all.
+        Any ACTIVE HSM may have the label. In a lab each HSM can be opened by itself (`is_single_hsm`), so all are
+        searched, except those that cannot be read yet (`absent`). The stored sync checks are then consulted for keys
+        that went missing. If the HSMs cannot be read one by one, cloudhsm-cli asks them all.
         """
         first, *others = replicas
         _check_name_is_free(spec, _find_namesakes(spec, KeySearch.for_token(token)), first)
@@ -297,6 +301,7 @@ class Keys(Service):
             if not waiting or self.clock.monotonic() >= copied_by:
                 break
             self.clock.sleep(0.2)
+        # One replica's result is enough to show whether older keys have the same class, id and label.
         namesakes = next(iter(keys_by_replica.values()), ())
         return CreatedKeys(
             keys=keys,

@@ -63,6 +63,7 @@ class LabelChecks(Service):
         cluster_id = replica.known_cluster_id
         if conflicts := self.use(KeyProblems).label_conflicts(cluster_id, new):
             return conflicts
+        # `HALVES` has the classes of keys: secret, private and public. cloudhsm-cli lists no certificates.
         keys = [identity for identity in new if identity.label and identity.object_class in HALVES]
         if not (keys and replica.cluster_id and self.connection.host_names(cluster_id)):
             return ()
@@ -73,6 +74,15 @@ class LabelChecks(Service):
     def _check_with_cli(
         self, replica: Replica, session: BackgroundSession, keys: Sequence[Identity]
     ) -> tuple[Precondition, ...]:
+        """Ask cloudhsm-cli whether a key on only some HSMs has one of the labels of `keys`.
+
+        If cloudhsm-cli answers, each such key gives a failed precondition. Without one, the result is empty if the host
+        is connected to every HSM, and otherwise *unknown*, which lets a plan go on without a tick.
+
+        If cloudhsm-cli never started (`connected_hsms` is None) and `_may_skip_cli` allows that, the result is unknown
+        too. Any other error stops the command, with one exception: a listing that is refused with fewer than
+        `NEEDED_HSMS` connected HSMs says nothing about the label, and counts as an empty answer.
+        """
         labels = {key.label for key in keys}
         statement = f"label {list_names(sorted(map(text, labels)))} is free on every HSM"
         deadline = self.clock.monotonic() + seconds_left()
@@ -101,8 +111,9 @@ class LabelChecks(Service):
     def _may_skip_cli(self, replica: Replica, error: HsmctlError) -> bool:
         """Return whether to go on without cloudhsm-cli, because it is not set up rather than unreachable.
 
-        A lab's HSMs need no client host. A configured token needs no AWS access, but without that no host can be
-        chosen.
+        Any error other than Unreachable means that it is not set up. Unreachable is tolerated in two cases. A lab's
+        HSMs (`is_single_hsm`) need no client host. And a token that is configured in the context (not `is_implied`)
+        needs no AWS access, but if the context names no account, region, profile or cluster, no host can be chosen.
         """
         lacks_aws = not (replica.is_implied or names_aws(self.context))
         return not isinstance(error, Unreachable) or replica.is_single_hsm or lacks_aws

@@ -39,11 +39,13 @@ class KeyLinter(Service):
             gap=all_keys.gap,
             scope=all_keys.scope,
         )
+        # There are no reports for a token that is no cluster. `beyond` holds the rules that do not apply.
         if all_keys.reports is None:
             records = replace(records, beyond=_RULES_ONLY_FOR_CLUSTERS)
         else:
             records = replace(records, reports=all_keys.reports)
         cluster = self._cluster(all_keys.replica)
+        # A cluster that was not restored began empty, so no key generated on it is older than the cluster.
         if cluster and not cluster.source_backup_id:
             records = replace(records, cluster_created=cluster.created)
         return self.waive(judge(all_keys.inventory.keys, options, records), all_keys, cluster)
@@ -56,6 +58,7 @@ class KeyLinter(Service):
             key_and_user_names = [key_name(key) for key in all_keys.inventory.keys]
             if all_keys.scope:
                 key_and_user_names += all_keys.scope.unlisted_users
+            # A waiver that names the cluster by its name is changed to the id, unless a key or user has that name too.
             waivers = tuple(
                 waiver.for_cluster(cluster_or_token, cluster.name, key_and_user_names) for waiver in waivers
             )

@@ -64,6 +64,7 @@ class NewKeyAccess(Service):
             failure.check()
         if not access.has_quorum:
             return clashes.warnings
+        # A user's `quorum` is `ENABLED` once the user has registered a key for approvals.
         unregistered = (
             f"{name} cannot approve yet: "
             + Command("quorum register", name, cluster=SAME_CLUSTER, options={"--key": Blank("FILE")})

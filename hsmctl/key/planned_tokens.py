@@ -3,6 +3,13 @@
 A plan can be resumed later with another configuration, where the same name means another token or user. When a key
 service makes a plan, it therefore stores the token's identity in each step's inputs. When the step runs, it opens the
 token through this file, which compares that identity first.
+
+The *permanent* identity is the token's cluster id, or else its serial number, or else its name. The *exact* identity is
+the same, except that it has a digest of the token's address instead of the name.
+
+The inputs are strings. The token's name is under `on`, or for a copy under `from` and `to`. Beside it, `on_token` is
+the exact identity, `on_user` the user who logged in, `on_chosen_user` a crypto user that the command named, and
+`on_client` the value of --client. Steps that change attributes also have the permanent identity, under `place`.
 """
 
 from __future__ import annotations
@@ -73,6 +80,7 @@ class PlannedTokens(Service):
             Conflict: The context has no such replica, or logs in as another user, who has other keys.
         """
         planned = TokenInputs.at(inputs, end)
+        # `cli_inputs` stores this marker instead of an identity.
         if planned.token == CLI_ADDRESS:
             return Replica.through_cli(planned.name, planned.user or "")
         replica = self.connection.replica(planned.name, cluster_id or None, planned.chosen_user or "")

@@ -28,6 +28,7 @@ _WRONG_DATA = ("CKR_ENCRYPTED_DATA_", "CKR_AEAD_DECRYPT_FAILED", "CKR_WRAPPED_KE
 """Beginnings of the return values for data that does not decrypt; SoftHSM has only the last."""
 _OAEP = ("RSA_PKCS_OAEP", "RSA_AES_KEY_WRAP")
 _RARE_WRAPS = ("AES_GCM", "RSA_AES_KEY_WRAP")
+"""The endings of the names of mechanisms with which many tokens cannot wrap keys."""
 _CLOUDHSM_TYPE_HINTS = {
     KeyKind.ED25519: "Ed25519 needs SDK 5.18 and a cluster of hsm2m.medium in NON_FIPS mode: "
     + Command("cluster show", cluster=SAME_CLUSTER),
@@ -123,7 +124,11 @@ def _check_label(token: Token, mechanism: Mechanism) -> None:
 
 
 def _likely_cause(token: Token, use: str, key: Key, mechanism: Mechanism, ckr: str) -> _Cause | None:
-    """Return the likely reason for the return value `ckr`, and the fix; None if none is known."""
+    """Return the likely reason for the return value `ckr`, and the fix; None if none is known.
+
+    The cases are tried in this order: the key lacks the use, the mechanism or its parameters are not supported,
+    CloudHSM refuses PKCS#1 v1.5 in FIPS mode, the data does not decrypt or unwrap, and an HMAC key has the wrong size.
+    """
     if ckr == "CKR_KEY_FUNCTION_NOT_PERMITTED" and use not in key.attributes:
         uses = ", ".join(name for name in USES if name in key.attributes)
         if not uses and use == "verify" and key.identity.object_class is ObjectClass.PUBLIC:
@@ -174,6 +179,11 @@ def _suitable_key_hint(key: Key, use: str) -> str:
 
 
 def _parameter_cause(facts: TokenFacts, use: str, mechanism: Mechanism) -> _Cause | None:
+    """Return which mechanism or parameter the token probably does not support, and the fix; else None.
+
+    Args:
+        facts: The token's description of itself; `offers` says whether it lists a mechanism.
+    """
     name = mechanism.name
     other_mask = mechanism.mgf not in ("", mechanism.hash)
     local_padding = "; or keep the options and add --local-padding" if use.endswith("crypt") else ""

@@ -47,6 +47,7 @@ class RefusedLogins(Service):
             self.journal.append("login-reset", {"logins": logins})
             self.connection.breaker.reset(to_reset)
         for login in to_reset:
+            # Only a record from the team's shared state has a `source`. `LocalState` means that nothing is shared.
             if login.source and not isinstance(team.state, LocalState):
                 team.state.logins.reset(login)
         return to_reset

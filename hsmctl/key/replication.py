@@ -127,6 +127,7 @@ class KeyReplication(Service):
                 "no key to copy", f"no key on {route.source} matches", Command("key list", cluster=SAME_CLUSTER)
             )
         lacking = [key for key in selected if not rules.is_replicated(key, clone)]
+        # A failed precondition for each key that cannot be replicated, by key reference.
         blocked = rules.obstacles(lacking, source, clone)
         keys = [key for key in lacking if key.reference not in blocked]
         needed_users = sorted({name for key in keys for name in (user, *key.owners, *key.shared)})
@@ -218,6 +219,11 @@ class KeyReplication(Service):
         return {"users": ", ".join(route.items)}
 
     def _replicate_keys(self, step: Step, _: StepResults) -> Wait[StepResults]:
+        """Run a step that replicates a batch of keys, except those that every HSM of the clone has.
+
+        The labels are checked again first. If the clone has another key with one of them that is not on every HSM (its
+        `coverage` is not `FULL`), the source is read too, because that key is no conflict if the source has it as well.
+        """
         route = Replication.of(step.inputs)
         with (
             self._open_console(route, route.clone) as console,
@@ -260,6 +266,7 @@ class KeyReplication(Service):
             "replicated": f"{pluralize(len(keys), 'key')} on {hsms} of {route.clone} (reported)",
             "compared": f"references, attributes and sharing of all keys; check values of {with_check_value:,}",
         }
+        # `sync diff` needs a token for each cluster: a lab's HSMs (`hsms_are_tokens`), or entries in the settings.
         readable = self.context.conveniences.hsms_are_tokens or {route.source, route.clone} <= {
             entry.cluster for entry in self.context.tokens
         }
@@ -316,13 +323,19 @@ class KeyReplication(Service):
         sources = {
             self.connection.context_of(name).password_source(route.admin) for name in (route.source, route.clone)
         }
+        # With one source for both clusters, the name includes the cluster: no setting has it, so each is prompted for.
         owner = route.admin if len(sources) > 1 else f"{route.admin} on {cluster_id}"
         return Login(route.admin, self.connection.secret_for_change(Prompt(PromptKind.PASSWORD, owner), cluster_id))
 
     def _crypto_user_login(self, route: Replication, cluster_id: str) -> Login:
         """Return the login of the source's crypto user for one of the two clusters.
 
-        On the clone, the password comes from the clone's token entry or settings if they name the same user.
+        The user is the one from --crypto-user, or else that of the source's first token entry (a token in the
+        settings), or else that of the source's settings.
+
+        Without --crypto-user, the password comes from the first of these that applies: this cluster's token entry if it
+        names the same user; this cluster's settings if they name the same user with another password source than the
+        source's; the source's token entry; this cluster's settings.
 
         Raises UsageError if the context names no crypto user.
         """
@@ -345,6 +358,7 @@ class KeyReplication(Service):
         return self.connection.login(Replica(name=cluster_id, cluster_id=cluster_id))
 
     def _has_own_password(self, route: Replication, cluster_id: str, user: str) -> bool:
+        """Return whether the cluster's settings name `user`, and not the source's password."""
         context = self.connection.context_of(cluster_id)
         return context.user == user and context.password != self.connection.context_of(route.source).password
 

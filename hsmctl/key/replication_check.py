@@ -103,6 +103,7 @@ class ReplicationCheck(Service):
         coverage = created.coverage
         if coverage is None:
             return results
+        # `late`: an HSM is known to lack the keys. Unknown coverage (None) stops only a change that depends on it.
         if created.late or (inputs.needed_for and not coverage.everywhere):
             if inputs.needed_for:
                 what = f"cannot {inputs.needed_for} yet"

@@ -143,6 +143,7 @@ class KeyRotation(Service):
         create = _add_label_claim(create_step(spec, old_key, token_inputs, access.wanted), spec.label, [spec.key_id])
         (shared_identity,) = (identity for identity in identities if identity.object_class is not ObjectClass.PUBLIC)
         share_steps = [_share_step(shared_identity, user, token_inputs) for user in access.wanted.users]
+        # With a value, the check stops the plan unless every HSM is known to have the new key.
         needed_for = None
         if disable:
             needed_for = "disable the old key"
@@ -176,7 +177,10 @@ class KeyRotation(Service):
     def plan_in_place(self, scope: ChangeScope, name: KeyName, old_label: str, *, seconds: float) -> Plan:
         """Plan a rotation after which the new key has the old one's label, and the old key `old_label`.
 
-        The new key is created and shared under a temporary label. It is renamed first, so the label always finds a key.
+        The plan has three phases. First the new key is created and shared under a temporary label (`rotation`). Then it
+        gets the old key's label (`take_over`). Last the old key, its public key and its certificates are renamed
+        (`retiring`). In this order the label always finds a key. The first step of each phase checks that no unrelated
+        key has the label.
 
         Raises Conflict if no key matches, hsmctl cannot create a key of its type or size, or it has no uses.
 
@@ -191,12 +195,14 @@ class KeyRotation(Service):
 
         retired, label_checks, holder_ids = self.connection.token_opener.read(scope.replicas, seconds, read_old_labels)
         if not old_label:
+            # An empty label has failed its check, so this raises.
             label_checks[0].check()
         temporary = f"hsmctl-rotating-{secrets.token_hex(4)}"
         rotation = self.plan(scope, name, temporary, disable=False, seconds=seconds, old_label=old_label)
         renamings = [self._plan_renaming(scope, retired, label, seconds) for label in dict.fromkeys(retired.values())]
         create = rotation.steps[0]
         labels = {key.identity.object_class: key.identity.label for key in retired}
+        # `retired` maps each old object to its future label, and begins with the private or secret key.
         old = next(iter(retired)).identity
         identities = new_identities(spec_of_inputs(create.inputs))
         new_labels = {identity: labels.get(identity.object_class, old.label) for identity in identities}
@@ -544,7 +550,15 @@ def replacement_spec(token: Token, key: Key, label: str) -> KeySpec:
 
 
 def _replacement_attributes(key: Key, halves: Sequence[Key], kind: KeyKind) -> dict[str, dict[str, bool]]:
-    """Return the uses and restrictions of a key and of its public key."""
+    """Return the uses and restrictions of a key and of its public key.
+
+    The result has the attributes under "secret", or under "private" and "public". If exactly one public key is known,
+    the new one gets its rights. Otherwise it gets the counterpart of each private use, such as verify for sign,
+    provided that all `halves` have that counterpart.
+
+    Args:
+        halves: The public keys that may belong to `key`; there can be none or several.
+    """
     rights = _rights(key)
     if kind not in PAIRED:
         return {"secret": rights}

@@ -134,6 +134,7 @@ class KeySignatures(Service):
 
 
 def _is_valid(token: Token, key: Key, signing: Signing, token_input: bytes | Iterator[bytes], signature: bytes) -> bool:
+    """Verify a signature: locally with the public key if `key` is a private key, and otherwise on the token."""
     if key.identity.object_class is ObjectClass.PRIVATE and isinstance(token_input, bytes):
         return is_valid_token_signature(public_key_of(token, key), signing, token_input, signature)
     with explain_refused_use(token, "verify", key, signing.mechanism):
@@ -143,7 +144,13 @@ def _is_valid(token: Token, key: Key, signing: Signing, token_input: bytes | Ite
 
 
 def _raw_signature(key: Key, signing: Signing, signature: bytes, *, der: bool) -> bytes | None:
-    """Return the signature as the token takes it; None if it is damaged. ASN.1 is also recognized without `der`."""
+    """Return the signature as the token takes it; None if it is damaged.
+
+    Only ECDSA signatures are converted, because the token takes r and s one after the other. Without `der`, a signature
+    of exactly that length is taken as raw. Any other is parsed as ASN.1, so ASN.1 is also recognized without `der`.
+
+    Raises UsageError if --der was given for a signature that is evidently raw.
+    """
     size = ORDER_BYTES.get(key.curve or "", 0)
     if signing.algorithm != "ecdsa" or (len(signature) == 2 * size and not der):
         return signature
@@ -216,7 +223,11 @@ def _signature_size(key: Key, signing: Signing) -> int:
 
 
 def _rsa_forms(token: Token, key: Key, signature: bytes) -> list[SignatureForm]:
-    """Return the paddings and hashes with which an RSA signature can have been made; empty for other keys."""
+    """Return the paddings and hashes with which an RSA signature can have been made; empty for other keys.
+
+    They are read from the padding that the public key reveals, the most likely first. That does not verify the
+    signature. An empty result for RSA suggests another key or a damaged signature.
+    """
     if key.key_type != "RSA":
         return []
     values = token.objects.values(key)

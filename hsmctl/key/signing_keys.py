@@ -85,6 +85,7 @@ class SigningKeyOpener(Service):
             _logger.warning("sha256 was refused for this %s key; verify with openssl dgst -%s", key.curve, digest)
             return signature
 
+        # The first function signs a SHA-256 digest, and the second the data itself.
         return SigningKey(public_pem.decode(), partial(sign, prehashed=True), sign_data)
 
     def _token_for_uri(self, uri: Uri) -> Replica:

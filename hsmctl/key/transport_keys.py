@@ -43,6 +43,7 @@ class TransportKeys(Service):
         """Delete the transport keys that dead processes left on this token; return the number of objects."""
         deleted = 0
         for name in self._leftovers(replica, token):
+            # `claim` yields True if it got the lock, which means that no running command uses these keys.
             with claim(self._lock_folder, name.key_id) as abandoned:
                 if not abandoned:
                     continue
@@ -114,6 +115,7 @@ class TransportKeys(Service):
 
     def unwrap_aes_key(self, token: Token, sealed: bytes, hash_name: str, name: TransportName) -> Key:
         """Unwrap an AES key with the key pair of this name; raises Conflict if the pair is gone."""
+        # PKCS#11's class 3 is a private key and class 4 a secret key; key type 0x1F is AES.
         private = token.objects.find({"label": name.label, "id": name.key_id, "class": 3})
         if not private:
             raise _vanished_error("the transport key")
@@ -135,7 +137,11 @@ class TransportKeys(Service):
         return self.connection.settings.state_folder / "locks"
 
     def _leftovers(self, replica: Replica, token: Token) -> list[TransportName]:
-        """Return the names of this token's and user's transport keys whose deletion is not in the journal."""
+        """Return the names of this token's and user's transport keys whose deletion is not in the journal.
+
+        `begin` writes the record `transport-made`, and `end` writes `transport-gone` with the same `id`. In the former,
+        `place` identifies the token, and `user` is the crypto user, which only the records of a cluster have.
+        """
         # Older records have the token's permanent identity, the oldest its name in the context.
         identities = {replica.name, permanent_identity(replica, token), exact_identity(replica, token)}
         names: dict[str, TransportName] = {}

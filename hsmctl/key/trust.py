@@ -120,7 +120,11 @@ def _step_uses(step: Step, results: StepResults) -> Uses:
 
 
 def _key_obstacles(key: Key, report: ReportedKey, *, is_trusted: bool) -> Iterator[Precondition]:
-    """Yield failed or unknown preconditions about the key itself."""
+    """Yield failed or unknown preconditions about the key itself.
+
+    The plan fails if the key is not on every HSM (its `coverage` is not `FULL`), or if a key that is to be trusted can
+    neither wrap nor unwrap. A manage quorum of 2 or more gives an unknown result, with which the plan may go on.
+    """
     obstacle = Precondition(
         what=f"an admin can change {key.identity}", problem=f"cannot change {key.identity}", holds=False
     )

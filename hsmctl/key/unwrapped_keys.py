@@ -50,6 +50,10 @@ def unpadded_bytes(mechanism: Mechanism, kind: KeyKind, wrapped: bytes) -> int |
 def check_no_padding(token: Token, unwrapping: Key, wrapped: bytes, kind: KeyKind) -> tuple[str, ...]:
     """Before an unwrap without padding, check that the wrapped secret has none; warn if the token cannot tell.
 
+    PKCS#5 adds 8 bytes to an AES key, so a result of 16 bytes cannot be padded, but one of 24 or 32 can, like any
+    generic secret. A token that has CloudHSM's PKCS#5 mechanism settles that with a trial unwrap. For any other token
+    the warning is returned.
+
     Raises Conflict if the result would be no valid AES key, or would end in PKCS#5 padding.
     """
     length = len(wrapped) - _WRAP_BYTES
@@ -79,6 +83,7 @@ def _length_without_padding(token: Token, unwrapping: Key, wrapped: bytes, kind:
     try:
         trial_key = token.uses.unwrap(unwrapping, wrapped, Mechanism(name=PKCS5_WRAP), {**template, "token": False})
     except DeviceError as error:
+        # A broken connection says nothing about the padding.
         if error.is_cut_off:
             raise
         return 0

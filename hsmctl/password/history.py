@@ -42,7 +42,9 @@ class ReplacedPasswords(Service):
     def describe_backup_passwords(self, backup: Backup) -> Iterator[str]:
         """Yield sentences that say where the passwords of a backup's users are stored.
 
-        There is one for the admin, and one for each user whose password was changed after the backup.
+        There is one for the admin, and one for each user whose password was changed after the backup. The first change
+        after the backup shows where the password was at that time. If a change has overwritten that place, for this or
+        another cluster, the first copy that was kept holds the password.
         """
         cluster_id = backup.source_cluster or backup.cluster_id
         changes = self._changes_since(backup)
@@ -63,7 +65,17 @@ class ReplacedPasswords(Service):
                 )
 
     def last_change(self, cluster_id: str, user: str) -> LastChange | None:
-        """Return the last time that hsmctl set this user's password; None if the journal has no such step."""
+        """Return the last time that hsmctl set this user's password; None if the journal has no such step.
+
+        Operations are searched from the newest. A step counts if it sets the password of this user (the input `name`)
+        on this cluster, and has or may have taken effect (`record.changed`). A step with the input `current` does not
+        count: it only gives further HSMs a user with the existing password.
+
+        The input `sink` is the place of the new password, and `old_source` that of the old one. The input `rotate`
+        marks a rotation, in which the new password waits beside `sink` until a later step moves it there. It is
+        therefore still pending while `operation.left`, the unfinished steps, has a step of the rotation. The operation
+        is named for resuming only if it is open, and the password is pending or the step itself is unfinished.
+        """
         for operation in reversed(self.connection.operations.current()):
             for record in operation.steps:
                 inputs = record.step.inputs

@@ -1,8 +1,13 @@
 """Finds out which clusters read a stored password, so that replacing it for one does not lock out another.
 
-A place is a text that names a store, such as `secretsmanager:hsm/admin`; a source is the same as a setting. Several
-clusters can read one place, because they inherit it from their context (a named group of settings), or because another
-context names it too. A cluster gets its own place through its section in the context.
+A *place* is a text that names a store, such as `secretsmanager:hsm/admin`. A *source* is the same information in its
+parsed form, as the settings hold it, and a *sink* is a place given with --sink. Several clusters can read one place,
+because they inherit it from their context (a named group of settings), or because another context names it too. A
+cluster gets its own place through its *section*: a table `cluster.NAME` in the context, keyed by the cluster's id or
+Name tag. `context_of(cluster)` is the context with that section applied.
+
+Three settings name passwords: `password` for the crypto user in `user`, `passwords.NAME` for any user, and the
+`password` of each entry in `tokens`.
 
 Every step that replaces a password takes its preconditions and warnings from `PasswordPlaces`. So does every hint with
 a `config set` command for a password.
@@ -63,7 +68,11 @@ class PasswordPlaces(Service):
     """Knows the place of each password, and the other clusters that rely on it."""
 
     def source(self, cluster: Cluster | str, user: str) -> Source | None:
-        """Return the source of a user's password: the one for changes, or else the one for key commands."""
+        """Return the source of a user's password: the one for changes, or else the one for key commands.
+
+        Changes use `passwords.NAME`, or the setting `password` if that can be written to. Key commands also use a
+        `password` that cannot, such as a command.
+        """
         context = self.connection.context_of(cluster)
         return context.password_source(user) or sources_by_user(context.user, context).get(user)
 
@@ -123,7 +132,14 @@ class PasswordPlaces(Service):
         return list(shared.values())
 
     def own_place_command(self, cluster: Cluster, user: str, place: str = PASSWORD_SOURCE) -> Command:
-        """Return the command that sets a place for this cluster alone, even if it is the only cluster."""
+        """Return the command that sets a place for this cluster alone, even if it is the only cluster.
+
+        It normally writes to the cluster's section. If the settings name no crypto user and no password for `user`, but
+        a token entry of the cluster logs in as `user`, it changes that entry instead.
+
+        Args:
+            place: The place to set; by default a placeholder that the operator fills in.
+        """
         context = self.connection.context_of(cluster)
         if not context.user and user not in context.passwords:
             for token in context.tokens:
@@ -173,7 +189,11 @@ class PasswordPlaces(Service):
         return values
 
     def table(self, section: ClusterSection | None) -> Context | ClusterEntry:
-        """Return the settings that are written in a section, or those of the context if it is None."""
+        """Return the settings that are written in a section, or those of the context if it is None.
+
+        Inherited settings are not included. A section that does not exist yet is empty, unless it is to start as a copy
+        of the section that `section.like` names; the result is then that one.
+        """
         if section:
             return self.context.cluster.get(section.like or section.name, ClusterEntry())
         return self.context
@@ -181,7 +201,16 @@ class PasswordPlaces(Service):
     def section(self, cluster_id: str) -> ClusterSection | None:
         """Return the section for a cluster's settings; None if it is the context's only cluster.
 
-        Finding a section that is keyed by the cluster's name costs a request to AWS.
+        If the context has no sections yet, the result is None only if the cluster is known to be the only one: from the
+        setting `clusters`, or else from a complete list of the account's clusters. Otherwise it is a section under
+        `cluster_id`.
+
+        If the context has sections, an existing one under `cluster_id` is used, and a cluster that has yet to be
+        created gets one under its name. For any other, `own_section` finds a section that no other cluster shares.
+        Finding one that is keyed by the cluster's name costs a request to AWS.
+
+        Args:
+            cluster_id: The cluster's id, or its name if it has yet to be created. If it is empty, the result is None.
         """
         if not cluster_id:
             return None
@@ -195,7 +224,11 @@ class PasswordPlaces(Service):
         return own_section(self.context, self.account.find_in_any_region(cluster_id), self.account.describe_clusters)
 
     def settings(self, cluster: Cluster | str, section: ClusterSection | None, user: str, place: str) -> dict[str, str]:
-        """Return the settings for a section or the context that make checks and changes read this place."""
+        """Return the settings for a section or the context that make checks and changes read this place.
+
+        The setting is `password` for the cluster's crypto user, and `passwords.NAME` for any other. An existing
+        `passwords.NAME` is replaced for the crypto user too, because changes prefer it to `password`.
+        """
         values = {password_key(self.connection.context_of(cluster).user, user): place}
         if user.lower() in self.table(section).passwords:
             values[f"passwords.{user}"] = place
@@ -325,7 +358,8 @@ class PasswordPlaces(Service):
     def _includes(self, context: Context, cluster: Cluster) -> bool:
         """Return whether a cluster of this region belongs to a context.
 
-        A context without the setting `clusters` has all clusters of its account and region.
+        A context without the setting `clusters` has all clusters of its account and region. It counts as being for this
+        account if it names the same account id, or else the same AWS profile.
         """
         if context.clusters:
             return cluster.cluster_id in context.clusters

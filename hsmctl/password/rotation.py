@@ -39,10 +39,13 @@ class PasswordRotation(Service):
         If a refused change has left a copy of the same password, its suffix is reused.
         """
         for operation in self.connection.operations.all():
+            # A refused operation failed before it changed anything. `found` holds the results of its steps.
             if operation.state is not OperationState.REFUSED or KEPT_IN not in operation.found:
                 continue
             inputs = operation.plan.steps[0].inputs
             suffix = inputs.get("copy_suffix")
+            # The input `sink` is the place that the operation was to change; `word` is this store's place, in that
+            # form.
             if not suffix or inputs.get("sink") != storage.word:
                 continue
             with suppress(Denied):  # IAM may forbid copies; that change has then kept a version instead

@@ -45,6 +45,7 @@ def is_same_place(first: str, first_home: SecretLocation, second: str, second_ho
         return False
     first_location, first_names = _resolve(first_source, first_home)
     second_location, second_names = _resolve(second_source, second_home)
+    # One name as written must be among the other's. Two ARNs with different random ends are different secrets.
     has_same_name = first_names[0] in second_names or second_names[0] in first_names
     return has_same_name and not first_location.differs_from(second_location)
 

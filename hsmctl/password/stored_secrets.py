@@ -46,6 +46,11 @@ class StoredSecrets(Service):
         return errors
 
     def _list_secrets(self, clusters: Sequence[Cluster]) -> Iterator[StoredSecret]:
+        """Yield the passwords that can be read without a prompt: the tokens', then each cluster's.
+
+        A token's source is skipped if it still has `{cluster}` in it. `checked_users` are the crypto users whose keys a
+        sync check lists. Their passwords are always required; those of all other users serve only changes.
+        """
         for token in self.context.tokens:
             if token.password and is_stored(token.password) and not is_template(token.password):
                 yield StoredSecret(token.user or token.name, token.password)

@@ -75,7 +75,15 @@ class StoredPassword:
 
     @property
     def fix(self) -> Fix:
-        """Return the next step after which the context reads the current password."""
+        """Return the next step after which the context reads the current password.
+
+        The first case that applies decides. An unfinished change is resumed. A pending password is put in place. If
+        hsmctl stored the password elsewhere, the context is pointed there. Otherwise the operator must store the
+        current password where the context reads it.
+
+        Where the advice is to store a password, it names a new place if other clusters read the present one, or if the
+        readers are unknown and no password is pending.
+        """
         if self.change and self.change.open_operation:
             return Fix(command=Command("operation resume", self.change.open_operation, cluster=None))
         if self.change and self.change.is_pending:
