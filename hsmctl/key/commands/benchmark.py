@@ -106,6 +106,7 @@ def bench_token(
     service = session.connection.use(KeyBenchmark)
     replicas = choice.single_token()
     facts = service.facts(replicas, choice.seconds)
+    # `sample_keys` is true only in a lab, where no real client can be slowed down.
     if not session.connection.context.conveniences.sample_keys and not is_software(facts):
         confirmation = replicas[0].cluster_id[-6:] or replicas[0].name
         confirm(

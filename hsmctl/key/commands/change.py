@@ -340,8 +340,10 @@ def copy_keys(
     source = token_or_cluster(session, source)
     target = token_or_cluster(session, target)
     choice = TokenChoice(session=session, cluster=cluster, name=source)
+    # --crypto-user applies to the source, unless that is a configured token without a cluster.
     if not any(entry.name == source and not entry.cluster for entry in session.connection.context.tokens):
         choice = replace(choice, user=crypto_user)
+    # A cluster id that is not also a token's name selects that cluster.
     if is_id(source) and all(entry.name != source for entry in session.connection.context.tokens):
         choice = replace(choice, cluster=source, name=None)
     if replicate:
@@ -354,12 +356,15 @@ def copy_keys(
         raise UsageError("cannot use --admin", "it works only with --replicate", "add --replicate")
     if client:
         cluster_id = next(filter(is_id, (source, target)), None)
+        # `hand_over` is set when a form of the terminal UI runs the command to get its plan.
         if cluster_id is None or session.hand_over:
             why = "without --replicate, it works only on the command line and if --from or --to is a cluster"
             raise UsageError("cannot use --client", why, "leave it out")
+        # Called for its effect: from here on, the cluster is reached only through this host.
         use_only_host(session, client, [Replica.implied(cluster_id)], crypto_user)
     with choice.explain_missing_key():
         selection = _choose_keys(choice, keys, terms)
+    # Called only to refuse key URIs that name another token.
     _apply_uri_token(choice, selection.names)
 
     def plan() -> Plan:
@@ -605,7 +610,10 @@ def _resolve_name(name: KeyName, keys: Sequence[Key]) -> Key:
 
 
 def _resolve_to_private_half(name: KeyName, keys: Sequence[Key]) -> Key:
-    """Find one key by its name; the public key of a pair stands for its private key."""
+    """Find one key by its name; the public key of a pair stands for its private key.
+
+    A URI with `type=` (`names_one_half`) means exactly the object that it names.
+    """
     key = _resolve_name(name, keys)
     if name.names_one_half:
         return key
@@ -615,7 +623,8 @@ def _resolve_to_private_half(name: KeyName, keys: Sequence[Key]) -> Key:
 def _resolve_allowing_duplicates(name: KeyName, keys: Sequence[Key]) -> Key:
     """Find one key by its name, or the first of several indistinguishable keys.
 
-    Only `key rename` accepts the latter, because the new label makes the keys distinguishable.
+    The latter needs a URI with a class that hsmctl printed for such keys, which `uri.is_shared` shows. Only `key
+    rename` accepts it, because the new label makes the keys distinguishable.
     """
     matching = [key for key in keys if name.fits(key)]
     if matching and name.uri.is_shared and name.uri.object_class:

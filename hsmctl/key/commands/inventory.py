@@ -100,6 +100,12 @@ def inventory(session: Session, choice: TokenChoice, out: Path | None) -> int:
 def _gap_warnings(listing: AllKeys, *, says_scope: bool) -> tuple[str, ...]:
     """Return a warning about keys that are missing from the inventory, with the way to list them if known.
 
+    Objects that could not be read (`inventory.gap`) are named first. Without any, the warning is about unlisted users,
+    unless the scope covers every key (`complete`) or the operator chose one user (`replica.user`).
+
+    The inventory is called incomplete only if required keys are missing (`listing.gap`). Those of kmsuser and of the
+    users in the setting `count_only_users` are not required.
+
     Args:
         says_scope: The output already states whose keys were listed, so the warning need not repeat that.
     """

@@ -87,12 +87,18 @@ class KeyFilter:
     def may_select_keys_of(self, user: str) -> bool:
         """Return whether no `owner:` term rules out this user."""
         owner_terms = (term for term in self._filter.conditions if term.name == "owner")
+        # `term.wanted` is False for a negated term, which the user must then not match.
         return all(fnmatchcase(user, term.value) is term.wanted for term in owner_terms)
 
     def matches(
         self, keys: Sequence[Key], replica: Replica | None = None, reported: Reports | Doubt | None = None
     ) -> Matches:
         """Apply the filter to all objects of a token.
+
+        The text terms are tested first: by `selects` for a change, which searches ids and fingerprints only if a term
+        names their column, and otherwise by `keeps`, which searches every column. The conditions are then tested on the
+        remaining keys. A key is dropped silently if one is false, and with a warning if none is false but one is
+        unknown.
 
         Raises UsageError if a term names an unknown column, or owners on a token that has none.
 
@@ -149,7 +155,11 @@ class KeyFilter:
             raise UsageError(f"--filter !{key_id}", why, f"write !id:{key_id}")
 
     def _unknown_columns(self, key: Key) -> list[str]:
-        """Return the name of a missing value that could exclude this key if it were known; empty if none."""
+        """Return the name of a missing value that could exclude this key if it were known; empty if none.
+
+        For example, `!attributes:extractable` matches a key whose token does not report that attribute. Each unreported
+        attribute is therefore assumed to be true in turn, to see whether the key would still be selected.
+        """
         if key.material is None and self._filter.names_column(COLUMNS.index("fingerprint")):
             return ["fingerprint"]
         for attribute in sorted(unreported_attributes(key)):

@@ -151,7 +151,11 @@ def lint_document(listing: AllKeys, verdict: LintResult, on: str) -> KeyLint:
 
 
 def _unlisted_rows(listing: AllKeys, verdict: LintResult) -> Iterator[UnjudgedRow]:
-    """Yield a row for each rule that cannot pass because some keys could not be listed."""
+    """Yield a row for each rule that cannot pass because some keys could not be listed.
+
+    Such a rule has a `gap`. The number of keys is how many more AWS counts than were listed (`unseen_keys`), or else
+    the number of unreadable objects. These rows have no `examples`, which is how the output tells them from the others.
+    """
     unlisted_count = len(listing.inventory.unreadable)
     if listing.scope and listing.scope.unseen_keys:
         unlisted_count = listing.scope.unseen_keys
@@ -197,6 +201,11 @@ def _unjudged_row(unjudged: Unjudged, uri: Callable[[Key], str]) -> UnjudgedRow:
 
 
 def _rule_outcome(result: RuleResult, verdict: LintResult) -> str:
+    """Return the one word for a rule's result; the first case that applies decides.
+
+    `beyond` says why the rule does not apply to this token. `broken` and `unjudged` count the keys that violate it or
+    could not be checked, and `gap` is set if some keys were not listed at all. `kept` means that the rule passed.
+    """
     if result.beyond:
         return "not-applicable"
     if result.broken:
@@ -256,6 +265,7 @@ def _lint_lines(document: KeyLint, page: Page, *, names_rules: bool = False) -> 
         if rule.why_not:
             yield from wrap_words("–", f"{rule.rule} does not apply: {rule.why_not}".split(), page.width, 2)
     yield from wrap_words(_summary_mark(document).glyph, _summary(document).split(), page.width, 2)
+    # Say whose keys were checked if that was not all of them (`complete`), unless a line above has said so.
     if document.key_scope and not unlisted and (explains or not document.key_scope.complete):
         yield from wrap_words(" ", document.key_scope.line.split(), page.width, 2)
 
@@ -295,7 +305,11 @@ def _violation_words(violation: str, owner: str, rows: Sequence[LintRow], page: 
 
 
 def _step_lines(steps: str) -> Iterator[str]:
-    """Yield each step on its own line, not wrapped, so that it can be copied."""
+    """Yield each step on its own line, not wrapped, so that it can be copied.
+
+    `steps` consists of commands (`Advice`) and the plain text between them. A new line begins at each "; " in the plain
+    text, and at a ", " that directly follows a command.
+    """
     line = "  next  "
     for part in parts_of(steps):
         if isinstance(part, Advice):  # a command stays whole, so that it gets its context when it is written
@@ -464,6 +478,7 @@ def lint_keys(
         verdict = session.connection.use(KeyLinter).judge(listing, replicas, lint_options)
     context = session.connection.context
     token_count = len(context.tokens)
+    # A lab's HSMs count as one more token. With several tokens, the suggested commands need --on.
     if context.conveniences.hsms_are_tokens:
         token_count += 1
     token_option = ""

@@ -194,6 +194,7 @@ def list_keys(
             )
         except TimedOut as error:
             return _show_first_pages(choice, error, terms, sort, limit)
+    # The complete list of a cluster, whose id has this prefix, is saved for the shell's completion.
     if not terms and limit is None and document.replica.startswith(ID_PREFIX):
         store_key_names(session.connection.settings, document.replica, (key.label for key in document.keys))
     view = LIST
@@ -250,7 +251,13 @@ def _show_first_pages(choice: TokenChoice, error: TimedOut, query: str, sort: st
 def _show_list(
     choice: TokenChoice, view: View[KeyList], document: KeyList, warnings: tuple[str, ...], code: int
 ) -> int:
-    """Print the list, and note on standard error whose keys it lacks, unless the output already says so."""
+    """Print the list, and note on standard error whose keys it lacks, unless the output already says so.
+
+    A scope that is `complete` covers every key, and needs no note. One that `is_enough` lacks only keys that are not
+    required: those of kmsuser and of the users in the setting `count_only_users`. Its note just says so. If required
+    keys are lacking, the note suggests --all-users. If all users were asked for already, the table's last line or a
+    warning says what is missing.
+    """
     session = choice.session
     code = session.show(view, document, warnings=warnings, code=code)
     scope = document.key_scope
@@ -354,6 +361,7 @@ def _find_key_or_pair(search: KeySearch, name: KeyName, where: str) -> Key:
     """Return the one object that a name matches; the private key if it matches just one pair and its certificates."""
     named = search.find_named([name])
     groups = group_pairs(key for key in named if key.identity.object_class is not ObjectClass.CERTIFICATE)
+    # `is_shared` marks a URI that was printed for several indistinguishable keys.
     if len(groups) == 1 and len(groups[0].public) <= 1 and not name.uri.is_shared:
         return groups[0].key
     return choose(name, named, (), where)
@@ -513,12 +521,14 @@ def _keys_of_one_user(choice: TokenChoice) -> _UnfilteredListing:
     connection = choice.session.connection
     replicas = choice.replicas()
     read_users = None
+    # An implied token is a cluster that is reached through a client host, without an entry in the settings.
     if replicas and replicas[0].is_implied:
         from hsmctl.key.key_owners import KeyOwners  # slow to import, and a token of this machine does not need it
 
         connection.login(replicas[0])  # prompt for the password before the other thread can print
         read_users = connection.use(KeyOwners).prefetch_users(replicas[0].cluster_id)
     read_counts = None
+    # `names_aws`: the context names a cluster, account, region or profile, so AWS can be asked.
     if replicas and replicas[0].cluster_id and (replicas[0].is_implied or names_aws(connection.context)):
         from hsmctl.key.count_gap import CountGapWarnings  # slow to import, and a token does not need it
 
@@ -554,7 +564,12 @@ def _other_users(choice: TokenChoice, replica: Replica, users: Sequence[str] | N
 
 
 def _keys_of_all_users(choice: TokenChoice, key_filter: KeyFilter | None) -> _UnfilteredListing:
-    """List the keys of all users. An unlisted user counts as a gap only if the filter needs that user's keys."""
+    """List the keys of all users. An unlisted user counts as a gap only if that user's keys are needed.
+
+    A *gap* is a warning that needed keys are missing. It also counts as a failure, which makes the exit code 6, unless
+    all objects were readable and no needed user's listing failed. A user whose password is not stored was never tried,
+    and so is a gap but no failure.
+    """
     from hsmctl.key.all_keys import AllKeyListings  # slow to import, and a plain list does not need it
 
     listings = choice.session.connection.use(AllKeyListings)
@@ -575,7 +590,11 @@ def _keys_of_all_users(choice: TokenChoice, key_filter: KeyFilter | None) -> _Un
 
 
 def _accept_if_filtered_out(unlisted: UnlistedUser, key_filter: KeyFilter) -> UnlistedUser:
-    """Mark an unlisted user as accepted if the filter rules out its keys, and as needed if it asks for them."""
+    """Mark an unlisted user as accepted if the filter rules out its keys, and as needed if it asks for them.
+
+    `accepted` means that the list may lack this user's keys without a warning. By default that holds for kmsuser and
+    the users in the setting `count_only_users`; a filter that says nothing about the user keeps that default.
+    """
     if not key_filter.may_select_keys_of(unlisted.user):
         return replace(unlisted, accepted=True)
     if key_filter.owners:

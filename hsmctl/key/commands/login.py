@@ -42,6 +42,7 @@ class LoginRow:
 def status(session: Session) -> int:
     """List the users whose login failed; hsmctl does not retry their passwords."""
     refused = session.local_state.use(RefusedLogins).list_refused(session.state_connection)
+    # A refusal is outdated once another PIN of that user has been accepted or set.
     return session.show_local(STATUS, _login_rows([login for login in refused if not login.is_outdated]))
 
 

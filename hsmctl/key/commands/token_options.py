@@ -2,8 +2,12 @@
 
 `with_token_options` adds the options to a command and passes them as a `TokenChoice`. The command asks that for
 *replicas*, the HSMs or tokens to try in turn, and gives them to a service. An *entry* is a token that is configured in
-the context's settings. An *implied* token has no entry: it is a cluster reached through a client host. The context
-managers of `TokenChoice` add explanations to the command's errors.
+the context's settings (`context.tokens`). An *implied* token has no entry: it is a cluster reached through a client
+host. The context managers of `TokenChoice` add explanations to the command's errors.
+
+PKCS#11 shows a real cluster as one token. Only in a lab can each HSM be opened as a token of its own; the context then
+has `hsms_are_tokens`, and each such replica `is_single_hsm`. `session.hand_over` is set when a form of the terminal UI
+runs the command to get its plan. `is_id` says whether a text is a cluster id.
 """
 
 from __future__ import annotations
@@ -181,8 +185,10 @@ class TokenChoice:
     def narrow_to_uri(self, uri: Uri) -> TokenChoice:
         """Return the choice with the token that a URI names, if it names one.
 
-        Raises:
-            UsageError: Another token of the context was already chosen.
+        Without --on, the URI selects the token. With --on, the choice stays as it is, and the URI is only checked: it
+        must not match only other entries, or have another label than the selected entry.
+
+        Raises UsageError if another token of the context was already chosen.
         """
         context = self.session.connection.context
         if not uri.names_token or self._means_any_cluster(uri):
@@ -232,7 +238,11 @@ class TokenChoice:
         return on_host
 
     def _means_any_cluster(self, uri: Uri) -> bool:
-        """Return whether a URI selects nothing, because it has only the label that all clusters' tokens share."""
+        """Return whether a URI selects nothing, because it has only the label that all clusters' tokens share.
+
+        The label is taken literally in a lab, if the context has entries and --cluster is not given, and if an entry
+        matches the URI.
+        """
         context = self.session.connection.context
         if (
             context.conveniences.hsms_are_tokens
@@ -243,7 +253,12 @@ class TokenChoice:
         return uri.token == _CLUSTER_LABEL and uri.serial is None and uri.slot_id is None
 
     def _find_replicas(self, name_or_uri: str) -> tuple[Replica, ...]:
-        """Return the token, HSM or cluster of this name or URI."""
+        """Return the token, HSM or cluster of this name or URI.
+
+        In a lab, the name is looked up among its HSMs and entries. Elsewhere an entry of that name comes first; one
+        that is a CloudHSM token is looked up among the replicas of --cluster. Next comes a cluster with that name or
+        id. Any other name must be one of the selected cluster's replicas.
+        """
         session = self.session
         context = session.connection.context
         name = token_name(context, name_or_uri)
@@ -303,10 +318,14 @@ class TokenChoice:
                 missing = missing_setting(connection.context_of(cluster), self.user)
                 if cluster.state.in_service and not missing:
                     implied.append(Replica.implied(cluster.cluster_id))
+        # The copy has its own `used`, so that `token list` does not report one token as chosen.
         return with_crypto_user(implied, self.user) or replace(self, used=[]).replicas()
 
     def whole_cluster(self, uri: Uri | None = None) -> tuple[Replica, ...]:
         """Return `single_token` and then the cluster's other HSMs, for changes that every HSM must show.
+
+        Replicas are added only if --on picked one out of a cluster's several. Without --on the selection has them all,
+        --client restricts it on purpose, and an implied token already stands for its whole cluster.
 
         Raises UsageError if the context has several unrelated tokens and none was selected.
         """

@@ -72,6 +72,7 @@ _SHAPES = {
 }
 """The kind of object, by the ASN.1 tags of the first three members of its outer SEQUENCE."""
 _TIME_TAGS = {23, 24}
+"""The ASN.1 tags of UTCTime and GeneralizedTime."""
 _SSH_KEY = re.compile(r"(?<!\S)((?:ssh|ecdsa|sk)-\S{1,60})[ \t]+(AAAA\S+)")
 _BASE64_PEM = "LS0tLS1CRUdJTi"
 """The beginning of PEM that was encoded once more, as in a Kubernetes secret."""
@@ -164,10 +165,12 @@ def _der_parts(data: bytes) -> list[FilePart]:
 def _der_object(der: bytes) -> list[FilePart]:
     members = list(_members(der))
     shape = tuple(tag for tag, _ in members[:3])
+    # PKCS#7: a content type, followed by the content under the context tag 0.
     if shape == (_OID, 0):
         with warnings.catch_warnings(action="ignore"):  # about BER, which Java and Windows write
             certificates = pkcs7.load_der_pkcs7_certificates(der)
         return [FilePart(Content.CERTIFICATE, certificate.public_bytes(Encoding.DER)) for certificate in certificates]
+    # A signed object: the signed part, the algorithm and the signature.
     if shape == (_SEQUENCE, _SEQUENCE, _BITS):
         return [FilePart(_signed_content(members[0][1]), der)]
     if shape in _SHAPES:
@@ -190,6 +193,7 @@ def _signed_content(signed_part: bytes) -> Content:
 
 def _members(der: bytes) -> Iterator[tuple[int, bytes]]:
     """Yield the tag and the encoding of each member of a SEQUENCE."""
+    # Item 4 is the content, without the header. The low five bits of a member's first byte are its tag number.
     rest = parser.parse(der)[4]
     while rest:
         size = parser.peek(rest)

@@ -68,6 +68,7 @@ def public_key(key: Key, values: Mapping[str, bytes]) -> PublicKey:
         is_compressed = len(point) <= 2 * size
         coordinates = 1 if is_compressed else 2
         length = 1 + coordinates * size
+        # Taking the point from the end skips the DER header that a token may put before it.
         return ec.EllipticCurvePublicKey.from_encoded_point(curve, point[-length:])
     except (KeyError, ValueError, UnsupportedAlgorithm) as error:
         why = f"the {key.identity.object_class} does not expose all of its public values"
@@ -100,6 +101,7 @@ def load_public_key(data: bytes) -> PublicKey:
 
 def refuse_pss_only(der: bytes) -> None:
     """Raise UsageError if a public or private key names RSA-PSS as its algorithm."""
+    # The algorithm comes right after the outer header and, in a private key, the version.
     if RSA_PSS_OID in der[:24]:
         raise pss_only_error()
 
@@ -163,6 +165,7 @@ def ml_dsa_public_key(value: bytes) -> bytes:
     """
     for size, last_arc in _ML_DSA.items():
         algorithm = bytes.fromhex("300b06096086480165030403") + bytes([last_arc])
+        # The DER up to the raw key: a SEQUENCE header, the algorithm, and a BIT STRING header with no unused bits.
         prefix = b"\x30\x82" + (size + 18).to_bytes(2) + algorithm + b"\x03\x82" + (size + 1).to_bytes(2) + b"\0"
         if len(value.removeprefix(prefix)) == size:
             return prefix + value[-size:]

@@ -42,7 +42,17 @@ def secret_bytes(data: bytes, encoding: str, lengths: Sequence[int] = ()) -> byt
 
 
 def _detect_and_decode(data: bytes, text: str, lengths: Sequence[int]) -> bytes:
-    """Decide whether a text file is hex, base64 or the key itself, and raise UsageError if that is ambiguous."""
+    """Decide whether a text file is hex, base64 or the key itself, and raise UsageError if that is ambiguous.
+
+    The text is decoded if that gives one of `lengths`, and either it is clearly encoded (hex, or base64 that ends in
+    "=") or its own length is not allowed. It is taken as the key itself only if its length is allowed, it does not look
+    like an encoded key, and the file has no white space or byte-order mark around it. Everything else is refused.
+
+    Args:
+        data: The file's bytes.
+        text: The same content as text, stripped.
+        lengths: The lengths that the key's type allows; empty for any.
+    """
     encoding = "hex"
     value = from_hex(text)
     if not value:

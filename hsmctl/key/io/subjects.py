@@ -71,6 +71,7 @@ def parse_subject(text: str) -> x509.Name:
 def _rfc4514_parts(text: str, separator: str) -> Iterator[str]:
     """Yield each component of a name in the form of RFC 4514. A plus sign joins attributes only before `NAME=`."""
     end = rf"{separator}|\+(?=\s*[\w.]+\s*=)|\Z"
+    # The groups are the name, a value in double quotes, a value without quotes, and what ends the value.
     attribute = re.compile(rf'([^={separator}]*)=\s*(?:"((?:\\.|[^"\\])*)"\s*|((?:\\.|.)*?))({end})', re.DOTALL)
     rest = text
     joined = list[str]()

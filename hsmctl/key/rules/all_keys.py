@@ -38,7 +38,13 @@ class AllKeys:
     def gap(self) -> Doubt | None:
         """Which needed keys are missing, and how to list them; None if none are.
 
-        Other users' keys are not needed if the operator chose one user.
+        Objects that the token refused to read (`inventory.gap`) are always a gap. Other users' keys are not needed if
+        the operator chose one user (`replica.user`), or if the scope `is_enough`: it lacks at most the keys of kmsuser
+        and of the users in the setting `count_only_users`.
+
+        The fix is normally the one for `scope.missing`, the needed users who were not listed. But a token without a
+        cluster setting first needs that setting. And if not even the users are known (`scope.unlisted` is None),
+        cloudhsm-cli must be made to work first.
         """
         if self.inventory.gap:
             return Doubt(self.inventory.gap, UNREADABLE_FIX)

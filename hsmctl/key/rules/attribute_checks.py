@@ -145,6 +145,11 @@ def _check_curve(key: Key) -> RuleCheckResult:
 
 
 def _check_single_purpose(key: Key) -> RuleCheckResult:
+    """Check KY-06: a key must not have both uses of a pair in `_CONFLICTING_USES`.
+
+    The result is a doubt if a pair could be completed by uses that the token does not report and that the key's type
+    can have.
+    """
     if pairs := [pair for pair in _CONFLICTING_USES if {*pair} <= key.attributes]:
         return _conflicting_uses_violation(key, pairs)
     possible = possible_uses(key.key_type, key.identity.object_class)

@@ -65,7 +65,7 @@ class ChangedToken:
     name: str
     """Its name in the context."""
     identity: str
-    """Its permanent identity (`Replica.lasting`)."""
+    """Its permanent identity: its cluster id, or else its serial number, or else its name."""
     inputs: Mapping[str, str]
     """What a step needs to find it again (`PlannedTokens.inputs`)."""
 
@@ -144,7 +144,11 @@ class _QuorumInputs(Inputs):
 
 
 def key_inputs(key: Key) -> dict[str, str]:
-    """Return the key as text, for a step's inputs."""
+    """Return the key as text, for a step's inputs.
+
+    `id` and `label` are in hex. `material` is `kind:digest:vendor`, or empty for a key without a fingerprint; the
+    vendor is named only for check values, which vendors compute differently.
+    """
     material = ""
     if key.material:
         material = f"{key.material.kind.value}:{key.material.digest.hex()}:{key.material.by}"
@@ -203,7 +207,13 @@ def delete_step(key: Key, token: ChangedToken, name: str, only_on: str) -> Step:
 
 
 def change_step(key: Key, token: ChangedToken, wanted: Mapping[str, bool | bytes], says: str, why: str = "") -> Step:
-    """Return a step that changes an object's attributes; `why` is `disable`, `enable` or empty."""
+    """Return a step that changes an object's attributes; `why` is `disable`, `enable` or empty.
+
+    Each new value is stored under `set:NAME`: a label or an id in hex, a flag as `True` or `False`.
+
+    Args:
+        says: The step's description for the operator.
+    """
     change = ChangeInputs(place=token.identity, why=why, uses=tuple(sorted(key.attributes & {*USES})))
     inputs = {**key_inputs(key), **token.inputs, **change.stored()}
     for name, value in wanted.items():
@@ -220,7 +230,11 @@ def value_as_text(name: str, value: object) -> str:
 
 
 def attributes_of_half(half: Key, wanted: Mapping[str, bool | bytes]) -> dict[str, bool | bytes]:
-    """Return those of the `wanted` attributes that apply to `half`, the private or public key of a pair."""
+    """Return those of the `wanted` attributes that apply to `half`, the private or public key of a pair.
+
+    Names and the flags in `of_both_halves` apply to both. The uses of a public key, such as verify, apply only to the
+    public key, and every other attribute only to the private key.
+    """
     is_public = half.identity.object_class is ObjectClass.PUBLIC
     public_uses = POSSIBLE_USES[ObjectClass.PUBLIC]
     of_both_halves = ("label", "id", "modifiable", "copyable", "destroyable")

@@ -52,6 +52,7 @@ class CopyEnd:
     cluster_id: str | None = None
     """The cluster set in the context."""
     lab: bool = False
+    """Whether this end is an emulated HSM of the lab, which protects keys no better than a software token."""
 
     def command(self, verb: str, *arguments: str, options: Mapping[str, OptionValue] | None = None) -> Command:
         """Return a suggested command that runs on this end, as its user.
@@ -102,6 +103,7 @@ def with_serials(step: Step, plan: Plan) -> Step:
     serials = {}
     if len(shown_serials) == 2:
         for end, serial in zip(("from", "to"), shown_serials, strict=True):
+            # A serial number of only zeros and blanks is none, and a cluster is identified by its id instead.
             if serial.strip("0 ") and not TokenInputs.at(step.inputs, end).cluster:
                 serials[f"{end}_token"] = serial
     return replace(step, inputs={**serials, **step.inputs})
@@ -308,6 +310,7 @@ def same_fingerprint(key: Key, other: Key) -> bool | None:
     """Return whether two objects have the same fingerprint; None if their fingerprints cannot be compared."""
     if key.material is None or other.material is None:
         return None
+    # `by` is the vendor of a check value; vendors compute those differently.
     if (key.material.kind, key.material.by) != (other.material.kind, other.material.by):
         return None
     return key.material.digest == other.material.digest

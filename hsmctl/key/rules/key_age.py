@@ -93,7 +93,16 @@ ORIGIN_RECORDS = ("key-generate", "key-generated", "key-import", "key-deleted", 
 def journal_origins(
     records: Iterable[Mapping[str, Any]], cluster_id: str, replica_names: Sequence[str]
 ) -> dict[Identity, KeyOrigin]:
-    """Return the creation dates from the journal, for keys that hsmctl created or imported on these replicas."""
+    """Return the creation dates from the journal, for keys that hsmctl created or imported on these replicas.
+
+    The records are read in order. `key-generate` is written before a generation, with the key's `spec`, and gives a
+    date only once a `key-generated` with the same label follows. `key-import` gives a minimum age. If an identity has
+    several such records, the first counts. `key-deleted` removes the date, and `key-renamed` passes it on to the new
+    name in the record's `to_*` fields.
+
+    Args:
+        replica_names: The names of the HSMs or the token, which a record has under `on`.
+    """
     origins: dict[Identity, KeyOrigin] = {}
     started_generations: dict[object, tuple[Identity, datetime]] = {}
     for record in records:
@@ -170,6 +179,7 @@ def age_check(
         if isinstance(origins, Doubt):
             return origins
         max_age = _max_age(key, periods)
+        # `local` means generated on the cluster, so the key is no older than the cluster.
         if cluster_created and "local" in key.attributes and now - cluster_created <= max_age:
             return None
         origin = origins.get(key.identity)

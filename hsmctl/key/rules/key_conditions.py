@@ -214,6 +214,7 @@ def _has_quorum(facts: KeyFacts) -> bool | None:
     if facts.report is None:
         return None
     values = (facts.report.use_quorum, facts.report.manage_quorum)
+    # A quorum value of 0 or 1 needs no approval; None means that the value is unknown.
     if any(approvals(value or 0) for value in values):
         return True
     if None in values:
@@ -222,6 +223,10 @@ def _has_quorum(facts: KeyFacts) -> bool | None:
 
 
 def _has_age(limit: timedelta, facts: KeyFacts, *, older: bool) -> bool | None:
+    """Return whether the key is older than `limit` or, if `older` is false, not older; None if unknown.
+
+    A minimum age decides the question only if it is above the limit.
+    """
     if facts.age is None:
         return None
     if facts.age.at_least > limit:

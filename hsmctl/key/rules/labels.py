@@ -33,6 +33,7 @@ def missing_key_label_conflicts(
     failures = {}
     for report in reports:
         holder = reported_identity(report)
+        # Skip what is no key, is on every HSM (`FULL`), or is only a session key (not `token`).
         if holder is None or report.coverage == FULL or not report.token or report.reference in own:
             continue
         if any(_clashes(identity, holder) for identity in new):
@@ -81,11 +82,14 @@ def public_label_like(private: bytes, public: bytes, new_private: bytes) -> byte
     public_word = HALF_IN_LABEL.search(public.lower())
     new_word = HALF_IN_LABEL.search(new_private.lower())
     label = b""
+    # The ending differs: `a-priv` and `a-pub`, with `b-priv`, give `b-pub`.
     if stem and new_private.endswith(private_ending):
         label = new_private.removesuffix(private_ending) + public.removeprefix(stem)
     elif public.endswith(private):
+        # The public label has a prefix: `a` and `pub-a`, with `b`, give `pub-b`.
         label = public.removesuffix(private) + new_private
     elif public_word and new_word:
+        # Both have a word such as priv or pub: `private-a` and `public-a`, with `private-b`, give `public-b`.
         word = public[public_word.start() : public_word.end()]
         label = new_private[: new_word.start()] + word + new_private[new_word.end() :]
     if label in (b"", new_private):

@@ -27,6 +27,11 @@ def key_name(key: Key) -> str:
 def apply_waivers(result: LintResult, waivers: Sequence[Waiver], place_names: Sequence[str], today: date) -> LintResult:
     """Return the result with the accepted findings moved to `waived`.
 
+    A waiver names a rule, and in `about` a pattern for names or the cluster or token as a whole. It can accept three
+    things. A violation is matched by its key's name. A key that could not be checked is matched by its name too, or by
+    `UNKNOWN_AGE` if only its date is missing. A rule's `gap`, the keys that were not listed at all, is matched by the
+    name of the unlisted user if there is just one. Of several matching waivers, the one that ends last counts.
+
     Args:
         place_names: The names of the cluster or token, by which a waiver can refer to it.
     """

@@ -103,7 +103,12 @@ def is_replicated(key: ReportedKey, clone: ClusterContent) -> bool:
 
 
 def obstacles(keys: Sequence[ReportedKey], source: ClusterContent, clone: ClusterContent) -> dict[str, Precondition]:
-    """Return a failed precondition for each of `keys` that cannot be replicated, by key reference."""
+    """Return a failed precondition for each of `keys` that cannot be replicated, by key reference.
+
+    There are three obstacles: the source's HSMs disagree about the key, its attributes or its sharing; the clone has
+    the key's reference with other properties; or the clone has another key, unknown to the source, with its class, id
+    and label.
+    """
     names_only_on_clone = {
         _class_id_and_label(key) for key in clone.keys.values() if key.reference not in source.keys and key.label
     }
@@ -179,7 +184,14 @@ def check_reached(content: ClusterContent, *, is_source: bool = False) -> Precon
 
 
 def check_users(needed: Sequence[str], source: ClusterContent, clone: ClusterContent) -> Iterator[Precondition]:
-    """Yield failed preconditions for whatever keeps the `needed` crypto users from being on every HSM of the clone."""
+    """Yield failed preconditions for whatever keeps the `needed` crypto users from being on every HSM of the clone.
+
+    A user that the clone has is judged there, and must be a crypto user on every HSM. Any other is judged on the
+    source, where the HSMs must also agree on its lock, MFA and quorum state, because it is to be replicated.
+
+    No user can be replicated from a newer HSM type to hsm1.medium, or to a clone whose user changes need approvals or
+    whose HSMs disagree about that.
+    """
     for name in needed:
         holder = clone if name in clone.users else source
         user = holder.users.get(name)

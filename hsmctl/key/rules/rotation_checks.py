@@ -45,6 +45,7 @@ def access_like(old: ReportedKey, new_owner: str) -> KeyAccess:
     `new_owner` may be a user with whom the old key is only shared; the old owner then becomes a shared user.
     """
     users = tuple(sorted({*old.owners, *old.shared} - {new_owner}))
+    # `approvals` turns the quorum values 0 and 1, which both mean no quorum, into 0.
     return KeyAccess(
         users=users, use_quorum=approvals(old.use_quorum or 0), manage_quorum=approvals(old.manage_quorum or 0)
     )

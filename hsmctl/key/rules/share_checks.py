@@ -165,6 +165,12 @@ def _key_checks(
 def _quorum_checks(
     key: ReportedKey, name: str, wanted: SharingWanted, users: Sequence[HsmUser]
 ) -> Iterator[Precondition]:
+    """Yield the preconditions that a key's quorum adds to a change of its sharing.
+
+    Unsharing must leave enough approvers for the higher of the key's two quorum values, or the key could no longer be
+    used or changed. That failure is left out if there are too few approvers already, which `approval_checks` reports.
+    `approvals` turns the quorum values 0 and 1, which mean none, into 0.
+    """
     needed = approvals(key.manage_quorum or 0)
     approvers = key_approvers(key, users)
     highest_quorum = max(needed, approvals(key.use_quorum or 0))

@@ -37,9 +37,11 @@ def token_scope(
     unlisted_users = None
     if unlisted is not None:
         unlisted_users = [other for other in unlisted if other.user != user]
+        # Some objects could not be read, so the token's own user counts as only partly listed.
         if inventory.gap:
             reason = UnlistedReason.PARTLY_LISTED
             unlisted_users.append(UnlistedUser(user=user, reason=reason, why=inventory.gap, fix=UNREADABLE_FIX))
+    # The token counts more keys, of all its users, than this user has listed.
     has_hidden_keys = (inventory.total_keys or 0) > inventory.key_count
     if has_hidden_keys and not unlisted_users and listed_by == (user,):  # no known user can own the hidden keys
         unlisted_users = None
