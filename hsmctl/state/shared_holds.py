@@ -63,6 +63,7 @@ class SharedHolds:
 
     def put(self, hold: Hold) -> None:
         """Set the hold; an earlier one is replaced."""
+        # None removes the document that would release this hold, in case there is one.
         self.journal.store({_HOLDS + hold.cluster_id: hold_text(hold), _release_name(hold): None})
 
     def release(self, cluster_id: str) -> None:

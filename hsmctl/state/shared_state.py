@@ -128,6 +128,7 @@ class SharedState:
         context = self._context
         aws = self._aws()
         names = {*context.clusters, *(name for token in context.tokens for name in (token.name, token.cluster) if name)}
+        # AWS is asked for clusters unless the context has tokens, and names no account or cluster.
         if context.account_id or context.clusters or not context.tokens:
             for cluster in aws.plane.clusters(context.clusters):
                 names |= {cluster.cluster_id, *(hsm.hsm_id for hsm in cluster.hsms)}

@@ -30,6 +30,7 @@ writable only for roles that may add entries."""
 _MOST_BEHIND = 2
 """The entries that the bucket's summary may lack before it is written again."""
 _SHARED_UP_TO = "summary shared up to"
+"""The name of the local note with the last entry that the bucket's summary is taken to cover."""
 
 _logger = logging.getLogger("hsmctl.team")
 

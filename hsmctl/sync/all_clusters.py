@@ -50,7 +50,7 @@ class AllClusterChecks(Service):
         choose_sources(self.context, request, None)  # refuses wrong options once, and not in every row
         # Without any cluster, `cluster_or_only` is called for its error.
         clusters = self.account.clusters() or (self.account.cluster_or_only(None),)
-        # Levels that log in need passwords. Ask for them now, because the threads cannot prompt.
+        # The other levels log in. Ask for their passwords now, before the checks start in parallel.
         if request.via not in (EvidenceLevel.CONTROL, EvidenceLevel.HOST):
             for cluster in clusters:
                 if cluster.active_hsms and not self._why_skipped(cluster):

@@ -268,7 +268,7 @@ class KeyListings(Service):
         if not counts or len(counts) != len(hsm_ids):
             return HighestKeyCount()
         count = HighestKeyCount(max(counts.values()), keeps_changing(samples.values()))
-        # `rests_on_count`: users are unlisted, but the count leaves no keys for them.
+        # A scope rests on the count if users are unlisted, and the count leaves no keys for them.
         if count.is_changing or (listing and not replace(listing, count=count).scope.rests_on_count):
             return count
         keys = listing.keys if listing else ()

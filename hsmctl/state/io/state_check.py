@@ -59,6 +59,7 @@ def state_problems(folder: Path, clock: Clock, read: Callable[[Path], object]) -
     if nearest != folder or not folder.is_dir():
         yield from _check_writable(folder, nearest)
         return
+    # A write is tried only if neither the disk nor the permissions show a problem.
     yield from [*_check_disk(folder), *_check_permissions(folder, 0o700)] or _check_writable(folder, folder)
     for path in _matching_paths(folder, _FOLDERS):
         yield from _check_permissions(path, 0o700)

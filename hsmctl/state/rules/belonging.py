@@ -73,8 +73,9 @@ def records_to_upload(
 def _records_of_context(records: Sequence[Mapping[str, Any]], context: ContextNames) -> Iterator[Mapping[str, Any]]:
     """Yield the records that belong to the context, except those of operations that have already moved.
 
-    A record that names only a key's label says nothing about its cluster. It is treated like the previous record of the
-    same process.
+    A record with the field `operation` belongs to the context if that operation does. Any other record belongs to it if
+    it names one of its clusters, HSMs or tokens. A record that names only a key's `label` says nothing about its
+    cluster. It is treated like the previous record of the same process (`pid`).
     """
     moved_ids = {str(record.get("operation")) for record in records if MOVED_TO in record}
     context_operation_ids = {

@@ -176,8 +176,7 @@ def compact(memory: Memory) -> Memory:
     `details`.
 
     An observation keeps the findings of the open problems that rest on it. It also keeps a later finding of an open
-    problem that did not replace the earlier one, because without it the observation could close that problem in the
-    next replay.
+    problem that did not replace the earlier one, as described in `_problem_when_found`. Its other findings are dropped.
     """
     observations = sorted(memory.observations, key=lambda observation: observation.position)
     if not observations:

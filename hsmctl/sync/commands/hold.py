@@ -1,8 +1,8 @@
 """Defines `sync hold set`, `sync hold list` and `sync hold release`.
 
 A hold is a stored mark on a cluster. Until it is released, hsmctl refuses to remove the cluster's HSMs or keys, because
-an HSM may have the only copy of a key. The commands work on hsmctl's stored state (`session.stored`), on this machine
-or shared with a team, and change nothing in the cluster.
+an HSM may have the only copy of a key. The commands work on hsmctl's stored state (`session.state_connection`), on this
+machine or shared with a team, and change nothing in the cluster.
 """
 
 from __future__ import annotations
@@ -58,6 +58,7 @@ def list_holds(session: Session, only_cluster: str | None) -> int:
     try:
         holds = session.state_connection.use(ClusterHolds).all()
     except HoldsUnread as error:
+        # The team's holds could not be read; `known` are those in this machine's copy.
         if not error.known:
             raise
         warning = f"this machine's copy of the holds may be out of date ({error})"

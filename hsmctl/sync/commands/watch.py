@@ -186,13 +186,16 @@ def watch_sync(
     A real cluster is checked as by sync check; every HSM of a lab and every token is read, unless --via chooses other
     evidence. The lines are JSON unless -o is given. Ctrl-C stops it.
     """
+    # Without -o or a query on the command line, print JSON lines.
     if "output" not in session.typed and session.out.query is None:
         session.out.format = Format.JSONL
     code = int(ExitCode.OK)
     context = session.connection.context
+    # In the lab, hsmctl's emulator, each HSM can be read as a token; that is the default here.
     if via is None and context.conveniences.hsms_are_tokens and not context.tokens:
         via = LAB_NODE
     request = SyncRequest(via=via, names=names, reads_tokens=bool(names), in_background=True)
+    # Without any level of evidence, keys are compared but no users or policies.
     reads_only_keys = not choose_sources(context, request, cluster).levels
     target = TypedTarget(session, cluster)
 

@@ -193,7 +193,7 @@ class SyncFinding:
     cause: str = ""
     """For a key: missing, lost, half deleted, different, attributes, sharing or being copied; else lasting gap."""
     troubles: tuple[str, ...] = ()
-    """For a user: what is wrong with it, as values of `Trouble`, such as locked."""
+    """For a user: what is wrong with it, as values of `UserDefect`, such as locked."""
     hsms: tuple[str, ...] = ()
     """The HSMs that have the problem; empty if they cannot be named."""
     candidates: tuple[str, ...] = ()

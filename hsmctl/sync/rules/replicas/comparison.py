@@ -208,7 +208,11 @@ class Report:
 
     @property
     def words(self) -> str:
-        """Return the verdict in one line, with the numbers behind it and the keys that it leaves out."""
+        """Return the verdict in one line, with the numbers behind it and the keys that it leaves out.
+
+        A cluster whose key scope is not `complete` may have keys of crypto users who did not log in, and gets a
+        sentence that says so. The sentence names the cluster, unless all replicas belong to it.
+        """
         sentences = [self._verdict_words]
         for cluster_id, scope in self.key_scopes.items():
             if not scope.complete and self._cluster_scope is None:
@@ -224,6 +228,11 @@ class Report:
 
     @property
     def _verdict_words(self) -> str:
+        """The verdict as a sentence with its numbers.
+
+        `scope.keys` is a phrase such as "380 of 412 keys". A replica whose name begins with `hsm-` is a single HSM. If
+        only one replica was read, nothing was compared, and the sentence says so.
+        """
         verdict = self.verdict.capitalize()
         count = len(self.rows)
         scope = self._cluster_scope
@@ -365,7 +374,16 @@ def _count_session_keys(inventory: Inventory) -> int:
 def _verdict(
     rows: Sequence[ComparedKey], readings: Sequence[Reading], scope: VisibleScope, *, all_proved: bool
 ) -> SyncVerdict:
-    """Return the verdict. A known difference outweighs anything that could not be read."""
+    """Return the verdict. A known difference outweighs anything that could not be read.
+
+    Without a difference, the verdict is UNKNOWN if no replica was read. It is INCOMPLETE if a replica or object was not
+    read, if the replicas of one cluster hide different numbers of objects, or if keys are changing or being copied
+    (`UNSETTLED`).
+
+    Args:
+        all_proved: Whether there are keys, all were verified cryptographically, and no object was hidden. Only that, on
+            two or more replicas, gives IN_SYNC.
+    """
     worst_cells = {row.worst for row in rows}
     unreadable_count = sum(isinstance(reading.outcome, Failed) for reading in readings)
     if worst_cells & {Cell.MISSING, Cell.DIFFERENT}:
