@@ -121,7 +121,10 @@ class Connection:
         return instance
 
     def use_settings(self, settings: Settings) -> None:
-        """Switch to other settings, and drop the services and adapters that depend on the old ones."""
+        """Switch to other settings, and drop the services and adapters that depend on the old ones.
+
+        The adapters are cached properties. Removing one from `vars(self)` makes its next use create it again.
+        """
         outdated = ["surroundings", "libraries"]
         if (settings.context.clients, settings.context.ssh_config) != (self.context.clients, self.context.ssh_config):
             outdated += ["hosts", "consoles", "console", "clients"]
@@ -225,6 +228,9 @@ class Connection:
 
     def host_names(self, cluster: Cluster | str | None, among: Iterable[str] | None = None) -> tuple[str, ...]:
         """Return the names of a cluster's client hosts, in the context's order.
+
+        A cluster's own section of the settings (in `context.cluster`) can list its hosts. If the context has no such
+        sections, every host belongs to every cluster.
 
         Args:
             among: The hosts to choose from. By default these are the hosts with cloudhsm-cli, or only the host that
@@ -578,6 +584,9 @@ class Connection:
     def replica(self, name: str, cluster_id: str | None, user: str = "") -> Replica:
         """Find the replica that a plan names, among the context's tokens or in a cluster.
 
+        The name is that of an entry under `tokens`, or the cluster's id for its implied token, or the id of a lab's
+        HSM.
+
         Raises Conflict if the replica no longer exists, or now belongs to another cluster.
 
         Args:
@@ -630,7 +639,12 @@ class Connection:
     def key_replicas(self, cluster: Cluster, user: str = "") -> tuple[Replica, ...]:
         """Return the replicas that key commands use for a cluster.
 
-        These are the lab's HSMs, or the cluster's entries under `tokens`, or else its implied token.
+        In the lab (`hsms_are_tokens`) these are the HSMs, unless the command is limited to one client host. Otherwise
+        they are the cluster's entries under `tokens`, or else its implied token.
+
+        An entry for CloudHSM's library that names no cluster is taken to be this cluster's. It is dropped if its
+        library is configured for another cluster and the implied token can take its place, which needs a client host
+        and a crypto user.
 
         Raises HsmctlError if the cluster has no entry, and no client host or no crypto user.
 
@@ -687,7 +701,11 @@ class Connection:
         )
 
     def login(self, replica: Replica) -> Login:
-        """Return the crypto user of a replica with its password, read from the configured source."""
+        """Return the crypto user of a replica with its password, read from the configured source.
+
+        The user is the one set by `as_user`, else the one chosen for this replica (`replica.user`), else the one in the
+        settings that `login_entry` returns. If those name no source, the password is prompted for.
+        """
         if self._user is not None:
             return self._user
         if replica.user:
@@ -701,7 +719,11 @@ class Connection:
         return _make_login(entry.user, self.secret(source, Prompt(PromptKind.PASSWORD, name), replica.cluster_id))
 
     def _cluster_login(self, user: str, cluster_id: str) -> Login:
-        """Return the login of any crypto user of a cluster, and ask for a password that no setting names."""
+        """Return the login of any crypto user of a cluster, and ask for a password that no setting names.
+
+        The context's own user has the setting `password`. For other users, or without that setting, a stored source in
+        `passwords` comes first, and then the password of a token entry for this cluster and user.
+        """
         context = self.context_of(cluster_id)
         source = context.passwords.get(user, Source(SourceKind.PROMPT))
         for entry in context.tokens:
@@ -714,7 +736,9 @@ class Connection:
     def login_name(self, replica: Replica) -> str:
         """Return the name under which the typed password of a replica is cached.
 
-        Unrelated tokens never get the same name, so a password is never sent to the wrong token.
+        That is the user's name, or the token's if it has no user. If the same name is also used for another cluster or
+        token, it becomes "NAME on CLUSTER_OR_TOKEN". Unrelated tokens therefore never get the same name, and a password
+        is never sent to the wrong token.
         """
         user_settings = self.login_entry(replica)
         context = self.context
@@ -733,7 +757,11 @@ class Connection:
         return name
 
     def login_entry(self, replica: Replica) -> Context | TokenEntry:
-        """Return the settings that name a replica's crypto user: the token's entry, else the context."""
+        """Return the settings that name a replica's crypto user: the token's entry, else the context.
+
+        A password source that contains the placeholder `{cluster}` is a template. Such an entry is taken from the
+        cluster's own context, where the placeholder is filled in.
+        """
         for entry in self.context.tokens:
             if entry.name == replica.name and not (entry.password and is_template(entry.password)):
                 return entry
@@ -825,7 +853,13 @@ class Connection:
         )
 
     def _read_once(self, cache: SecretCache, source: Source, prompt: Prompt, cluster: Cluster | str | None) -> Secret:
-        """Read a secret, or take it from the cache. A secret typed for one cluster is never used for another."""
+        """Read a secret, or take it from the cache. A secret typed for one cluster is never used for another.
+
+        A stored secret is cached by its source, and a typed one by its cluster. Before an existing password is prompted
+        for, `known_password` may supply a source for it.
+
+        Raises UsageError if the source still contains the placeholder `{cluster}`.
+        """
         if is_template(source):
             why = f"its source has {PLACEHOLDER}, and it is not known which cluster is meant"
             raise UsageError(prompt, why, set_token_cluster())

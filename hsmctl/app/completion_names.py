@@ -111,8 +111,9 @@ def _replicas(session: Session) -> Names:
 def _keys(session: Session) -> Names:
     """Yield the labels of keys, each with its object class.
 
-    The lab's keys are listed directly. Elsewhere that needs a password, so the labels come from the last `sync check`
-    or `key list`.
+    The lab's keys are listed directly (`free_reads`). Elsewhere that needs a password, so the labels come from the last
+    `sync check` or `key list`. The history stores those of a check by its scope: a cluster's id, or the sorted names of
+    the compared tokens.
     """
     connection = session.connection
     if connection.context.conveniences.free_reads:
@@ -180,7 +181,11 @@ class _ClusterNames(NamedTuple):
 
 
 def _known_clusters(connection: Connection) -> Sequence[_ClusterNames]:
-    """Return the context's clusters. Except in the lab, they are cached in a file for a few minutes."""
+    """Return the context's clusters. Except in the lab (`free_reads`), they are cached in a file for a few minutes.
+
+    For each combination of context, profile, region and endpoint, the cache has `{"at": TIME, "clusters": [[ID, NAME,
+    HSM_IDS], …]}`.
+    """
     context = connection.context
     now = connection.clock.now()
     path = connection.settings.state_folder / "completion.json"

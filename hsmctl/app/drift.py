@@ -50,7 +50,11 @@ class Drift(Service):
             self.account.prefetch(("calls", "CreateCluster"), partial(self._read_events, "CreateCluster"))
 
     def add_drift_warnings(self, plan: Plan) -> Plan:
-        """Return the plan with warnings of drift, or with a warning that the check failed."""
+        """Return the plan with warnings of drift, or with a warning that the check failed.
+
+        Only plans are checked that change a KMS key, a key store, or a property of a cluster that such tools track.
+        Users, keys in the HSMs, backups and the initialization do not count.
+        """
         if not changes_cluster(plan) and not any(
             step.action in (*_KMS_KEY_ACTIONS, *_KEY_STORE_ACTIONS) for step in plan.steps
         ):

@@ -50,7 +50,12 @@ _USUAL_SIZES = {KeyKind.RSA: ("2048", "3072", "4096"), KeyKind.GENERIC: ("256", 
 
 
 def choice_words(field: Field, value: str) -> tuple[str, str]:
-    """Return the name of a choice and its meaning, which may differ for the same option of another command."""
+    """Return the name of a choice and its meaning, which may differ for the same option of another command.
+
+    Names that the field brings along (`picks`) come first, then `_NAMES`, then the raw value. The names for "purpose"
+    apply only if each choice of the field is a key purpose or one of `USE_WORDS`; otherwise the option means something
+    else.
+    """
     for pick in field.picks:
         if pick.value == value:
             return pick.title, pick.meaning
@@ -67,6 +72,12 @@ def narrow_choices(
     form: Form, values: FieldValues, cluster: Cluster | None, *, lab: bool, token_kinds: Sequence[KeyKind] = ()
 ) -> Form:
     """Return the form with only the choices that these values and this cluster allow.
+
+    For `key generate`, the key types are those that the cluster and the token can create, and the sizes and purposes
+    are those of the chosen type. If the field "replica" names an HSM or token, the cluster does not limit the types.
+
+    A purpose can also be given as a single use, such as "wrap" (`USE_WORDS`). Such a word stays among the choices only
+    if it is selected already.
 
     Args:
         cluster: None if the form is for any token, so that no cluster limits the choices.

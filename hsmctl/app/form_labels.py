@@ -135,7 +135,12 @@ def form_title(path: Sequence[str]) -> str:
 
 
 def field_label(parameter: click.Parameter) -> str:
-    """Return the label of a parameter's field."""
+    """Return the label of a parameter's field.
+
+    An entry in `_LABELS` comes first; that for `--ca` is meant for a file, and not for a flag of that name. An option
+    that is a preposition is labelled after its metavar, so `--to CLUSTER` becomes "Target cluster", or without a
+    metavar after the parameter's name. Any other option is spelled out.
+    """
     name = str(parameter.name)
     option = current_names(parameter)[-1].lstrip("-")
     is_flag = isinstance(parameter, click.Option) and parameter.is_flag

@@ -1,4 +1,13 @@
-"""The results of `key lint` and `key inventory` for the terminal UI."""
+"""Summarizes the results of `key lint` and `key inventory` for the terminal UI.
+
+`key_results.py` calls it with a command's result, and the UI lays out the returned `ResultSummary`. `key lint` checks
+each key against rules. A finding is one key that breaks one rule, and its `saw` is the violation in words, such as "is
+extractable". A waiver is a setting that accepts a finding, and `unjudged` are the keys that could not be checked
+against a rule.
+
+A crypto user sees only its own and shared keys. `key_scope` says which users listed keys, and is `complete` if no key
+can have been missed.
+"""
 
 from __future__ import annotations
 
@@ -32,7 +41,10 @@ def inventory_summary(inventory: KeyInventory) -> ResultSummary:
 
 
 def lint_summary(lint: KeyLint) -> ResultSummary:
-    """Return the findings as advice in words, as Keys shows them, and then what could not be checked."""
+    """Return the findings as advice in words, as the screen Keys shows them, then what could not be checked.
+
+    Keys that break a rule in the same way are one piece of advice. A rule counts as passed if its outcome is "kept".
+    """
     rows_by_finding: dict[tuple[str, str], list[LintRow]] = defaultdict(list)
     for row in lint.findings:
         rows_by_finding[row.rule, row.saw].append(row)
@@ -76,6 +88,10 @@ def _advice(rows: Sequence[LintRow]) -> ResultSummary:
 
 
 def _unchecked_rules(lint: KeyLint) -> Iterator[ResultSummary]:
+    """Yield a note for each rule against which listed keys could not be checked, then one for unlisted keys.
+
+    A row without `examples` is about keys that were not listed at all. Only the first such row is shown.
+    """
     requirements = {rule.rule: rule.says for rule in lint.rules}
     for row in lint.unjudged:
         if row.examples:

@@ -58,6 +58,14 @@ def key_result(verb: str, document: object) -> ResultSummary | None:
 def _summarize_new_key(
     action: str, keys: Sequence[KeyRow], document: KeyMade | ImportedKey | KeyDerived
 ) -> ResultSummary:
+    """Return the summary of a key that was created, imported or derived.
+
+    Its notes say whether the key has reached every HSM and, except for a derived key, with whom it is shared.
+
+    Args:
+        action: The first word of the headline, such as "Created".
+        keys: The new objects, such as both halves of a pair. The first gives the label, type and ID.
+    """
     key = keys[0]
     fingerprint_label = "Check value" if key.fingerprint_kind == MaterialKind.CHECK_VALUE else "Fingerprint"
     facts = (

@@ -1,10 +1,13 @@
 """Lists what an unfinished operation leaves behind, what that costs, and the commands that remove it.
 
 An operation is a change whose steps are recorded in the journal. `operation abandon` and `operation show` get this list
-through `leaves_behind` in `app/plans.py`. In a step's record, `found` has the step's results, such as the id of a new
-HSM, and `changed` says that the step has or may have changed something.
+through `leaves_behind` in `app/plans.py`. In a step's record, `step.inputs` has the step's arguments and `found` its
+results, such as the id of a new HSM; both are texts by name. `changed` says that the step has or may have changed
+something. A step is UNCERTAIN if it was begun, and it is not known whether it took effect.
 
-A drill is a restore test, which restores a backup into a temporary cluster and deletes that again.
+A drill is a restore test, which restores a backup into a temporary cluster and deletes that again. An integration is a
+server's set-up for using a key, such as that of nginx. Its steps have the inputs "integration" (its settings as JSON),
+"before" (the host's earlier settings; empty if it is new) and "removes" (set if the plan removes it).
 """
 
 from __future__ import annotations
@@ -153,7 +156,11 @@ class _Leftovers:
                 yield replace(thing, certain=certain, remove=remove)
 
     def _drill_parts(self, cluster_id: str) -> Iterator[tuple[LeftBehind, str]]:
-        """Yield each resource of a drill, with the action of the step that deletes it."""
+        """Yield each resource of a drill, with the action of the step that deletes it.
+
+        An operation that begins by deleting HSMs is the clean-up after an earlier drill. It has no record of what that
+        drill created, so HSMs and backups are listed as possible.
+        """
         steps = self.operation.steps
         cost = hsm_cost(self.price)
         is_cleanup = steps[0].step.action == ClusterAction.DELETE_HSM
@@ -216,6 +223,11 @@ class _Leftovers:
         return LeftBehind(kind="cluster", says="a new cluster", cost=_ONLY_HSMS, check=self._command("cluster list"))
 
     def _hsm(self, record: StepRecord) -> LeftBehind | None:
+        """Return the HSM that a step has or may have created; None if the step had nothing to create.
+
+        The input "name" is the name of the result under which the step stores the new HSM's id. If that HSM is a
+        finished replacement, the old one is returned instead.
+        """
         cluster = self.operation.found["cluster_id"]
         inputs = record.step.inputs
         cost = hsm_cost(self.price)
@@ -282,7 +294,11 @@ class _Leftovers:
         return LeftBehind(kind="kms-key", says="a new KMS key", cost=cost, check=self._command("kms key list"))
 
     def _new_key(self, record: StepRecord) -> LeftBehind:
-        """Return a generated key, without a command to delete it if it already replaces an older key."""
+        """Return a generated key, without a command to delete it if it already replaces an older key.
+
+        A step of an integration names the key pair by its label in the input "key". Other steps have the inputs "id"
+        and "label" in hex, "kind" for the key type, and "on" for the token.
+        """
         inputs = record.step.inputs
         if "integration" in inputs:
             integration = json.loads(inputs["integration"])
@@ -320,7 +336,11 @@ class _Leftovers:
         return LeftBehind(kind="user", says=f"user {name} of {cluster}", remove=remove)
 
     def _password(self, record: StepRecord) -> LeftBehind:
-        """Return a changed password, with a warning if its store may still have the old one."""
+        """Return a changed password, with a warning if its store may still have the old one.
+
+        The input "sink" names the store. The new password is first staged there as pending, then set on the HSMs, and
+        then promoted to be the current one. The warning is for an operation that has stopped before the promotion.
+        """
         staging = {step_record.step.action: step_record for step_record in self.operation.steps}.get(
             AccessAction.STAGE_PASSWORD
         )
@@ -397,7 +417,11 @@ Copies = Callable[[str, str], Sequence[Backup]]
 def add_ids_from_aws(operation: Operation, playbook: Callable[[], Playbook], copies: Copies, clock: Clock) -> Operation:
     """Ask AWS for the ids that uncertain steps did not record, and return the operation with those steps done.
 
-    Nothing is changed in AWS or written to the journal.
+    Nothing is changed in AWS or written to the journal. A record's `before` is what the step stored when it began, such
+    as "known_copies": the ids of the backup's copies that existed already.
+
+    Args:
+        playbook: Returns the functions that run the operation's steps; it is called only if one is needed.
     """
     deadline = deadline_for_extras(clock)
     steps = list(operation.steps)

@@ -76,6 +76,14 @@ _NEXT_BY_NOUN: Mapping[str, Command] = {
 def next_command(session: Session, plan: Plan, step_results: Mapping[str, str]) -> str:
     """Return the command that shows or continues the work of a finished plan.
 
+    The tables above give the default. It is replaced where it could not work or would show the wrong thing. After a
+    change of keys without a cluster, the command lists the token's keys, or all tokens. In a real cluster without an
+    entry under `tokens`, it is `sync check`. If a change has cost a user its MFA key or quorum registration, it is the
+    command that restores that.
+
+    A plan's `subject` is what it changes: a token's name, "client-HOST" for one client host, or "clients" for several.
+    A plan without an `account` does not involve AWS.
+
     Args:
         step_results: The results of the plan's steps, such as the id of a new cluster.
     """

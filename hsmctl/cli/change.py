@@ -176,6 +176,7 @@ def run_change(
     if plan.destructive:
         why = confirmation_reason(plan.steps)
         confirm(clip_long_words(plan.title), plan.confirmation, options.confirm, why, plan.confirming_ids)
+    # A plan that can be undone is confirmed too if it sets `confirmed_by`, the name to type.
     elif plan.confirmed_by:
         confirm(clip_long_words(plan.title), plan.confirmation, options.confirm, "it changes the cluster")
     events = connection.operations.apply(plan, session.playbook(connection, plan.noun))
@@ -199,7 +200,12 @@ def _say_plan(session: Session, plan: Plan) -> None:
 
 
 def _add_settings_step_or_advice(session: Session, options: ChangeOptions, plan: Plan) -> Plan:
-    """Add a step that saves the plan's settings, or advice on saving them, as the options require."""
+    """Add a step that saves the plan's settings, or advice on saving them, as the options require.
+
+    `plan.settings` are entries that the context needs after the change, such as a new host. With --save, a step writes
+    them. A plan that renames a cluster's section (`new_section_name`) gets that step even without --save, if it can be
+    added. Otherwise a dry run shows the command that saves them; after a real run, `settle_settings` does.
+    """
     from hsmctl.change.saving import SavedContext, with_save_advice, with_save_step
 
     target = SavedContext.current(session.connection.settings, session.environ)
@@ -375,7 +381,9 @@ class _ProgressReporter:
     def _is_due(self, text: str, elapsed: timedelta) -> bool:
         """Return whether to show a progress message: if it is new, or if the pause is over.
 
-        A message in which only numbers have changed counts as new only with `-o wide`.
+        A message in which only numbers have changed counts as new only with `-o wide`. Without it, the pause is as long
+        as the step had been running at the last message, so that it doubles, within `_FIRST_PAUSE` and
+        `_LONGEST_PAUSE`.
         """
         pause = elapsed - self._shown_at
         if self.session.out.format is Format.WIDE:

@@ -104,7 +104,10 @@ class CompletedChange:
 
 
 def plan_document(plan: Plan) -> PlanShown:
-    """Return the plan as a document."""
+    """Return the plan as a document.
+
+    A plan must be confirmed if a step cannot be undone (`destructive`), or if it sets a name to type (`confirmed_by`).
+    """
     needs_confirmation = plan.destructive or plan.confirmed_by
     return PlanShown(
         title=plan.title,
@@ -190,7 +193,9 @@ def plan_lines(plan: PlanShown, names: ClusterNames) -> Iterator[str]:
 def short_plan_lines(plan: Plan, names: ClusterNames, left_out: Sequence[Precondition] = ()) -> Iterator[str]:
     """Yield the short text of a plan.
 
-    It has the checks that need a decision, one line for those that passed, and the steps unless the plan is refused.
+    It begins with the checks that need a decision: those that failed or were waived, or have a fingerprint to compare.
+    One line stands for those that passed. Then come what can never be checked with these settings (`limits`), the
+    checks that were made only in part this time (`partial`), and the steps unless the plan is refused.
 
     Args:
         left_out: Failed checks that the caller reports itself.
@@ -296,9 +301,14 @@ def _precondition_lines(precondition: PreconditionRow, *, wide: bool) -> Iterato
 
 
 def _change_lines(change: CompletedChange, _: Page) -> Iterator[str]:
+    """Yield the title of a finished change, the results of its steps, and the command to run next.
+
+    A step can suggest that command in its result "next". Numbers are dropped from the names of results, so that `hsm_1`
+    and `hsm_2` are both shown as "hsm".
+    """
     yield f"{Mark.REPORTED.glyph} Done: {change.title}"
     results = dict(change.found)
-    next_command = results.pop("next", "") or change.next  # a step knows better than the default for the plan's noun
+    next_command = results.pop("next", "") or change.next  # a step's own suggestion replaces the general one
     for name, value in results.items():
         is_in_title = name == "cluster_id" and value in change.title
         if value and not is_in_title and name not in _FOR_LATER_STEPS:

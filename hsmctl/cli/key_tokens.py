@@ -20,6 +20,9 @@ from hsmctl.token.rules.replica import Replica
 def key_replicas(session: Session, cluster_id: str | None, user: str = "") -> tuple[Replica, ...]:
     """Return the replicas of the named cluster; without one, the context's tokens or its only cluster's.
 
+    In the lab (`hsms_are_tokens`) they are the cluster's HSMs. A context that has no tokens and no sections for single
+    clusters needs a client host and a crypto user; if one is missing, the error is raised before AWS is asked.
+
     Args:
         user: A crypto user that was chosen instead of the cluster's own. The caller must set it on the replicas.
     """
@@ -36,6 +39,9 @@ def key_replicas(session: Session, cluster_id: str | None, user: str = "") -> tu
 
 def use_only_host(session: Session, host: str, replicas: Sequence[Replica], user: str) -> tuple[Replica, ...]:
     """Restrict this command to one client host (--client), and return the replicas to use there.
+
+    These are the tokens whose library is on that host, and the clusters that are reached through cloudhsm-cli alone
+    (`is_cli_only`). If there are none, the replicas' cluster is reached through CloudHSM's library on that host.
 
     Raises Conflict if the context has no such host.
 
@@ -63,7 +69,11 @@ def use_only_host(session: Session, host: str, replicas: Sequence[Replica], user
 
 
 def token_or_cluster(session: Session, name: str) -> str:
-    """Return the id of the cluster with this name, unless a token has the name; any other name stays as it is."""
+    """Return the id of the cluster with this name, unless a token has the name; any other name stays as it is.
+
+    `NAME=ADDRESS` is a token that the context does not list. AWS is asked only if the context could reach a cluster's
+    keys, which needs a client host and settings that can name a crypto user.
+    """
     context = session.connection.context
     is_token = "=" in name or any(entry.name == name for entry in context.tokens)
     has_cluster_user = context.user or context.cluster or context.passwords

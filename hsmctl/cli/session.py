@@ -3,10 +3,11 @@
 `app/root.py` creates it, as does `app/forms.py` for a form of the terminal UI, and each command gets it as its first
 argument. It holds the options that all commands share, opens the `Connection` to the chosen context (a named group of
 settings) on first use, and prints the answer with `show`. Its function fields lead to code in packages that `cli` may
-not import.
+not import. `"connection" in vars(self)` tests whether that cached property is open, without opening it.
 
 The lab is hsmctl's emulation of CloudHSM. A replica is one place where keys can be read separately: a PKCS#11 token, or
-a single HSM in the lab.
+a single HSM in the lab. `conveniences.hsms_are_tokens` is true in the lab; a real cluster can be opened only as a
+whole.
 """
 
 from __future__ import annotations
@@ -372,7 +373,11 @@ class Session:
         return self._find_replicas(cluster_id, names)
 
     def _find_replicas(self, cluster_id: str | None, names: Sequence[str]) -> tuple[Replica, ...]:
-        """Return the replicas of these names, each once; AWS is asked only if a name can be an HSM or a cluster."""
+        """Return the replicas of these names, each once; AWS is asked only if a name can be an HSM or a cluster.
+
+        The context's tokens are searched first. Other names are looked for among the lab's HSMs or, outside the lab,
+        taken as cluster ids if they look like one.
+        """
         connection = self.connection
         plain_names = [self.place(name) for name in names if "=" not in name]
         replicas: list[Replica] = []
@@ -431,7 +436,11 @@ class Session:
         return ask(prompt, hint)
 
     def _hint_without_terminal(self, prompt: Prompt) -> str:
-        """Return how to give this secret without a terminal."""
+        """Return how to give this secret without a terminal.
+
+        For a passphrase that is the command's option for a file, and for a password the `config set` that names its
+        source. If the prompt's `owner` is no plain user name, no setting fits, and only a terminal helps.
+        """
         if prompt.kind is PromptKind.PASSPHRASE and self.passphrase_option:
             return f"{self.passphrase_option} FILE"
         if prompt.kind is PromptKind.PASSWORD and (key := self._password_keys().get(prompt.owner)):

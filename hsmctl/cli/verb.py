@@ -81,7 +81,7 @@ class Verb(click.Command):
     """The generated option for the cluster or output file argument, or the reverse; None if there is none."""
 
     def get_params(self, ctx: click.Context) -> list[click.Parameter]:
-        """Return the parameters, including `alternative_parameter`.
+        """Return the parameters, including `other_way`, the second form of the cluster or output file.
 
         While a command line is parsed, the one of the two forms that it does not use is left out.
         """
@@ -282,6 +282,7 @@ def verb(
             session = click.get_current_context().ensure_object(Session)
             session.begin(may_check=checks)
             session.reads_once = session.hand_over is None and not repeats
+            # A command's own --timeout arrives as the parameter `deadline`; the shared one is in `session.typed`.
             has_timeout_option = "deadline" in named
             typed_limit = cast("float | None", named.pop("deadline", session.typed.get("timeout")))
             time_limit = _time_limit(session, typed_limit, usual_limit, repeats=repeats)
@@ -312,6 +313,7 @@ def verb(
         command.params.extend(option for option in shared if own_names.isdisjoint(option.opts))
         usual_limit = ""
         if "--timeout" not in own_names:
+            # `@changes` sets the attribute `usual_limit` on its function, to allow for AWS's slow changes.
             usual_limit = getattr(function, "usual_limit", limit)
         if usual_limit:
             command.params.append(
@@ -354,7 +356,11 @@ def _enforce_overall_limit(usual_limit: str) -> AbstractContextManager[None]:
 
 
 def _ask_for_mfa(session: Session, parameters: Sequence[click.Parameter], kwargs: dict[str, Any]) -> None:
-    """Ask for MFA codes in advance, because a command about clusters reads AWS on threads with a deadline."""
+    """Ask for MFA codes in advance, because a command about clusters reads AWS on threads with a deadline.
+
+    Args:
+        kwargs: The values of the command's parameters by name. With --from-snapshot, a command does not ask AWS at all.
+    """
     is_about_clusters = "regions" in kwargs or any(parameter.type is CLUSTER_NAME for parameter in parameters)
     if is_about_clusters and not kwargs.get("from_snapshot") and os.isatty(0):
         session.ask_for_mfa(split_names(kwargs.get("contexts")))

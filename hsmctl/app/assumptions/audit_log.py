@@ -86,7 +86,11 @@ class AuditLogAssumptions:
         return holds(says)
 
     def _read_samples(self, hsm_id: str) -> int:
-        """Read the newest entries of an HSM, with as many opcodes as possible; return how many were unreadable."""
+        """Read the newest entries of an HSM, with as many opcodes as possible; return how many were unreadable.
+
+        Each search reads one page and excludes the opcodes seen so far. The searches end when a page has unreadable
+        events, or covers the whole period (`cut_at` is None), or adds no opcode to exclude.
+        """
         entries = self._entries_by_hsm.setdefault(hsm_id, [])
         left_out: tuple[str, ...] = ()
         for _ in range(_MOST_SEARCHES):
@@ -101,7 +105,12 @@ class AuditLogAssumptions:
         return 0
 
     def _test_searches(self) -> Tested:
-        """Test the searches by which hsmctl avoids reading whole logs."""
+        """Test the searches by which hsmctl avoids reading whole logs.
+
+        On the HSM with the most samples, a read of one entry must return the newest, the filter for failures must
+        return no success, and the filters for a sampled key handle must find that key. The last is judged only if the
+        search covered the whole period (`cut_at` is None).
+        """
         hsm_id, entries = max(self._entries_by_hsm.items(), key=lambda item: len(item[1]), default=("", []))
         if not entries:
             return _NO_ENTRIES
@@ -119,7 +128,10 @@ class AuditLogAssumptions:
         return holds("CloudWatch Logs filters the entries, and returns the newest first")
 
     def _test_key_sync_time(self) -> Tested:
-        """Test that each new key in the samples reached another HSM within the time `SETTLED`."""
+        """Test that each new key in the samples reached another HSM within `SETTLED` (15 minutes).
+
+        One HSM logs the creation of a key, and another logs an `INSERT` with the same handle when it receives its copy.
+        """
         entries = [entry for entry in self.entries if entry.code == SUCCESS]
         if not entries:
             return _NO_ENTRIES

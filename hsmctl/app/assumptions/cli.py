@@ -113,7 +113,13 @@ class CliAssumptions:
     def _test_interactive_mode(self) -> Tested:
         """Choose the client host, and test whether the interactive mode starts there.
 
-        The mode is detected again, as it is when a host is used for the first time.
+        The mode is detected again, as it is when a host is used for the first time: under `cli_trial(CliMode.AUTO)` the
+        console tries the interactive mode and falls back to single commands. Its `mode` stays AUTO if neither has
+        worked.
+
+        The assumption is then wrong if single commands answered in an unexpected format. Otherwise the error is raised,
+        and the assumption counts as not tested. A fallback to single commands is only a warning if the host is
+        configured for them.
         """
         host = self._connection.console.serving_host(self._cluster_id)
         modes_by_host = {entry.name: entry.cli_mode for entry in self._connection.context.clients}
@@ -144,7 +150,11 @@ class CliAssumptions:
     def _test_single_commands(self) -> Tested:
         """Test the mode with one command in each process, which scripts use.
 
-        A password is sent only if it has just worked, and if the host's `cli_mode` allows it.
+        A password is sent only if it has just worked, and if the host's `cli_mode` allows it. No further login is
+        needed if `_test_keys` has already logged in with single commands.
+
+        A command in the transcript `is_refused` if it has never succeeded, and its message points to no other cause,
+        such as a wrong password.
         """
         if self._mode is None:
             return _NO_CLI
@@ -219,10 +229,16 @@ class CliAssumptions:
         return holds("the lists of HSMs, users and policies are readable and complete")
 
     def _test_keys(self) -> Tested:
-        """Test that `key list` is readable and complete, and keep the listing for later tests."""
+        """Test that `key list` is readable and complete, and keep the listing for later tests.
+
+        Each crypto user sees only its own and shared keys, so the listing logs in as several users, named in
+        `listed_by`. `missed_keys` counts the keys that cloudhsm-cli announced but did not return, which is a warning.
+        Users that were not logged in as (`scope.complete` is false) are only mentioned.
+        """
         if self._mode is None:
             return _NO_CLI
         transcript = self.transcripts[self._mode]
+        # Assumed until the listing shows otherwise, so that an error on the way keeps later tests from logging in.
         self.has_login_failed = True
         if transcript.surprises([_USER_LIST]):
             return self._test_keys_without_user_list(self._mode)
@@ -278,7 +294,11 @@ class CliAssumptions:
         return holds("key list is readable; only one crypto user was tried")
 
     def _test_admin_keys(self) -> Tested:
-        """Test whether an admin's `key list` has every user's keys. AWS does not say; nothing depends on it."""
+        """Test whether an admin's `key list` has every user's keys. AWS does not say; nothing depends on it.
+
+        The admin's count is compared with the crypto users' listing if that covers every key, and otherwise with
+        CloudWatch's count.
+        """
         listing = self.listing
         if self._mode is None or listing is None or all(key.object_class == ObjectClass.PUBLIC for key in listing.keys):
             return not_tested("no private or secret keys were listed; see cli-keys")

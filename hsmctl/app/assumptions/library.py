@@ -122,7 +122,12 @@ class LibraryAssumptions:
         return holds(f"the library lists {_ML_DSA[1]}")
 
     def _test_key_counts(self) -> Tested:
-        """Test that CloudWatch's key count equals the number of listed keys, without certificates."""
+        """Test that CloudWatch's key count equals the number of listed keys, without certificates.
+
+        A lower count is a warning, because the metric may be late. A count that is higher by exactly the number of
+        certificates is a warning too. Any other higher count leaves the assumption untested if some crypto users did
+        not list their keys (`scope.unlisted`), because the difference may be theirs; otherwise it is a warning.
+        """
         if self._cli.listing is None:
             return not_tested("no keys were listed; see cli-keys")
         scope = self._cli.listing.scope

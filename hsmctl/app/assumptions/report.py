@@ -105,7 +105,12 @@ def _describe_shape(shape: Shape, anonymizer: Anonymizer) -> dict[str, str]:
 
 
 def _member_name(path: MemberPath, shape: Shape, anonymizer: Anonymizer) -> str:
-    """Return the last member of a path, redacted if it may be the name of a user or key."""
+    """Return the last member of a path, redacted if it may be the name of a user or key.
+
+    `ITEM` stands in a path for the elements of a list. If a member and all its siblings hold objects, their parent may
+    be a mapping by name, such as `{"alice": {…}, "bob": {…}}`. The member is then shown only if it consists of ordinary
+    words.
+    """
     name = path[-1]
     if name == ITEM or name in _STRUCTURE or name in _WORD_MEMBERS:
         return name

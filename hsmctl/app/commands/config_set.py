@@ -176,8 +176,11 @@ class _SectionNames:
     def effective_key(self, key: str) -> str:
         """Return the key in the section that applies to the cluster which it names.
 
-        Raises:
-            UsageError: several clusters have that name, and each has a section by id.
+        `cluster.orders.user` becomes `cluster.ID.user` if the cluster named orders has a section by id. The key stays
+        as it is if no cluster has that name, or one with that name has no section by id and so reads the section by
+        name.
+
+        Raises UsageError if several clusters have that name, and each has a section by id.
         """
         name = _cluster_name(key)
         cluster_ids = [cluster.cluster_id for cluster in self._clusters if name and cluster.name == name]

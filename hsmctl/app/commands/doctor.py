@@ -341,7 +341,12 @@ def _check_context(session: Session) -> DoctorRow:
 def _check_passwords(session: Session) -> Iterator[DoctorRow]:
     """Check that the stored passwords can be read.
 
-    Clusters that are not activated are skipped, because their passwords have not been written yet.
+    Clusters that are not activated are skipped, because their passwords have not been written yet. An unreadable
+    password is a failure, with two exceptions. One that only changes need may be denied to a read-only role, and counts
+    as not tested. One whose source comes from a `{cluster}` template, for a user that this cluster need not have
+    (`is_optional`), is a warning.
+
+    Passwords that several clusters share are reported too, unless the context brings its own secrets (`own_secrets`).
     """
     from hsmctl.aws.errors import IamDenial
     from hsmctl.password.stored_secrets import StoredSecrets

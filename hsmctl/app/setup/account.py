@@ -92,6 +92,9 @@ class AccountSetup:
     def _first_connection(self, name: str) -> Connection:
         """Sign in with the existing context that is meant, or else with a new one for a profile.
 
+        The profile is asked for only if no option names a profile or region, and there are several to choose from. If
+        nobody can be asked, AWS_PROFILE or else the profile "default" is used.
+
         Args:
             name: The name of the context from --context or HSMCTL_CONTEXT; empty if there is none.
         """
@@ -228,7 +231,12 @@ class AccountSetup:
     def _choose_clusters(self, connection: Connection) -> Sequence[str]:
         """Return the new value of the setting `clusters`, or nothing if it is to stay as it is.
 
-        A context without this setting includes all clusters, also those that are created later.
+        A context without this setting includes all clusters, also those that are created later. So a new context gets
+        the setting only if some clusters were not chosen, and an existing context without it never does. An existing
+        list is extended by the chosen clusters.
+
+        Unless the command line names clusters, the operator is asked if the existing list lacks some, or if a new
+        context has several to choose from.
         """
         conversation = self._conversation
         is_new = connection.context.name not in self._contexts

@@ -105,12 +105,18 @@ class Draft:
         """Return the section for a cluster's own settings.
 
         Return None if it is the context's only cluster and has no section, so that its settings go into the context
-        itself.
+        itself. If the cluster shares a section by name with another cluster, the result is a new section by id, and its
+        `like` names the shared section of which it starts as a copy.
         """
         return section_if_needed(self.context, cluster, self.connection.account)
 
     def try_out(self, settings: Mapping[str, str], section: ClusterSection | None = None) -> None:
-        """Use these settings on top of the saved ones, until the next call or `drop`."""
+        """Use these settings on top of the saved ones, until the next call or `drop`.
+
+        Args:
+            settings: The values by their dotted keys, as `config set` takes them.
+            section: The cluster's section that gets them; None for the context itself.
+        """
         file = ConfigFile(self.path, config_text(self.path))
         self._set(file, settings, section)
         self._apply_to_connection(file)

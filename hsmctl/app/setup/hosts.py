@@ -1,11 +1,14 @@
 """The second part of `config setup`: finds the client hosts of each cluster, tests them and saves them.
 
 A client host is a machine with the CloudHSM client, on which hsmctl runs cloudhsm-cli over SSH. The candidates are the
-instances that the network admits to the HSMs, and this machine. A host can also be recorded without a login, so that
-only its network path is checked. The CA file that a working host trusts is copied too.
+instances that the network admits to the HSMs, and this machine. A host "has a login" if hsmctl can run commands on it.
+It can also be recorded without a login, so that only its network path is checked. A host serves a cluster if its
+configuration has an address of that cluster's HSMs, and none of another's. The CA file that a working host trusts is
+copied too.
 
-`Setup` in `service.py` calls `HostSetup.run`. The `Draft` is the context that is being set up: it tries settings out
-and saves them. A section of the context holds the settings of one cluster.
+`Setup` in `service.py` calls `HostSetup.run`. The `Draft` is the context that is being set up: `try_out` uses settings
+without saving them, `drop` discards those again, and `save` writes them. A section of the context holds the settings of
+one cluster.
 """
 
 from __future__ import annotations
@@ -143,6 +146,10 @@ class HostSetup:
 
     def _make_candidate(self, host: AdmittedHost, aliases: SshAliases, *, is_unique: bool) -> _Candidate:
         """Make a candidate from an instance, and reuse the name of the context's entry for it, if any.
+
+        An entry is for this instance if its `source` is the instance's id, interface or address, or if it has no source
+        and its SSH host is one of the instance's names. A new candidate is named after its Name tag if that is plain,
+        unique and not taken, and otherwise after its instance id.
 
         Args:
             is_unique: Whether no other admitted instance has the same Name tag.
@@ -376,7 +383,8 @@ class HostSetup:
     def _hosts_of(self, cluster: Cluster) -> list[str]:
         """Return the hosts of a cluster: its section's list, or else the context's hosts that serve it.
 
-        A host that did not answer counts as serving it, unless the cluster is new to the context.
+        A section that has yet to be created as a copy of another (`section.like`) has the list of that other section. A
+        host that did not answer counts as serving the cluster, unless the cluster is new to the context.
         """
         names = [entry.name for entry in self._connection.context_of(cluster).clients]
         section = self._draft.section(cluster)
@@ -410,7 +418,12 @@ class HostSetup:
             self._tell(Mark.ATTENTION, says, result.fix or "")
 
     def _record_ca(self, cluster: Cluster, host: str) -> None:
-        """Keep a copy of the host's CA file, if that CA has signed the cluster's certificate."""
+        """Keep a copy of the host's CA file, if that CA has signed the cluster's certificate.
+
+        A CA file that the settings already name is kept. For a cluster that is new to the context, that file was chosen
+        for other clusters, so it is kept only if it has signed this cluster's certificate too. `issuing_ca` raises
+        Conflict if it has not.
+        """
         if self._connection.context_of(cluster).customer_ca:
             if not self.is_new(cluster):
                 return

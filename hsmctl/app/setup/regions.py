@@ -62,6 +62,7 @@ def search_regions(connection: Connection) -> RegionSearch:
             else:
                 clusters[region] = existing_clusters(outcome.value)
     if not clusters:
+        # Report the most telling error: a refusal before a silence, and a region that may be disabled after others.
         raise min(errors.values(), key=lambda error: (isinstance(error, Unreachable), _may_be_disabled(error)))
     return RegionSearch(
         clusters={region: region_clusters for region, region_clusters in clusters.items() if region_clusters},

@@ -136,6 +136,9 @@ class UserSetup:
     def _ask_for_source(self, console: CliConsole, name: str, question: SetupQuestion, option_source: str) -> None:
         """Ask where a user's password is, then test and save it; if the question is skipped, report that.
 
+        A skipped user is later saved as count only, if an operator chose to skip it or it would otherwise inherit the
+        password of another cluster's user. A script that merely gives no source leaves the settings as they are.
+
         Args:
             option_source: The source from --password-source, which is tried first; empty if there is none.
         """
@@ -155,7 +158,11 @@ class UserSetup:
         self._conversation.omit(says, fix)
 
     def _save_as_count_only(self, name: str) -> None:
-        """Save that no check of this cluster asks for a user's password, or logs in with an inherited one."""
+        """Save that no check of this cluster asks for a user's password, or logs in with an inherited one.
+
+        The user is added to `count_only_users`. If it was the default user for key commands, another takes its place.
+        If a stored password still applies to it, the cluster's section overrides that source with "prompt".
+        """
         section = self._draft.section(self._cluster)
         if name == self._connection.context_of(self._cluster).user.lower():
             self._choose_other_user()
@@ -207,6 +214,7 @@ class UserSetup:
         if name in listing.errors:
             self._connection.passwords.forget_refused()
             raise listing.errors[name]
+        # With `only_count`, no key is listed, and `missed_keys` is the number of all keys that the user sees.
         self._conversation.dialog.tell(Mark.REPORTED, f"{name} sees {pluralize(listing.missed_keys, 'key')}")
 
     def _read_login(self, name: str) -> ListingLogins:
