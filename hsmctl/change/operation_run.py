@@ -186,13 +186,24 @@ class OperationRun:
         yield OperationFinished(operation.operation_id, results)
 
     def _run_step(self, record: StepRecord, results: StepResults) -> Generator[Event, None, StepResults]:
-        """Run one step unless it has already happened, and return its results."""
+        """Run one step unless it has already happened, and return its results.
+
+        The order is: check the preconditions, record the start, confirm the lock, run the step, and record its results.
+        For a runner with `fresh_checks`, one slow check can make the earlier ones too old. Those are then repeated, in
+        at most `_MOST_CHECKS` rounds.
+
+        Args:
+            record: The step with its state in the journal; `changed` means that an earlier attempt may have changed
+                something.
+            results: The results of the earlier steps.
+        """
         runner = _find_runner(self.playbook, record.step)
         step_results = yield from self._earlier_results(record, runner, results)
         if step_results is not None:
             yield StepStarted(record.number, record.step)
         else:
             for precondition in record.step.preconditions:
+                # This input marks a check that can take minutes, and says what it waits for.
                 if WAITS_FOR in precondition.inputs:
                     yield StepProgress(record.number, f"waiting for {precondition.inputs[WAITS_FOR]}", timedelta())
             check_times: dict[int, datetime] = {}
@@ -226,7 +237,15 @@ class OperationRun:
     def _attempt(
         self, record: StepRecord, runner: Runner, results: StepResults, checked_at: datetime
     ) -> Generator[Event, None, StepResults]:
-        """Run the step and return its results; a failure is recorded, with whether it certainly changed nothing."""
+        """Run the step and return its results; a failure is recorded, with whether it certainly changed nothing.
+
+        That is certain only after one of the `_CERTAIN_FAILURES`, if the call to the device was not cut off, and if no
+        earlier attempt may have changed something. `OperationFailed` means that resuming cannot succeed, so it abandons
+        the operation.
+
+        Args:
+            checked_at: When the oldest of the step's checks was made.
+        """
         expires = None
         if runner.fresh_checks:
             expires = checked_at + _CHECKS_VALID
@@ -294,10 +313,16 @@ class OperationRun:
     ) -> StepResults:
         """Check the preconditions again, refuse the step if one is not met, and return what to store at its start.
 
+        Only a precondition with a `key` has a reader and is checked again. A check that is younger than
+        `_CHECKS_REPEATED` is skipped.
+
+        The readers of one round share what they read, so a check may rest on data from the start of the round, and its
+        age counts from there. Its own duration does not count: listing thousands of keys takes longer than a check is
+        valid, so such a check could never be recent enough.
+
         Args:
-            check_times: When each precondition was last checked, by its position; it is updated here, and recent checks
-                are skipped. Readers share what they read, so a check counts from the start of the round. Its own
-                duration is added, because listing thousands of keys takes longer than a check is valid.
+            check_times: The time from which each precondition's age counts, by its position in the list; it is updated
+                here.
         """
         step = record.step
         began = self.clock.now()

@@ -58,6 +58,7 @@ class Operations:
             Denied: the context refuses changes, or the caller's account is not the plan's.
         """
         break_glass = self.guard()
+        # A change must not rely on cached responses of AWS.
         self.account.forget_answers()
         self._check_plan_age(plan)
         check_preconditions(plan)
@@ -66,18 +67,23 @@ class Operations:
         with self.locks.hold(plan.target):
             self.check_free(plan)
             operation = new_operation(self.new_id(), plan)
+            # Store what each host, token and setting that the steps name refers to now, to compare when resuming.
             plan = replace(plan, meanings=playbook.surroundings.meanings(plan, playbook.uses(operation)))
             self._record(operation, "operation-started", caller=caller.arn, break_glass=break_glass, plan=plan)
             yield from self._new_run(playbook.upgrade_steps(operation), playbook).events()
 
     def resume(self, operation_id: str, playbook: Playbook, *, confirmed: bool) -> Iterator[Event]:
-        """Continue an open operation at its first unfinished step.
+        """Continue an open operation at its first unfinished step; yields events.
 
-        Raises:
-            Conflict: it is not open, a precondition is not met, it is unknown whether a step happened, or a step
-                would use other files, hosts or tokens than were planned.
-            Denied: as for `apply`.
-            UsageError: an unfinished step cannot be undone and was not confirmed again.
+        Raises Conflict if it is not open, a precondition is not met, it is unknown whether a step happened, or a step
+        would use other files, hosts or tokens than were planned.
+
+        Raises Denied as `apply` does.
+
+        Raises UsageError if an unfinished step cannot be undone and was not confirmed again.
+
+        Args:
+            confirmed: Whether the operator has confirmed the operation again.
         """
         break_glass = self.guard()
         self.account.forget_answers()

@@ -141,7 +141,11 @@ def has_saved(step: Step, results: StepResults) -> bool:
 
 
 def context_with(context: Context, new_settings: NewSettings | None) -> Context:
-    """Return the context as it will be once these settings are saved; no file is changed."""
+    """Return the context as it will be once these settings are saved; no file is changed.
+
+    Settings without a section change the context itself. Otherwise the section is removed, renamed or given the new
+    values. A section that does not exist yet starts as a copy of the one that `like` names, or else empty.
+    """
     if new_settings is None:
         return context
     if new_settings.section is None:
@@ -181,7 +185,9 @@ def _with_moved_section(
 def _changed_fields(context: Context, current: Context | ClusterEntry, new_settings: NewSettings) -> dict[str, Any]:
     """Return the new values, by field, for `current`, which is the context itself or one of its sections.
 
-    A list that is extended, and that the section does not set yet, starts from the list that it inherits.
+    A dotted key such as `passwords.anna` sets one entry of a table and keeps the others. A list that is extended
+    (`add`), and that the section does not set yet, starts from the list that it inherits: the context's crypto users,
+    or the client hosts that no section lists.
     """
     entry = _parse_section(new_settings.values)
     changes: dict[str, Any] = {key: getattr(entry, key) for key in new_settings.values if "." not in key}

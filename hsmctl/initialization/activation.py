@@ -1,7 +1,10 @@
 """Plans and runs the activation of a cluster: sets the first admin's password and creates a second admin.
 
-`Activations.plan` returns the steps as data, and `runners` has the code that performs each step. A runner may also have
-a `_find_*` function, which tells a resumed operation whether an interrupted step took effect.
+`Activations.plan` returns the steps as data, and `runners` has the code that performs each step. Such a function gets
+the step and the results of earlier steps, a mapping of strings that includes `cluster_id`. It is a generator that
+yields progress texts and returns its own results. A runner may also have a `_find_*` function, which tells a resumed
+operation whether an interrupted step took effect: it returns the step's results if so, and None if the step must run
+again.
 
 Each password is generated, saved and read back before it is set on the HSM. It is kept only in its "sink", the place
 that the operator chose, such as `file:PATH`. The operation's journal stores the sink, and every step reads the password
@@ -131,8 +134,10 @@ class Activations(Service):
     def _fix_for_unreachable_hsm(self, cluster: Cluster, error: HsmctlError) -> str:
         """Return the next step for an operator whose client host cannot reach the HSM.
 
-        That is to get a usable host, allow it in the security group, or repair its configuration; else the error's own
-        hint.
+        The first of these that applies is advised. If the host cannot be read or serves another cluster, get a usable
+        one. If the cluster's security group lacks a rule for it, run `client add`; in the lab (`joins_groups`) the
+        group allows every host from the start. If it lacks the HSM addresses or the cluster's CA, run `client fix`,
+        with `--ca` unless hsmctl has the CA's certificate. Otherwise the error's own hint is returned.
         """
         hosts = self.use(UpHosts)
         name = hosts.activation_host_name(cluster)
@@ -161,7 +166,7 @@ class Activations(Service):
         )
 
     def _generate_password(self, step: Step, _: StepResults) -> StepResults:
-        """Generate the step's password, and return its digest for the journal.
+        """Generate the step's password before the step starts, and return its digest for the journal.
 
         After a crash, the digest tells this password from somebody else's in the same sink. It reveals nothing, because
         142 random bits cannot be guessed.

@@ -1,11 +1,16 @@
 """Plans `cluster up`, which creates, restores or finishes a cluster so that applications can use it.
 
 `ClusterUp.plan` takes the command's options, fills in defaults from the context, and checks all it can before an HSM is
-bought. It returns a `Plan`, which is only data: `rules/up_steps.py` lists its steps, and `up_playbook.py` runs them.
+bought. It returns a `Plan`, which is only data: `rules/up_steps.py` lists its steps, and `up_playbook.py` runs them. A
+cluster that the plan is yet to create is represented by a placeholder with an empty `cluster_id`.
 
 `Proofs` is a bundle of a plan's preconditions and warnings. The "anchor" is the customer CA's certificate, a "sink" is
 the place where a password is saved, and "peers" are the security groups and prefixes to allow in the cluster's security
-group. The "original" is the cluster whose backup is restored.
+group. The "original" is the cluster whose backup is restored. The "main" client host activates the cluster and creates
+its users.
+
+`needs_signature` means that the cluster is still to be initialized, and `needs_activation` that its first admin has no
+password yet. Neither is true of a restored cluster.
 """
 
 from __future__ import annotations
@@ -88,7 +93,9 @@ class UpRequest:
     new: NewCluster
     """The settings for creating the cluster, and the backup to restore, if any."""
     authority: Mapping[str, str] = field(default_factory=dict)
-    """The CA that the options select; the key `ca` is its kind. Empty if none was given."""
+    """The CA that the options select; empty if none was given. The key `ca` is its kind: `file`, `new` (the plan
+    creates it), `token`, `offline` or `context` (the lab's own). `certificate` is the path of the CA's certificate; for
+    an offline CA that path is under `anchor`."""
     identity: Mapping[str, str] = field(default_factory=dict)
     """The root certificates for verifying the hardware or, under `skip`, the reason not to verify it."""
     sink: str = ""
@@ -103,6 +110,7 @@ class UpRequest:
     allow_unreachable: str = ""
     """The reason for continuing although the host cannot reach the HSMs; empty to refuse that."""
     waivers: Waivers = field(default_factory=dict)
+    """The operator's reason for skipping a safety check, by check."""
 
     @property
     def digest(self) -> str:
@@ -163,6 +171,7 @@ class ClusterUp(Service):
         else:
             new = self._apply_creation_defaults(request)
             creation = self.use(Clusters).plan_create(new, request.waivers)
+            # `AFTER_RESTORE` is advice on finishing a restored cluster by hand, which this plan does itself.
             warnings = tuple(warning for warning in creation.warnings if warning not in AFTER_RESTORE)
             creation_proofs = Proofs(creation.preconditions, warnings)
             cluster = self.planned_cluster(new)
@@ -182,8 +191,13 @@ class ClusterUp(Service):
     ) -> Plan:
         """Build the plan; `plan` calls this on a connection that already has the `inherited` settings.
 
+        It chooses the client hosts, finds the CA, lists the missing steps and gathers their checks. If an offline CA
+        has yet to sign, the plan ends with the export of the CSR and buys at most the first HSM. A plan with steps is
+        confirmed by typing the cluster's name.
+
         Args:
             cluster: The existing cluster, or a placeholder without an id if the plan creates it.
+            new: The settings for creating the cluster; their defaults are filled in only if it does not exist.
             creation_proofs: The preconditions and warnings for creating the cluster; empty if it exists.
             inherited: The settings that a restored cluster takes from its original, or None.
         """
@@ -264,7 +278,12 @@ class ClusterUp(Service):
     def _build_target(
         self, cluster: Cluster, request: UpRequest, new: NewCluster, hosts: ChosenHosts, anchor: str | None
     ) -> UpTarget:
-        """Describe what the cluster is to become, with every default resolved, as the input of `up_steps`."""
+        """Describe what the cluster is to become, with every default resolved, as the input of `up_steps`.
+
+        A host `is_configured` if it has the cluster's addresses and CA already. Such a further host is set up again
+        only if HSMs are added. The main host is also set up if the context's `customer_ca` file is missing, because
+        that step writes it.
+        """
         ca_file = self.connection.context_of(cluster).customer_ca
         lacks_ca_file = ca_file is not None and not ca_file.exists()
         if ca_file is not None and lacks_ca_file:
@@ -361,6 +380,9 @@ class ClusterUp(Service):
     def _stored_password_checks(self, user: str, source: Source | None, alternative: str) -> Iterator[Precondition]:
         """Yield the check that the user's password is stored, if the settings name a place for it.
 
+        There is no check for a password that is typed (an empty place), or that comes from a source which cannot be
+        written to, such as a command (`FROM_CONTEXT`).
+
         Args:
             alternative: A second fix to offer besides storing the password.
         """
@@ -389,6 +411,7 @@ class ClusterUp(Service):
         return proofs
 
     def _client_inputs(self, cluster: Cluster, request: UpRequest, host: UpHost, anchor: str | None) -> ClientInputs:
+        """Return the inputs of the step that sets up a host; `host.use` is true if it serves another cluster."""
         inputs = ClientInputs(host=host.name)
         if host.use and request.switch_client:
             inputs = replace(inputs, switch=request.switch_client)
@@ -405,7 +428,17 @@ class ClusterUp(Service):
         return ""
 
     def _find_trust_anchor(self, cluster: Cluster, request: UpRequest, hosts: ChosenHosts) -> str | None:
-        """Return the certificate of the cluster's CA, PEM; None for a CA that the plan creates."""
+        """Return the certificate of the cluster's CA, PEM; None for a CA that the plan creates.
+
+        For a cluster that is still to be initialized, it is that of the CA which has already signed the CSR, or else
+        that of the CA in the options. Any other cluster has its CA already. Then the result is the first certificate
+        that is not shown to be of another CA, from the state folder, the options, the original of a restore, the
+        context or the client hosts.
+
+        Raises UsageError if a CA must sign and none is given.
+
+        Raises Conflict if none of those certificates fits.
+        """
         choice = request.authority
         authorities = self.use(NamedAuthorities)
         stored_anchor = None
@@ -473,6 +506,10 @@ class ClusterUp(Service):
     ) -> tuple[PlannedUser, tuple[PlannedUser, ...]]:
         """Return the first admin, and the other users that the cluster may lack; a restore creates none.
 
+        Before activation all users are missing, and each gets the plan's line about its password (`kept`). For an
+        activated cluster, the users that exist are left out if the host is configured and can list them. Otherwise all
+        are planned, because their steps skip a user that exists.
+
         Args:
             awaits_admission: Whether the plan has yet to allow the host in the security group. An unreachable HSM is
                 then no error.
@@ -518,7 +555,11 @@ class ClusterUp(Service):
         return users
 
     def _admin_sink(self, cluster: Cluster, request: UpRequest) -> str:
-        """Return the place of the first admin's password; it can be empty only for a cluster that is activated."""
+        """Return the place of the first admin's password; it can be empty only for a cluster that is activated.
+
+        It is `--sink`, or else the place in the context's settings. The lab (`own_secrets`) falls back on a file in its
+        own folder.
+        """
         passwords = self.use(Passwords)
         sink = passwords.place(FIRST_ADMIN, request.sink, cluster)
         if not sink and self.context.conveniences.own_secrets:
@@ -543,7 +584,7 @@ class ClusterUp(Service):
         """Return the groups and prefixes that the cluster's security group must still allow.
 
         These are the values of `--admit` or, for a cluster that `cluster up` creates, the addresses of its client
-        hosts.
+        hosts. The lab (`joins_groups`) needs no such default, because its groups allow the hosts from the start.
         """
         groups = self.use(AwsClusterGroups)
         if request.peers:
@@ -556,7 +597,11 @@ class ClusterUp(Service):
         return groups.peers_without_rule(cluster, prefixes)
 
     def _is_being_made(self, cluster: Cluster) -> bool:
-        """Return whether this plan creates the cluster, or an earlier one did and stopped before admitting hosts."""
+        """Return whether this plan creates the cluster, or an earlier one did and stopped before admitting hosts.
+
+        An operation is a plan that was started, and `left` has its unfinished steps. One that creates a cluster has no
+        id in its plan, and the new cluster's id as its `target`.
+        """
         if not cluster.cluster_id:
             return True
         for operation in self.connection.operations.all():
@@ -640,6 +685,7 @@ class ClusterUp(Service):
 def _check_distinct(users: Sequence[PlannedUser]) -> None:
     """Refuse two users with one name, or with one place for their passwords."""
     names = [user.name for user in users]
+    # Only a sink such as `file:PATH` is a place; typed passwords and those from a command cannot clash.
     sinks = [user.sink for user in users if ":" in user.sink]
     if len(set(names)) < len(names) or len(set(sinks)) < len(sinks):
         why = ", ".join(f"{user.name}: {user.sink or 'typed'}" for user in users)
@@ -652,6 +698,7 @@ def _cluster_checks(cluster: Cluster, new: NewCluster) -> Iterator[Precondition]
     """Yield a failed precondition for each way in which an existing cluster cannot match the options."""
     cluster_id = cluster.cluster_id
     mode = new.mode
+    # A backup may be named by its ARN, which ends with the id.
     backup_id = new.backup.rpartition("/")[2]
     if backup_id and backup_id != (cluster.source_backup_id or "").rpartition("/")[2]:
         yield Precondition(

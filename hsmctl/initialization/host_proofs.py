@@ -69,6 +69,7 @@ class HostProofs(Service):
         what = f"cloudhsm-cli starts on {host}"
         try:
             with self.connection.consoles.open(host, cluster.cluster_id) as console:
+                # In the mode SINGLE, each command is a separate run of cloudhsm-cli, without its interactive mode.
                 has_session = console.mode is not CliMode.SINGLE
                 version = console.version(in_terminal=has_session)
         except HsmctlError as error:
@@ -97,6 +98,9 @@ class HostProofs(Service):
     ) -> Proofs:
         """Check that routes, ACLs and security groups will let the host reach the HSMs.
 
+        This reads only the AWS configuration. It needs the host's `source`, the setting with its AWS id or address. If
+        that is missing or AWS cannot be read, the path gets a warning instead of a check.
+
         Args:
             new_zones: The zones in which the plan creates an HSM.
             peers: The security groups and prefixes that the plan allows in the cluster's security group.
@@ -120,10 +124,12 @@ class HostProofs(Service):
         return admission + path_proofs
 
     def check_port(self, host: str, cluster: Cluster) -> Wait[None]:
-        """Connect from the host to the cluster's first HSM.
+        """Connect from the host to the cluster's first HSM, and yield progress texts.
 
-        Raises:
-            Conflict: no connection is possible.
+        One connection that opens is enough. If no attempt could test the HSM, for example because the host forwards no
+        connections, that is only a warning.
+
+        Raises Conflict if no connection is possible.
         """
         results: list[ProbeResult] = []
         for target in probe_targets(cluster):
@@ -151,7 +157,12 @@ class HostProofs(Service):
             return ProbeResult(target=target, answer=ProbeAnswer.UNREACHABLE, detail=str(error))
 
     def _check_security_group(self, host: str, cluster: Cluster, peers: Sequence[str], path: SubnetPath) -> Proofs:
-        """Check that the cluster's security group will allow the host once `peers` are added."""
+        """Check that the cluster's security group will allow the host once `peers` are added.
+
+        `path` has the host's addresses (`prefix`) and the ids by which a rule can name it (`names`). If those do not
+        decide the question, the result is a warning. Nothing is checked in the lab (`joins_groups`), whose groups allow
+        the hosts from the start.
+        """
         if self.context.conveniences.joins_groups:
             return Proofs()
         unknown_message = f"cannot tell whether the cluster's security group will allow {host}"

@@ -4,8 +4,14 @@ Each of these is a method for one `cluster init` command. `plan` lists them all 
 has the code that performs each step. The progress and the certificates are stored for each cluster, so that a later
 command can continue; each event is also written to the journal and to a readable transcript.
 
-`choice` is a mapping that selects the customer CA (the key `ca` is its kind), and the "anchor" is that CA's
-certificate. `Proofs` is a bundle of a plan's preconditions and warnings.
+The progress (`Initialization`) has the SHA-256 of the CSR that was fetched (`csr_sha256`), verified (`verified_sha256`)
+and signed (`signed_csr_sha256`); each is empty until then. They are compared with the cluster's current CSR, which
+changes if the first HSM is replaced. `signed_sha256` is that of the resulting certificate.
+
+`choice` is a mapping that selects the customer CA, and the "anchor" is that CA's certificate. Its key `ca` is the kind:
+`file`, `new` (hsmctl creates it), `token`, `offline` or `context` (the lab's own). For an offline CA, the key `signed`
+names the file with the certificate that it issued, and `sign` only reads that file. `Proofs` is a bundle of a plan's
+preconditions and warnings.
 """
 
 from __future__ import annotations
@@ -319,7 +325,8 @@ class Initializations(Service):
         """Build the plan, adding the checks of the client host that is to activate the cluster.
 
         Those checks can be waived, and a host that serves another cluster is only a warning, because the operator may
-        activate from another machine.
+        activate from another machine. If the host certainly serves another cluster, and not merely could not be read
+        (`unknown`), the title says so, and every failed check advises adding a host.
         """
         (submission,) = (Submission.of(step.inputs) for step in steps if step.action == ClusterAction.INITIALIZE)
         title = f"initialize {cluster.cluster_id}"
@@ -397,6 +404,12 @@ class Initializations(Service):
         return {"signed_sha256": initialization.signed_sha256, "anchor_sha256": initialization.anchor_sha256}
 
     def _run_submit(self, step: Step, results: StepResults) -> Wait[StepResults]:
+        """Check the certificate, the CA and the connection to the HSM once more, then call InitializeCluster.
+
+        The CA must be the one with which this operation signed, or else the one that was confirmed with the plan. The
+        connection is tested from the host that is to activate the cluster, unless there is none or the operator has
+        waived that check.
+        """
         cluster = self.account.cluster(results["cluster_id"])
         self._check_may_submit(cluster)
         cluster_id = cluster.cluster_id

@@ -51,7 +51,8 @@ class Leftovers(Service):
     def wait_and_report(self, wait: Run, step: Step, results: StepResults) -> Wait[StepResults]:
         """Wait for the deletion, then return one step result for each leftover.
 
-        What cannot be read is reported as not checked, and does not fail the operation.
+        The results are sentences under keys such as `left_backups_0`. What cannot be read is reported as not checked,
+        and does not fail the operation.
 
         Args:
             wait: The function that normally runs this step, and waits until the cluster is deleted.
@@ -90,6 +91,11 @@ class Leftovers(Service):
             yield f"{description}; only to destroy the keys, for each: " + aws_delete_command("ID", cluster.region)
 
     def _find_passwords(self, cluster: Cluster) -> Iterator[str]:
+        """Yield a line for each stored password of the cluster's users.
+
+        It advises keeping the password if another cluster uses the same place, or was restored from one of this
+        cluster's backups. Otherwise it has the command that removes the password.
+        """
         passwords = self.use(Passwords)
         users_by_place = self._users_by_password_place(cluster)
         others = other_clusters(cluster, self.account.describe_clusters())
@@ -115,7 +121,11 @@ class Leftovers(Service):
                 yield f"{sentence}; once no backup or restored copy needs it, in any region or account: " + removal
 
     def _users_by_password_place(self, cluster: Cluster) -> dict[str, str]:
-        """Return the users by the places of their passwords, from the context and from earlier operations."""
+        """Return the users by the places of their passwords, from the context and from earlier operations.
+
+        A step that saved a password has the place in its input `sink`, and the user in `name` or `user`. Passwords that
+        are typed (an empty place), or come from a source such as a command (`FROM_CONTEXT`), are left out.
+        """
         context = self.connection.context_of(cluster)
         sources = sources_by_user(context.user, context)
         users_by_place = {self.use(Passwords).place_of(source, user): user for user, source in sources.items()}
@@ -146,6 +156,12 @@ class Leftovers(Service):
             yield f"in its security group {cluster_group_id}; once no host is a member: " + command
 
     def _find_configured_hosts(self, cluster: Cluster) -> Iterator[str]:
+        """Yield a line for each client host whose Client SDK is, or may be, still configured for the cluster.
+
+        An entry in a host's configuration may have HSM addresses but no cluster id. Each address is then traced to the
+        cluster that has it now or, by the journal, had it last. A host none of whose addresses can be traced is
+        reported as a possible leftover.
+        """
         clients = self.connection.clients
         names = self.connection.host_names(cluster, clients.names())
         others = other_clusters(cluster, self.account.describe_clusters())
@@ -157,6 +173,7 @@ class Leftovers(Service):
             if isinstance(outcome, Failed):
                 yield f"{name} was not checked: {outcome.error}"
                 continue
+            # Compared with a placeholder that has no id and no HSMs, every entry counts as another cluster's.
             use = other_use(outcome.value, planned_cluster(cluster.region, {}))
             owner_ids = {owners[address] for address in use.addresses if address in owners}
             configure = Command("client configure", name, cluster=Blank("OTHER"))
@@ -178,7 +195,8 @@ def _named_groups(group: Mapping[str, Any]) -> Iterator[str]:
 def _password_removal_command(place: str, region: str) -> str:
     """Return the command that removes a stored password.
 
-    Return advice instead if the place can hold other secrets too, or no command is certain to be right.
+    Return advice instead if the place can hold other secrets too, or no command is certain to be right. A place is
+    `KIND:WHERE`, with the kind `file`, `keyring`, `ssm` or `secretsmanager`; `#` selects one field of a secret.
     """
     kind, _, where = place.partition(":")
     if kind == "file":

@@ -38,7 +38,9 @@ class NewClusterSettings(Service):
         """Return the settings to add for the cluster; None if there are none.
 
         Args:
-            authority: The selected CA; its certificate file becomes `customer_ca` if that is not set.
+            authority: The selected CA. Its certificate file, under `certificate` or for an offline CA `anchor`, becomes
+                `customer_ca` if that is not set and the path means the same file in a later process (`is_lasting`),
+                unlike /dev/stdin.
             hosts: The client hosts that the cluster's section must list; empty if it needs no list.
             inherited: The result of `inherited_settings`, which is included.
         """
@@ -58,11 +60,20 @@ class NewClusterSettings(Service):
     def inherited_settings(self, cluster: Cluster, original: Cluster) -> NewSettings | None:
         """Return the original's users, password locations and CA where the restored cluster's would differ.
 
-        Return None if nothing differs.
+        A restored cluster has the users, passwords and CA of its backup, so it needs the original's settings for them.
+        Nothing is inherited that the restored cluster's section sets itself. Return None if nothing differs.
+
+        A password's location ("source") in the context may contain `{cluster}`, which gives each cluster a place of its
+        own. The restored cluster keeps that place unless it is known to be empty while the original's may hold the
+        password.
+
+        The original's CA file is inherited only if it exists, and not if the restored cluster's settings name a file
+        that does not exist yet, because the plan writes the CA there.
         """
         original_context = self.connection.context_of(original)
         restored_context = self.connection.context_of(cluster)
         section = self._section(cluster)
+        # A section that does not exist yet starts as a copy of the one that `like` names.
         cluster_entry = self.context.cluster.get(section.like or section.name) or ClusterEntry()
         values = {}
         user = cluster_entry.user or original_context.user
@@ -70,15 +81,17 @@ class NewClusterSettings(Service):
             values["user"] = user
         if cluster_entry.crypto_users is None and original_context.crypto_users != restored_context.crypto_users:
             values["crypto_users"] = ",".join(original_context.crypto_users)
-        present_sources = sources_by_user(restored_context.user, restored_context)
-        own_sources = sources_by_user(user, cluster_entry)
-        shared_sources = sources_by_user(self.context.user, self.context)
+        restored_sources = sources_by_user(restored_context.user, restored_context)
+        section_sources = sources_by_user(user, cluster_entry)
+        context_sources = sources_by_user(self.context.user, self.context)
         for name, source in sources_by_user(original_context.user, original_context).items():
-            if name in own_sources or source == present_sources.get(name):
+            if name in section_sources or source == restored_sources.get(name):
                 continue
-            has_own_place = name in present_sources and name in shared_sources and is_template(shared_sources[name])
-            if has_own_place and (
-                self._may_hold_password(present_sources[name], name) or not self._may_hold_password(source, name)
+            has_place_per_cluster = (
+                name in restored_sources and name in context_sources and is_template(context_sources[name])
+            )
+            if has_place_per_cluster and (
+                self._may_hold_password(restored_sources[name], name) or not self._may_hold_password(source, name)
             ):
                 continue
             values[password_key(user, name)] = typed_source(source)
@@ -96,13 +109,22 @@ class NewClusterSettings(Service):
         return NewSettings(about=about, values=values, section=section)
 
     def _section(self, cluster: Cluster) -> ClusterSection:
+        """Return the section of the settings to write to, which is named by the cluster's name or id.
+
+        An existing cluster whose name already has a section, or is shared with another cluster, gets a section that
+        applies to it alone.
+        """
         namesakes = [other for other in self.account.describe_clusters() if other.name == cluster.name]
         if cluster.cluster_id and (cluster.name in self.context.cluster or len(namesakes) > 1):
             return own_section(self.context, cluster, self.account.describe_clusters)
         return new_section(self.context, cluster)
 
     def _may_hold_password(self, source: Source, user: str) -> bool:
-        """Return False only if the source is known to hold no password for the user."""
+        """Return False only if the source is known to hold no password for the user.
+
+        A prompt (an empty place) and a source such as a command (`FROM_CONTEXT`) are not tried, and count as holding
+        one.
+        """
         passwords = self.use(Passwords)
         place = passwords.place_of(source, user)
         return place in ("", FROM_CONTEXT) or passwords.storage(place, user).read() is not None

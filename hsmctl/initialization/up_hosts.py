@@ -88,6 +88,13 @@ class UpHosts(Service):
     def choose(self, cluster: Cluster, *, may_switch: bool) -> ChosenHosts:
         """Choose the cluster's hosts. The main one is the first free host with cloudhsm-cli, or else the first.
 
+        A host is left out with a warning if it cannot be read, or if it serves another cluster and may not be switched.
+        Unless it is the first host or may be switched, a mere sign of use by another cluster leaves it out too. A
+        further host is also left out if it needs a change and hsmctl cannot write its files (`state.locked`).
+
+        If no host qualifies as the main one, the first is returned all the same, and `change_checks` can refuse the
+        plan.
+
         Raises Conflict if the context has no client host for the cluster.
 
         Raises HsmctlError if a host before the main one cannot be read.
@@ -146,7 +153,10 @@ class UpHosts(Service):
         return next(iter(names), None)
 
     def activation_check(self, name: str, cluster: Cluster) -> Precondition:
-        """Check that the named host can be configured for the cluster without taking it from another."""
+        """Check that the named host can be configured for the cluster without taking it from another.
+
+        A host that serves other clusters passes if its cloudhsm-cli also has an entry with this cluster's id.
+        """
         check = Precondition(
             what=f"{name} is free to activate the cluster",
             problem="no client host could activate the cluster",
@@ -169,7 +179,13 @@ class UpHosts(Service):
         return advice
 
     def assess_host(self, state: ClientState, cluster: Cluster) -> UpHost:
-        """Return what a host's configuration means for the cluster."""
+        """Return what a host's configuration means for the cluster.
+
+        An entry with unknown HSM addresses and no cluster id normally counts as use by another cluster. It does not if
+        the journal shows that those HSMs were deleted and no other cluster claims the addresses. Nor does it if the
+        host trusts this cluster's CA and the addresses can only be from before this cluster was parked (left without
+        HSMs).
+        """
         trusts_cluster = all(self.is_cluster_ca(pem, cluster) for pem in state.ca_files.values())
         is_configured = has_addresses(state, cluster) and trusts_cluster and not needs_signature(cluster)
         use = other_use(state, cluster)
@@ -183,6 +199,7 @@ class UpHosts(Service):
     def is_cluster_ca(self, pem: str, cluster: Cluster) -> bool:
         """Return whether this is the certificate of the cluster's CA; any is, if the cluster has none yet."""
         with suppress(Conflict):
+            # `expires_at` raises Conflict if this CA did not issue the cluster's certificate.
             return bool(self.use(CustomerCas).expires_at(pem, cluster))
         return False
 

@@ -71,7 +71,11 @@ class UpSteps(Service):
     """Provides the runners for the steps of `cluster up`, including those shared with other `cluster` commands."""
 
     def playbook(self) -> Playbook:
-        """Return the playbook of `cluster up`. Its own steps do only what is missing, so they can be repeated."""
+        """Return the playbook of `cluster up`. Its own steps do only what is missing, so they can be repeated.
+
+        After an interruption, a runner's `look` says whether the step has happened. That of a `repeatable` runner
+        always says no, so the step simply runs again.
+        """
         cluster_playbook = self.use(AllClusterSteps).playbook()
         create = cluster_playbook.runners[ClusterAction.CREATE_HSM]
         create_cluster = cluster_playbook.runners[ClusterAction.CREATE_CLUSTER]
@@ -111,6 +115,7 @@ class UpSteps(Service):
             why = f"{namesake.cluster_id} was created since this operation was planned"
             raise OperationFailed(f"a cluster named {name} exists", why, "run the same cluster up again to finish it")
         created = yield from create(step, results)
+        # Passwords that were typed for the cluster's name now apply to its id.
         self.connection.carry_answers(name, created["cluster_id"])
         return created
 
@@ -141,7 +146,11 @@ class UpSteps(Service):
         return self.use(Passwords).new_secrets(user.sink, user.name, user.cluster)
 
     def _user_secrets(self, step: Step, operation: Operation) -> Iterator[StepSecret]:
-        """Yield the secrets that creating a user may prompt for: the admin's login, and the new password."""
+        """Yield the secrets that creating a user may prompt for: the admin's login, and the new password.
+
+        The login is needed only if the admin's password has no sink, which is possible only for a cluster that was
+        activated before this operation.
+        """
         if not NewAdmin.of(step.inputs).admin_sink:  # then the cluster exists
             access = AdminAccess(cluster_id=operation.found["cluster_id"], host=PlannedUser.of(step.inputs).host)
             for secret in self.use(Admins).login_secrets(access):
@@ -149,7 +158,11 @@ class UpSteps(Service):
         yield from self._new_password_secrets(step, operation)
 
     def _sync_check_secrets(self, _: Step, operation: Operation) -> Iterator[StepSecret]:
-        """Yield the prompt for the crypto user's password, unless it is stored or this operation sets it."""
+        """Yield the prompt for the crypto user's password, unless it is stored or this operation sets it.
+
+        `operation.left` has the unfinished steps, and `operation.found` the results so far. A cluster that is not
+        created yet is known by its name.
+        """
         steps = {record.step.action: record.step for record in operation.left}
         cluster = operation.found.get("cluster_id") or step_tags(steps[ClusterAction.CREATE_CLUSTER])["Name"]
         connection = self.connection.with_new_settings(operation.plan.settings)
@@ -170,7 +183,12 @@ class UpSteps(Service):
         return {"csr_file": path}
 
     def _set_up_client(self, step: Step, results: StepResults) -> Wait[StepResults]:
-        """Install the CA's certificate and the HSM addresses on a client host, where they are missing."""
+        """Install the CA's certificate and the HSM addresses on a client host, where they are missing.
+
+        The host is read again, and refused if it now serves another cluster (`host.use`) and the plan has no reason for
+        taking it (`inputs.switch`). If the context's `customer_ca` file does not exist yet, the certificate is written
+        there too.
+        """
         inputs = ClientInputs.of(step.inputs)
         cluster = self._cluster(results)
         store = self.connection.initializations
@@ -211,7 +229,11 @@ class UpSteps(Service):
         return {}
 
     def _add_user(self, step: Step, results: StepResults) -> Wait[StepResults]:
-        """Create a user unless it exists; raise Conflict if it has another role or is not on every HSM."""
+        """Create a user unless it exists; raise Conflict if it has another role or is not on every HSM.
+
+        The steps of `user create` do the work, with the user's sink. A password that was typed instead is kept in
+        memory, so that the sync check does not ask for it again.
+        """
         user = PlannedUser.of(step.inputs)
         cluster = self._cluster(results)
         accounts = self.use(UserAccounts)
@@ -270,8 +292,13 @@ class UpSteps(Service):
     def check_sync(self, step: Step, results: StepResults) -> Wait[StepResults]:
         """Run a sync check through the client host alone, because CloudWatch has no counts of new HSMs yet.
 
-        Raises:
-            Partial: the HSMs differ, or not all of them were read.
+        The level HOST reads what needs no login, such as users, and LOGIN lists keys as a crypto user. Keys are not
+        listed if the cluster has only one HSM and the host's key availability check would refuse them.
+
+        The results have the verdict under `sync_check`, and warnings under the keys defined above. If a restored
+        cluster's only problem is that it refuses passwords, that is such a warning and no error.
+
+        Raises Partial if the HSMs differ, or not all of them were read.
         """
         cluster = self._cluster(results)
         host = Ending.of(step.inputs).host
@@ -329,7 +356,10 @@ def _ca_steps(state: ClientState, pem: str) -> list[Step]:
 
 
 def _only_refused_users(report: CoverageReport) -> list[str]:
-    """Return the users whose passwords were refused, if the check has found no other problem."""
+    """Return the users whose passwords were refused, if the check has found no other problem.
+
+    A failed login appears in the report as a problem of the kind CONNECTION, whose `listed_by` is the user.
+    """
     failed_logins = report.evidence.failed_logins
     users = [user for user, error in failed_logins.items() if isinstance(error, PinRefused | LoginBlocked)]
     for problem in report.problems:

@@ -33,7 +33,10 @@ class UpResumption(Service):
     """Compares an interrupted operation with the current state of its cluster."""
 
     def find_interrupted(self, name: str) -> Operation | None:
-        """Return the open `cluster up` operation for this name in the current account and region, or None."""
+        """Return the open `cluster up` operation for this name in the current account and region, or None.
+
+        Such a plan has the cluster's name, as it was typed, in `confirmed_by`.
+        """
         wanted = (NOUN, name, self.account.region, self.account.caller().account)
         for operation in self.connection.operations.all():
             plan = operation.plan
@@ -43,10 +46,14 @@ class UpResumption(Service):
         return None
 
     def is_overtaken(self, operation: Operation) -> bool:
-        """Return whether the operation is out of date.
+        """Return whether the operation is out of date, because the cluster was changed outside it.
 
-        It is if the cluster was created, initialized, activated or deleted outside it, or an offline CA has signed a
-        new certificate.
+        If its creation of the cluster is unfinished, it is out of date if a cluster has the name although that step
+        cannot have made it, or that cluster already has HSMs. After the creation, it is out of date if the cluster is
+        gone.
+
+        If it has yet to submit or export the CSR, it is out of date if the cluster is initialized, or an offline CA has
+        signed a new certificate. If it has yet to activate the cluster, it is out of date if the cluster is activated.
         """
         cluster = self.use(ClusterUp).find_any(operation.found.get("cluster_id") or operation.plan.confirmed_by)
         if creation := _find_remaining_step(operation, ClusterAction.CREATE_CLUSTER):
@@ -80,8 +87,11 @@ class UpResumption(Service):
     def check_again(self, operation: Operation) -> None:
         """Before the operation buys or initializes anything more, check its client host and the network again.
 
-        Raises:
-            Conflict: a check that passed for the plan fails now.
+        Nothing is checked if the cluster may already be initialized and not activated: anyone who reaches its HSM can
+        take it over, so nothing must delay the activation. The checks that the operator waived for the plan stay
+        waived. The last step's inputs (`Ending`) name the host.
+
+        Raises Conflict if a check that passed for the plan fails now.
         """
         steps = [record.step for record in operation.left]
         creates_or_initializes = any(step.action in (*_CREATIONS, ClusterAction.INITIALIZE) for step in steps)

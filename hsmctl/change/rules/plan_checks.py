@@ -31,8 +31,11 @@ class FoldedChecks:
 def fold_checks(plan: Plan) -> FoldedChecks:
     """Sort a plan's checks into groups, without duplicates.
 
+    A check `is_partial` if it lets the plan go on although it was not fully made. If it leaves the same thing out in
+    every run, its `limit` says what, and that sentence is shown instead of the check.
+
     If the plan checks for a last copy of a key, incomplete comparisons of key counts are left out. That check reports
-    the same gap, and names the users whose keys were not listed.
+    the same missing data, and names the users whose keys were not listed.
     """
     step_checks = (check for step in plan.steps for check in step.preconditions)
     checks = list(

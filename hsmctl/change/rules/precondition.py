@@ -97,7 +97,9 @@ class Precondition:
     def with_unchecked_keys_reason(self, reason: str) -> Precondition:
         """Return the precondition with a reason that lets a later deletion go on if keys cannot be checked then.
 
-        Only a check that has one of the `REASON_INPUTS` changes, and a reason that it already has stays.
+        This concerns the checks that compare keys before an HSM is deleted. Such a check has one of the inputs named in
+        `REASON_INPUTS`, which is empty until the operator gives a reason. A reason that it already has stays, and any
+        other check is unchanged.
         """
         reasons = {name: self.inputs[name] or reason for name in REASON_INPUTS if name in self.inputs}
         return replace(self, inputs={**self.inputs, **reasons})

@@ -46,7 +46,8 @@ class JournalSummary:
     operations: tuple[Operation, ...]
     """The open operations and the closed ones that still matter, oldest first."""
     records: tuple[Record, ...]
-    """The last hold of each cluster and error of each key store, test keys that may exist, and all restore tests."""
+    """The latest record of each cluster's hold (a block on deletions) and of each key store's error, those of test keys
+    that may still exist, and the results of all restore tests."""
     addresses: tuple[tuple[str, str], ...]
     """Each cluster's id with every address that its HSMs had, the last used last."""
     days: tuple[str, ...]
@@ -54,7 +55,7 @@ class JournalSummary:
     record_count: int
     """How many records the whole journal has."""
     lasting: PackedRecords
-    """The records that never go out of date; `records_of` reads them."""
+    """The records that never go out of date, such as the generation of a key; `records_of` reads them."""
 
     def records_of(self, *kinds: str) -> Iterator[Record]:
         """Return all records of these kinds, oldest first; each must be one of `LASTING_KINDS`."""
@@ -92,7 +93,12 @@ class Summarizer:
         self._lasting = PackedRecords()
 
     def add(self, position: int, record: Record) -> None:
-        """Add the next record. Of a garbled record, as much is used as can be read."""
+        """Add the next record. Of a garbled record, as much is used as can be read.
+
+        Every record has a `kind` and its time in `at`, and that of an operation has the id in `operation`. The position
+        kept for a day is that of its first record, or the start of an operation that continued into that day, if that
+        is earlier.
+        """
         self._record_count += 1
         operation_id = record.get("operation")
         day = str(datetime.fromisoformat(record["at"]).date())
@@ -193,7 +199,11 @@ class Summarizer:
                 self._addresses[operation.plan.cluster_id, address] = None
 
     def _retain_by_topic(self, operation: Operation) -> None:
-        """Keep an operation for its topics, and drop those that no topic needs any more."""
+        """Keep an operation that has just closed for its topics, and drop those that no topic needs any more.
+
+        Each topic keeps its newest `most` operations. An operation that is pushed out of one topic, or whose topic has
+        ended, is dropped only if no other topic still lists it.
+        """
         unneeded_ids = {operation.operation_id}
         for topic in _topics(operation):
             ids_by_name = self._kept_ids.setdefault(topic.target, {})
@@ -246,7 +256,12 @@ def summarize(records: Iterable[Record]) -> JournalSummary:
 
 
 def _topics(operation: Operation) -> Iterator[_Topic]:
-    """Yield the questions that a closed operation answers."""
+    """Yield the questions that a closed operation answers.
+
+    "Orders" are requests for a new HSM, and "refused orders" those that certainly changed nothing. "Parking" is the
+    deletion of a cluster's last HSM, which the step's input `last` marks. A password step with the input `current` is a
+    repair that sets no new password. The result `csr_file` means that `cluster up` stopped for an offline CA.
+    """
     target = operation.target
     if len(operation.steps) <= _MOST_RECENT_STEPS:
         yield _Topic("", "recent", _MOST_RECENT)

@@ -126,7 +126,13 @@ _CA_OPTION_NAMES = (
 def _parse_ca_options(session: Session, option_values: Mapping[str, object], *, partly: bool) -> dict[str, str]:
     """Return the selected CA as the mapping that plans store; the key `ca` is its kind.
 
-    In the lab, the default is the lab's own CA. With `partly`, the result is empty if no CA is selected.
+    The kind `file` has the paths `key` and `certificate`, and `new` also the `name` of the CA to create. Both may have
+    `passphrase_file`, and `accepted`, the reason given with --accept-software-ca. The kind `token` has the `token`, the
+    name of its `key`, and perhaps a `certificate` file. The kind `offline` has the CA's certificate file as `anchor`,
+    and the cluster's as `signed` once there is one.
+
+    In the lab (`own_secrets`), the default is the kind `context`, the lab's own CA. With `partly`, the result is empty
+    if no CA is selected.
 
     Raises UsageError if the options do not fit together.
     """
@@ -232,7 +238,11 @@ class CsrRow:
 
 
 def identity_options(function: Callable[..., int]) -> Callable[..., int]:
-    """Add the options that say how the hardware is verified; the command gets them as `identity`."""
+    """Add the options that say how the hardware is verified; the command gets them as `identity`.
+
+    That mapping has the paths `aws_root` and `manufacturer_root`, or the reason for not verifying under `skip`. It is
+    empty if the context's root certificates are to be used.
+    """
 
     @functools.wraps(function)
     def call(
@@ -389,7 +399,11 @@ verbs = (noun,)
 
 
 def _select_cluster(session: Session, cluster: str | None) -> Cluster:
-    """Return the named cluster, or the only one, and tell the output whether it is at risk."""
+    """Return the named cluster, or the only one, and tell the output whether it is at risk.
+
+    A cluster is at risk between its initialization and its activation, when anyone who reaches its HSM can take it
+    over.
+    """
     selected = session.connection.account.cluster_or_only(cluster)
     session.out.risk = takeover_warning(selected)
     return selected

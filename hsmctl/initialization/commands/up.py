@@ -154,6 +154,7 @@ def up(
             "it must have 1 to 255 printable characters",
             Command("cluster up", "orders", cluster=None),
         )
+    # `texts` has the options that go into `UpRequest` under their own names, such as `sink` and `csr_out`.
     if str(texts["csr_out"]) == "-":
         fix = "name a file; " + Command("cluster init csr", cluster=name) + " prints the CSR later"
         raise UsageError("--csr-out -", "the step that writes it may run in a resumed operation", fix)
@@ -167,6 +168,7 @@ def up(
     )
     begin_change(session, options)
     connection = session.connection
+    # A form of the terminal UI sets `hand_over` to receive the plan, and runs it itself.
     runs_here = not options.dry_run and session.hand_over is None
     service = connection.use(ClusterUp)
     operations = connection.operations
@@ -194,7 +196,7 @@ def _resume_or_abandon(connection: Connection, request: UpRequest) -> Operation 
     """Return the interrupted operation to resume, if there is one with the same options.
 
     An interrupted operation is abandoned if the cluster has changed since, or if the options differ and a new plan can
-    safely take over.
+    take over without buying anything twice. Otherwise it stays open, and blocks the new plan.
     """
     resumption = connection.use(UpResumption)
     earlier = resumption.find_interrupted(request.name)
@@ -215,7 +217,10 @@ def _finish(
     """Run the operation with a progress display, deal with the plan's new settings, and show the result.
 
     Args:
+        plan: The plan being run; its `confirmed_by` is the cluster's name as typed.
+        events: The operation's progress events; the steps run as these are consumed.
         headings: The name of each stage, by the number of its first step; None for no stage headings.
+        save: Whether to write the new settings to the configuration file; otherwise a warning has the command.
     """
     operation = run_with_progress(session, events, headings)
     results = dict(operation.found)
@@ -231,6 +236,15 @@ def _show_result(
     step_results: dict[str, str],
     warnings: tuple[str, ...] = (),
 ) -> int:
+    """Show the cluster as it is now, with the steps' warnings, and return the exit code.
+
+    The code is PARTIAL if a CSR awaits an offline CA, a further host was not set up, or a restored cluster refused
+    passwords or lacks users that the settings name.
+
+    Args:
+        step_results: What the steps returned. `sync_check` is the verdict of the last step, and `csr_file` the path of
+            an exported CSR. The keys named by the imported constants hold warnings.
+    """
     cluster = session.connection.account.cluster(cluster_id)
     result = UpResult(
         name=name,

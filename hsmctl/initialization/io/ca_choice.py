@@ -30,6 +30,10 @@ from hsmctl.key.token_ca import TokenAuthority
 from hsmctl.token.rules.key_name import KeyName
 
 CaChoice = Mapping[str, str]
+"""The selected CA, by these keys besides `ca`. `key` is the path of the key file or, for a token, the key's name on
+`token`. `certificate` is the path of the CA's certificate, and `name` the common name of a new CA. A software CA may
+have `passphrase_file`, and `accepted`, the reason given with --accept-software-ca. An offline CA has its own
+certificate's path as `anchor`, and that of the cluster's certificate as `signed`."""
 
 _SOFTWARE = ("file", "new")
 _HINT = "--ca-key FILE --ca-cert FILE, --ca-token NAME --ca-key KEY, --ca-key-out FILE, or --signed-cert FILE"
@@ -75,6 +79,9 @@ class NamedAuthorities(Service):
 
     def create(self, choice: CaChoice, unfinished_ca: str | None, remember: Callable[[str], None]) -> None:
         """Create the key and certificate files of a new CA, or complete those of an interrupted run.
+
+        If an earlier run has written the key, it is kept: a missing certificate file is written from `unfinished_ca`,
+        after checking that the key matches, and nothing is done if both files are there.
 
         Raises Denied if the context is protected and --accept-software-ca was not given.
 
@@ -269,7 +276,10 @@ def _read_as_pem(path: str, read: Callable[[Path], str] = read_certificates) -> 
 
 
 def lab_authority(connection: Connection) -> Authority | None:
-    """Return the lab's own customer CA; None outside the lab, where the operator must name a CA."""
+    """Return the lab's own customer CA; None outside the lab, where the operator must name a CA.
+
+    The lab is hsmctl's emulation of AWS and HSMs; only its context has `own_secrets` set.
+    """
     certificate = connection.context.customer_ca
     if connection.context.conveniences.own_secrets and certificate:
         return SoftwareAuthority.in_lab(certificate.parent)

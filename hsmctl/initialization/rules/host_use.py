@@ -36,7 +36,9 @@ class OtherUse:
 def other_use(state: ClientState, cluster: Cluster, unused_addresses: Collection[str] = ()) -> OtherUse:
     """Return what the host is configured for besides this cluster.
 
-    An entry without a cluster id counts as this cluster's if it has one of its addresses.
+    Only readable files that a configure tool writes are considered. An entry without a cluster id counts as this
+    cluster's if it has one of its addresses. `UNCONFIGURED`, the placeholder address of a newly installed SDK, is no
+    use.
 
     Args:
         unused_addresses: Addresses that no cluster uses any more, which are ignored.
@@ -125,7 +127,11 @@ def last_owners(operations: Sequence[Operation], region: str) -> dict[str, str]:
 
 
 def former_addresses(operations: Sequence[Operation], cluster: Cluster, others: Sequence[Cluster]) -> set[str]:
-    """Return the addresses of deleted HSMs that no other cluster has now or will ask for after parking."""
+    """Return the addresses of deleted HSMs that no other cluster has now or will ask for after parking.
+
+    A parked cluster asks for its old addresses when it gets HSMs again, so an address whose last owner is one of
+    `others` stays reserved.
+    """
     other_ids = {other.cluster_id for other in others}
     addresses = {
         address for address, owner in last_owners(operations, cluster.region).items() if owner not in other_ids
@@ -136,8 +142,9 @@ def former_addresses(operations: Sequence[Operation], cluster: Cluster, others: 
 def addresses_must_be_of_cluster(use: OtherUse, cluster: Cluster, others: Sequence[Cluster]) -> bool:
     """Return whether outdated addresses on a host that trusts the cluster's CA must be this cluster's.
 
-    That is so for an ACTIVE cluster that has no HSMs and was not restored, if every other cluster has HSMs and none has
-    these addresses.
+    That is so for a parked cluster, one that is ACTIVE without HSMs, if no other cluster can be meant: the host names
+    no other cluster by id, and every other cluster has HSMs, none with these addresses. It is never so for a restored
+    cluster, because the original has the same CA.
     """
     if cluster.state is not ClusterState.ACTIVE or cluster.hsms or cluster.source_backup_id or use.cluster_ids:
         return False

@@ -156,8 +156,14 @@ def needs_activation(cluster: Cluster) -> bool:
 def up_steps(cluster: Cluster, target: UpTarget) -> tuple[Step, ...]:
     """Return the steps that are left. The last is the sync check, or the export of the CSR for an offline CA.
 
-    Raises:
-        Conflict: the cluster's state leads to no usable cluster, or AWS could not create one of its HSMs.
+    The full order is: test the CA, save the passwords, create the cluster and its first HSM, verify the hardware and
+    sign the CSR, set up the main host, initialize, activate, create the users, add the other HSMs, set up the other
+    hosts, and check that the HSMs are in sync.
+
+    If the CA is offline and its certificate for the cluster (`signed`) is not given yet, the plan only creates the
+    cluster and its first HSM, verifies the hardware and exports the CSR.
+
+    Raises Conflict if the cluster's state leads to no usable cluster, or AWS could not create one of its HSMs.
     """
     if cluster.state not in (*_INACTIVE, ClusterState.ACTIVE, ClusterState.UPDATE_IN_PROGRESS):
         why = cluster.message or "it cannot be completed in this state"
@@ -201,7 +207,11 @@ def up_steps(cluster: Cluster, target: UpTarget) -> tuple[Step, ...]:
 
 
 def _new_hsm_steps(cluster: Cluster, target: UpTarget) -> list[tuple[Step, Step]]:
-    """Return for each missing HSM the step that creates it and the one that waits for it."""
+    """Return for each missing HSM the step that creates it and the one that waits for it.
+
+    The HSMs go to the zones that have the fewest. Both steps get the number of HSMs that the zone then has, and a name
+    such as `hsm_0`, under which the first passes the new HSM's id to the second.
+    """
     hsm_count = len(existing_hsms(cluster))
     counts = Counter(hsm_counts(cluster))
     zones = emptiest_zones(cluster, max(0, target.hsms - hsm_count), target.old_addresses, avoided=target.avoided_zones)
@@ -237,7 +247,11 @@ def _cluster_steps(cluster: Cluster, target: UpTarget) -> Iterator[Step]:
 
 
 def _first_hsm_steps(cluster: Cluster, first_hsm: list[tuple[Step, Step]]) -> Iterator[Step]:
-    """Yield the steps that create the first HSM if there is none, and wait for HSMs already being created."""
+    """Yield the steps that create the first HSM if there is none, and wait for HSMs already being created.
+
+    A step's `states` are the cluster states in which it may run; an empty set allows any. A cluster that needs no
+    activation, such as a restored one, becomes ACTIVE by itself, so that is awaited too.
+    """
     states: frozenset[ClusterState] = frozenset()
     if needs_signature(cluster):
         states = frozenset({ClusterState.UNINITIALIZED})
@@ -251,7 +265,12 @@ def _first_hsm_steps(cluster: Cluster, first_hsm: list[tuple[Step, Step]]) -> It
 
 
 def _initialization_steps(cluster: Cluster, target: UpTarget, *, cluster_changes: bool) -> Iterator[Step]:
-    """Yield the steps from the first HSM to an ACTIVE cluster that the client host trusts."""
+    """Yield the steps from the first HSM to an ACTIVE cluster that the client host trusts.
+
+    Args:
+        cluster_changes: Whether earlier steps create, change or wait for the cluster or an HSM. The host is then set up
+            even if it seems ready.
+    """
     if needs_signature(cluster):
         yield from (fetch_step(), verify_step(target.identity), sign_step(target.authority, target.authority_words))
     if cluster_changes or not target.client_is_ready:
@@ -294,7 +313,11 @@ _STAGES: Mapping[str, str] = {
 
 
 def group_steps_by_stage(steps: tuple[Step, ...]) -> dict[str, list[int]]:
-    """Group the numbers of a plan's steps by their stage, in order, for a display of its progress."""
+    """Group the numbers of a plan's steps by their stage, in order, for a display of its progress.
+
+    A step that `_STAGES` does not list belongs to the stage before it. Once further HSMs are added, every step up to
+    the sync check belongs to "More HSMs".
+    """
     numbers_by_stage: dict[str, list[int]] = {}
     stage = "Cluster"
     for number, step in enumerate(steps, 1):
@@ -307,7 +330,11 @@ def group_steps_by_stage(steps: tuple[Step, ...]) -> dict[str, list[int]]:
 
 
 def has_addresses(state: ClientState, cluster: Cluster) -> bool:
-    """Return whether each configuration that the SDK's tools manage on a host lists exactly the cluster's HSMs."""
+    """Return whether each configuration that the SDK's tools manage on a host lists exactly the cluster's HSMs.
+
+    A "component" is one configuration file, and `own_tool` means that a configure tool writes it. Each HSM must be
+    listed by its IPv4 or its IPv6 address, and no other address may be.
+    """
     addresses_of_hsms = [{hsm.address, hsm.address6} for hsm in cluster.hsms]
     all_addresses = set().union(*addresses_of_hsms)
     for component in state.components:
