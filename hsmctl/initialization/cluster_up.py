@@ -584,7 +584,8 @@ class ClusterUp(Service):
         """Return the groups and prefixes that the cluster's security group must still allow.
 
         These are the values of `--admit` or, for a cluster that `cluster up` creates, the addresses of its client
-        hosts. The lab (`joins_groups`) needs no such default, because its groups allow the hosts from the start.
+        hosts. Those addresses are not needed if a new group allows the hosts from the start (`joins_groups`), as it
+        does by default in the lab, hsmctl's emulation of AWS.
         """
         groups = self.use(AwsClusterGroups)
         if request.peers:

@@ -160,8 +160,8 @@ class HostProofs(Service):
         """Check that the cluster's security group will allow the host once `peers` are added.
 
         `path` has the host's addresses (`prefix`) and the ids by which a rule can name it (`names`). If those do not
-        decide the question, the result is a warning. Nothing is checked in the lab (`joins_groups`), whose groups allow
-        the hosts from the start.
+        decide the question, the result is a warning. Nothing is checked if a new group allows the hosts from the start
+        (`joins_groups`), as it does by default in the lab, hsmctl's emulation of AWS.
         """
         if self.context.conveniences.joins_groups:
             return Proofs()
