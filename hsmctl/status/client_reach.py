@@ -27,7 +27,10 @@ _WORST_FIRST = (NetVerdict.BLOCKED, NetVerdict.UNKNOWN, NetVerdict.DEGRADED, Net
 
 
 def read_client_reach(connection: Connection, cluster: Cluster) -> ClientReach:
-    """Read the network configuration, and return the worst verdict of each client. It is thread-safe."""
+    """Read the network configuration, and return the worst verdict of each client. It is thread-safe.
+
+    `NetCollector` gathers the configuration into a document, `load` parses that, and `explain` judges each pair in it.
+    """
     present_cluster = without_absent_hsms(cluster)
     entries = connection.use(ExpectedClients).entries(cluster)
     clients = tuple(parse_client_source(entry.source, entry.name) for entry in entries if entry.source)

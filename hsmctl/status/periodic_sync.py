@@ -65,7 +65,11 @@ class PeriodicSyncChecks(Service):
             longest_check = max(longest_check, self.clock.monotonic() - began)
 
     def _due_clusters(self, every: timedelta, only: Collection[str] | None) -> list[Cluster]:
-        """Return the clusters whose HSMs can differ and were not checked lately, the longest unchecked first."""
+        """Return the clusters whose HSMs can differ and were not checked lately, the longest unchecked first.
+
+        HSMs can differ in an activated cluster with several active ones. Left out are the temporary cluster of a
+        restore test, and a cluster whose setting `count_only` accepts that nothing can list its keys.
+        """
         if only is not None and not only:
             return []
         self.account.caller()  # refuses another account than the context's
@@ -82,6 +86,10 @@ class PeriodicSyncChecks(Service):
 
     def _time_since_check(self, cluster: Cluster, every: timedelta) -> timedelta:
         """Return the time since the keys of all checked users were listed, or since this process last tried.
+
+        The checked users are those with a stored password, or else all that the settings name. The one whose keys were
+        listed longest ago decides. Without any user, the empty name finds the last check that listed all it tried to,
+        or had nothing to list.
 
         A check that is dated more than one interval ahead is ignored, so that a wrong clock cannot suspend the checks.
         """

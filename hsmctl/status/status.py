@@ -287,7 +287,13 @@ class StatusChecks(Service):
     def _cluster_queries(
         self, cluster: Cluster, options: StatusOptions, metrics: RecentMetrics, until: float
     ) -> Iterator[_FactQuery]:
-        """Yield the reads that make sense for this cluster in its state. `until` limits that of key evidence."""
+        """Yield the reads that make sense for this cluster in its state. `until` limits that of key evidence.
+
+        The journal's operations are read only for a cluster that may be parked without HSMs, or may be waiting for an
+        offline CA. Keys and sessions need an activated cluster with an active HSM; the level CONTROL is CloudWatch's
+        counts, and HOST a client host without a login. Network paths are analysed only if some client has a `source`,
+        which identifies it in AWS.
+        """
         cluster_id = cluster.cluster_id
         active_hsms = [hsm.hsm_id for hsm in cluster.active_hsms]
         yield _FactQuery(cluster_id, "expiries", lambda: tuple(self._certificate_expiries(cluster)))

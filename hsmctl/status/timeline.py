@@ -4,8 +4,8 @@ The sources are CloudTrail (the cluster, its network interfaces and its security
 hsmctl's journal. They are read in parallel, and one that fails hides no other. Some are found only in a first round:
 listing the log streams, for example, yields a query for each HSM. `rules/timeline.py` converts and merges the events.
 
-The service also warns, in a plan, if somebody else has recently changed the same cluster. `account.ahead` starts a read
-in the background, and `account.once` returns its result or makes the read.
+The service also warns, in a plan, if somebody else has recently changed the same cluster. `account.prefetch` starts a
+read in the background under a key, and `account.read_once` returns the result for that key or makes the read.
 """
 
 from __future__ import annotations
@@ -80,6 +80,7 @@ class _SourceEvents:
     note: str = ""
     """What was left out of a large audit log without making it incomplete."""
     has_all_alarms: bool = False
+    """Whether an audit log has every deletion and failure, even if it lacks other events."""
     more_queries: Sequence[_SourceQuery] = ()
     """The sources that this one has discovered, to read in the next round. It then has no events of its own."""
 
@@ -235,6 +236,11 @@ class Timelines(Service):
         return _SourceQuery(EventSource.AUDIT, hsm_id, partial(self._stream_events, hsm_id))
 
     def _stream_events(self, hsm_id: str, scope: _Scope) -> _SourceEvents:
+        """Read the audit log of one HSM, and convert its entries to events.
+
+        A log with at most `whole_up_to` entries in the period is read whole; that limit is higher if sessions are
+        wanted. Of a larger log, older entries with frequent opcodes are left out, but failures are searched for.
+        """
         request = LogRequest(
             cluster_id=scope.cluster_id,
             since=scope.since,

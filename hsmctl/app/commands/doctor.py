@@ -346,7 +346,7 @@ def _check_passwords(session: Session) -> Iterator[DoctorRow]:
     as not tested. One whose source comes from a `{cluster}` template, for a user that this cluster need not have
     (`is_optional`), is a warning.
 
-    Passwords that several clusters share are reported too, unless the context brings its own secrets (`own_secrets`).
+    Passwords that several clusters share are reported too, except in the lab, which supplies its own (`own_secrets`).
     """
     from hsmctl.aws.errors import IamDenial
     from hsmctl.password.stored_secrets import StoredSecrets

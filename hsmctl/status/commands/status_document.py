@@ -222,6 +222,7 @@ def _skipped_checks_note(statuses: Sequence[ClusterStatus], *, host: bool, every
 
 
 def _evidence_of(statuses: Sequence[ClusterStatus]) -> Iterator[ClusterEvidence]:
+    """Yield what was read about the keys and users of each cluster, where that has succeeded."""
     for status in statuses:
         if status.facts and isinstance(status.facts.coverage, Ok):
             yield status.facts.coverage.value.evidence
@@ -238,7 +239,11 @@ def _stopped_host_notes(statuses: Sequence[ClusterStatus]) -> Iterator[str]:
 def _unlisted_keys_note(statuses: Sequence[ClusterStatus]) -> str:
     """Return sentences about the keys that even `--all` only counted.
 
-    A listing that was tried and failed is not mentioned, because it is a problem of its own.
+    If a cluster's users are unknown, no client host was usable, and the cluster is named. If its listing may have
+    missed keys (`key_scope` is not `complete`), the crypto users are named that did not list theirs.
+
+    A listing that was tried and failed is not mentioned, because it is a problem of its own. The exception is a user
+    for whom the settings accept counting (`accepted`).
     """
     unserved_ids = []
     owners: set[str] = set()
@@ -342,6 +347,11 @@ def _certificate_row(certificate: ListedCertificate) -> CertificateRow:
 
 
 def _finding_row(finding: Problem) -> StatusFindingRow:
+    """Convert a problem to a row, with the evidence of its sync check if it comes from one.
+
+    If that check could not read AWS's counts (the level `CONTROL`), its sentence becomes the row's `error`, by which
+    the text output merges findings.
+    """
     row = StatusFindingRow(
         topic=finding.topic,
         about=finding.about or None,

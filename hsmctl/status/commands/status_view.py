@@ -156,6 +156,7 @@ def _group_by_cause(cluster: ClusterStatusRow, *, wide: bool) -> list[list[Statu
 
 
 def _lacks_metrics(finding: StatusFindingRow) -> bool:
+    """Return whether a finding says that CloudWatch has no value for an HSM's health, or for a count."""
     lacks_count = finding.cause == Cause.NOT_SEEN and finding.about in (KEY_METRIC, USER_METRIC) and not finding.hsms
     return lacks_count or finding.cause == Cause.NO_METRIC
 
@@ -165,7 +166,12 @@ def _is_missing_key(finding: StatusFindingRow) -> bool:
 
 
 def _problem_text(findings: Sequence[StatusFindingRow], page: Page) -> ProblemText:
-    """Describe findings that have one cause as one problem."""
+    """Describe findings that have one cause as one problem; the first is the main finding.
+
+    If they share an error, the headline lists everything that is unknown because of it. Otherwise further missing keys
+    are named in one note, and other findings are added as "Also, …". `part_of` is set on a finding that is a
+    consequence of another.
+    """
     first, *others = findings
     says = first.says + _times_note(first, page)
     notes = []
@@ -189,7 +195,9 @@ def _problem_text(findings: Sequence[StatusFindingRow], page: Page) -> ProblemTe
 def _times_note(finding: StatusFindingRow, page: Page) -> str:
     """Return a note such as " (seen 2 h ago)" about how long a finding has lasted or how old its data is.
 
-    Only wide output has both. A time that the finding's sentence already gives is left out.
+    Only wide output has both. For a hold, `at` is when it was set, and so says how long it has lasted. The age is left
+    out where the finding's sentence already gives it: for an old backup, and for a stored problem whose `brief` is
+    "unresolved".
     """
     since = finding.at if finding.cause == Cause.HELD else finding.since
     seen_at = finding.at
@@ -340,6 +348,10 @@ def _sentence_with_date(finding: StatusFindingRow) -> str:
 
 
 def _sentence_with_command(finding: StatusFindingRow) -> str:
+    """Return a finding's sentence for a monitoring system, with its command where that is useful.
+
+    That is so for an interrupted operation, and for the findings of a sync check, which alone have a `certainty`.
+    """
     if finding.certainty and finding.way_out:
         return f"{_sentence_with_date(finding)}, next: {finding.way_out}"
     if finding.cause == Cause.INTERRUPTED:

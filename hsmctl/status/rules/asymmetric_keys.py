@@ -29,7 +29,12 @@ def count_asymmetric(observations: Sequence[Observation], total: int | None) -> 
 
     Counts are not added up, because users can see the same keys. Returns None if no keys were ever listed.
 
+    An observation's `scope.subjects` with the topic KEYS name the crypto users whose keys it listed completely. An
+    older listing is skipped if newer ones cover all its users, and the search ends at a listing that showed as many
+    keys as CloudWatch counts.
+
     Args:
+        observations: The stored results of earlier commands, oldest first.
         total: CloudWatch's count of all keys; None if it is unknown.
     """
     counts: list[AsymmetricKeys] = []

@@ -3,10 +3,12 @@
 When an HSM fails, for example, the cluster is degraded too, has too few HSMs, and lacks that HSM's metrics.
 `link_consequences`, the last stage of `cluster_status`, makes these three *consequences* of the failed HSM. They stay
 in the list, but are shown and counted under their cause. A problem never becomes the consequence of a less severe one,
-so nothing serious is hidden.
+so nothing serious is hidden. A parameter named `cause` is such a causing problem, while the field `Problem.cause` says
+what kind of thing is wrong.
 
 `adjust_for_repairs` is for the terminal UI. While an operator *repairs* a cluster by replacing an HSM, it shows the
-expected side effects as part of that repair.
+expected side effects as part of that repair. A problem's `remedy.repair` is its checklist of steps, and `due` is the
+step to take now. The checklist has a `title` only if it replaces an HSM.
 """
 
 from __future__ import annotations
@@ -54,6 +56,11 @@ def link_consequences(problems: Sequence[Problem], facts: Facts) -> tuple[Proble
 
 
 def _may_have_consequences(problem: Problem) -> bool:
+    """Return whether a problem can explain others.
+
+    These can: a failed HSM, a problem whose repair replaces an HSM, a network path that cuts a client off from some
+    HSMs, a certificate that expires, and a missing metric.
+    """
     is_failed_hsm = problem.topic is StatusTopic.HSM and problem.cause is Cause.STATE and problem.mark is Mark.BAD
     is_replaced = bool(problem.remedy.repair and problem.remedy.repair.title)
     is_blocked_path = bool(problem.path.cut_off_hsms)
@@ -71,7 +78,19 @@ def _with_consequences(problem: Problem, consequences: tuple[Problem, ...]) -> P
 
 
 def _is_consequence(problem: Problem, cause: Problem, facts: Facts) -> bool:
-    """Return whether `problem` is a symptom of `cause`, or of the repair of `cause`."""
+    """Return whether `problem` is a symptom of `cause`, or of the repair of `cause`.
+
+    A check that passed is no symptom, nor is a problem that is worse than `cause` (a lower `rank` is worse).
+
+    A blocked path explains the other clients that the same resource blocks in the same way, and a check's failure to
+    connect. An expired certificate explains the hosts that report it. A missing metric explains the problems with the
+    same sentence.
+
+    Any other cause is an HSM that has failed or is to be replaced. It explains what is pending while HSMs come and go,
+    except for a key store, and the evidence that a check could not get in that time. Beyond that, a problem of the HSM
+    itself explains what `_follows_from_failed_hsm` lists, and a problem with a key explains the hold that was set for
+    it.
+    """
     if problem.severity is StatusSeverity.OK or problem.severity.rank < cause.severity.rank:
         return False
     if cause.path.cut_off_hsms:
@@ -120,6 +139,13 @@ def _has_changing_hsms(facts: Facts) -> bool:
 
 
 def _follows_from_failed_hsm(problem: Problem, failed: Problem) -> bool:
+    """Return whether the failed HSM explains a problem.
+
+    It explains that the cluster is degraded, and that there are too few HSMs or AZs, but not that there are too few
+    approvers among the users. Other problems must be unknown ones. Of these it explains those about the same HSM, an
+    incomplete sync check unless a login was refused, and a failure to connect whose next command is the same as the
+    failed HSM's.
+    """
     if problem.topic is StatusTopic.STATE:
         return problem.cluster is not None and problem.cluster.state is ClusterState.DEGRADED
     if problem.cause is Cause.TOO_FEW:
@@ -137,7 +163,11 @@ def _follows_from_failed_hsm(problem: Problem, failed: Problem) -> bool:
 
 
 def _is_hold_for(problem: Problem, key_problem: Problem, facts: Facts) -> bool:
-    """Return whether `problem` is a hold (a block on deletions) that was set because of the key's problem."""
+    """Return whether `problem` is a hold (a block on deletions) that was set because of the key's problem.
+
+    That is assumed if the journal says that keys were known to differ when it was set, or if it was set after the key's
+    problem began.
+    """
     if problem.cause is not Cause.HELD:
         return False
     since = key_problem.sync_finding.since if key_problem.sync_finding else None

@@ -27,7 +27,10 @@ _HSM1_TYPE = "hsm1.medium"
 
 
 def known_certificates(facts: Facts) -> tuple[ListedCertificate, ...]:
-    """Return the cluster's own certificates and those that earlier commands have read, the first to expire first."""
+    """Return the cluster's own certificates and those that earlier commands have read, the first to expire first.
+
+    Readings from hosts that the settings assign only to other clusters are left out.
+    """
     cluster_certificates = [
         ListedCertificate(
             kind=CertificateKind.CLUSTER,
@@ -48,7 +51,12 @@ def known_certificates(facts: Facts) -> tuple[ListedCertificate, ...]:
 
 
 def unread_kinds(facts: Facts) -> tuple[CertificateKind, ...]:
-    """Return the kinds of certificates that the cluster can have, and that no command has read completely."""
+    """Return the kinds of certificates that the cluster can have, and that no command has read completely.
+
+    A cluster that is not activated has none. Trust anchors and stored certificates are read once for the cluster, so
+    their readings have an empty host. Client certificates must have been read on every client host, unless the cluster
+    is known to have no trust anchor, and so no mutual TLS. For integrations, one complete reading is enough.
+    """
     if not has_keys(facts.cluster):
         return ()
     readings = _readings(facts)
@@ -90,7 +98,11 @@ def kinds_text(kinds: Iterable[CertificateKind]) -> str:
 
 
 def judge_certificates(facts: Facts) -> Iterator[Problem]:
-    """Yield a problem for each certificate that has expired or expires soon, or else the next expiry as OK."""
+    """Yield a problem for each certificate that has expired or expires soon, or else the next expiry as OK.
+
+    Certificates that were superseded, or that an operator has dismissed, are not `is_in_use` and do not count. There is
+    no OK finding unless the cluster's own certificates (`facts.expiries`) could be read.
+    """
     in_use = [certificate for certificate in known_certificates(facts) if certificate.is_in_use]
     expiring = [certificate for certificate in in_use if certificate.needs_renewal]
     for certificate in expiring:

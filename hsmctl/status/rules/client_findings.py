@@ -4,8 +4,10 @@ There are three kinds of evidence. The analysis of the AWS network configuration
 *probes* (real connection tests, by `net probe`) were stored by earlier commands. So were the problems with a host's SDK
 configuration, such as outdated HSM addresses.
 
-A stored problem becomes unknown after a day, because nobody has seen it since. A symptom is left out if its cause is
-reported: a failed probe of an unhealthy HSM is not a second problem.
+A stored problem becomes unknown after a day (`RECENT`; its `standing` is then OLD), because nobody has seen it since.
+It is dropped if `is_host_gone`: the host now belongs to another cluster, or the settings do not know it and the problem
+is over a day old. A symptom is left out if its cause is reported: a failed probe of an unhealthy HSM is not a second
+problem.
 """
 
 from __future__ import annotations
@@ -32,7 +34,12 @@ from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel, some_hsms
 
 
 def judge_reach(cluster_id: str, reach: ClientReach) -> Iterator[Problem]:
-    """Yield a finding for each client: whether the AWS network configuration lets it reach the HSMs."""
+    """Yield a finding for each client: whether the AWS network configuration lets it reach the HSMs.
+
+    A path that is degraded because a VPN tunnel or Direct Connect interface is down (`LINK_FAULTS`) is reported as that
+    link's fault. A host in `reach.unassigned` reaches no HSM, and nothing says which cluster it serves; the suggestion
+    is then to check that first.
+    """
     for client, verdict_text in reach.verdicts.items():
         verdict = NetVerdict(verdict_text)
         says = f"{_path_sentence(reach, client, verdict)} according to the network configuration"
@@ -102,7 +109,10 @@ def _path_sentence(reach: ClientReach, client: str, verdict: NetVerdict) -> str:
 
 
 def judge_probes(facts: Facts) -> Iterator[Problem]:
-    """Report each client whose last probe failed, unless a blocked path or a failed HSM explains that."""
+    """Report each client whose last probe failed, unless a blocked path or a failed HSM explains that.
+
+    A probe without an `answer` could not test the HSM at all, so its problem is not attributed to any HSM.
+    """
     failed_by_client: dict[str, list[PastProbe]] = {}
     for probe in failed_probes(facts):
         if not _is_explained(probe, facts):
@@ -202,8 +212,12 @@ def check_fix(facts: Facts, client: str) -> Fix:
 def judge_skipped_hosts(facts: Facts) -> Iterator[Problem]:
     """Report the broken client hosts that this run's check had to skip, unless another problem names them.
 
-    A host that may only be stopped raises no alarm if another host was used. It would not have been noticed either if
-    it came later in the settings.
+    A check tries the hosts in order until one works; `evidence.host` is that one. If none did, that failure is a
+    problem of its own, and nothing is reported here. A host without any valid HSM address (`is_stranded`) is left to
+    `judge_addresses`.
+
+    A host that did not answer and may only be stopped raises no alarm if another host was used. It would not have been
+    noticed either if it came later in the settings.
     """
     if not isinstance(facts.coverage, Ok):
         return
@@ -229,7 +243,9 @@ def judge_skipped_hosts(facts: Facts) -> Iterator[Problem]:
 def judge_availability(facts: Facts) -> Iterator[Problem]:
     """Report the client hosts that refuse every key because the cluster has only one HSM.
 
-    The SDK's key availability check requires each key on two HSMs, so the problem ends once there is a second.
+    The SDK's key availability check requires each key on two HSMs, so the problem ends once there is a second. It is
+    critical, or unknown if it is over a day old. Adding an HSM is suggested only if the cluster is meant to have
+    several (`facts.size`).
     """
     if len(facts.cluster.active_hsms) != 1:
         return

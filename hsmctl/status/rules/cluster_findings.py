@@ -73,7 +73,8 @@ def judge_state(cluster: Cluster) -> Problem:
 def with_continuation_advice(state_finding: Problem, facts: Facts) -> Problem:
     """Adapt the advice for a cluster that is not yet activated to the work that was already begun on it.
 
-    That is to resume an interrupted operation, or to continue an initialization that waits for an offline CA.
+    That is to resume an interrupted operation (`facts.open_operations`), or to continue an initialization that waits
+    for an offline CA, which the journal's `facts.operations` show.
     """
     cluster = facts.cluster
     if not cluster.state.awaits_activation:
@@ -100,7 +101,11 @@ def _wait_advice(cluster: Cluster) -> Fix:
 
 
 def judge_parking(cluster: Cluster, parking: Parking, *, has_client_hosts: bool) -> Iterator[Problem]:
-    """Judge a parked cluster. This replaces the findings about its state, its size and the age of its backups."""
+    """Judge a parked cluster. This replaces the findings about its state, its size and the age of its backups.
+
+    Being parked is OK. If something threatens the keys (`parking.risk`), that is critical if no READY backup holds
+    them, and a warning if that backup will expire.
+    """
     options: dict[str, OptionValue] = {"--to": "2", "--update-clients": has_client_hosts}
     yield Problem(
         topic=StatusTopic.STATE,
@@ -141,7 +146,11 @@ def restore_test_finding(cluster: Cluster) -> Problem:
 
 
 def judge_hsms(cluster: Cluster, size: IntendedSize) -> Iterator[Problem]:
-    """Judge the state of each HSM, and whether enough of them work."""
+    """Judge the state of each HSM, and whether enough of them work.
+
+    Their number is judged only while the cluster is `in_service`: activated, and not being deleted. There is no OK
+    finding while any HSM is not active.
+    """
     for hsm in cluster.hsms:
         if hsm.state is not HsmState.ACTIVE:
             yield _inactive_hsm_problem(cluster, hsm)

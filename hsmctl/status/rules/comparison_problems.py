@@ -50,7 +50,11 @@ _TEST_CONNECTION = Fix(
 
 
 def comparison_problems(report: Report) -> tuple[Problem, ...]:
-    """Return one problem for each kind of difference, and for each reason why HSMs or tokens could not be read."""
+    """Return one problem for each kind of difference, and for each reason why HSMs or tokens could not be read.
+
+    The `unsettled` keys are included as pending: those that changed during the check (CHANGING), and those that are so
+    new that they may still be being copied (HEALING).
+    """
     names = [reading.replica.name for reading in report.readings]
     rows_by_cell: dict[Cell, list[ComparedKey]] = {}
     for row in (*report.differences, *report.unsettled):
@@ -86,7 +90,10 @@ def _difference_problem(cell: Cell, rows: Sequence[ComparedKey], names: Sequence
 
 
 def _unreadable_problems(report: Report) -> Iterator[Problem]:
-    """Yield a problem for each reason why replicas could not be read, except for those that are absent."""
+    """Yield a problem for each reason why replicas could not be read.
+
+    A replica that is `absent` is not expected to answer yet, such as an HSM that is being created, and is left out.
+    """
     errors_by_reason: dict[str, dict[str, HsmctlError]] = {}
     for reading in report.unreadable:
         if not reading.replica.absent and isinstance(reading.outcome, Failed):

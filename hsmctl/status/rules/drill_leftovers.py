@@ -102,6 +102,11 @@ def _tagged_leftovers(clusters: Sequence[Cluster], drills: Mapping[str, Operatio
 
 
 def _deleted_leftovers(drills: Mapping[str, Operation]) -> Iterator[DrillLeftover]:
+    """Yield the temporary clusters that these drills have deleted; their backups may remain.
+
+    The deleting step has the inputs "source" and "backup": the ids of the tested cluster and of the restored backup.
+    The temporary cluster's id is an input too, or the result of an earlier step (`operation.found`).
+    """
     for drill, operation in drills.items():
         for record in operation.steps:
             if record.step.action == ClusterAction.DELETE_CLUSTER and record.state is StepState.DONE:

@@ -172,6 +172,12 @@ def _with_operation(events: list[TimelineEvent], operation: Operation) -> list[T
 def _is_effect(event: TimelineEvent, operation: Operation, records: Sequence[TimelineEvent]) -> bool:
     """Return whether a step of the operation caused the event, judging by its time, caller and subject.
 
+    The event must have succeeded while the operation ran, at most `_STEP_SPAN` before one of its records;
+    `SAME_EVENT_SPAN` is a few seconds of tolerance. A call to AWS must have the operation's caller. An entry of the
+    audit log about a key belongs to any plan for keys; other entries must be about a user that the plan changes, which
+    for KMS is kmsuser. Of the journal's other records, those of an initialization ("ceremony") count, and for a plan
+    for keys those of new keys.
+
     Args:
         records: The operation's own events from the journal, oldest first.
     """

@@ -119,7 +119,11 @@ def _judge_key_store(store: KeyStore) -> Problem:
 
 
 def judge_backup(facts: Facts, oldest_allowed: timedelta, backups: Sequence[Backup]) -> Iterator[Problem]:
-    """Judge the age of the newest READY backup."""
+    """Judge the age of the newest READY backup.
+
+    No backup is expected of a cluster that has no HSMs, is not activated, or was just restored. That gives no finding,
+    except a pending one for a restored cluster with active HSMs.
+    """
     backup_check = check_backup_age(facts.cluster, backups, facts.at, oldest_allowed)
     created = backup_check.newest.created if backup_check.newest else None
     seconds = None
@@ -178,7 +182,15 @@ def judge_sessions(cluster: Cluster, samples: Samples) -> Iterator[Problem]:
 
 
 def judge_capacity(facts: Facts) -> Iterator[Problem]:
-    """Judge how much of each limit of this HSM type is used; none of these limits can be raised."""
+    """Judge how much of each limit of this HSM type is used; none of these limits can be raised.
+
+    CloudWatch counts each HSM's keys (`KEY_METRIC`) and how many more users it can take (`USER_METRIC`); the fullest
+    HSM decides.
+
+    Some types have a lower limit for asymmetric keys, which only a stored key listing can count. That limit gets a
+    finding if the listed asymmetric keys, plus all keys that the listing did not show, come near it. Without a listing,
+    the finding about all keys mentions it once their total does.
+    """
     if facts.cluster.hsms:
         yield _judge_hsm_limit(facts)
     hsm_limits = limits(facts.cluster.hsm_type)
@@ -231,7 +243,7 @@ def _judge_hsm_limit(facts: Facts) -> Problem:
 
 
 def _judge_limit(what: str, used: int, limit: int, where: str = "") -> Problem:
-    """Judge the use of one limit.
+    """Judge the use of one limit: from 80 % it is a warning, and from `FULL` (95 %) critical.
 
     Args:
         what: The plural noun for what is counted, such as "keys".

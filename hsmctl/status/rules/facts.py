@@ -129,7 +129,9 @@ class Facts:
     """The cluster's restore tests that passed or failed, newest first."""
     expiries: Outcome[Sequence[CertificateExpiry]] | None = None
     reach: Outcome[ClientReach] | None = None
+    """The analysis of the network paths from the clients to the HSMs."""
     hold: Outcome[Hold | None] | None = None
+    """The operator's block on deletions in this cluster; the value is None if there is none."""
     operations: Outcome[Sequence[Operation]] | None = None
     """The operations in the journal's summary; needed for a cluster that may be parked or awaits an offline CA."""
     open_operations: Outcome[Sequence[str]] | None = None
@@ -141,12 +143,18 @@ class Facts:
     own_check: Failed | None = None
     """Why the last sync check of this process failed as a whole."""
     comparison: Comparison | None = None
+    """The terminal UI's own comparison of the HSMs' keys; None elsewhere."""
     client_checks: Mapping[str, Outcome[tuple[ClientFinding, ...]]] | None = None
     """By host, what a check of the client hosts has just found."""
 
     @property
     def observations(self) -> tuple[Observation, ...]:
-        """The stored observations, followed by that of `coverage` if it came later or could not be stored."""
+        """The stored observations, followed by that of `coverage` if it came later or could not be stored.
+
+        Observations are ordered by their `position`, and the memory has that of its newest. `follows` is the newest
+        position that was stored when a check began. If the memory is no further than that, it cannot have this check's
+        observation.
+        """
         memory = value_or(self.memory, Memory())
         new_observation = self.coverage.value.observation if isinstance(self.coverage, Ok) else None
         if new_observation and memory.position <= new_observation.follows:

@@ -21,7 +21,8 @@ from hsmctl.status.rules.problem import Cause, Problem, Remedy, StatusSeverity, 
 from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel
 
 _MAY_BE_INTENDED = (AVAILABILITY, TUNNEL)
-"""Aspects whose warnings count as OK: they can be deliberate, and no setting could say so."""
+"""Aspects whose warnings count as OK, because they can be deliberate and no setting could say so. They are the SDK's
+key availability check, and a connection through a forwarded port."""
 
 
 def freshly_checked_hosts(facts: Facts) -> set[str]:
@@ -50,7 +51,11 @@ def judge_client_checks(facts: Facts, blocked_hosts: Collection[str]) -> Iterato
 
 
 def follows_from_hosts(problem: Problem, facts: Facts, hosts_with_problems: Collection[str]) -> bool:
-    """Return whether a problem only says that no client host was usable, while each has a problem of its own."""
+    """Return whether a problem only says that no client host was usable, while each has a problem of its own.
+
+    Such a problem is `about` the level of evidence "host", and not about one host by name. This applies only if the
+    hosts were checked in this run.
+    """
     if facts.client_checks is None or problem.cause is not Cause.NOT_CONNECTED or problem.about != EvidenceLevel.HOST:
         return False
     return {*facts.client_hosts} <= {*hosts_with_problems}

@@ -30,6 +30,7 @@ def needs_key_check(cluster: Cluster) -> bool:
 
 
 def _is_only_counted(status: ClusterStatus) -> bool:
+    """Return whether nothing can list the cluster's keys, and its setting `count_only` accepts that."""
     return status.facts is not None and status.facts.is_only_counted
 
 
@@ -38,6 +39,9 @@ def keys_listed_at(status: ClusterStatus) -> datetime | None:
 
     If one user's were listed at 10:00 and another's at 08:00, that is 08:00. Returns None if a user's keys never were
     listed, or the last check left them out.
+
+    `last_sufficient_check(user)` is the newest stored check that listed that user's keys on every HSM. For the empty
+    name, it is the newest that listed the keys of every user it tried, or had none to list.
     """
     if status.facts is None:
         return None
@@ -49,7 +53,10 @@ def keys_listed_at(status: ClusterStatus) -> datetime | None:
 
 
 def _unlisted_users(status: ClusterStatus) -> list[str]:
-    """Return the crypto users that the last check of keys left out, although their keys must be listed."""
+    """Return the crypto users that the last check of keys left out, although their keys must be listed.
+
+    The keys of `accepted_users` need not be: the settings accept that they are only counted.
+    """
     if status.facts is None:
         return []
     check = value_or(status.facts.memory, Memory()).last_sufficient_check()
@@ -66,7 +73,10 @@ def key_check_age(status: ClusterStatus) -> timedelta | None:
 
 
 def difference_problems(status: ClusterStatus) -> list[Problem]:
-    """Return the problems which say that keys, users or policies are known to differ between HSMs."""
+    """Return the problems which say that keys, users or policies are known to differ between HSMs.
+
+    Only critical problems and warnings count, which have the exit code NO; unknown and pending ones do not.
+    """
     return [
         problem
         for problem in status.problems

@@ -292,6 +292,11 @@ def _hsm_count_series(
 
 
 def _unfinished_series(regions: Iterable[RegionMetrics]) -> Iterator[Series]:
+    """Yield a series for each interrupted operation and each leftover of a restore test.
+
+    Every problem of a cluster is wrapped as `UnfinishedWork`. Its state is UNKNOWN unless it has one of these two
+    causes, which filters out all others.
+    """
     for region in regions:
         on_clusters = [UnfinishedWork(problem=problem) for status in region.statuses for problem in status.problems]
         for work in (*region.unfinished, *on_clusters):

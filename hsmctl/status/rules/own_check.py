@@ -37,8 +37,12 @@ def with_cluster(facts: Facts, cluster: Cluster) -> Facts:
 def with_check(facts: Facts, report: CoverageReport, ended: datetime) -> Facts:
     """Return the facts with the report of a sync check that ended at `ended`.
 
-    If the facts' memory already has the check's stored findings, only its CloudWatch evidence is used, so that no
-    problem appears twice. Even that is ignored if the facts are newer.
+    The report's `observation` is what the check has stored, and its `follows` is the memory's position when the check
+    began. If the facts' memory is no further than that, or the check stored nothing, the whole report becomes
+    `coverage`, the facts' evidence on keys and users.
+
+    Otherwise the memory already has the check's stored findings. Then only its CloudWatch evidence is judged and used,
+    so that no problem appears twice. Even that is ignored if the facts are newer.
     """
     evidence = report.evidence
     if report.observation is None or value_or(facts.memory, Memory()).position <= report.observation.follows:

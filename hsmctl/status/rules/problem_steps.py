@@ -37,7 +37,12 @@ from hsmctl.sync.rules.situation import Situation
 
 
 def add_steps(problems: Sequence[Problem], facts: Facts) -> list[Problem]:
-    """Return the problems with their steps. A hold gets its step last, because that depends on the keys' steps."""
+    """Return the problems with their steps. A hold gets its step last, because that depends on the keys' steps.
+
+    The findings of sync checks are passed to `with_next_steps` together, which returns them in the same order. They get
+    a repair only among the first `MOST_DETAILED` problems. A problem of a host that the settings lack gets the advice
+    to dismiss it, and any other the steps for its HSM or the cluster.
+    """
     situation = facts.situation
     problems = [_with_password_step(problem, facts) for problem in problems]
     findings = iter(with_next_steps([problem.sync_finding for problem in problems if problem.sync_finding], situation))
@@ -61,7 +66,12 @@ def add_steps(problems: Sequence[Problem], facts: Facts) -> list[Problem]:
 def _with_password_step(problem: Problem, facts: Facts) -> Problem:
     """Update the stored advice for a refused password, because the settings may have changed since.
 
-    The last step is always a new check, because only that closes the problem.
+    The stored steps begin with correcting the password. The last step is always a new check, because only that closes
+    the problem. `facts.refused_passwords` says where the settings read the password now, for the user in `listed_by`.
+
+    If there is a command that corrects it there, it replaces the first step. If there is none but the stored step had
+    one, the source has changed, and only the check is left. If the stored step had none either, it is done by hand, and
+    is merged with the check.
     """
     finding = problem.sync_finding
     if problem.cause is not Cause.LOGIN_REFUSED or finding is None or len(finding.steps) < 2:
@@ -96,7 +106,11 @@ def _needs_hold(problem: Problem) -> bool:
 
 
 def _with_hsm_steps(problem: Problem, situation: Situation, facts: Facts) -> Problem:
-    """Add the steps for a failed or changing HSM or, if the problem is not about one HSM, for the cluster."""
+    """Add the steps for a failed or changing HSM or, if the problem is not about one HSM, for the cluster.
+
+    `with_resumption` makes resuming an interrupted operation the due step, if that operation blocks a change of HSMs.
+    An HSM is `settled` unless it is being created or deleted, or its state is unknown.
+    """
     hsm = next((hsm for hsm in situation.cluster.hsms if hsm.hsm_id == problem.about), None)
     if hsm is None or problem.topic is not StatusTopic.HSM:
         return _with_steps(problem, with_resumption(_cluster_steps(problem, situation, facts), situation))
@@ -109,7 +123,11 @@ def _with_hsm_steps(problem: Problem, situation: Situation, facts: Facts) -> Pro
 
 
 def _cluster_steps(problem: Problem, situation: Situation, facts: Facts) -> Steps:
-    """Return the steps for a small or degraded cluster. A failed HSM comes first, because it blocks `hsm add`."""
+    """Return the steps for a small or degraded cluster. A failed HSM comes first, because it blocks `hsm add`.
+
+    `changing_cluster_steps` gives the steps for an HSM that has failed or is being created or deleted, and nothing if
+    there is none. A cluster that is too small can then grow, or have its size declared as intended.
+    """
     if problem.cause is Cause.TOO_FEW and problem.topic is StatusTopic.KMS:  # no setting changes what KMS needs
         return changing_cluster_steps(situation) or (growth_step(situation, IntendedSize()),)
     if problem.cause is Cause.TOO_FEW:

@@ -28,7 +28,12 @@ _FIRST_BACKUP = timedelta(hours=1)
 
 
 def hsms_without_metrics(problem: Problem, facts: Facts) -> frozenset[str]:
-    """Return the HSMs for which CloudWatch has too few values, if that is what the problem says; else none."""
+    """Return the HSMs for which CloudWatch has too few values, if that is what the problem says; else none.
+
+    Two kinds of problem say so: a missing health metric, and a count of keys or users that the sync check could not
+    see. The latter is `about` its metric. If it names no HSM, the result is the active HSMs without that count, except
+    the unhealthy ones.
+    """
     if problem.cause is Cause.NO_METRIC:
         return frozenset(problem.hsms)
     is_count = problem.sync_finding is not None and problem.sync_finding.kind is EvidenceKind.COUNT
@@ -40,7 +45,11 @@ def hsms_without_metrics(problem: Problem, facts: Facts) -> frozenset[str]:
 
 
 def allow_time_to_start(problems: Iterable[Problem], facts: Facts) -> Iterator[Problem]:
-    """Yield the problems, with those that only need time changed to pending."""
+    """Yield the problems, with those that only need time changed to pending.
+
+    Missing metrics are pending only if every HSM that lacks them is known to have just joined (`facts.new_hsms`). If
+    these HSMs already have a count, the problem keeps its own sentence.
+    """
     cluster_id = facts.cluster.cluster_id
     for problem in problems:
         ids_without_metrics = hsms_without_metrics(problem, facts)

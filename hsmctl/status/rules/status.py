@@ -7,6 +7,10 @@ symptoms to their causes. A *finding* is a `Problem`, which with the severity OK
 A fact that could not be read gives an unknown finding, never an ok one; a fact that was not requested gives none. The
 rules come from the CloudHSM user guide (life cycle, backups, quotas, HSM metrics, hsm1 to hsm2 migration) and the KMS
 developer guide (key stores).
+
+Among the facts, `coverage` is this run's evidence on whether all HSMs have the same keys and users, and `reach` the
+analysis of the clients' network paths. `memory` has the *observations*, the stored results of earlier commands, from
+which the *stored problems* come. `parking` is set for a cluster that is kept without HSMs on purpose.
 """
 
 from __future__ import annotations
@@ -152,7 +156,14 @@ def exit_code(
 
 
 def _collect_findings(facts: Facts, oldest_backup: timedelta) -> Iterator[Problem]:
-    """Yield all findings. Within one severity, their order here is the order in which they are shown."""
+    """Yield all findings. Within one severity, their order here is the order in which they are shown.
+
+    A client's fault is reported once, by its most basic cause. If its network path is blocked, the stored problem that
+    it did not connect (`cut_off_id`) is dropped. If it has any problem with its path, probes or set-up, so are this
+    run's findings that a check could not connect through it, or had to skip it.
+
+    The temporary cluster of a running restore test gets a single finding, and is not judged.
+    """
     cluster = facts.cluster
     if is_being_tested(cluster, facts.at):
         yield restore_test_finding(cluster)
@@ -240,6 +251,10 @@ def _with_comparison(findings: list[Problem], facts: Facts) -> list[Problem]:
     """Merge in the problems from the terminal UI's own comparison of the HSMs, if the facts have one.
 
     They replace the findings that say the same in less detail, such as a stored verdict.
+
+    The comparison is ignored if the stored observations make it redundant. That needs an observation which has read
+    each HSM separately too (`Method.READING`), and either the comparison has stored its own problems, or keys were
+    listed again after it.
     """
     comparison = facts.comparison
     if comparison is None:
@@ -256,8 +271,12 @@ def _with_comparison(findings: list[Problem], facts: Facts) -> list[Problem]:
 def _is_superseded(finding: Problem, comparison: Comparison) -> bool:
     """Return whether the comparison says the same as a finding, in more detail.
 
-    Key counts that differ stay if the comparison found nothing, because one of the two must be wrong. A check that is
-    later than the comparison stays too.
+    A comparison that has ended replaces the finding about the last sync check. It also replaces a finding about a key
+    that is known only by name, without a key reference, on an HSM where the comparison has found a problem too. Both
+    stay if they are later than the comparison.
+
+    It replaces key counts that differ only if it saw every key and found a problem. If it found nothing they stay,
+    because one of the two must be wrong.
     """
     if comparison.at is None:
         return False
@@ -272,6 +291,10 @@ def _is_superseded(finding: Problem, comparison: Comparison) -> bool:
 
 
 def _topics_not_read(facts: Facts) -> tuple[str, ...]:
+    """Return the value of `ClusterStatus.not_asked`.
+
+    It always has the keys. Users and policies count as read if a client host has listed the users.
+    """
     if isinstance(facts.coverage, Ok) and facts.coverage.value.evidence.users is not None:
         return (Topic.KEYS,)
     return Topic.KEYS, Topic.USERS, Topic.POLICIES

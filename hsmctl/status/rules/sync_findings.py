@@ -7,6 +7,15 @@ seen fixed. Only those that logged in can name a key.
 Both can describe one fault, which should then be reported once. If a stored problem says that the key `orders` is
 missing, a count that is lower by 1 is explained and left out; a count that is lower by 5 is still reported. A *lasting
 gap* is a key count that has been lower than the others for 15 minutes.
+
+A `SyncFinding` is one result of a check. Its `kind` and `name` say what it is about, such as a key and its label, or a
+count and its metric. Its severity is DRIFT if something is wrong, UNSEEN if something could not be checked, and NOTE if
+it is only worth knowing. `KEY_METRIC` counts an HSM's keys, and `USER_METRIC` how many more users it can take.
+
+An `OpenProblem` has the stored `finding`, and in `found_in` the stored result of the command that last reported it;
+that has a `verdict` only if it was a sync check. The finding's `details` are the whole `SyncFinding`, unless only a
+sentence was stored. The problem's `standing` is CURRENT, or OLD if nothing has confirmed it for a day, or says that its
+HSM or key has gone.
 """
 
 from __future__ import annotations
@@ -56,7 +65,18 @@ _TOPICS = {Topic.USERS: StatusTopic.USERS, Topic.POLICIES: StatusTopic.USERS, To
 
 
 def judge_coverage(facts: Facts, stored: Sequence[Problem], report: CoverageReport) -> Iterator[Problem]:
-    """Yield the findings of this run's evidence, except differences in counts that the `stored` problems explain."""
+    """Yield the findings of this run's evidence, except differences in counts that the `stored` problems explain.
+
+    Findings about an HSM that is joining or leaving (`evidence.moving`), or about the state of an HSM, are left to the
+    rules for HSMs. Counts that agree get an OK finding.
+
+    A stored problem explains nothing if it comes from a check that read each HSM separately (`Method.READING`) but saw
+    no part of the cluster completely (its `scope.subjects` are empty). Such a check does not show on how many HSMs the
+    key is missing.
+
+    Args:
+        stored: The open problems, as `judge_open_problems` has converted them.
+    """
     evidence = report.evidence
     partly_read = {
         problem.finding.name
@@ -78,7 +98,12 @@ def judge_coverage(facts: Facts, stored: Sequence[Problem], report: CoverageRepo
 
 
 def _counts_are_explained(finding: SyncFinding, report: CoverageReport, stored: Sequence[Problem]) -> bool:
-    """Return whether counts differ by no more than the keys or users that are known to be missing."""
+    """Return whether counts differ by no more than the keys or users that are known to be missing.
+
+    Only a finding about counts can be explained, and only if it names the HSMs that are behind or is a mere note about
+    user counts. The difference is that between the highest and the lowest count or, for a lasting gap, the largest one
+    that has lasted. Each stored user that is missing on some HSM (`UserDefect.COVERAGE`) explains one user.
+    """
     is_new_gap_of_users = finding.name == USER_METRIC and finding.severity is SyncSeverity.NOTE
     if finding.kind is not EvidenceKind.COUNT or not (finding.hsms or is_new_gap_of_users):
         return False
@@ -96,7 +121,8 @@ def _counts_are_explained(finding: SyncFinding, report: CoverageReport, stored: 
 def _count_explained_keys(problem: Problem, gap: SyncFinding) -> int:
     """Return how many keys of a difference in counts (`gap`) a stored problem explains.
 
-    A key that is newer than a lasting gap cannot be its cause.
+    The problem must say that an HSM lacks the key or is still receiving it, and must not have become unknown. A key
+    that is newer than a lasting gap cannot be its cause. A key pair has two `references`, and so explains two keys.
     """
     key_finding = problem.sync_finding
     if key_finding is None or problem.severity is StatusSeverity.UNKNOWN:
@@ -146,6 +172,12 @@ def _topic_of(finding: SyncFinding) -> StatusTopic:
 
 
 def _cause_of(finding: SyncFinding) -> Cause:
+    """Return the cause of a finding, as `status` names it.
+
+    A CONNECTION finding says that a source could not be used. If that is a client host, and not AWS's API
+    (`EvidenceLevel.CONTROL`), it is a refused login if it names a crypto user in `listed_by`, and otherwise a failure
+    to connect.
+    """
     if finding.kind is EvidenceKind.CONNECTION and finding.source is not EvidenceLevel.CONTROL:
         return Cause.LOGIN_REFUSED if finding.listed_by else Cause.NOT_CONNECTED
     if finding.severity is SyncSeverity.UNSEEN:
@@ -165,7 +197,9 @@ def _cause_of(finding: SyncFinding) -> Cause:
 def _equal_count_findings(facts: Facts, report: CoverageReport) -> Iterator[Problem]:
     """Yield OK findings for the counts that are equal on all HSMs.
 
-    Their grade is only "inferred", because equal counts do not prove equal keys.
+    Their grade is only "inferred", because equal counts do not prove equal keys. There are none if a source of evidence
+    has failed, and none for keys while a lasting gap is known. If keys come and go so fast that the counts could hide a
+    small loss, `report.gap_limit` is a sentence that says so, and the finding includes it.
     """
     evidence = report.evidence
     if not evidence.active or evidence.failures:
@@ -191,7 +225,11 @@ def _changing_count_findings(report: CoverageReport) -> Iterator[Problem]:
 
 
 def _common_count(facts: Facts, evidence: ClusterEvidence, metric: str) -> int | None:
-    """Return the count that every active HSM reports; None if one is missing or differs."""
+    """Return the count that every active HSM reports; None if one is missing or differs.
+
+    The evidence has the counts of the last minute that all HSMs have in common. With an unhealthy HSM that minute can
+    be long ago, so the newer counts of the working HSMs must agree too.
+    """
     series = evidence.series.get(metric, {})
     working_series = {hsm_id: samples for hsm_id, samples in series.items() if not facts.is_unhealthy(hsm_id)}
     if len(working_series) < len(series) and len(set(latest_common_counts(working_series).values())) > 1:
@@ -219,7 +257,8 @@ def judge_last_check(facts: Facts, clients_with_problems: set[str]) -> Iterator[
     """Yield at most one finding about the sync checks themselves: the last one's result, or what they missed.
 
     If a check could not see something, or stored only its verdict, and no other problem covers that, the worst such
-    result is shown instead of the last.
+    result is shown instead of the last. The last check's own result is always OK, even if it failed, because what it
+    found is listed as separate problems.
 
     Args:
         clients_with_problems: The clients that already have a problem, which explains a failure to connect through
@@ -228,6 +267,7 @@ def judge_last_check(facts: Facts, clients_with_problems: set[str]) -> Iterator[
     last_check = facts.last_check
     results = []
     for problem in filter(_is_about_check, facts.open_problems):
+        # The finding about what the check could not see; None if only the check's verdict was stored.
         unseen = from_details(problem.finding.details)
         if unseen and problem.standing is ProblemStanding.OLD and not (facts.clients and facts.cluster.hsms):
             continue  # the host or the HSMs that it could not read are gone
@@ -270,7 +310,11 @@ def judge_last_check(facts: Facts, clients_with_problems: set[str]) -> Iterator[
 
 
 def _is_about_check(problem: OpenProblem) -> bool:
-    """Return whether an open problem is something that a check could not see, or a verdict without evidence."""
+    """Return whether an open problem is something that a check could not see, or a verdict without evidence.
+
+    The topic CHECK is for a source that a check could not read, and TOKENS for a comparison of tokens that did not
+    pass. Under KEYS, a sync check's finding that names no key is only its verdict.
+    """
     topic = problem.finding.subject.topic
     if topic is Topic.KEYS:
         return bool(problem.found_in.verdict) and problem.finding.key is None
@@ -293,8 +337,11 @@ def _has_own_problem(unseen: SyncFinding, facts: Facts, clients_with_problems: s
 def judge_open_problems(facts: Facts) -> Iterator[Problem]:
     """Yield the stored problems with keys, users, policies and client set-ups.
 
-    The two halves of a key pair are one problem. Keys for which no details were stored are summed up in one further
-    problem.
+    The two halves of a key pair are one problem. Keys for which no details were stored, so that `current_finding`
+    returns None, are summed up in one further problem, without those that were only being copied (`is_new`).
+
+    Addresses, key availability and probes are left to `client_findings.py`. Hosts that no longer belong to the cluster
+    are skipped, and so is a user that is only locked, if the setting `retired_users` says that it is meant to be.
     """
     reported_identities: set[Hashable] = set()
     further_keys = []
@@ -326,7 +373,8 @@ def judge_open_problems(facts: Facts) -> Iterator[Problem]:
 def _judge_earlier_copy(finding: SyncFinding, facts: Facts, seen_at: datetime) -> Iterator[Problem]:
     """Report a key that an earlier check saw while it was being copied to the other HSMs.
 
-    It is pending while it is new. After that its arrival is unknown, unless later counts agree.
+    It is pending for `SETTLED` (15 minutes). After that its arrival is unknown. It is not reported at all if later
+    counts agree, or if the cluster is parked, which means kept without HSMs on purpose.
     """
     if isinstance(facts.coverage, Ok) and _are_equal_after(facts, facts.coverage.value, seen_at):
         return
@@ -352,7 +400,11 @@ def _are_equal_after(facts: Facts, report: CoverageReport, seen_at: datetime) ->
 
 
 def _convert_sentence(open_problem: OpenProblem, facts: Facts) -> Problem:
-    """Convert an open problem for which only a sentence, and no evidence, was stored."""
+    """Convert an open problem for which only a sentence, and no evidence, was stored.
+
+    It is critical, with two exceptions. A key that was seen being copied less than 15 minutes ago is pending. A problem
+    that is no longer CURRENT, or was found by a check that did not finish, is unknown.
+    """
     cluster_id = facts.cluster.cluster_id
     stored = open_problem.finding
     seen_at = open_problem.found_in.at

@@ -268,7 +268,12 @@ def audit_log_events(
 
 
 def log_remark(log: HsmLog, wanted: Importance) -> str:
-    """Return why a log may lack events that are at least as important as `wanted`; empty if it has them all."""
+    """Return why a log may lack events that are at least as important as `wanted`; empty if it has them all.
+
+    Of a large log, the older entries of frequent opcodes are not fetched; `log.left_out` has these opcodes. For alarms
+    only the `ALARMING` ones matter, and for changes all but those about sessions and session keys. A log is also
+    incomplete if it has more failures than were fetched, or entries that could not be parsed (`format_doubt`).
+    """
     left_out = dict(log.left_out)
     if wanted is Importance.ALARM:
         left_out = log.left_out_opcodes(ALARMING)
@@ -291,7 +296,12 @@ def log_note(log: HsmLog) -> str:
 
 
 def join_same_events(ordered: Sequence[TimelineEvent]) -> Iterator[TimelineEvent]:
-    """Join the entries of several HSMs about the same event at nearly the same time."""
+    """Join the entries of several HSMs about the same event at nearly the same time.
+
+    Entries are of one event if their opcode, text and result are equal, and for logins and the like also their user.
+    The joined event has the first entry's time, and the user of the entry that knows it best: a logged user before an
+    inferred one.
+    """
     joined: list[TimelineEvent] = []
     positions: dict[tuple[str, str, str, str], int] = {}
     for event in ordered:
@@ -406,7 +416,11 @@ def _convert_gap(hsm_id: str, gap: MissingEntries, now: datetime) -> TimelineEve
 
 
 def journal_events(records: Iterable[Mapping[str, Any]], cluster_id: str) -> Iterator[TimelineEvent]:
-    """Yield the events of a cluster from hsmctl's journal: operations, initializations and holds."""
+    """Yield the events of a cluster from hsmctl's journal: operations, initializations and holds.
+
+    Each record has its "kind" and its time "at". A record of an operation has that operation's id in "operation", and
+    for a step its "number". Other records name their "cluster", and may have a text in "what" or "reason".
+    """
     entries = [dict(record) for record in records]
     cluster_operations = {
         operation.operation_id: operation for operation in operations(entries) if operation.target == cluster_id
