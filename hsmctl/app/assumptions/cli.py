@@ -71,7 +71,7 @@ class CliAssumptions:
         """The mode that hsmctl would use on the host; None until cloudhsm-cli has answered."""
         self.transcripts = {CliMode.INTERACTIVE: CliTranscript(), CliMode.SINGLE: CliTranscript()}
         self.configuration = Shape()
-        """That of the configuration file of cloudhsm-cli."""
+        """The paths and types of the JSON members in the configuration file of cloudhsm-cli."""
         self.components: Sequence[Component] = ()
         """The installed parts of the Client SDK."""
         self.listing: ClusterKeyListing | None = None

@@ -71,8 +71,7 @@ def judge_coverage(facts: Facts, stored: Sequence[Problem], report: CoverageRepo
     rules for HSMs. Counts that agree get an OK finding.
 
     A stored problem explains nothing if it comes from a check that read each HSM separately (`Method.READING`) but saw
-    no part of the cluster completely (its `scope.subjects` are empty). Such a check does not show on how many HSMs the
-    key is missing.
+    no part of the cluster completely (its `scope.subjects` are empty).
 
     Args:
         stored: The open problems, as `judge_open_problems` has converted them.
