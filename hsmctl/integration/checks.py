@@ -76,8 +76,12 @@ class IntegrationChecks(Service):
     def _prepare_login(self, integration: Integration, password_file: str) -> ServiceLogin | HsmctlError:
         """Return the HSMs and the login for reading the integration's keys, or the error that prevents it.
 
-        The login is None if the service has its own crypto user, whose PIN is then taken from the host. Oracle is the
-        exception, because hsmctl stores no PIN for it.
+        The replicas are the token that holds the keys, or each HSM of an emulated cluster. The context's user is the
+        crypto user that hsmctl's own settings name for them.
+
+        If the service logs in as a different user, the login is None, and the check uses the PIN that is stored on the
+        host. Oracle is the exception, because hsmctl stores no PIN for it: its password comes from `password_file`, the
+        settings or a prompt.
         """
         try:
             replicas = find_replicas(self.connection, integration.cluster_id, integration.token)
@@ -104,13 +108,16 @@ class IntegrationChecks(Service):
 
 
 def _unread_result(host: str, integration: Integration | None, error: HsmctlError) -> CheckedIntegration:
+    """Return a result whose only finding, of the level unknown, is the error of reaching or reading the host."""
     return CheckedIntegration(host, integration, (unread("host", error),))
 
 
 def _add_limit_findings(result: CheckedIntegration, all_results: Sequence[CheckedIntegration]) -> CheckedIntegration:
     """Add the findings about the limits on connections and sessions to the result of one integration.
 
-    All integrations of a cluster share its connections, so those of the others in `all_results` count too.
+    All integrations of a cluster share its connections, so those of the others in `all_results` count too. The result
+    is returned unchanged if the keys are not in a cluster, if the program has no system service (`unit`), or if the
+    state of that service (`result.service`) was not read.
     """
     integration = result.integration
     if not (integration and integration.cluster_id and integration.unit and result.service):

@@ -46,6 +46,7 @@ class IntegrationGuides(Service):
             option_values,
             addresses=tuple(filter(None, (hsm.address or hsm.address6 for hsm in cluster.active_hsms))),
             customer_ca=str(context.customer_ca or ""),
+            # The option wins, then the user of the cluster's entry in `tokens` or, without one, the context's.
             crypto_user=option_values.crypto_user or (token or context).user or "USER",
             token_label=token.label if token else "",
         )
@@ -56,6 +57,7 @@ class IntegrationGuides(Service):
             if labels and user_finding.level is not FindingLevel.BAD
             else ()
         )
+        # The settings `min_hsms` and `min_azs`, which can declare that a single zone is intended.
         size = intended_size(self.connection.context_of(cluster))
         return tuple(GUIDES[product](values)), (cluster_finding(cluster, size), user_finding, *key_findings)
 

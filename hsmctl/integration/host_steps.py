@@ -72,7 +72,10 @@ class ServiceHostStep:
     connection: Connection
     host: ServiceHost
     change: IntegrationChange
-    """The integration's settings before and after the plan."""
+    """The integration's settings before and after the plan. `before` is None for a new integration and `after` is None
+    for a removal; `integration` is the new settings, or those being removed. `paths` lists every file that the plan can
+    touch, `saved` is the folder of their backup on the host, and `running` says whether the service was running when
+    the plan was made."""
     step: Step
 
     def run(self) -> None:
@@ -105,7 +108,13 @@ class ServiceHostStep:
     def write(self) -> None:
         """Write or delete the integration's files.
 
-        Files that hsmctl only edits are read again first, so that changes made since the plan are kept.
+        `parts_of` derives the parts from the settings: whole files that hsmctl owns, and marked blocks of lines in
+        other files. A removal has no new parts, so all old ones are deleted. AWS's OpenSSL libraries (`BY_REFERENCE`)
+        also need a PEM file that points to each key.
+
+        Two preconditions of the plan are checked again first: no foreign file, which is one that hsmctl did not write,
+        would be overwritten, and no other site would lose requests. Files that hsmctl only edits are read again, so
+        that changes made since the plan are kept.
         """
         change = self.change
         after = self.change.after
@@ -143,6 +152,7 @@ class ServiceHostStep:
         deadline = clock.monotonic() + (
             _TOMCAT_START_SECONDS if integration.product is Product.TOMCAT else _START_SECONDS
         )
+        # Only a failed handshake has a `fix`.
         while failures := [finding.says for finding in handshake_findings(self.host, integration) if finding.fix]:
             if clock.monotonic() >= deadline:
                 raise Conflict(failures[0])
@@ -205,8 +215,11 @@ class ServiceHostStep:
     def _may_have_written(self) -> bool:
         """Return whether files may have changed by the time this step failed.
 
-        The record is written first, so no file has changed while the host still has the old record. That test does not
-        work for a removal, or for a repair, in which the old and the new record are the same.
+        The answer is False only if the step is the writing of the files or the copying before it, and the host still
+        has the old record. The record is the first file to be written, so no other can have changed then.
+
+        An old record proves nothing in a removal, which deletes the record last, or in a repair, in which the old and
+        the new record are the same. Both always give True.
         """
         change = self.change
         before_test = self.step.action in (IntegrationAction.COPY_LAB_KEYS, IntegrationAction.WRITE_FILES)
@@ -237,7 +250,12 @@ class ServiceHostStep:
     def _restore_files(self) -> None:
         """Restore the files from the backup, but keep what others have changed in the meantime.
 
-        A new PIN of the same crypto user is kept too, because the service would lock that user with the old PIN.
+        A file that somebody has replaced with their own is not restored. In a file that only has a block of hsmctl's,
+        edits outside the block are written back after the restore.
+
+        If the cluster or token and the crypto user are the same before and after the change, the new PIN is written
+        into the restored files. The password may have changed, and the service would lock that user by trying the old
+        one.
         """
         before = self.change.before
         integration = self.change.integration
@@ -257,12 +275,17 @@ class ServiceHostStep:
             == 1
         ):
             values = {**before.variables, **stored_values(self.host, before)}
+            # The parts that differ with and without the PIN are those that contain it.
             parts_without_pin = parts_of(before, values=values)
             parts_with_pin = [part for part in parts_of(before, pin.content, values) if part not in parts_without_pin]
             files.write(file_changes(integration.name, (), parts_with_pin, files.read(self.change.paths)))
 
     def _restore_token(self) -> None:
-        """Put back the certificates that the plan replaced on the token."""
+        """Put back the certificates that the plan replaced on the token.
+
+        Only SunPKCS11 keeps certificates there, and only a key that is in use both before and after can have lost its
+        old one.
+        """
         before = self.change.before
         after = self.change.after
         if before and after and before.library is HsmLibrary.SUNPKCS11:
@@ -271,6 +294,9 @@ class ServiceHostStep:
 
     def _delete_backup(self, remaining: Integration | None) -> None:
         """Delete the backup, hsmctl's empty folders, and a copy of the lab's keys that is no longer needed.
+
+        `lab_folder` holds that copy, and is empty unless the service uses an emulated cluster. The folder stays if
+        `remaining` uses it, or if the copying itself failed, because the folder may then be somebody else's.
 
         Args:
             remaining: The integration that stays on the host; None if there is none.

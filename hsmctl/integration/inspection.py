@@ -64,11 +64,13 @@ class IntegrationInspection:
         """Run all checks and yield their findings, ordered so that causes come before their effects."""
         integration = self.one
         surroundings = EnvironmentChecks(self.connection, self.host, self.one)
+        # A foreign file is at one of the integration's paths, but hsmctl did not write it.
         foreign_paths = foreign_files(integration, self._expected_parts, integration, self._files_and_broken_links)
         file_findings = [*self._check_pin(), *([foreign_finding(integration, foreign_paths)] if foreign_paths else [])]
         file_findings += host_checks.file_findings(integration, self._expected_parts, self._files)
         file_findings += host_checks.rights_findings(integration, self._expected_parts, self._files)
         yield from file_findings
+        # Earlier versions put the values of a token's environment variables into the world-readable record.
         if integration.token and integration.variables:
             message = (
                 f"every user can read the values of {', '.join(integration.variables)} in {integration.path(RECORD)}"
@@ -87,6 +89,7 @@ class IntegrationInspection:
                 ),
             )
         yield from self._check_next_start(safe=worst(file_findings) is FindingLevel.OK)
+        # A program that people start has no unit, and so no running service to check.
         if integration.unit:
             yield host_checks.service_finding(integration, self.service)
         if integration.product in SERVERS:
@@ -144,6 +147,9 @@ class IntegrationInspection:
     def _check_pin(self) -> Iterator[Finding]:
         """Report a failed login, or else whether the PIN on the host is the one that the HSM accepted.
 
+        An error in reading the keys gives an unknown finding. If it was a refusal of the PIN from the host, that PIN is
+        reported as bad too. After a successful login the two PINs are only compared, so a wrong one is never tried.
+
         Oracle has no PIN on the host, so only a failed login is reported for it.
         """
         integration = self.one
@@ -167,7 +173,10 @@ class IntegrationInspection:
             )
 
     def _check_file_access(self, library_files: Sequence[str]) -> Iterator[Finding]:
-        """Check that the service's user can read the library's files and the integration's files meant for it."""
+        """Check that the service's user can read the library's files and the integration's files meant for it.
+
+        Those are the files that this user should own, and the files in the integration's folder that are not secret.
+        """
         integration = self.one
         own_files = [part for part in self._expected_parts if isinstance(part, OwnFile) and part.path in self._files]
         paths = [
@@ -181,7 +190,11 @@ class IntegrationInspection:
         )
 
     def _check_keys(self, service_keys: ServiceKeys) -> Iterator[Finding]:
-        """Check that each key is on every HSM, can sign, has a valid certificate, and has no copy in a file."""
+        """Check that each key is on every HSM, can sign, has a valid certificate, and has no copy in a file.
+
+        Only presence is checked for a secret key or a missing key. Signing and certificates are checked for the
+        products whose keys need a certificate (`CERTIFIED`): the web servers and Java.
+        """
         integration = self.one
         yield from service_keys.check_presence([key.identity for key in integration.keys])
         private_keys = [

@@ -74,7 +74,9 @@ class KeyPlanner:
 
     connection: Connection
     hsm: ServiceKeys
-    """The keys that the service's crypto user has on the HSM."""
+    """The keys that the service's crypto user has on the HSM. Its `listed` maps the identity (class, id and label) of
+    each key that was found to that key. A key of the integration that is not in `listed` has yet to be created. Its
+    `replicas` are the token, or each HSM of an emulated cluster."""
     options: IntegrationOptions
 
     def choose_keys(self, integration: Integration) -> Integration:
@@ -138,6 +140,7 @@ class KeyPlanner:
 
     def _find_key(self, integration: Integration, name: str) -> ServiceKey:
         """Find the private key with this name. The generic product `pkcs11` can also use a secret key."""
+        # The slice keeps SECRET only for the product `pkcs11`.
         classes = (ObjectClass.PRIVATE, ObjectClass.SECRET)[: 2 if integration.product is Product.PKCS11 else 1]
         listed = list(self.hsm.listed.values())
         return _to_service_key(choose(self.hsm.key_name(name), listed, classes, self.hsm.replicas[0].name))
@@ -164,7 +167,12 @@ class KeyPlanner:
         return key
 
     def _choose_certificate(self, integration: Integration, key: ServiceKey) -> ServiceKey:
-        """Return the key with a certificate from `--cert`, with its current one, or without if one is to be made."""
+        """Return the key with the certificate that it is to have; an empty one will be made by a step.
+
+        With `--cert`, the certificate comes from those files. With `--ca-key`, `--self-signed` or `--csr-out` it is
+        empty, and `--ca-key` already sets the root. Without any of these options (`source.chosen` is empty), the key
+        keeps its installed certificate; UsageError is raised if it has none.
+        """
         source = self.options.certificates
         installed_key = next(
             (current_key for current_key in integration.keys if current_key.identity == key.identity), key
@@ -274,7 +282,10 @@ class ServiceKeyStep:
         return {f"{self._key.kind}_csr": str(path)}
 
     def issue(self) -> StepResults:
-        """Issue the certificate, and return it as the step's result, from which later steps take it."""
+        """Issue the certificate, and return it as the step's result, from which later steps take it.
+
+        The result is the PEM under a name with the key's type, such as `rsa.crt`.
+        """
         pem = self._issue_with_ca(self._inputs.ca_key) if self._inputs.ca_key else self._issue_self_signed()
         return {f"{self._key.kind}.crt": pem.decode()}
 

@@ -124,7 +124,16 @@ class IntegrationPlans(Service):
     def _complete_settings(
         self, integration: Integration, options: IntegrationOptions, before: Integration | None, host: ServiceHost
     ) -> Integration:
-        """Return the integration with its cluster or token, its product's settings, and a library that the host has."""
+        """Return the integration with its cluster or token, its product's settings, and a library.
+
+        An existing integration keeps its cluster or token unless `--cluster` or `--on` is given. Of a token's
+        environment variables, only the names are recorded (`token_variables`), because the values can be secret;
+        `variables` is emptied for that reason.
+
+        The library is that of `--library`, or else the previous one, or else the first that the host's software allows.
+        The previous one is dropped if the keys move to or from a real CloudHSM cluster (`on_cloudhsm`), which needs
+        other libraries.
+        """
         may_change_token = bool(before is None or options.cluster or options.token)
         integration = add_product_settings(
             self._assign_token(integration, options) if may_change_token else integration, host
@@ -143,8 +152,16 @@ class IntegrationPlans(Service):
     def _assign_token(self, integration: Integration, options: IntegrationOptions) -> Integration:
         """Return the integration with the cluster or token that the options select.
 
-        If that differs from the current one, the crypto user, module, slot and variables are reset. A cluster of the
-        lab, hsmctl's emulator, has no token name: the service uses a SoftHSM copy of its keys.
+        If that is the current one, nothing changes. Otherwise the crypto user, module, slot and variables are reset,
+        and there are three cases:
+
+        A cluster of the lab, hsmctl's emulator (`is_single_hsm`), has a cluster id but no token name. The service uses
+        its own SoftHSM copy of the keys, which `SOFTHSM2_CONF` points to.
+
+        A real CloudHSM cluster has both an id and a token name, and needs nothing more here.
+
+        Any other PKCS#11 token has only a name. Its slot, and its module unless `--module` is given, come from its
+        entry in the context.
         """
         replica = find_replicas(self.connection, options.cluster, options.token)[0]
         entry = self.connection.login_entry(replica)
@@ -179,10 +196,20 @@ class IntegrationPlans(Service):
         )
 
     def _plan_setup(self, change: IntegrationChange, key_planner: KeyPlanner, host: ServiceHost) -> PlannedIntegration:
-        """Plan the full set-up or update: the keys, the files on the host, and the restart of the service."""
+        """Plan the full set-up or update: the keys, the files on the host, and the restart of the service.
+
+        `parts_of` gives the files and marked blocks that the settings call for; without a PIN it gives them with the
+        secrets masked, for display. A foreign file is one at such a path that hsmctl did not write. It fails a
+        precondition, and is left out of the diffs.
+
+        The surroundings (cluster, CloudHSM client, Oracle) and the access to the library are checked too. A finding of
+        the level WARN becomes a warning, and any other a precondition. The limits on connections and sessions count
+        only for a cluster, and only if they are a problem.
+        """
         service = host.service(change.integration)
         integration = change.integration
         _check_service_exists(integration, service)
+        # A new integration notes whether hsmctl has to start the service, so that a removal can stop it again.
         integration = integration if change.before else replace(integration, started=not service.processes)
         values = token_values(self.connection, host, integration)
         check_text(integration, values)
@@ -253,6 +280,7 @@ class IntegrationPlans(Service):
 
     def playbook(self) -> Playbook:
         """Return the runner of each kind of step. An interrupted step is simply run again."""
+        # The lambda answers "has an interrupted step already happened?" with None, which means no.
         on_hsm, on_host = (
             Runner(run, lambda _, __: None, uses=_step_resources) for run in (self._run_key_step, self._run_host_step)
         )
@@ -352,7 +380,9 @@ def _check_other_sites(
 ) -> tuple[Integration, list[Precondition], list[str]]:
     """Check that a web server's new site can coexist with the sites that it already serves.
 
-    Returns the integration with `shares_port` and `opens_port` set, the preconditions, and the warnings.
+    Returns the integration, the preconditions, and the warnings, which are left out if a precondition fails. Two flags
+    for Apache are set in the integration: `shares_port` if an existing `Listen` directive covers the site, so that
+    hsmctl writes none, and `opens_port` if none would take effect, so that hsmctl writes an unconditional one.
     """
     if integration.product not in SERVERS:
         return integration, [], []
@@ -388,6 +418,7 @@ def _check_no_clash(integration: Integration, host_records: Sequence[Integration
                 f"already has the integration {other.name}"
             )
             raise Conflict(what, "a service can use only one library and one PIN", other.command("show"))
+        # Two different specific addresses can share a port; an empty address means all addresses.
         if integration.port and integration.port == other.port and len({integration.address, other.address} - {""}) < 2:
             raise Conflict(f"port {integration.port} is in use", f"{other} listens on it", "--listen PORT")
 

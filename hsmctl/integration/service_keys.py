@@ -55,8 +55,14 @@ if TYPE_CHECKING:
 def find_replicas(connection: Connection, cluster: str, token: str) -> tuple[Replica, ...]:
     """Return the replicas that hold a service's keys: all HSMs of a lab cluster, or else a single token.
 
-    A cluster that has no token in the context gets an implied one. Raises Conflict if nothing matches, and UsageError
-    if the choice is ambiguous.
+    In the lab, each HSM can be opened as a token (`hsms_are_tokens`), and all HSMs of the cluster are returned unless a
+    token is named. Otherwise the token is chosen among the entries under `tokens` in the context, by cluster and by
+    name. If no entry of the given cluster has the name, the name is ignored.
+
+    A real cluster without an entry gets a token that is named by the cluster's id. If nothing is given and the context
+    has no entries, the context's cluster or the only one is used.
+
+    Raises Conflict if nothing matches, and UsageError if the choice is ambiguous.
 
     Args:
         cluster: The id or name of a cluster; empty if none was given.
@@ -108,7 +114,8 @@ def open_planned_keys(connection: Connection, change: IntegrationChange) -> Serv
     """Log in for a step of a plan, and return access to the integration's keys.
 
     A resumed operation reads the context and the password again, so Denied is raised if the token is no longer the one
-    that was planned for.
+    that was planned for. A cluster is identified by its id and needs no such test. Any other token must still have the
+    planned label and, if the plan holds the values of its environment variables, the same values.
     """
     integration = change.integration
     service_keys = open_keys(connection, integration, change.password_file)
@@ -221,6 +228,7 @@ class ServiceKeys:
         identity = key.identity
         attributes = attributes_for(kind, Purpose.TLS, {})
         attributes["private"]["sensitive"] = True
+        # What follows the type: `2048` in RSA-2048, `P-256` in EC P-256.
         size = key.algorithm[len(kind) + 1 :]
         spec = KeySpec(kind=kind, size=size, label=identity.label, key_id=identity.key_id, attributes=attributes)
         self._user_connection.use(Keys).generate(self.replicas, spec, seconds=seconds_left())

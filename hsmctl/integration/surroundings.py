@@ -46,7 +46,11 @@ class EnvironmentChecks:
             yield from self._check_oracle()
 
     def needed_files(self) -> list[str]:
-        """Return the files that every worker reads when it loads the library."""
+        """Return the files that every worker reads when it loads the library.
+
+        That is the library's module and, for a real CloudHSM cluster (`on_cloudhsm`), the configuration file of the
+        Client SDK component that the library uses, with the certificates and the TLS key that it names.
+        """
         integration = self.integration
         files = [self.integration.module]
         for component in (
@@ -75,6 +79,7 @@ class EnvironmentChecks:
         if isinstance(outcome, Failed):
             raise outcome.error
         client_findings = {finding.what: finding for finding in outcome.value if finding.component == component}
+        # These are the findings of `client check`; one that has a fix is a problem.
         problems = [
             Finding("client", FindingLevel(finding.level), f"{component}: {check_name}: {finding.says}", finding.fix)
             for check_name, finding in client_findings.items()

@@ -35,7 +35,9 @@ class IntegrationRow:
     host: str
     product: str
     library: str
+    """The provider or engine that connects the product to the HSM, such as `pkcs11-provider`."""
     module: str
+    """The path on the host of the library file that talks to the HSM."""
     cluster_id: str | None
     token: str | None
     crypto_user: str | None
@@ -47,7 +49,9 @@ class IntegrationRow:
     server_names: tuple[str, ...]
     upstream: str | None
     unit: str | None
+    """The name of the system service; null for a program that people start."""
     user: str
+    """The account on the host that the service runs as."""
     files: tuple[str, ...]
     """The files that hsmctl wrote or edited."""
 

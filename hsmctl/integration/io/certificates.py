@@ -61,7 +61,15 @@ def root_of(ca_pem: str, now: datetime) -> str:
 
 
 def chain_finding(integration: Integration, key: ServiceKey, sent_pem: str, now: datetime) -> Finding:
-    """Check whether clients can verify the certificates that a service sends for this key."""
+    """Check whether clients can verify the certificates that a service sends for this key.
+
+    The chain is bad if clients would reject it, for example because an issuer has expired, and ok if it reaches a root.
+    A chain that breaks off at a missing issuer gets a warning if the key has a known root, or if no intermediate is
+    sent at all. Otherwise it is ok, because the missing issuer is probably the root.
+
+    Args:
+        sent_pem: The key's certificate, followed by the issuers that the server sends.
+    """
     chain = _build_chain(sent_pem + key.root, now)
     check_name = "chain"
     chain_name = f"the chain of {key.label}"
@@ -95,7 +103,10 @@ def chain_finding(integration: Integration, key: ServiceKey, sent_pem: str, now:
 
 
 def _build_chain(pem: str, now: datetime) -> CertificateChain:
-    """Build the chain of the first certificate in the PEM text from the certificates that follow it."""
+    """Build the chain of the first certificate in the PEM text from the certificates that follow it.
+
+    The chain's `path` is that certificate followed by its verified issuers, and `unused` has the other certificates.
+    """
     first, *others = x509.load_pem_x509_certificates(pem.encode())
     return CertificateChain.of(first, others, now)
 

@@ -29,11 +29,13 @@ for path; do
   fi
   n=$((n + 1))
 done"""
+"""Prints `file INDEX MODE OWNER BASE64` for each argument that exists, and `dangling INDEX` for a broken link."""
 _FILE = re.compile(r"^file ([0-9]+) ([0-7]+) (\S+) ([A-Za-z0-9+/=]*)$", re.MULTILINE)
 _SAVE = """rm -rf "$folder" "$folder.new"; mkdir -p "${folder%/*}"; mkdir -m 700 "$folder.new"; n=0
 for path; do [ ! -e "$path" ] || cp -aL "$path" "$folder.new/$n"; n=$((n + 1)); done
 sync -f "$folder.new"; mv "$folder.new" "$folder"
 """
+"""Copies each argument that exists to `$folder/INDEX`. The folder gets its name only when it is complete."""
 _RESTORE = """[ -d "$folder" ] || exit 0; n=0
 for path; do
   if [ -z "$path" ]; then :
@@ -43,6 +45,8 @@ for path; do
   fi
   n=$((n + 1))
 done"""
+"""Puts back each argument whose content, mode or owner differs from `$folder/INDEX`. A file without a copy there is
+deleted, and an empty argument is skipped."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,6 +58,7 @@ class ServiceFiles:
     def find(self, folder: str, pattern: str) -> Sequence[str]:
         """Return the paths in a folder that match a glob pattern with *, ? and [a-z]."""
         pieces = re.split(r"([*?]|\[[!^]?[\w.-]+\])", f"{folder}/{pattern}")
+        # Odd pieces are the wildcards, which must stay unquoted; POSIX shells write [^a] as [!a].
         quoted_pattern = "".join(
             piece.replace("[^", "[!") if index % 2 else quote(piece) for index, piece in enumerate(pieces)
         )
@@ -79,6 +84,10 @@ class ServiceFiles:
         """Write all contents to temporary files, and only then move them into place.
 
         Finally, the paths whose change is None are deleted, in reverse order.
+
+        Args:
+            changes: What to do, by path. An `OwnFile` replaces the path, with its own mode and owner. An `EditedFile`
+                is new content for somebody else's file, which keeps its attributes; a link to it is followed.
         """
         files_to_write = [(path, change) for path, change in changes.items() if change]
         indexes = range(len(files_to_write))

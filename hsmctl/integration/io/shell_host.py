@@ -53,6 +53,9 @@ for path in "$sdk"/lib/*.so "$sdk"/java/cloudhsm-*.jar "$(folder -e)/pkcs11.so" 
 done
 [ "$(getenforce)" = Enforcing ] && getsebool -a | sed -n 's/^\(\w*connect\w*\) --> off/selinux_off \1/p'
 true"""
+"""Prints what is installed; `$sdk` is the folder of the CloudHSM client. There is a line `provider` for each security
+provider of Java, `file` for each HSM library, and `selinux_off` for each SELinux boolean about connections that is off.
+The other lines give a version or a setting."""
 _SERVICE_SCRIPT = r"""set +e; exec 2>/dev/null
 if [ -d /run/systemd/system ]; then
   [ "$(systemctl show --value -p LoadState "$unit")" = loaded ] && echo known yes
@@ -74,11 +77,18 @@ done
   grep -oiE '\b(worker_processes|ServerLimit|MaxRequestWorkers|ThreadsPerChild|nbthread|maxThreads)(\s+|=")[0-9]+' |
   sed 's/^/limit /'
 true"""
+"""Prints the state of the service `$unit`: `known` if it exists, and `enabled` if it starts at boot. The main process
+and each child get a line `process STATUS THREADS`. STATUS is that of grep: 0 if the process has loaded `$module`, 1 if
+it has not, and 2 if that cannot be read. Each setting for workers or threads in the configuration folder `$home` gets a
+line `limit`, with its name and value."""
 _SOCKETS_SCRIPT = r"""cat /proc/net/tcp /proc/net/tcp6 2>/dev/null |
   sed -n 's/^ *[0-9]*: \([0-9A-F:]*\) [0-9A-F:]* 0A .*/socket \1/p'"""
+"""Prints `socket ADDRESS:PORT`, in hex, for each TCP socket in the state 0A, which is LISTEN."""
 _INACCESSIBLE_SCRIPT = """for path; do [ -r "$path" ] || echo "closed $path"; done
 [ -z "$0" ] || find "$0" ! \\( -readable -writable \\) -printf 'closed %p\\n' -prune 2>/dev/null || echo "closed $0"
 """
+"""Prints `closed PATH` for each argument that cannot be read. `$0` is a folder or empty; everything in that folder must
+be writable too."""
 _HANDSHAKES_SCRIPT = """shake() {
   said=$(timeout 10 openssl s_client -connect "$to" -servername "$name" "$@" 2>&1) && echo "$said"
 }
@@ -88,6 +98,8 @@ shake || {
   exit 1
 } >&2
 for cipher; do shake -tls1_2 -cipher "$cipher" || true; done"""
+"""Makes a default TLS handshake with `$to`, and fails with the reason if that does not work. It then tries a TLS 1.2
+handshake for each argument, a list of cipher suites, and ignores their failures."""
 _KEY_FILES_SCRIPT = """set +e; exec 2>/dev/null
 find -L "$@" -type f -size -256k -exec grep -lE -e '-BEGIN (RSA |EC )?PRIVATE KEY-' {} + | while IFS= read -r path; do
   public=$(openssl pkey -in "$path" -passin pass: -check -pubout) || continue
@@ -161,6 +173,7 @@ class ServiceHost:
                 ServiceProcess(int(threads), {"0": True, "1": False}.get(grep_status))
                 for grep_status, threads in running
             ),
+            # Sorting makes the highest value win if a setting occurs several times.
             limits=dict(sorted((name, int(value)) for name, value in limits)),
         )
 

@@ -37,6 +37,7 @@ class ApacheConfiguration:
     """The ServerRoot, against which relative includes are resolved."""
     read: ReadFiles
     variables: dict[str, str]
+    """The values for `${NAME}`: those of Apache's environment, to which `Define` directives add."""
     _modules: set[str] = field(default_factory=lambda: set(_BUILT_IN_MODULES))
     _macros: dict[str, Directive] = field(default_factory=dict)
 
@@ -71,8 +72,13 @@ class ApacheConfiguration:
     ) -> Iterator[Directive]:
         """Yield the directives that take effect, with includes, macros, variables and conditions resolved.
 
+        A virtual host stays one directive with an expanded body. A conditional section such as `<IfModule>` is replaced
+        by its content if it applies, and dropped if it does not. If that cannot be known, its content is yielded with
+        `conditional` set. A plain `<If>` is evaluated for each request, so it is not opened.
+
         Args:
             macro_arguments: The values of the parameters of the macro that is being expanded; empty outside a macro.
+            depth: How many includes, macros and sections enclose the body; its limit stops endless includes.
         """
         for raw_directive in body:
             directive = replace(
@@ -143,6 +149,7 @@ class ApacheConfiguration:
 
     def _substitute_variables(self, value: str, macro_arguments: Mapping[str, str]) -> str:
         """Replace macro parameters and `${NAME}` variables in a value; unknown variables stay as they are."""
+        # A parameter `$host` can also be written `${host}`. Long names go first, as a short one can be a prefix.
         for name in sorted(macro_arguments, key=len, reverse=True):
             value = value.replace(f"{name[:1]}{{{name[1:]}}}", macro_arguments[name]).replace(
                 name, macro_arguments[name]
@@ -151,7 +158,11 @@ class ApacheConfiguration:
 
 
 def _virtual_host_listeners(virtual_host: Directive, inherited: Sequence[Directive]) -> Iterator[Listener]:
-    """Yield a listener for each address of a virtual host, which inherits directives from the main server."""
+    """Yield a listener for each address of a virtual host, which inherits directives from the main server.
+
+    In the listener, `site` marks it as a virtual host, `proxied` says that it expects the PROXY protocol, and `rejects`
+    that it answers every request with a 4xx status.
+    """
     body = [*inherited, *virtual_host.body]
     server_name = [directive.values[0] for directive in body if directive.name == "servername"][-1:]
     names = [re.sub(r"^\w+://|:[0-9]+$", "", name) for name in server_name]

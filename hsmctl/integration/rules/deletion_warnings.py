@@ -81,7 +81,16 @@ def _step_warnings(plan: Plan, step: Step, integrations: Iterable[_Record]) -> I
 
 
 def _describe_dependency(plan: Plan, step: Step, record: _Record) -> str:
-    """Return a phrase on how the integration depends on what the step changes; empty if it does not."""
+    """Return a phrase on how the integration depends on what the step changes; empty if it does not.
+
+    A step on a key matters if the integration uses that key; the step's inputs `label` and `id` are in hex, as in the
+    record. The deletion of any backup matters to every Oracle database with keys in a cluster. The other steps matter
+    only in the integration's own cluster: its deletion always, and a step on a user if the input `name` is the
+    integration's crypto user.
+
+    Args:
+        record: A journal record with the fields of `journal_fields`.
+    """
     inputs = step.inputs
     if step.action in _KEY_ACTIONS:
         uses_key = [inputs.get("label"), inputs.get("id")] in record.get("keys", ())

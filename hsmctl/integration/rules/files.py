@@ -88,8 +88,13 @@ def foreign_files(
 ) -> list[str]:
     """Return the paths of the parts at which the host has a file that hsmctl did not write, or a broken link.
 
+    A file counts as hsmctl's if it contains the part's `mark`, a text that hsmctl puts into files outside its own
+    folder. For a part without a mark, or an empty file, the path must belong to the installed integration. If the
+    record is gone but hsmctl's script `run` is still there, everything in the integration's folder counts as hsmctl's.
+
     Args:
         installed: The integration as the host records it now; None if the host has no record of it.
+        host_files: The files that exist on the host, by path.
     """
     recorded = set(paths_of(installed))
     if (
@@ -136,7 +141,11 @@ def _product_variables(integration: Integration, pin: str) -> Mapping[str, str]:
 
 
 def _environment_files(integration: Integration, pin: str, variables: Mapping[str, str]) -> Iterator[OwnFile]:
-    """Yield the PIN file, the environment files, and the script `run`, which starts a command in that environment."""
+    """Yield the PIN file, the environment files, and the script `run`, which starts a command with them.
+
+    NGINX, Apache and HAProxy (`OPENSSL_SERVERS`) start as root, so their secret files belong to root. Those of other
+    products belong to the service's user.
+    """
     owner = "root" if integration.product in OPENSSL_SERVERS else integration.user
     content = lines(*(format_assignment(name, value) for name, value in variables.items()))
     yield OwnFile(path=integration.path("pin"), topic="PIN", content=pin, mode=0o400, owner=owner)
@@ -160,6 +169,7 @@ def _service_parts(integration: Integration) -> Iterator[FilePart]:
     A drop-in survives package updates, which an edited unit would not.
     """
     if integration.unit and integration.systemd:
+        # Only a service of an emulated cluster has a `lab_folder`, with its SoftHSM copy of the keys.
         writable = integration.lab_folder and f"ReadWritePaths=-{integration.lab_folder}"
         content = lines("[Service]", f"EnvironmentFile={_unit_environment_path(integration)}", writable)
         path = f"{_drop_in_folder(integration)}/hsmctl-{integration.name}.conf"

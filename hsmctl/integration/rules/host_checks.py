@@ -56,7 +56,9 @@ def file_findings(
 def _describe_difference(part: FilePart, file: HostFile | None) -> str:
     """Return what is wrong with a file and what that causes; empty if nothing is.
 
-    The lines of secret files are never quoted.
+    A file whose content does not follow from the settings (it is not `derived`) only has to exist. A secret file or a
+    certificate must match exactly, and its lines are never quoted. Any other file must contain each of hsmctl's lines,
+    in any order, and may have more.
     """
     if file is None:
         return _append_effect(f"{part.path} is missing", part.topic)
@@ -113,6 +115,7 @@ def access_finding(integration: Integration, inaccessible: Sequence[str]) -> Fin
     """
     if not inaccessible:
         return ok("access", f"{integration.user} can open the library and its files")
+    # `apply` can repair the integration's folder, and its copy of an emulated cluster's keys (`lab_folder`).
     written_by_hsmctl = inaccessible[0].startswith((integration.path(), integration.lab_folder or integration.path()))
     fix = (
         integration.command("apply")
@@ -124,7 +127,11 @@ def access_finding(integration: Integration, inaccessible: Sequence[str]) -> Fin
 
 
 def service_finding(integration: Integration, state: ServiceState) -> Finding:
-    """Check that the service is running and has loaded the HSM library."""
+    """Check that the service is running and has loaded the HSM library.
+
+    One process with the library is enough. `has_module` is None for a process whose libraries could not be read, which
+    makes the result unknown. A missing library is bad for a web server, and only a warning for other programs.
+    """
     unit = integration.unit
     fix = integration.command("apply")
     loaded = {process.has_module for process in state.processes}
@@ -143,7 +150,11 @@ def service_finding(integration: Integration, state: ServiceState) -> Finding:
 def connections_of(state: ServiceState) -> int:
     """Return how many connections to the cluster the service can open, at one for each process.
 
-    That is the number of running processes, or the number that the configuration allows if it is higher.
+    That is the number of running processes, or the number that the configuration allows if it is higher: one main
+    process and the workers. `state.limits` has the server's settings by their names in lower case.
+
+    NGINX has `worker_processes` workers. Apache has `ServerLimit`, or else `MaxRequestWorkers` divided by
+    `ThreadsPerChild`, which is taken to be 25 for a threaded server if it is not set.
     """
     limits = state.limits
     threads_per_process = limits.get(

@@ -110,7 +110,11 @@ def coverage_finding(identity: Identity, reported: Sequence[ReportedKey], connec
 
 
 def signing_finding(key: Key) -> Finding:
-    """Check whether a private key can sign, and has only ever been in the HSM."""
+    """Check whether a private key can sign, and has only ever been in the HSM.
+
+    `key.attributes` names the PKCS#11 attributes that are true, and `key.unknown` those that the token does not report.
+    An unreported `sign` is assumed to be true.
+    """
     name = key.identity
     check_name = "key attributes"
     fix = (
@@ -134,7 +138,13 @@ def signing_finding(key: Key) -> Finding:
 def certificate_finding(
     integration: Integration, key: ServiceKey, certificate: ServiceCertificate, public_key: str, now: datetime
 ) -> Finding:
-    """Check whether a certificate belongs to the key on the HSM, is valid now, and has the names of the site."""
+    """Check whether a certificate belongs to the key on the HSM, is valid now, and has the site's names.
+
+    Its expiry gives a warning in the last 30 days, or in the last third of its lifetime if that is shorter.
+
+    Args:
+        public_key: The public key on the HSM, as PEM.
+    """
     check_name = "certificate"
     fix = integration.command("apply") + " with --ca-key KEY, or with --csr-out and then --cert"
     certificate_name = f"the certificate of {key.label}"

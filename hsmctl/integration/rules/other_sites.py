@@ -4,6 +4,11 @@ An integration adds one TLS site with HSM keys to NGINX, Apache, HAProxy or Tomc
 requests from) a site or listener that hsmctl did not write, and clients must be able to reach it.
 `server_configuration.py` builds `OtherSites` from the configuration on the host. The findings, each with a fix, become
 preconditions of `integration apply` and results of `integration check`.
+
+A `Listener` is one address with its ports, and prints as the file and line that define it. It is a `site` if it is a
+virtual host, which can share its port with others by name, and `default` if it is declared the default site. `rejects`
+means that it only refuses or redirects requests, `proxied` that it expects the PROXY protocol, and `conditional` that
+it depends on a condition that hsmctl cannot evaluate. `ANY` and `ANY6` are the addresses 0.0.0.0 and `::`.
 """
 
 from __future__ import annotations
@@ -48,7 +53,8 @@ class OtherSites:
     listeners: Sequence[Listener]
     """The server's sites and other listeners, in the order in which it reads them."""
     listens: Sequence[Listener] = ()
-    """Apache's `Listen` directives, except the one that hsmctl writes."""
+    """Apache's `Listen` directives, except the one that hsmctl writes. They have `site` set if the main server, outside
+    all virtual hosts, has content or TLS of its own."""
     own_listen: bool = False
     """Whether the `Listen` directive that hsmctl writes takes effect."""
     sockets: Sequence[tuple[str, int]] = ()
@@ -71,7 +77,11 @@ class OtherSites:
             yield bad("site", f"Apache has no Listen directive for port {self._port}", self.one.command("apply"))
 
     def obstacles(self) -> Iterator[Finding]:
-        """Yield the reasons why clients could not reach the integration's site in NGINX or Apache."""
+        """Yield the reasons why clients could not reach the integration's site in NGINX or Apache.
+
+        There are three: the server does not include the site's file, the port expects the PROXY protocol, or Apache
+        opens the port on an overlapping address that does not cover the site's.
+        """
         integration = self.one
         path = site_path(self.one)
         port = self._port
@@ -120,7 +130,11 @@ class OtherSites:
 
     @property
     def has_listen(self) -> bool:
-        """Whether Apache already opens the site's address and port without hsmctl's `Listen` directive."""
+        """Whether Apache already opens the site's address and port without hsmctl's `Listen` directive.
+
+        That takes an unconditional `Listen` on all addresses or on the site's own. For a site on all addresses, one on
+        127.0.0.1 counts too.
+        """
         covering_addresses = (ANY, self._address, "127.0.0.1" if self._address == ANY else ANY)
         return any(
             listen.uses_port(self._port) and listen.address in covering_addresses and not listen.conditional
@@ -170,7 +184,13 @@ class OtherSites:
         return any(listener.file == site_path(self.one) for listener in self.listeners[: self.listeners.index(other)])
 
     def _conflicts(self) -> Iterator[Finding]:
-        """Yield a finding for each way in which the site competes with another for connections or names."""
+        """Yield a finding for each way in which the site competes with another for connections or names.
+
+        In this order: a listener that is not a virtual host has the same port on an overlapping address; a site on a
+        wider address would lose connections; a site on the same address has one of the names; the port's default site
+        is affected; Apache's main server would lose the port. A port or name in an unresolved variable gives an unknown
+        finding. Last, another program may have the port open.
+        """
         port = self._port
         name = self.one.name
         for listener in self._others_on_port:
@@ -204,9 +224,14 @@ class OtherSites:
             )
 
     def _shadows(self, other: Listener) -> bool:
-        """Return whether the integration's site would take connections from a site on a wider address or port range.
+        """Return whether the integration's site would take connections from a site with a wider scope.
 
-        Servers choose the most specific address first, and only then look at the name.
+        Servers choose the most specific address first, and only then look at the name. So a site on 10.0.0.5:443 takes
+        that address from one on *:443, and from one on 10.0.0.5:*. The new site is not to blame if other sites already
+        have its address and port.
+
+        If the other site's address is a host name, it may resolve to anything, and counts as shadowed unless the new
+        site is on all addresses. An unresolved variable always counts.
         """
         if other.address == self._address:
             return not self._sites_on_same_address
@@ -231,7 +256,13 @@ class OtherSites:
     def _takes_name_from(self, our_name: str, their_name: str, site: Listener) -> bool:
         """Return whether our server name competes with a name of the other site for the same requests.
 
-        NGINX prefers an exact name to a wildcard, and a wildcard to a regular expression. Apache takes the first match.
+        Their regular expression, which begins with `~`, competes with each of our wildcards, and with an exact name
+        that it may match. Their other names compete with any name of ours that they match.
+
+        What remains is a wildcard of ours, such as `*.a.test`, that their name does not match. NGINX prefers an exact
+        name to a wildcard, and a wildcard to a regular expression; ours wins only over a trailing wildcard such as
+        `www.*`. Apache takes the first match, so ours wins if their site is read later, and their name is a wildcard or
+        matches ours.
         """
         if their_name.startswith("~"):
             return "*" in our_name or _may_match(their_name[1:], our_name)
@@ -244,7 +275,14 @@ class OtherSites:
         )
 
     def _default_conflicts(self) -> Iterator[Finding]:
-        """Yield a conflict if the port's default site lacks TLS, serves every name, or would stop being the default."""
+        """Yield a conflict if the port's default site lacks TLS, serves every name, or would be displaced.
+
+        In NGINX, `ssl` on any site of the address makes the port a TLS port; in Apache the default site decides. A
+        default site with no name, or only names such as `_`, is meant to serve every name, including ours.
+
+        Without a declared default, the first site that is read is the default. Ours takes that role if every other site
+        is read later or is conditional.
+        """
         default = self._default_site
         port = self._port
         is_nginx = self.one.product is Product.NGINX

@@ -127,7 +127,15 @@ class IntegrationChange:
 
 
 def host_steps(change: IntegrationChange, files: FileChanges, service: ServiceState) -> Iterator[Step]:
-    """Yield the steps on the host: back up, write, test, restart, check the handshake, and delete the backup."""
+    """Yield the steps on the host: back up, write, test, restart, check the handshake, and delete the backup.
+
+    A service of the lab, hsmctl's emulator, also gets a copy of the keys in its `lab_folder`. The restart is left out
+    if the host has no such service (`service.known` is false), and in a removal the test is then left out too. Only a
+    web server that stays gets the handshake.
+
+    Args:
+        files: What is written, by path; None deletes the file.
+    """
     integration = change.integration
     yield Step(action=IntegrationAction.SAVE_FILES, says="back up the current files, to restore them if a test fails")
     if integration.lab_folder and not change.removes:
@@ -174,9 +182,13 @@ def _describe_writes(integration: Integration, files: FileChanges) -> str:
 def _choose_service_verb(change: IntegrationChange, files: FileChanges, service: ServiceState) -> str:
     """Choose whether the service is reloaded, restarted or stopped.
 
+    A removal stops a service that was not running, or that hsmctl started and is not enabled at boot. It restarts any
+    other.
+
     A reload keeps connections, but also the old environment, login and the library's list of keys, so it is chosen only
-    if none of those changes. A removal stops a service that was not running, or that hsmctl started and is not enabled
-    at boot.
+    if none of those changes. That takes an update of NGINX, Apache or HAProxy with the same address, port and keys, in
+    which some process has already loaded the HSM library. Only the site's file (`zz-hsmctl-NAME.conf`) and files in the
+    integration's folder may change, and none that is read only at the start.
     """
     integration = change.integration
     before = change.before

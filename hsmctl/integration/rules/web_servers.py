@@ -110,7 +110,9 @@ def _apache_tls(integration: Integration) -> Iterator[str]:
 def _apache_global_lines(integration: Integration) -> Iterator[str]:
     """Yield the lines outside the virtual host, which open the port and load the modules.
 
-    With mod_ssl enabled the package already listens on port 443, and a second `Listen` for it is an error.
+    A second `Listen` for a port is an error, so none is written if Apache already has one (`shares_port`). With mod_ssl
+    enabled the package normally listens on port 443, so for that port the line applies only if mod_ssl is not loaded
+    yet. It is unconditional if planning found that nothing else opens the port (`opens_port`).
     """
     listen = f"Listen {integration.listen} https"
     if not integration.shares_port:
