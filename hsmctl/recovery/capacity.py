@@ -114,8 +114,13 @@ class Capacities(Service):
         """Estimate the number of asymmetric keys, which no metric counts.
 
         If even the total of all keys is well within the limit, that is enough. Otherwise the keys are counted from a
-        new listing and from recent stored checks. Keys that were not listed may all be asymmetric, so the result can be
-        unknown.
+        new listing, and from the observations (stored results of checks) of the last day. A new count is stored as an
+        observation too. `listing.listed_by` names the crypto users that listed keys; it is empty if none could log in.
+
+        `count.listed` is the number of asymmetric keys that were seen, and `count.unlisted` the number of keys that
+        CloudWatch counts but nobody listed. Those may all be asymmetric, so the result is unknown if the listed keys
+        alone are OK but the sum is not. Without any count, the error of a failed listing is raised, or else the limit
+        stays unmeasured.
         """
         total, _ = self._read_metric(cluster, KEY_METRIC)
         upper_bound = add_measurement(
@@ -161,7 +166,11 @@ class Capacities(Service):
 
 
 def _judge_quota(limit: LimitUse, used: int, quota: Quota) -> LimitUse:
-    """Judge the use of a quota. A full one is only a warning: it stops nothing that runs, and can be raised."""
+    """Judge the use of a quota. A full one is only a warning: it stops nothing that runs, and can be raised.
+
+    If the value is only AWS's default from the user guide (`quota.documented`), the account may have more, so high use
+    is unknown.
+    """
     note = "AWS default; could not read the account's quota" if quota.documented else ""
     use = add_measurement(replace(limit, limit=quota.value, note=note), used)
     if use.level is OK:

@@ -58,7 +58,11 @@ class DrillReader(Service):
         return DrillClient(name=state.host, peers=self._peers_to_allow(state.host, group), own_file=own_file)
 
     def read(self, host: str, cluster: Cluster, manifest: Manifest, *, own_file: bool) -> RestoredContents:
-        """Read the users of a temporary cluster, and the keys of the manifest's crypto users. No key is used."""
+        """Read the users of a temporary cluster, and the keys of the manifest's crypto users. No key is used.
+
+        Those users are `manifest.listed_by`: the ones that listed the keys when the manifest was made. One whose keys
+        cannot be read now is returned in `unread`, with the reason.
+        """
         try:
             config = self._configure(host, cluster, manifest.cluster_id, own_file=own_file)
             with self.connection.console.open(cluster.cluster_id, host, config) as console:
@@ -101,7 +105,11 @@ class DrillReader(Service):
     def _read_audit_logs(
         self, cluster_id: str, since: datetime, until: datetime, references: Sequence[str]
     ) -> InterimEvidence:
-        """Read the audit log of each HSM for a period; a large log is searched for the differing keys instead."""
+        """Read the audit log of each HSM for a period; a large log is searched for the differing keys instead.
+
+        In the result, `log_failure` says why entries may be missing. `left_out` has the opcodes that create or delete
+        keys and were too frequent to be read for all keys.
+        """
         try:
             hsm_ids = [stream for stream in self.use(AwsAuditLog).streams(cluster_id, since) if stream != cluster_id]
         except HsmctlError as error:
@@ -174,6 +182,7 @@ class DrillReader(Service):
         if source.startswith(("sg-", "subnet-")):
             origins = self.use(AwsClusterGroups).origins(self.account.region, source)
             return tuple(dict.fromkeys(origin.prefix for origin in origins))
+        # `families` has the IP version of an address or CIDR, and is empty for the id of an AWS resource.
         if not client.families:
             addresses = self.use(AwsClusterGroups).addresses(self.account.region, source)
             return tuple(f"{address}/32" for address in addresses)

@@ -53,7 +53,11 @@ class DrillRemoval(Service):
         return {action: Runner(partial(self._repeat_until_done, attempt)) for action, attempt in attempts.items()}
 
     def _repeat_until_done(self, attempt: Attempt, step: Step, earlier_results: StepResults) -> Wait[StepResults]:
-        """Repeat an attempt until nothing is left, for up to an hour."""
+        """Repeat an attempt until nothing is left, for up to an hour; yield what is left as progress text.
+
+        Args:
+            earlier_results: The results of earlier steps, in which `cluster_id` is the temporary cluster's id.
+        """
         try_once = partial(_run_attempt, attempt, DrillInputs.of(step.inputs), earlier_results["cluster_id"])
         waiting = poll_until(
             try_once,
@@ -64,6 +68,7 @@ class DrillRemoval(Service):
             limit=_DELETION_TIMEOUT,
         )
         try:
+            # After the first attempt something may be deleted, so a later refusal is reported as a partial change.
             yield from islice(waiting, 1)
             with after_change("the deletion has begun"):
                 yield from waiting

@@ -2,10 +2,14 @@
 
 A drill restores a backup into a temporary cluster, compares that with a manifest, and deletes it again. A manifest is a
 signed list of the keys and users that the source cluster had. A `Runner` performs each step of the plan; its `look`
-function tells a resumed operation whether the step has already happened.
+function tells a resumed operation whether the step has already happened. Steps are generators that yield progress text.
 
 Once the temporary cluster exists, an error does not stop the operation. The error becomes the test's result, the steps
 up to the comparison are skipped, and the cluster is deleted.
+
+Steps pass strings on to later steps in `StepResults`. `cluster_id` is the temporary cluster's id. `problem` is the
+message of a failed step; it comes with `restored` set to `no` if AWS could not restore the backup, and otherwise with
+the advice in `fix`. `result` is the sentence with the verdict.
 """
 
 from __future__ import annotations
@@ -126,6 +130,7 @@ class Drills(Service):
             *drill_steps(client, subnet.zone, self._comparison_inputs(backup, signed_manifest)),
         )
         inputs = DrillInputs(drill=drill_id, source=source, backup=backup.backup_id, region=restore_plan.region)
+        # The restore plan waives the check for several zones, which a temporary cluster does not need.
         checks = (precondition for precondition in restore_plan.preconditions if not precondition.waived)
         mtls_checks = self.use(MtlsGuard).check_restore(backup, [self.connection.clients.inspect(client.name)])
         return replace(
@@ -145,7 +150,12 @@ class Drills(Service):
         )
 
     def plan_clean(self, cluster_id: str | None) -> Plan:
-        """Plan to delete a temporary cluster that a drill has left, and its backups; None selects the only one."""
+        """Plan to delete a temporary cluster that a drill has left, and its backups; None selects the only one.
+
+        Raises Conflict if the drill's operation is still open, because resuming it (the command in `leftover.resume`)
+        cleans up too. If the journal has that operation, its step that removes the client host's configuration is
+        repeated.
+        """
         leftover = self._find_leftover(cluster_id)
         if leftover.resume:
             raise Conflict(leftover.cluster_id, "its restore test is still open", leftover.resume)
@@ -198,7 +208,8 @@ class Drills(Service):
     def _check_password(self, cluster_id: str, user: str, manifest: Path, *, asks: bool) -> None:
         """Raise Conflict if the context has no password for a crypto user of the manifest.
 
-        Without it the drill could not pass. With `asks`, the password is read or prompted for now.
+        Without it the drill could not pass. It is enough that the password is stored, or that the context names the
+        user, who is then prompted for it. With `asks`, the password is read or prompted for now.
         """
         has_stored_password = is_stored(self.connection.checking_source(cluster_id, user))
         if not has_stored_password and user not in self.connection.named_crypto_users(cluster_id):
@@ -242,6 +253,11 @@ class Drills(Service):
         )
 
     def _check_hsm_quota(self, clusters: Sequence[Cluster], new_hsms: int) -> Precondition:
+        """Return the precondition that the account's quota has room for the temporary cluster's HSMs.
+
+        If only AWS's default is known (`quota.documented`), the precondition is marked unknown but does not stop the
+        plan.
+        """
         quota = self.use(AwsRecoveryAccount).quotas(self.plane.region).hsms
         used = sum(len(existing_hsms(cluster)) for cluster in clusters)
         quota_source = "documented default; Service Quotas could not be read" if quota.documented else "Service Quotas"
@@ -345,7 +361,15 @@ class Drills(Service):
         return None
 
     def _read_and_judge(self, step: Step, base: DrillResult) -> Wait[DrillResult]:
-        """Read the temporary cluster and judge it; if it differs, judge again with the source cluster's changes."""
+        """Read the temporary cluster and judge it; if it differs, judge again with the source's changes.
+
+        `manifest.hidden_keys` is the number of keys that nobody listed for the manifest. They can only be compared by
+        count, so CloudWatch's count is awaited. That is skipped if the keys of some user of the manifest could not be
+        read (`restored.unread`).
+
+        Args:
+            base: The result so far, with the drill's ids and times but no verdict.
+        """
         client = DrillHostInputs.of(step.inputs)
         cluster = self.account.cluster(base.temporary_cluster)
         manifest = read_manifest(Path(base.manifest), base.manifest_sha256)

@@ -110,7 +110,11 @@ class Manifests(Service):
 
 
 def _build_manifest(evidence: ClusterEvidence, scope: KeyScope, now: datetime) -> Manifest:
-    """Build a manifest from what a sync check has read. Keys that no user listed are only counted."""
+    """Build a manifest from what a sync check has read. Keys that no user listed are only counted.
+
+    Unless the listing is known to cover every key (`scope.complete`), the number of these hidden keys is CloudWatch's
+    lowest key count of an HSM minus the listed keys.
+    """
     keys = key_entries(evidence.keys or ())
     hidden_keys = 0
     if not scope.complete:
@@ -128,7 +132,12 @@ def _build_manifest(evidence: ClusterEvidence, scope: KeyScope, now: datetime) -
 
 
 def _require_healthy(report: CoverageReport) -> KeyScope:
-    """Return whose keys the sync check has listed; raise Conflict if a manifest cannot be based on it."""
+    """Return whose keys the sync check has listed; raise Conflict if a manifest cannot be based on it.
+
+    A manifest needs a crypto user that can list keys. `evidence.key_scope` is None if no user has listed any; when the
+    users were read and nothing failed, that means that no crypto user was available. `_describe_obstacle` has the other
+    reasons.
+    """
     evidence = report.evidence
     scope = evidence.key_scope
     if evidence.needs_no_login:
@@ -152,6 +161,9 @@ def _require_healthy(report: CoverageReport) -> KeyScope:
 
 def _describe_obstacle(report: CoverageReport) -> str:
     """Return why a manifest cannot be based on the report; empty if it can.
+
+    The obstacles are a problem that the sync check found, an HSM that is degraded or is being added or removed
+    (`moving`), a listing with fewer keys than cloudhsm-cli announced (`total`), and a missing key count in CloudWatch.
 
     A failed login is no obstacle, as long as some keys were listed: the manifest just lacks that user's keys.
     """

@@ -63,6 +63,7 @@ class RecoveryReports(Service):
             )
         else:
             standby_findings = (standby.judge_missing_standby(regions, newest_backup_id),)
+        # A new cluster has no backup yet, so the lack of a backup, a restore test or a copy is only a warning.
         if proof.is_just_restored(cluster, backups, past_drills, self.clock.now()):
             home_findings = tuple(proof.soften_before_first_backup(finding, cluster) for finding in home_findings)
             standby_findings = (proof.soften_before_first_backup(standby_findings[0], cluster), *standby_findings[1:])
@@ -125,6 +126,7 @@ class RecoveryReports(Service):
         yield proof.judge_customer_ca(
             reads.start("the customer CA", lambda: self.use(FileCustomerCa).verify_and_describe(cluster))()
         )
+        # A parked cluster is kept without HSMs on purpose; `risk` says what threatens the backup with its keys.
         parking = self.use(ParkedClusters).parking(cluster)
         if parking and parking.risk:
             yield RecoveryFinding("backup", BAD, parking.risk, str(parking.fix))
@@ -144,7 +146,10 @@ class RecoveryReports(Service):
         past_drills: Sequence[PastDrill],
         reads: TimedReads,
     ) -> Iterator[RecoveryFinding]:
-        """Yield the findings on the region's quotas, clone and clients, for a cluster with this many HSMs."""
+        """Yield the findings on the region's quotas, clone and clients, for a cluster with this many HSMs.
+
+        A clone is a cluster in that region that was restored from a copy of this cluster's backup.
+        """
         wait_for_quotas = reads.start("Service Quotas", lambda: self.use(AwsRecoveryAccount).quotas(region.name))
         clients = self._ready_clients(cluster, region, reads)
         yield from standby.judge_quotas(region, hsm_count, wait_for_quotas())

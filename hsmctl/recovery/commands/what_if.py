@@ -81,6 +81,7 @@ def what_if(
     if lost_region and zone is None and hsm is None:
         outcomes = _simulate_region_loss(session, selected_cluster, seconds_left())
     else:
+        # A parked cluster is kept without HSMs on purpose; the command then says so and ends here.
         session.end_if_parked(session, selected_cluster)
         outcomes = _simulate_losses(session, selected_cluster, losses(selected_cluster, zone, hsm), via, seconds_left())
     return session.show(
@@ -94,6 +95,12 @@ verbs = (what_if,)
 def _simulate_losses(
     session: Session, cluster: Cluster, assumed_losses: Sequence[Loss], via: str | None, seconds: float
 ) -> tuple[LossOutcome, ...]:
+    """Read the cluster once, and return the outcome of each assumed loss.
+
+    Args:
+        via: The evidence about keys: `control` for AWS's key counts alone, `login` to require a listing by the crypto
+            users too, or None for the best that is available.
+    """
     facts = session.connection.use(WhatIfs).facts(cluster, seconds, via=via, may_prompt=True)
     return tuple(simulate_loss(facts, loss) for loss in assumed_losses)
 

@@ -66,6 +66,10 @@ def judge_client(
 ) -> Iterator[RecoveryFinding]:
     """Yield a finding on what the loss means for a client; none if it is configured only for other clusters.
 
+    The first case that applies decides. A client in the lost zone gets a warning. One that would stop even if every
+    unknown network path worked is bad. The result is unknown if something about the client could not be read, or if it
+    depends on an unknown path. Otherwise it is OK.
+
     Args:
         lost_zone: The zone that is lost; empty if a single HSM is.
     """

@@ -89,6 +89,13 @@ def judge_drill(
 ) -> DrillResult:
     """Return the drill's result. It fails only for what the cluster is known to have had at the backup's time.
 
+    The manifest's users and keys are compared with the restored ones, except keys that only users with an unreadable
+    listing can see. A shortfall of hidden keys counts as one more difference.
+
+    A difference that is blamed on the backup fails the drill. Failing that, one of unknown cause makes the verdict
+    unknown. Differences due to a change in the cluster only give a note, and `_judge_without_differences` decides on
+    what is left.
+
     Args:
         base: The result so far, with the drill's ids and times but no verdict.
         evidence: The source cluster's logs and current contents; empty if they have not been read.
@@ -107,6 +114,7 @@ def judge_drill(
         says = f"{restored_hidden:,} in the backup, {manifest.hidden_keys:,} in the manifest (from key counts)"
         difference = BackupDifference(mismatch=Mismatch.MISSING, kind="keys", name="of other users", says=says)
         by_blame[interim.blame_count(manifest.hidden_keys - restored_hidden)].append(difference)
+    # These did not exist when the backup was taken, so it is no fault that such a user cannot log in.
     absent = [change for change in by_blame[Blame.CHANGE] if change.mismatch is not Mismatch.ATTRIBUTES]
     absent_users = {change.name for change in absent if change.kind == USER}
     restored = replace(
@@ -129,6 +137,7 @@ def judge_drill(
         says = f"{result.says}; cannot tell whether the cluster was like that when the backup was taken: {why}"
         sign = Command("recovery manifest", cluster=base.cluster_id, options={"--sign": Blank("KEY")})
         return replace(result, says=says, fix=sign + "; " + _retry_after_next_backup_fix(base))
+    # Keys have a reference; users and the difference in hidden keys do not.
     key_count = len(wanted_keys) - sum(bool(change.reference) for change in absent)
     return _judge_without_differences(base, manifest, restored, len(manifest.users) - len(absent_users), key_count)
 
@@ -145,7 +154,12 @@ def _judge_without_differences(
 ) -> DrillResult:
     """Return the result when this many of the manifest's users and keys were restored, and nothing is lost.
 
-    The verdict stays unknown if some user's keys could not be read, or if no key could be compared.
+    The verdict stays unknown if some user's keys could not be read. It also stays unknown if none of the manifest's
+    keys existed at the time of the backup, unless the backup is the newer and has no listed key either. If no key was
+    compared and the manifest has hidden keys, the count decides.
+
+    Otherwise the drill passes. The message says so if only some of the manifest's keys existed, or if the manifest does
+    not cover every key of the cluster (`scope.complete` is false).
     """
     if restored.unread:
         users = user_names([*restored.unread])

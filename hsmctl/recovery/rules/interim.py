@@ -4,6 +4,10 @@ A restore test compares a restored backup with a manifest, a list of the cluster
 `judge_drill` asks `Interim` about each difference, and fails the test only for those blamed on the backup. There are
 two kinds of evidence. The audit logs show what changed between the two times. And what both an older manifest and
 today's cluster have must also have existed when the backup was taken.
+
+The logs name a key by its handle, which is its key reference as a number. `CREATES` are the opcodes that make a key,
+and `TOMBSTONE` is the one that deletes a token key. The backup may rightly lack a key that was deleted after an older
+manifest, or created before a newer one.
 """
 
 from __future__ import annotations
@@ -66,10 +70,12 @@ class Interim:
             key=lambda entry: entry.at,
         )
         self._backup_at = backup_at
+        # Whether the creations or deletions that matter were read for all keys, not only the differing ones.
         self._has_all_key_changes = evidence.left_out.isdisjoint(self._key_opcodes)
         self._events = self._group_events(entries)
         self._keys = {key.reference: key for key in manifest.keys}
         self._known_handles = {handle_of(entry.reference) for entry in (*manifest.keys, *restored)}
+        # The entries that are the same in the manifest and today, and those that are the same today and in the backup.
         self._unchanged = _unchanged_identities((*manifest.users, *manifest.keys), evidence.today)
         self._restored_as_today = _unchanged_identities(evidence.today, restored)
         self.log_doubt = evidence.log_failure or _log_gap(evidence.logs, manifest.taken_at, backup_at)
@@ -79,7 +85,24 @@ class Interim:
         self._numbers_match = not logged_handles or not self._known_handles.isdisjoint(logged_handles - {0})
 
     def blame(self, difference: BackupDifference) -> Blame:
-        """Return whether a differing key or user is due to the backup, to a change, or to an unknown cause."""
+        """Return whether a differing key or user is due to the backup, to a change, or to an unknown cause.
+
+        The first rule that applies decides:
+
+        1. A key is missing or has another value in the backup, but is the same in the older manifest and today. That is
+        the backup's fault, because a deleted key does not come back, whereas users and attributes can.
+
+        2. Only attributes differ, and the backup agrees with today's cluster. That is a change.
+
+        3. The logs have an event that explains the difference. It is a change if the event lies between manifest and
+        backup, and unknown if it is only close to that period.
+
+        4. A user's attributes differ. That is unknown, because the logs do not show such changes.
+
+        5. Nothing explains the difference. It is the backup's fault if the entry is still the same today, or if the
+        logs can be trusted: they are complete and, for a key, number the keys as the listings do. Otherwise it is
+        unknown.
+        """
         is_user = difference.kind == USER
         is_attribute = difference.mismatch is Mismatch.ATTRIBUTES
         is_unchanged = _identity(difference) in self._unchanged
@@ -99,7 +122,12 @@ class Interim:
     def blame_count(self, missing_count: int) -> Blame:
         """Return why the backup lacks this many of the keys that were only counted, not listed.
 
-        A count is some minutes old, so changes close to its time make the answer unknown.
+        The candidates are the unlisted keys whose deletion or creation is in the logs. It is a change if enough of them
+        lie between manifest and backup; a key that was both created and deleted in the logs explains nothing.
+
+        A count is some minutes old, so changes close to its time make the answer unknown: that is the case if there are
+        enough candidates at any time in the logs. It is unknown too if the logs may lack entries, or if a crypto user
+        whose keys were not listed was deleted or created. Otherwise it is the backup's fault.
         """
         handles = self._handles_with(self._key_opcodes) - self._known_handles
         short_lived = self._handles_with(CREATES) & self._handles_with({TOMBSTONE})
@@ -131,7 +159,12 @@ class Interim:
         return {handle for handle in self._events if isinstance(handle, int) and self._events_of(handle, opcodes)}
 
     def _explaining_events(self, difference: BackupDifference) -> list[AuditEntry]:
-        """Return the logged changes that lead to this difference if they lie between the manifest and the backup."""
+        """Return the logged changes that lead to this difference if they lie between manifest and backup.
+
+        For a user, that is its deletion or creation. For a key it is the deletion or creation of the key or of its
+        owner. A modification counts if attributes differ. A change in sharing counts then too, and also if the owner is
+        not among the users that listed the manifest's keys.
+        """
         if difference.kind == USER:
             return self._events_of(difference.name.lower(), self._user_opcodes)
         owner = self._keys[difference.reference].attributes.get("owners", "")
@@ -143,7 +176,12 @@ class Interim:
         return self._events_of(handle_of(difference.reference), opcodes) + self._events_of(owner, self._user_opcodes)
 
     def _blame_by_time(self, events: Sequence[AuditEntry]) -> Blame:
-        """Judge by time: a change between manifest and backup explains a difference, and one close to them may."""
+        """Judge the events that could explain a difference by their time.
+
+        Returns CHANGE if one lies on the manifest's side of the backup's time. Returns UNKNOWN if one lies just on the
+        other side: later than a backup that may still have been running, or earlier by less than the difference between
+        clocks. Returns BACKUP if the events explain nothing, which the callers weigh against other evidence.
+        """
         if self._is_manifest_older:
             is_between = any(event.at < self._backup_at for event in events)
             is_close = bool(events)  # the backup may still have been running

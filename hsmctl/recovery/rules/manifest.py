@@ -38,6 +38,8 @@ class ManifestEntry:
     public_sha256: str = ""
     """The digest of an RSA modulus or an EC point."""
     attributes: Mapping[str, str]
+    """The compared properties as text, by name. A user has `role`, `locked`, `mfa` and `quorum`. A key has `key-type`,
+    `id`, its boolean attributes, and the space-separated user names in `owners` and `shared-users`."""
 
     @property
     def fingerprint(self) -> str:
@@ -61,6 +63,7 @@ class Manifest:
     listed_by: tuple[str, ...]
     """The crypto users that listed the keys."""
     has_all_keys: bool
+    """Whether every crypto user listed its keys, or CloudWatch counted no key beyond those listed."""
     hidden_keys: int
     """The number of token keys that CloudWatch counted beyond those listed; they belong to other users."""
     users: tuple[ManifestEntry, ...]
@@ -75,6 +78,7 @@ class Manifest:
             for name in crypto_users
             if name not in self.listed_by
         )
+        # No hidden keys in an incomplete manifest means that the total is unknown, not that it is this number.
         counted_keys = len(self.keys) + self.hidden_keys if self.has_all_keys or self.hidden_keys else None
         return KeyScope.of(len(self.keys), self.listed_by, unlisted, counted_keys)
 

@@ -25,7 +25,14 @@ _SYNC_CHECK_COMMAND = Command("sync check", cluster=SAME_CLUSTER)
 def judge_keys_by_inventory(
     readings: Sequence[Reading], lost: set[str], remaining: set[str]
 ) -> Iterator[RecoveryFinding]:
-    """Report the keys that would have no copy, or only one, from the key list of each HSM."""
+    """Report the keys that would have no copy, or only one, from the key list of each HSM.
+
+    Two HSMs have the same key only if its class, id and label (`identity`) and its fingerprint (`material`) agree.
+    Session keys are ignored, and so are keys that no lost HSM has.
+
+    Args:
+        readings: The key list of each HSM, or the error of reading it.
+    """
     inventories = {
         reading.replica.name: reading.outcome.value for reading in readings if isinstance(reading.outcome, Ok)
     }
@@ -54,7 +61,12 @@ def judge_keys_by_evidence(
 ) -> RecoveryFinding:
     """Judge from key coverage and from each HSM's key count whether a key could be lost.
 
+    The result is bad if a lost HSM counts more keys than every remaining one. It is unknown if the counts differ in
+    another way, or a token key is not on every HSM, because nothing says which HSM has which key. Otherwise it depends
+    on how much was read.
+
     Args:
+        evidence: What a sync check has read: CloudWatch's counts and, if a crypto user logged in, the listed keys.
         needs_list: Whether the operator asked for a key listing. Equal counts are then enough only for the users whose
             keys need not be listed.
     """
@@ -76,9 +88,13 @@ def judge_keys_by_evidence(
 def _judge_without_differences(
     evidence: ClusterEvidence, hsm_count: int, counted_hsms: int, *, needs_list: bool
 ) -> RecoveryFinding:
-    """Return the finding when no difference was seen: OK if the evidence is sufficient, and otherwise unknown.
+    """Return the finding when no difference was seen: OK if the evidence is sufficient, else unknown.
+
+    A listing decides if there is one (`key_scope`) and the client host was connected to all these HSMs. Otherwise equal
+    counts from every HSM are sufficient, unless the operator asked for a listing and the host or the login failed.
 
     Args:
+        hsm_count: The number of lost and remaining HSMs together.
         counted_hsms: The number of HSMs that have a key count.
     """
     scope = evidence.key_scope
@@ -97,7 +113,15 @@ def _judge_without_differences(
 
 
 def _judge_listed_keys(scope: KeyScope, *, are_others_counted: bool, needs_list: bool) -> RecoveryFinding:
-    """Return the finding when every HSM has all listed keys; it depends on what is known of the unlisted ones."""
+    """Return the finding when every HSM has all listed keys; it depends on what is known of the others.
+
+    It is OK if the listing covers every key of the cluster (`scope.complete`). If it does not, every HSM must have a
+    key count. With `needs_list`, every crypto user that did not list its keys must also be exempt from listing, as
+    `kmsuser` is and as the settings can declare (`scope.is_enough`). Anything else is unknown.
+
+    Args:
+        are_others_counted: Whether every HSM has a key count, so that the unlisted keys were compared by number.
+    """
     others = scope.uncovered_sentence("compared by count" if are_others_counted else "not listed")
     says = "; ".join((f"every HSM has {scope.keys}. {others}".rstrip(". "), *scope.failures))
     if scope.complete or (are_others_counted and (scope.is_enough or not needs_list)):

@@ -96,6 +96,9 @@ def judge_missing_standby(regions: Mapping[str, Outcome[StandbyRegion]], backup:
 def judge_copy(region: StandbyRegion, backup: str, drills: Sequence[PastDrill], now: datetime) -> RecoveryFinding:
     """Check that the region has a recent backup copy that has not failed a drill.
 
+    A copy is recent if it was made from `backup`, or is no older than `OLDEST_COPY`. The lack of any copy is only a
+    warning if the region has a clone.
+
     Args:
         backup: The id of the newest backup in the cluster's own region that has not failed a drill.
     """
@@ -111,7 +114,11 @@ def judge_copy(region: StandbyRegion, backup: str, drills: Sequence[PastDrill], 
 
 
 def judge_quotas(region: StandbyRegion, hsm_count: int, quotas: Outcome[RegionQuotas]) -> Iterator[RecoveryFinding]:
-    """Check that the region's quotas allow a cluster with this number of HSMs."""
+    """Check that the region's quotas allow a cluster with this number of HSMs.
+
+    An existing clone is that cluster, so it is not counted twice. If only AWS's default is known (`quota.documented`),
+    exceeding it is unknown rather than bad, because the account may have more.
+    """
     if isinstance(quotas, Failed):
         yield unread("quotas", quotas)
         return
