@@ -2,8 +2,11 @@
 
 A client host is a machine that runs the CloudHSM client SDK. The screen checks each host in the background, as `hsmctl
 client check` does, and keeps the result as a `HostReading`. A *probe*, called a test on the screen, is a real
-connection attempt from a host to an HSM; its result is stored. Each table row is a `ClientRow`, which combines the
-host's settings, reading, probes and network problems.
+connection attempt from a host to an HSM; its result is stored.
+
+Each table row is a `ClientRow`, which combines the host's settings (`entry`), reading, probes and network problems. A
+row `is_readable` if hsmctl can run programs on the host: it is this machine, or it is `remote`, reached with SSH or a
+command. Its `outcome` is the reading or the error, and None until the host has answered.
 """
 
 from __future__ import annotations
@@ -203,6 +206,7 @@ class ClientsScreen(BaseScreen):
         unread = (row.name for row in self._rows() if row.is_readable and row.outcome is None)
         if new_hosts := [host for host in unread if host not in self._readings.awaited]:
             self._start_host_checks(new_hosts)
+        # Problems first. All marks from PENDING on rank alike, so a row stays in place when its check passes.
         rows = sorted(self._rows(), key=lambda row: min(rank(row.mark), rank(Mark.PENDING)))
         self.hosts.show(rows)
         note = ""
@@ -249,7 +253,8 @@ class ClientsScreen(BaseScreen):
     def form_values(self, form: Form) -> FieldValues | None:
         """Return the initial values of a form: the selected host and its cluster.
 
-        If several clusters are possible, that field stays empty, so that the operator chooses.
+        The result maps field names to their values. If several clusters are possible, that field stays empty, so that
+        the operator chooses. With a selected host, the option for all hosts is turned off.
         """
         row = self.hosts.current
         if form.path[0] != "client":
@@ -303,6 +308,7 @@ class ClientsScreen(BaseScreen):
 
     async def _check_host(self, connection: Connection, host: str) -> HostReading:
         """Check one host, and pass its findings on to the session, so that other screens show them too."""
+        # The session drops the findings if this counter of changes rises during the check.
         changes = self.session.changes
         async with self._host_slots:
             reading = await call(partial(read_host, connection, host))
@@ -339,6 +345,7 @@ class ClientsScreen(BaseScreen):
         self.update_data(self.fleet)
 
     def _test_cell(self, row: ClientRow) -> Spans:
+        """Return the LAST TEST cell: the stored probes, or else cloudhsm-cli's connection during the check."""
         if row.name in self._testing:
             return sign(Mark.PENDING), (" testing", TextRole.MUTED)
         test = row.last_test or row.last_connection

@@ -269,7 +269,11 @@ class KmsScreen(BaseScreen):
         self.lines.show(list(kms_lines(self._stores, entries)))
 
     def _verdict(self, keys: KmsKeyList, width: int) -> Iterator[Spans]:
-        """Yield the banner: the numbers of stores, keys and problems, and what could not be read."""
+        """Yield the banner: the numbers of stores, keys and problems, and what could not be read.
+
+        `keys.unknown` has a sentence for each thing that could not be read. Without a problem, any of them makes the
+        result "incomplete".
+        """
         problem_marks = [line.mark for line in self.lines.rows.items if line.mark in (Mark.BAD, Mark.ATTENTION)]
         counts = f"{pluralize(len(self._stores), 'key store')}, {pluralize(len(keys.entries), 'KMS key')}"
         if problem_marks:

@@ -148,6 +148,11 @@ class MetricsScreen(BaseScreen):
 
 
 def _evaluate_alert(alert: FindingAlert, fleet: FleetState) -> AlertCondition:
+    """Match an alert against the findings of all clusters, and against unfinished operations without one.
+
+    The result is unknown if a cluster or its status was not read, or if a finding on one of the alert's topics is
+    unknown.
+    """
     findings = [
         (cluster_name(status.cluster), finding) for status in fleet.statuses.values() for finding in status.findings
     ]

@@ -208,8 +208,12 @@ def state_lines(entry: OperationEntry, width: int) -> Iterator[Spans]:
 def step_lines(entry: OperationEntry, now: datetime, width: int, after: int = 0) -> Iterator[Spans]:
     """Yield the steps with their actual and usual durations, and a progress bar below the current one.
 
+    One row can stand for several steps of the journal (`step_numbers`), such as a request and the wait for it. A row is
+    UNCERTAIN if it was started and has no result: it is in progress while the operation runs, and gets a warning
+    otherwise. Actual durations are known only for a run in this UI.
+
     Args:
-        after: The number of leading steps to leave out.
+        after: The number of leading steps to leave out, as the user counts them.
     """
     rows = [row for row in numbered_rows(entry.plan) if row.number > after]
     labels = number_labels(rows)
@@ -284,6 +288,7 @@ def operation_facts(entry: OperationEntry) -> Iterator[Fact]:
     yield "Region", entry.plan.region
     if entry.journaled is not None:
         yield "By", entry.journaled.caller or entry.journaled.os_user
+        # `found` holds the values that the steps have returned, such as the id of a new HSM.
         for name, value in entry.journaled.found.items():
             if value and value != entry.plan.cluster_id:
                 yield capital(name.replace("_", " ").replace("hsm", "HSM")), value.splitlines()[0]
@@ -411,7 +416,11 @@ class OperationScreen(BaseScreen):
         self.show()
 
     def _read_operations(self) -> tuple[tuple[Operation, ...], dict[str, str]]:
-        """Return the journal's recent operations, and by operation id the other process that runs each, if any."""
+        """Return the journal's recent operations, and by operation id a phrase for who is running each.
+
+        The phrase is, for example, "in process 42", and empty if no process runs the operation. Operations whose lock
+        this process holds have no entry.
+        """
         service = self.session.connection.operations
         self._page = read_page(self.session.connection.journal, self._page)
         operations = self._page.operations()

@@ -62,7 +62,11 @@ from hsmctl.status.rules.timeline import EventSource, Timeline
 
 
 def quorum_lines(state: QuorumState) -> Iterator[Spans]:
-    """Show the approvals that each service needs, and the approvers."""
+    """Show the approvals that each service needs, and the approvers.
+
+    A service is a class of HSM commands, such as user management. `state.values` maps each to its number of approvals:
+    0 if quorum is off, and None if the HSMs differ. The spare approvers are counted against the highest number.
+    """
     approvers = [user.name for user in state.admins if user.approves]
     needed = largest_quorum_value(state.values)
     spare = len(approvers) - needed

@@ -148,11 +148,18 @@ class ClusterScreen(ClusterBaseScreen):
             self.action_describe()
 
     def _verdict(self, room: Size) -> list[Spans]:
-        """Return the banner: the worst problem of an HSM or the cluster, or else how many HSMs are active."""
+        """Return the banner: the worst problem of an HSM or the cluster, or else how many HSMs are active.
+
+        A problem whose details belong to this tab or to an HSM's screen is shown in full. If HSMs are affected only by
+        problems of other tabs, such as a missing key, the banner counts those HSMs. Without HSMs, or if AWS could not
+        be read (`unread_because`), it shows the verdict on the whole cluster.
+        """
         cluster = self.cluster
+        # The first area of a cluster's health is its HSMs; its title is their count in words.
         mark, count = next(area_marks(cluster, self.fleet))
         problems = problems_of(cluster, self.fleet)
         worst = next((problem for problem in problems if screen_of(problem) in ("hsm", "cluster")), None)
+        # Marks are ranked worst first, and all before PENDING mean that something is or may be wrong.
         problem_marks = [figures.mark for figures in self._figures.values() if rank(figures.mark) < rank(Mark.PENDING)]
         if worst:
             return verdict_lines(*problem_verdict(worst), room.width)
@@ -217,6 +224,11 @@ class ClusterScreen(ClusterBaseScreen):
             return figures.keys
 
         def problem_text(hsm: Hsm) -> str:
+            """Return an HSM's problem for the table; empty if it has none.
+
+            `figures.state` is the problem in a few words, and `behind` says that the HSM has a problem and fewer keys
+            than another.
+            """
             figures = self._figures[hsm.hsm_id]
             if figures.behind:  # the sentence about its key fits only into the details
                 return figures.state

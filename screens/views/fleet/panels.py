@@ -80,6 +80,7 @@ class FleetPanels:
             "Open operations": self._operation_rows,
         }
         panels = [(title, self._rows(source)) for title, source in sources.items()]
+        # A band is a row of panels, which share one height.
         bands = [panels[start : start + column_count] for start in range(0, len(panels), column_count)]
         lines = self._zone_lines()
         wanted_heights = [min(_MAX_ROWS, max(len(rows) for _, rows in band)) for band in bands]
@@ -170,6 +171,7 @@ class FleetPanels:
         return sorted(rows, key=_sort_key)[:1]
 
     def _capacity_rows(self, status: ClusterStatus, _: Facts) -> Iterator[PanelRow]:
+        """Yield a row for each limit of a cluster. A finding's `measurement.value` is the used fraction."""
         for finding in status.findings:
             if finding.topic is StatusTopic.CAPACITY:
                 says = finding.measurement.usage or finding.says
@@ -178,7 +180,10 @@ class FleetPanels:
                 )
 
     def _backup_rows(self, status: ClusterStatus, facts: Facts) -> Iterator[PanelRow]:
-        """Yield the age of the newest backup. If there is only one cluster, also yield each READY backup."""
+        """Yield the age of the newest backup. If there is only one cluster, also yield each READY backup.
+
+        The gauge is full when that age reaches `OLDEST_BACKUP`, the most that is expected between two backups.
+        """
         if finding := status.worst_finding(StatusTopic.BACKUP):
             if finding.measurement.timestamp:
                 part = (self.now - finding.measurement.timestamp) / OLDEST_BACKUP
@@ -200,6 +205,10 @@ class FleetPanels:
                 )
 
     def _certificate_rows(self, status: ClusterStatus, facts: Facts) -> Iterator[PanelRow]:
+        """Yield the expiry of each certificate, and the kinds of certificate that were never read.
+
+        A certificate that was superseded or dismissed is not `is_in_use`, and is left out.
+        """
         yield from _error_rows(status, facts.expiries)
         for certificate in known_certificates(facts):
             if certificate.is_in_use:

@@ -212,7 +212,9 @@ class FleetScreen(OverallScreen):
     def _show_answers(self, fleet: FleetState) -> None:
         """Fill the banner, both tables and the figures once AWS has answered or failed.
 
-        If an error leaves nothing to list, it takes the place of the list and is not repeated among the problems.
+        If an error leaves nothing to list, it takes the place of the list and is not repeated among the problems. A
+        stopped lab is not shown as such an error: it gets its own banner, above the clusters that the previous run
+        saved. Tokens that are CloudHSM clusters are not listed as tokens.
         """
         from hsmctl.screens.state.cluster_verdict import STOPPED
         from hsmctl.screens.views.fleet.panels import FleetPanels
@@ -250,7 +252,9 @@ class FleetScreen(OverallScreen):
     def _add_context_to_advice(self, error: HsmctlError, advice: str) -> str:
         """Add the options of the context in which `error` occurred to the commands in `advice`.
 
-        The advice is returned unchanged if that context is not known.
+        With a selected cluster or only one session, that is the screen's own context. Otherwise it is that of the
+        session which this error kept from being read (`unread_because`). The advice is returned unchanged if there is
+        no such session.
         """
         if self.cluster or not self._sessions.many:
             return self.runnable(advice)

@@ -61,6 +61,7 @@ def _extend_to_tokens(column: TableColumn[Cluster]) -> TableColumn[Cluster | Sho
 
     def text(row: Cluster | ShownToken) -> str:
         if isinstance(row, ShownToken):
+            # The text of the cell's last span, which leaves out a symbol before it.
             return _token_cell(column.name, row)[-1][0].strip()
         return column.text(row)
 
@@ -100,6 +101,12 @@ def _cluster_columns(sessions: SessionGroup) -> tuple[TableColumn[Cluster], ...]
         return next((problem.brief for problem in problems_of(cluster, sessions.fleet)), "")
 
     def sync_cell(cluster: Cluster) -> Spans:
+        """Return the SYNC cell of a cluster; a dash if the cluster is not in service.
+
+        If the UI has no check of its own, or that check passed, an open problem with keys or users is shown. Without a
+        check of its own, the cluster passes if another command stored a passed check while the UI was open
+        (`is_checked`). Otherwise the cell shows the state of the UI's last check.
+        """
         if not cluster.state.in_service:
             return (("–", TextRole.MUTED),)
         last_check = sync_check(cluster)
@@ -151,6 +158,12 @@ def fleet_verdict(fleet: FleetState, problems: Sequence[Problem], width: int) ->
 
 
 def _verdict(fleet: FleetState, problems: Sequence[Problem]) -> VerdictText:
+    """Return the verdict on all clusters: the worst problem, or else how much is known.
+
+    `problems` is sorted worst first, and `fleet.awaited` counts the contexts and regions that have not answered.
+    "Healthy" requires `fleet.complete`: every cluster's status was read, and its keys were checked while the UI was
+    open. Failing that, the verdict names the oldest stored pass (`oldest_pass`) if all unchecked clusters have one.
+    """
     clusters = fleet.clusters
     if clusters is None:
         return VerdictText(Mark.UNREADABLE, "unknown", "Could not read the clusters")
@@ -198,6 +211,10 @@ def _problem_summary(problems: Sequence[Problem], total: str) -> str:
 
 
 def _were_users_checked(cluster: Cluster, fleet: FleetState) -> bool:
+    """Return whether a cluster's users were read, by its sync check or for its status.
+
+    `not_asked` lists the topics that the status did not read through a client host.
+    """
     report = fleet.check(cluster).coverage
     checked = report is not None and report.evidence.users is not None
     return checked or Topic.USERS not in fleet.statuses[cluster.cluster_id].not_asked
@@ -242,6 +259,7 @@ def topic_column(sessions: SessionGroup, head: str, topic: StatusTopic, width: i
             return (("–", TextRole.MUTED),)
         bad = finding.severity is not StatusSeverity.OK
         mark = sign_of(topic_subject(topic), sessions.fleet.known_problems(cluster), finding.mark)
+        # A text that does not fit beside the symbol is left out.
         brief = finding.brief if len(finding.brief) <= width - 2 else ""
         if bad and mark is not Mark.UNREADABLE:
             brief_role = role(mark)

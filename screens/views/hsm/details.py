@@ -41,6 +41,9 @@ def hsm_findings(
 ) -> Iterator[Spans]:
     """Yield an HSM's problems. Only the first offers the `f` key, which runs its fix.
 
+    If the first has a repair that replaces an HSM (only such a repair has a `title`), its checklist is shown. Any other
+    problem is followed by its effect, if a sync check found it, or else by its next step.
+
     Args:
         runnable: Adds the context's options to the commands in a text, so that they work in a shell.
     """
@@ -66,7 +69,11 @@ def hsm_description(
 
 
 def health_lines(history: HsmHistory, width: int) -> Iterator[Spans]:
-    """Yield a line for each metric. Keys and sessions are left out if their own panels show a plot or an error."""
+    """Yield a line for each metric: its error, its latest value, or that value with a one-line plot.
+
+    A metric gets a plot if its values vary, or if it is an `alarm` metric, for which any value above 0 is a problem,
+    and has such a value. Keys and sessions are left out if their own panels show a plot or an error.
+    """
     yield heading("Health", f"last {age(history.until, history.since)}")
     for series in history.series:
         is_alarming = series.alarm and any(sample.value for sample in series.samples)

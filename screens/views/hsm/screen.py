@@ -79,6 +79,10 @@ class AuditTail(NamedTuple):
 
         This blocks, so it is called on a thread. `since` is the start of the period that the screen shows.
 
+        A log with more than `whole_up_to` entries in the period is only searched, which leaves out successful routine
+        entries; `filtered_before` is set then. The routine entries of earlier reads are dropped in that case too. The
+        others are flagged `follows_unread`, so that the holes between them are not reported as lost entries.
+
         Raises HsmctlError if CloudWatch Logs cannot be read.
         """
         now = connection.clock.now()
@@ -103,6 +107,7 @@ class AuditTail(NamedTuple):
         entries = distinct_entries[-_MOST_ENTRIES:]
         unlabelled = list(audit_log_events(hsm_id, entries, now, has_other_hsms=len(cluster.active_hsms) > 1))
         events = with_labels(unlabelled, connection.use(KeyLabelCache).recall(cluster.cluster_id))
+        # Empty unless some entries could not be parsed.
         gap = log.format_doubt
         if len(distinct_entries) >= _MOST_ENTRIES:
             gap = f"only the newest {_MOST_ENTRIES:,} entries are shown"
@@ -210,7 +215,10 @@ class HsmScreen(ClusterBaseScreen):
         self._read_log()
 
     def follow(self) -> None:
-        """Read new entries of the audit log, unless refreshing is paused."""
+        """Read new entries of the audit log, unless the screen is covered or is reading already.
+
+        Nothing is read if automatic refreshing is paused, which sets its interval `every` to 0.
+        """
         if self.on_top and self.hsmctl_app.every and not self.busy:
             self._read_log()
 
@@ -295,6 +303,11 @@ class HsmScreen(ClusterBaseScreen):
         self.verdict.update()
 
     def _verdict(self, room: Size) -> list[Spans]:
+        """Return the banner: the HSM's own problems, else the clients that cannot reach it, else its health.
+
+        If AWS could not be read (`unread_because`), the verdict on the whole cluster replaces the health. A note
+        follows if the audit log is incomplete.
+        """
         hsm = self.hsm
         cluster = self.cluster
         if hsm is None:

@@ -1,9 +1,14 @@
 """The wizard for a new cluster: the steps of `hsmctl cluster up` on the left, the selected one on the right.
 
-It also finishes an existing cluster, all at once or one step at a time. Each step of the wizard is a `Stage`, and
-`ClusterProgress` says which stages are done, from AWS and the journal. An *operation* is a plan recorded in the
+It also finishes an existing cluster, all at once or one step at a time. An *operation* is a plan recorded in the
 journal, possibly by another process; a *run* (`RunningChange`) is a change that this UI executes. The wizard changes
 nothing itself: it opens the forms of the commands.
+
+Each step of the wizard is a `Stage`, and `ClusterProgress` says how far the cluster is, from AWS and the journal.
+`passed` maps each completed stage to its mark, and `current` is the next stage, or None after the last. `operation` is
+the cluster's last `cluster up`, which is also the `open_operation` while it has steps left. `interrupted` lists the
+cluster's unfinished operations that no process is running. `after_pause` is the command that continues once an offline
+CA has signed the CSR.
 """
 
 from __future__ import annotations
@@ -183,7 +188,8 @@ class InitializationScreen(BaseScreen):
     def _open_if_finished(self) -> None:
         """Go to the cluster's overview if a run that was watched here has completed the cluster.
 
-        This waits until the cluster and its status have been read again after the run, and the user is not typing.
+        Such a run ended without an error, and its last step was the final sync check. The jump waits until the cluster
+        and its status have been read again after the run, and the user is not typing.
         """
         run = self._last_run
         fleet = self.session.fleet
@@ -209,7 +215,11 @@ class InitializationScreen(BaseScreen):
         return stage.title, [*self._step_detail_lines(stage, width), *self._transcript(width)]
 
     def form_values(self, form: Form) -> FieldValues | None:
-        """Fill in the cluster, and 1 as the number of HSMs to create."""
+        """Return a form's initial values: the cluster, and 1 as the number of HSMs to create.
+
+        The form of `cluster up` gets the cluster's name only if the wizard was opened for that cluster, or the cluster
+        is unfinished. Otherwise it stays empty, for a new cluster.
+        """
         if form.path == UP.form:
             if self.cluster and (self._requested_cluster or self._progress.current):
                 return {"name": (self._name_of(self.cluster),)}
@@ -244,7 +254,12 @@ class InitializationScreen(BaseScreen):
             await self.perform(UP)
 
     async def action_proceed(self) -> None:
-        """Resume the interrupted operation, or plan all that is left."""
+        """Resume the interrupted operation, or plan all that is left.
+
+        While the first read of the progress is running, the command is posted again to be run later (`HandedOver`). An
+        unfinished operation is resumed after a confirmation, and one that paused for an offline CA continues with its
+        own arguments. Otherwise the form of `cluster up` opens.
+        """
         progress = self._progress
         if self._is_change_running:
             self.warn("It is running; x shows every step")
@@ -267,7 +282,11 @@ class InitializationScreen(BaseScreen):
             await super().action_fix()
 
     def action_open(self) -> None:
-        """Run the current step alone if possible, else all remaining steps. If all are done, open the cluster."""
+        """Handle Enter: run the next step alone if that is possible, else all remaining steps.
+
+        The selected step is only described while the progress is unknown or a change is running. The same holds if the
+        next step can run alone but the cursor is on another. If all steps are done, the cluster's overview opens.
+        """
         progress = self._progress
         stage = self.steps.current
         if (
@@ -332,6 +351,11 @@ class InitializationScreen(BaseScreen):
         return next((run for run in reversed(self.fleet.runs) if self._is_of_this_cluster(run)), None)
 
     def _is_of_this_cluster(self, run: RunningChange) -> bool:
+        """Return whether a run belongs to the cluster that the wizard shows.
+
+        It does if it executes the shown operation or changes the shown cluster. Before a cluster exists, any run of
+        `cluster up` counts, except the one that the user left to begin another cluster.
+        """
         operation = self._progress.operation
         if operation and run.operation_id == operation.operation_id:
             return True
@@ -347,7 +371,12 @@ class InitializationScreen(BaseScreen):
 
     @property
     def _single_step_command(self) -> str:
-        """Return the name of the command that runs only the next step; empty if only the whole plan can continue."""
+        """The name of the command that runs only the next step; empty if there is none.
+
+        There is none while an operation is unfinished, or waits for an offline CA's signature: only the whole plan can
+        continue then. Otherwise the state of the initialization decides. A CSR is first saved and then verified, and it
+        is saved again if it is no longer the one that was verified or signed (CHANGED).
+        """
         progress = self._progress
         if progress.open_operation or progress.interrupted or progress.status is None:
             return ""
@@ -374,6 +403,7 @@ class InitializationScreen(BaseScreen):
         time_left = progress.usually_left
         if self.session.lab:
             time_left = timedelta()
+        # A stage that is behind the cluster, but of which nothing is recorded (UNPROVEN), is not counted.
         done = sum(mark is not Mark.UNPROVEN for mark in progress.passed.values())
         self._count.draw(lambda room: [count_line(done, len(progress.stages), time_left, room.width)])
         self._bar.update(total=len(progress.stages), progress=len(progress.passed))
@@ -386,7 +416,13 @@ class InitializationScreen(BaseScreen):
         self.update_header()
 
     def _verdict(self) -> tuple[Mark, str, str]:
-        """Return the banner's mark, word and sentence."""
+        """Return the banner's mark, word and sentence.
+
+        The most urgent state decides: a running change, a progress that is not known, a failed run, an operation in
+        another process, a danger, an interrupted operation, and last the next step. The danger (`status.critical` or
+        `takeover_warning`) is that anyone who can reach the HSM can set the first admin's password before the cluster
+        is activated.
+        """
         progress = self._progress
         run = self._last_run
         status = progress.status

@@ -1,8 +1,13 @@
 """The texts of the wizard for a new cluster: a summary and a detailed view of each step.
 
-A step of the wizard is a `Stage`, and may cover several steps of the plan of `hsmctl cluster up`. `ClusterProgress`
-holds the cluster, the stages that are done, the journal's records and the stored certificates. `InitializationScreen`
-calls these functions and shows the result; a line is `Spans`, a tuple of (text, style role) pairs.
+A step of the wizard is a `Stage`, and may cover several steps of the plan of `hsmctl cluster up`.
+`InitializationScreen` calls these functions and shows the result; a line is `Spans`, a tuple of (text, style role)
+pairs.
+
+`ClusterProgress` holds the cluster and what is known of its stages. `passed` maps each completed stage to a mark, which
+is UNPROVEN if the cluster is past that stage but nothing records how it went. `records` has the journal's steps for
+each stage, `initialization` the stored results of verifying and signing, and `operation.found` the values that finished
+steps have returned, such as `client`, the name of the client host.
 """
 
 from __future__ import annotations
@@ -179,7 +184,11 @@ def count_line(done: int, total: int, time_left: timedelta | None, width: int) -
 
 
 def exposure_lines(progress: ClusterProgress, width: int) -> list[Spans]:
-    """Return the warning that an HSM can be taken over before activation, with the sources that can reach it."""
+    """Return the warning that an HSM can be taken over before activation, and who can reach it.
+
+    `progress.sources` holds what the cluster's security group allows, or the error from reading that. It is None, and
+    there is no warning, once the cluster is activated, and for a restore.
+    """
     sources = progress.sources
     if sources is None:
         return []
@@ -235,7 +244,11 @@ def _sections(
 
 
 def _context_lines(context: Context, width: int) -> Iterator[Spans]:
-    """Yield a checklist of the settings for a new cluster: the context's value, or when it will be asked for."""
+    """Yield a checklist of the settings for a new cluster: the context's value, or when it is asked for.
+
+    `own_secrets` is true in the lab, which has its own CA and a folder for passwords. `every_variant` yields the
+    context with each cluster's own settings applied, so all crypto users with a password are named.
+    """
     lab = context.conveniences.own_secrets
     user = ", ".join(
         dict.fromkeys(variant.user for variant in every_variant(context) if variant.user and variant.password)

@@ -1,8 +1,10 @@
 """Builds the detail pane of the Keys tab: a key's problems and their fixes, then its attributes.
 
-A `KeyGroupRow` is a single key or a key pair; its `halves` are the PKCS#11 objects in it. A *violation* is a broken
-rule of `hsmctl key lint` (KY-01 and so on). A *report* is what `cloudhsm-cli` says about a key, such as its owner and
-quorum. *Material* is a digest that identifies a key's value without revealing it.
+A `KeyGroupRow` is a single key or a key pair; its `halves` are the PKCS#11 objects in it, the secret or private key
+first, and its `sync` says whether every HSM has the same key. A *violation* is a broken rule of `hsmctl key lint`
+(KY-01 and so on), and `accepted` lists those that the operator has waived with a reason. A *report* is what
+`cloudhsm-cli` says about one half, such as its owner and quorum. *Material* is a digest that identifies a key's value
+without revealing it. A line is `Spans`, a tuple of (text, style role) pairs.
 """
 
 from __future__ import annotations
@@ -46,7 +48,11 @@ _FIXES = {
 
 
 def lint_fix(violation: Violation) -> tuple[str, str]:
-    """Return the title of a violation's fix and the UI command that applies it; both are empty if there is none."""
+    """Return the title of a violation's fix and the UI command that applies it.
+
+    Both are empty if there is none. KY-09 has a fix only if the key is shared with too many users. `{use}` becomes the
+    use to turn off, for a key that combines two conflicting uses.
+    """
     rule = violation.rule.rule_id
     if rule not in _FIXES or (rule == "KY-09" and not violation.is_overshared):
         return "", ""
@@ -137,6 +143,10 @@ def _general_facts(row: KeyGroupRow) -> Iterator[Fact]:
 
 
 def _access_facts(report: ReportedKey) -> Iterator[Fact]:
+    """Yield a key's owners, the users it is shared with, and the approvals needed to use or manage it.
+
+    `report.shared` maps each user to its cluster coverage, which is `FULL` if the key is shared on every HSM.
+    """
     users = []
     for user, coverage in sorted(report.shared.items()):
         if coverage == FULL:

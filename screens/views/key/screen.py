@@ -1,12 +1,15 @@
 """The Keys tab: the keys of a cluster or a PKCS#11 token, one row for each key or key pair, worst first.
 
-The screen combines three sources. The *listing* of keys comes from the PKCS#11 library if there is one. The *reports*
-come later from `cloudhsm-cli`, which alone knows owners and sharing. The last sync check says whether every HSM has
-each key. The session's *epoch* is a counter that rises whenever a change makes earlier reads outdated.
+The screen combines three sources. The *listing* of keys (`self.own.value`) comes from the PKCS#11 library if there is
+one; its `replica` is the HSM or token that was read. The *reports* come later from `cloudhsm-cli`, which alone knows
+owners and sharing. The last sync check (`self.check`) says whether every HSM has each key; its result is in `coverage`
+for a whole cluster, or in `judgement` if HSMs or tokens were read one by one. The session's *epoch* is a counter that
+rises whenever a change makes earlier reads outdated.
 
 The `hsmctl key` commands open as forms, filled in with the *chosen* keys: the rows marked with the space bar, or else
 the row under the cursor. A row's `halves` are its PKCS#11 objects, and its `violations` are broken rules of `hsmctl key
-lint`.
+lint`, which the UI calls advice. The token's *own user* is the crypto user that it logs in as, and a row `is_foreign`
+if only other crypto users can see it.
 """
 
 from __future__ import annotations
@@ -196,7 +199,11 @@ def _status_cell(row: KeyGroupRow) -> Spans:
 
 
 def _row_id(row: KeyGroupRow) -> Hashable:
-    """Identify a row so that neither cursor nor marks move when the key's owner becomes known later."""
+    """Return the value by which the cursor and the marks find a row again.
+
+    The owner is included only for a foreign key. That of any other key becomes known later, with the reports, and must
+    not change the row's identity.
+    """
     return row.key.identity, row.key.material, row.owner if row.is_foreign else ""
 
 
@@ -269,7 +276,12 @@ def _filter_cells(row: KeyGroupRow) -> list[str]:
 
 
 def _rows_meeting(conditions: Sequence[FilterTerm], rows: Sequence[KeyGroupRow]) -> tuple[Sequence[KeyGroupRow], str]:
-    """Return the rows that meet a filter's conditions, and a note about rows for which that cannot be decided."""
+    """Return the rows that meet a filter's conditions, and a note about undecided rows.
+
+    A condition tests a property of a key, such as its age or owner. A row is undecided, and left out, if no condition
+    is false but one needs a value that is not known. If a condition cannot be parsed, no row is returned and the note
+    says why.
+    """
     try:
         tests = [parse_condition(condition) for condition in conditions]
     except UsageError as error:
@@ -277,6 +289,7 @@ def _rows_meeting(conditions: Sequence[FilterTerm], rows: Sequence[KeyGroupRow])
     matching_rows = []
     unknown_names = []
     for row in rows:
+        # None if a condition is false; else the names of the undecided ones, so empty if all hold.
         unknown = unknown_conditions(tests, KeyFacts(row.halves, row.reports[0], row.age))
         if unknown:
             unknown_names.append(unknown[0])
@@ -420,9 +433,11 @@ class KeyScreen(ClusterOrTokenScreen):
         return self.known_problems._replace(problems=self.subject_problems())
 
     def _key_count_problem_ids(self) -> set[Hashable]:
-        """Return the ids of the problems about differing key counts.
+        """Return the ids of the problems that say that CloudWatch's key counts differ between HSMs.
 
-        Only a newer listing can show which key is missing.
+        Only reports that were read after such a problem appeared can show which key is missing.
+        `_count_problems_at_report` holds the ids that were known when the last read of the reports began, so any
+        further id means that they are outdated.
         """
         return {problem.identity for problem in self.subject_problems() if problem.about == KEY_METRIC}
 
@@ -451,7 +466,11 @@ class KeyScreen(ClusterOrTokenScreen):
         self.reload()
 
     def action_check(self, arguments: str = "") -> None:
-        """Run a sync check. A cluster's PKCS#11 token hides the individual HSMs, so `cloudhsm-cli` is used there."""
+        """Run a sync check, with the options that were typed in `arguments`.
+
+        A cluster's PKCS#11 token hides the individual HSMs. So if the context has both tokens and client hosts, and no
+        options were typed now or earlier, the check logs in with `cloudhsm-cli` (`--via login`) instead.
+        """
         context = self.session.connection.context
         if self.cluster and context.tokens and context.clients and not (arguments or self.check.options):
             self.check_everything(self.cluster, CheckOptions(via=EvidenceLevel.LOGIN))
@@ -537,7 +556,10 @@ class KeyScreen(ClusterOrTokenScreen):
     async def action_fix(self) -> None:
         """Open the fix for the selected key, or for the worst problem.
 
-        A key that differs between HSMs leads to the Sync tab, not to the fix of a lint rule.
+        The first case that applies decides. A problem of `hsmctl status` that names the key gets its own fix. A key
+        that differs between HSMs leads to the Sync tab. A key that breaks lint rules gets the command for the first of
+        them, unless other keys are marked; if that rule has no command, the details open. For any other key, the base
+        class chooses the fix.
         """
         row = self.keys_table.current
         if self.problem:
@@ -560,7 +582,19 @@ class KeyScreen(ClusterOrTokenScreen):
             await super().action_fix()
 
     def form_values(self, form: Form) -> FieldValues | None:
-        """Fill in the cluster, the token that was listed, and the chosen keys."""
+        """Return a form's initial values: the cluster, the listed token, the user and the chosen keys.
+
+        The result maps field names to their values. None, after a warning, keeps the form closed: the keys cannot be
+        targets (see `_why_no_target`), or they need different users.
+
+        The token is named only if the context has several, and not in the lab, where every HSM is a token
+        (`hsms_are_tokens`). A cluster's token that has no entry in the configuration (`is_implied`) is named only in
+        the field `source`.
+
+        A command that changes something gets, for each object, a PKCS#11 URI that matches no other object visible to
+        its user. Any other command gets a URI without the object class, so that it can take the half of a pair that it
+        needs.
+        """
         values = dict(super().form_values(form) or {})
         listing = self.own.value
         if listing and listing.replica.is_implied:
@@ -589,6 +623,7 @@ class KeyScreen(ClusterOrTokenScreen):
             values[field.name] = tuple(map(exact_uris(keys_seen_by(user, self._rows.rows)), keys))
         else:
             values[field.name] = tuple(map(pair_uri, keys))
+        # The keys are named one by one, so the form's search terms stay empty.
         if form.field("terms"):
             values["terms"] = ()
         return values
@@ -604,7 +639,8 @@ class KeyScreen(ClusterOrTokenScreen):
         """Return the crypto users that a form's command must log in as to act on the chosen keys.
 
         An empty string stands for the token's own user, or the one that the operator types. Only its owner can change
-        or wrap a key, but any user that sees it can use it.
+        or wrap a key, so the owner is needed for `wrap` and for each command that makes a plan (`form.plans`). Any user
+        that sees a key can use it, so other commands need the owner only for a foreign key.
         """
         if not form.field("crypto_user"):
             return {""}
@@ -658,7 +694,11 @@ class KeyScreen(ClusterOrTokenScreen):
             self.verdict.update()
 
     def _show_listing(self, listing: ReplicaListing) -> None:
-        """Show a complete listing, and read the reports of `cloudhsm-cli` again if they are outdated."""
+        """Show a complete listing, and read the reports of `cloudhsm-cli` again if they are outdated.
+
+        They are outdated if the epoch has risen, or a new problem with key counts has appeared. A token outside any
+        cluster has no reports.
+        """
         self._update_list_title(listing)
         self.session.opened_tokens.add(listing.replica.name)
         self._rebuild_rows()
@@ -685,7 +725,7 @@ class KeyScreen(ClusterOrTokenScreen):
     @work(group="reports", exclusive=True)
     async def _read_reports(self, listing: ReplicaListing) -> None:
         """Read owners and sharing with `cloudhsm-cli`, showing its progress, then rebuild the rows."""
-        gaps = self._key_count_problem_ids()
+        count_problem_ids = self._key_count_problem_ids()
         self._reports_activity = Activity()
         progress_timer = self.set_interval(1.0, self.verdict.update)
         try:
@@ -699,7 +739,7 @@ class KeyScreen(ClusterOrTokenScreen):
                 self.warn(f"not all keys were listed: {'; '.join(failures)}")
         finally:
             progress_timer.stop()
-        self._count_problems_at_report = gaps
+        self._count_problems_at_report = count_problem_ids
         self._rebuild_rows()
 
     @work(group="rows", exclusive=True)
@@ -731,7 +771,12 @@ class KeyScreen(ClusterOrTokenScreen):
         self._repeat_contradicted_check(reports)
 
     def _repeat_contradicted_check(self, reports: CliListing | None) -> None:
-        """Check again if a newer listing shows a difference that no problem names, so that all tabs show it."""
+        """Start another sync check if the reports contradict the last one, so that all tabs agree.
+
+        That is the case if the reports are newer than the check and show a key that is not the same on every HSM
+        (`is_uneven`), while no problem identifies a key by its reference yet. After a refused login nothing is
+        repeated, because wrong passwords lock the user.
+        """
         check = self.check
         if not (self.cluster and reports and reports.at and check.ended) or check.login_refused:
             return
@@ -740,9 +785,11 @@ class KeyScreen(ClusterOrTokenScreen):
             self.hsmctl_app.check(self.cluster)
 
     def _scope(self, listing: ReplicaListing) -> KeyScope:
-        """Return how many of the cluster's keys the rows cover.
+        """Return whose keys the rows cover and how many keys that is, for the line below the banner.
 
-        The count includes keys that a sync check has found but the listed HSM lacks.
+        The source is the rows' own scope, else that of the listing, else the token's key counts. If the scope covers
+        the keys of every crypto user (`complete`), its count is raised to that of the rows, which include keys that a
+        sync check has found but the listed HSM lacks.
         """
         scope = self._rows.scope or visible_keys(listing).scope
         scope = scope or KeyScope.of(listing.inventory.key_count, (), (), listing.inventory.total_keys)
@@ -751,6 +798,13 @@ class KeyScreen(ClusterOrTokenScreen):
         return replace(scope, listed_keys=max(scope.listed_keys, shown_keys)) if scope.complete else scope
 
     def _verdict(self, listing: ReplicaListing, width: int) -> list[Spans]:
+        """Return the banner, and a line with the scope and the number of rows in each tally group.
+
+        The worst state decides: keys that differ between HSMs, keys that an open problem names, lint advice, keys that
+        were not checked, and keys that AWS is still copying. A token outside a cluster passes without a sync check.
+        `rows.left_out` counts certificates and data objects that the check cannot see; if they are the only unchecked
+        rows, the keys pass. `banner_verdict` replaces the result if a problem known from another source is worse.
+        """
         rows = self._rows
         inventory = listing.inventory
         counts = [(mark, word, sum(rows.marks[row_mark] for row_mark in marks)) for mark, word, marks in _TALLY_GROUPS]

@@ -48,6 +48,11 @@ def link_lines(links: Sequence[Link], histories: Histories, now: datetime, width
 
 
 def _cells(link: Link, histories: Histories, now: datetime) -> Sequence[Spans]:
+    """Return a link's cells: its name, its state, the age of that state, its last day, and its backups.
+
+    A link that `lacks_route` does not carry the addresses of the client or of an HSM, and gets a warning whatever its
+    state. One that is up but not `in_use` is a backup.
+    """
     mark = Mark.ATTENTION if link.lacks_route else link.state.mark
     state_role = TextRole.PLAIN if link.is_working else role(mark)
     last_day = day_summary(histories.by_link.get(link.name))

@@ -84,9 +84,15 @@ class HopLine(NamedTuple):
 
 @lru_cache(maxsize=1024)
 def hop_lines(forward: NetPath, reply: NetPath) -> Sequence[HopLine]:
-    """Align the hops of the request and of the reply, in the order of the request."""
+    """Align the hops of the request and of the reply, in the order of the request.
+
+    The reply is reversed, and the two lists are compared like the lines of a diff. A hop in both gets one line, and a
+    hop that only one direction uses gets a line of its own. The request's own hops come first, except just before the
+    HSM, so that the reply's own hops do not separate them from it.
+    """
     request_hops = forward.hops
     reply_hops = reply.hops[::-1]
+    # `hop[:2]` is a hop's kind and id; its verdict can differ between the directions.
     matcher = SequenceMatcher(None, [hop[:2] for hop in request_hops], [hop[:2] for hop in reply_hops], autojunk=False)
     lines: list[HopLine] = []
     for opcode, request_start, request_end, reply_start, reply_end in matcher.get_opcodes():
@@ -140,7 +146,11 @@ def path_lines(reachability: Reachability, pair: PairResult, room: Size) -> list
 
 
 def _location_labels(lines: Sequence[HopLine]) -> Iterator[str]:
-    """Yield for each hop the part of the network that it is in, such as "Client VPC" or "Link"."""
+    """Yield for each hop the part of the network that it is in, such as "Client VPC" or "Link".
+
+    Hops that belong to no VPC, such as a peering or a VPN, form the link and divide the path into three parts. Without
+    any, the path stays in one VPC, and the client's subnet ends with the last hop that routes the request (`leads_to`).
+    """
     link_indexes = [index for index, line in enumerate(lines) if line.hop.kind not in _IN_VPC]
     last_routing_index = max(
         (index for index, line in enumerate(lines) if line.request and line.request.leads_to), default=0
@@ -181,9 +191,13 @@ def _cells(reachability: Reachability, pair: PairResult, line: HopLine) -> Seque
 def _direction_cell(hop: Hop | None, path: NetPath, pair: PairResult, passed: str) -> Spans:
     """Return the cell that says what a hop does with a packet in one direction.
 
-    Hops behind a blocking one are still judged, but the endpoint is shown as not reached.
+    Each hop is judged by itself, even behind a blocking one. An endpoint, however, shows "not reached" or "not known"
+    if a hop before it is blocked or unknown. For the HSM, those are the hops of the request; for the client that
+    receives the reply, those of both directions.
 
     Args:
+        hop: None if this direction does not use the hop.
+        path: The direction: `pair.forward` or `pair.reply`.
         passed: The text for a hop that lets the packet through.
     """
     if hop is None:
@@ -210,6 +224,11 @@ def _direction_cell(hop: Hop | None, path: NetPath, pair: PairResult, passed: st
 
 
 def _fault_text(hop: Hop, pair: PairResult) -> str:
+    """Return a few words on why a hop does not let the packet pass, such as "rule 100 denies inbound".
+
+    Of the hop's finding codes, one that decides the path's verdict is preferred. A code without an entry in
+    `_FAULT_TEXTS` is spelled out without its prefix.
+    """
     code = next(
         (finding.code for finding in pair.findings if finding.decides and finding.code in hop.codes), hop.codes[0]
     )
@@ -223,7 +242,13 @@ def _fault_text(hop: Hop, pair: PairResult) -> str:
 def cause_lines(reachability: Reachability, paths: PathsOfClient, pair: PairResult, room: Size) -> list[Spans]:
     """Return the causes of a blocked path with their fixes, the result of the connection test, and notes.
 
-    The client's other failing paths follow as far as there is room.
+    The main cause comes first. If it is that the cluster's security group does not allow the client, `admission` may
+    supply a caution and hsmctl's own command, which is shown before the AWS CLI command. Findings that do not keep the
+    path from being reachable (`decides` is false) become notes. The client's other failing paths follow as far as there
+    is room.
+
+    Args:
+        paths: The paths from the same client to all HSMs.
     """
     blocks: list[Sequence[Spans]] = []
     causes = sorted(pair.causes, key=lambda finding: finding is not pair.primary)
@@ -284,7 +309,11 @@ def _other_cause_lines(pairs: Sequence[PairResult], width: int) -> Iterator[Span
 
 
 def _test_result_text(reachability: Reachability, pair: PairResult) -> str:
-    """Return the result of the connection test and what follows from it; empty if there was none."""
+    """Return the result of the connection test and what follows from it; empty if there was none.
+
+    `answer` is the result or the error of a probe that this screen ran, and `combined` compares that result with the
+    analysis of the configuration. Without either, the stored result of an earlier probe is used.
+    """
     answer = reachability.answer(pair)
     combined = reachability.combined_result(pair)
     if isinstance(answer, HsmctlError):

@@ -1,8 +1,13 @@
 """The Network tab: a matrix of which client can reach which HSM, and the selected path in detail.
 
 Results have two sources, both kept in a `Reachability`: the analysis of AWS's network configuration, with a
-`PairResult` for each client and HSM, and *probes*, which are real connection tests from client hosts. A matrix row is a
-`PathsOfClient`. Each column is an Availability Zone with a cell for each HSM; the *pitch* is the width of that cell.
+`PairResult` for each client and HSM, and *probes*, which are real connection tests from client hosts. Its `answers` are
+the results of probes run here, and `past_tests` the stored ones. A pair's `primary` is the main reason why it is not
+reachable, or None if it is. A *link* is a peering, VPN or Direct Connect on the path.
+
+A matrix row is a `PathsOfClient`. Each column is an Availability Zone with a cell for each HSM; the *pitch* is the
+width of that cell. `sign_of` gives the symbol of a path's result, or that of a problem known from another source if it
+is worse.
 """
 
 from __future__ import annotations
@@ -86,6 +91,7 @@ def client_columns(
     ports = []
     if len({(pair.port, pair.family) for pair in reachability.pairs}) > 1:
         ports.append(port)
+    # The width that is left for each HSM, after the other columns and the gaps between them.
     room = (width - client_width - _LINK_WIDTH - (_PORT_WIDTH + 2) * len(ports) - 4 - 2 * len(groups)) // len(
         reachability.hsms
     )
@@ -277,7 +283,11 @@ class NetScreen(ClusterBaseScreen):
 
     @property
     def selected_fix(self) -> Fix:
-        """Return the fix for the shown path if it is blocked, else the next step of another kind of problem."""
+        """Return the fix for the shown path if it is blocked, else the next step of another kind of problem.
+
+        If the cluster's security group does not allow the client, hsmctl's own command (`admission`) is preferred to
+        the AWS CLI command. The fix of another path is never offered.
+        """
         pair = self.pair
         if pair and pair.primary:
             _, command = self._reachability.admission(pair)
@@ -453,6 +463,7 @@ class NetScreen(ClusterBaseScreen):
         cluster = self.cluster
         entries = connection.context_of(cluster).clients
         clients = [entry.name for entry in entries if entry.remote]
+        # A client is `remote` if it is another machine on which hsmctl can run programs.
         if untested := [entry.name for entry in entries if not entry.remote]:
             self.warn(f"Did not test {list_names(untested)}, where hsmctl has no login.")
         targets = probe_targets(cluster, (2223,))
@@ -496,7 +507,11 @@ class NetScreen(ClusterBaseScreen):
         self.update_header()
 
     def _redraw_matrix(self) -> None:
-        """Show the result. The panels get their height here, so that moving the cursor needs no layout."""
+        """Show the result. The panels get their height here, so that moving the cursor needs no layout.
+
+        The path panel is as high as the longest path, up to about half of a tall screen or a quarter of a short one. A
+        short screen has no Links panel, and if all paths are open it gives the room of the bottom panels to the path.
+        """
         self._reachability = replace(self._reachability, past_tests=self._past_tests())
         reachability = self._reachability
         size = self.app.size

@@ -76,11 +76,17 @@ class ClientSummary(NamedTuple):
 
 
 def client_rows(status: ClusterStatus | None, known_problems: KnownProblems) -> list[ClientSummary]:
-    """Return the clients whose path was analysed or that have a problem, worst first."""
+    """Return the clients whose path was analysed or that have a problem, worst first.
+
+    `reach` is the analysis of the network, and None if that failed or was not made. A client without a problem, or
+    whose problem cuts it off from HSMs, shows how many HSMs it can or cannot reach. Any other problem is shown in its
+    own words. A failed connection test is shown only for a client without a problem.
+    """
     if status is None or status.facts is None:
         return []
     facts = status.facts
     reach = facts.reach.value if isinstance(facts.reach, Ok) else None
+    # The problems are sorted worst first, so in reverse the worst of each client is stored last.
     worst_problems = {problem.client: problem for problem in reversed(status.problems) if _is_client_problem(problem)}
     links = reach.links if reach else {}
     failed_tests = {probe.client: probe for probe in reversed(failed_probes(facts))}
@@ -107,6 +113,11 @@ def _is_client_problem(problem: Problem) -> bool:
 
 
 def _path_state(facts: Facts, reach: ClientReach, client: str) -> str:
+    """Return a text such as `1/3 blocked` or `3/3 allowed` for a client's paths to the HSMs.
+
+    "Allowed" rests on AWS's configuration alone. "Reached" means that tests connected to every active HSM within the
+    last day.
+    """
     if blocked := reach.blocked.get(client):
         return f"{len(blocked)}/{reach.hsms} blocked"
     word = "reached" if has_reached_all(facts, client) else "allowed"
@@ -164,6 +175,7 @@ def backup_lines(status: ClusterStatus | None, known_problems: KnownProblems, no
         return list(wrap_spans((SPACE, sign(Mark.UNREADABLE), SPACE, (why, TextRole.MUTED)), room.width))
     ready = [backup for backup in outcome.value if backup.state is BackupState.READY and backup.created]
     newest = max((backup.created for backup in ready if backup.created), default=None)
+    # A finding with an empty `about` concerns the cluster's backups as a whole.
     finding = next(
         (finding for finding in status.findings if finding.topic is StatusTopic.BACKUP and not finding.about), None
     )
@@ -234,6 +246,7 @@ def key_count_note(status: ClusterStatus | None, listed_in_keys: int | None) -> 
         return ""
     check = status.facts.last_check
     listed_by_check = check.key_count.total if check and check.key_count else None
+    # The listed counts that are known and differ from CloudWatch's, which is `part` times the limit.
     listed = {listed_in_keys, listed_by_check} - {None, round(meter.part * meter.most)}
     return "Keys of all users, delayed" if listed else ""
 

@@ -182,7 +182,12 @@ class ZoneCards(Area, can_focus=True):
             self._update_cards()
 
     def show(self, zones: Mapping[str, Sequence[HsmFigures]], room: Size) -> None:
-        """Show the HSMs of each zone within `room`: as tiles if they fit, else as lines or signs."""
+        """Show the HSMs of each zone within `room`: as tiles if they fit, else as lines or signs.
+
+        All cards have the same width and height, and the zone with the most HSMs decides the form. As many tiles stand
+        in a row as the width allows; if their rows are still too high, no card has tiles. The widgets are rebuilt only
+        if the zones, the form or the number of tiles have changed.
+        """
         if (zones, room) == (self._zones, self._room):
             return
         self._room = room
@@ -286,6 +291,11 @@ def _name_spans(hsm: HsmFigures, name_role: TextRole, *, selected: bool) -> Span
 
 
 def _state_span(hsm: HsmFigures) -> Span:
+    """Return an HSM's state, which is its problem in a few words if it has one, in a fitting colour.
+
+    An HSM `is_troubled` if something is or may be wrong with it. Without a problem, only "active" is shown as good; any
+    other state is a warning, dimmed if it was not checked, or accented while it is in progress.
+    """
     if hsm.is_troubled:
         state_role = role(hsm.mark)
     elif hsm.state == "active":

@@ -110,7 +110,11 @@ def finding_row(finding: SyncFinding) -> Compared:
 
 
 def compared_rows(report: CoverageReport, *, unfolded: bool) -> Iterator[Compared]:
-    """Yield a row for each finding, then for each kind of item. `unfolded` lists the agreeing keys one by one."""
+    """Yield a row for each finding, then one for each kind of item, such as keys or users.
+
+    A kind that was checked gets a tick (REPORTED), and any other is marked UNPROVEN. `unfolded` replaces the row of the
+    checked keys with one row for each key that no problem names.
+    """
     yield from map(finding_row, report.findings)
     for item in report.compared:
         kind = item.kind
@@ -124,7 +128,11 @@ def compared_rows(report: CoverageReport, *, unfolded: bool) -> Iterator[Compare
 
 
 def row_clues(row: Compared, evidence: ClusterEvidence) -> Iterator[Clue]:
-    """Yield the evidence for a row without a finding."""
+    """Yield the evidence for a row without a finding.
+
+    The first clue says what `cloudhsm-cli` reported for a passed row, or why any other row was not checked. For keys
+    and users, a second clue compares CloudWatch's counts of the HSMs.
+    """
     if row.mark is not Mark.REPORTED:
         yield _not_checked_clue(row, evidence)
     else:
@@ -149,7 +157,11 @@ def row_clues(row: Compared, evidence: ClusterEvidence) -> Iterator[Clue]:
 
 
 def _not_checked_clue(row: Compared, evidence: ClusterEvidence) -> Clue:
-    """Return the explanation of why a row's items were not checked."""
+    """Return the explanation of why a row's items were not checked.
+
+    If keys were listed at all, the row stands for the keys of the crypto users that could not list theirs (`unlisted`).
+    Otherwise a source failed, or the check did not ask it.
+    """
     if row.kind is EvidenceKind.KEY and evidence.keys is not None:
         reasons = "; ".join(f"{other.user}: {other.why}" for other in evidence.unlisted)
         says = f"A crypto user lists only its own, shared and public keys. Not listed: {reasons}."
@@ -177,6 +189,7 @@ def key_logs(report: CoverageReport) -> Mapping[str, Sequence[tuple[str, AuditEn
     by_reference: dict[str, list[tuple[str, AuditEntry]]] = {}
     for hsm_id, entries in report.evidence.logs.items():
         for entry in entries:
+            # A key's reference is its handle in the audit log, written as 16 hexadecimal digits.
             for reference in problem_references.intersection(f"0x{handle:016x}" for handle in entry.handles):
                 by_reference.setdefault(reference, []).append((hsm_id, entry))
     return {name: sorted(entries, key=lambda pair: pair[1].at, reverse=True) for name, entries in by_reference.items()}
@@ -244,7 +257,11 @@ def hsm_lines(
 
 
 def _counts_mark(hsm: HsmCounts, keys: int, users: int) -> Mark:
-    """Return an HSM's status symbol. `keys` and `users` are the highest counts among all HSMs."""
+    """Return an HSM's status symbol. `keys` and `users` are the highest counts among all HSMs.
+
+    An HSM that a finding names (`suspected`) has failed, and one without a key count is unknown. A count below the
+    highest is only a warning.
+    """
     if hsm.suspected:
         return Mark.BAD
     if hsm.keys is None:

@@ -1,9 +1,12 @@
 """The Sync tab's key matrix, with a row for each key and a cell for each replica, and its detail panes.
 
 A *replica* is an HSM or a PKCS#11 token whose keys can be read separately. Replicas are numbered in the order of the
-check and grouped by zone; a table column is one zone, and the *pitch* is the width of one replica in it. Keys that
-agree are combined into one row, which still shows the replicas that could not be read. The input is a `SyncCheck`,
-whose `judgement` holds the comparison so far.
+check and grouped by zone (`group`); a table column is one zone, and the *pitch* is the width of one replica in it. Keys
+that agree are combined into one row, which still shows the replicas that could not be read.
+
+The input is a `SyncCheck`, whose `judgement` holds the comparison so far. A `Cell` is the state of one key on one
+replica; HEALING means missing, but so new that AWS may still be copying it. A row's `cells` follow the order of
+`report.readings`, which has only the replicas that have answered; `_report_indexes` maps the check's order to that one.
 """
 
 from __future__ import annotations
@@ -48,7 +51,11 @@ _CHECKS = "Checks"
 
 
 def replica_lines(check: SyncCheck, known_problems: KnownProblems, room: Size) -> Sequence[Spans]:
-    """Show each replica with its earlier results and problems; tiles if there are too many."""
+    """Return a line for each replica with its key count, a chart of earlier checks, and its problem.
+
+    The chart has one character for each check: `▁` for no wrong key, a higher bar for more, and a blank if the replica
+    was not checked. Tiles are returned instead if there is no earlier check, or if the lines do not fit.
+    """
     marks_by_replica = {}
     if len(check.past) > 1:
         marks_by_replica = {spark.replica: spark.marks for spark in sparks(check.past)}
@@ -118,10 +125,12 @@ def key_holding_lines(row: ComparedKey, check: SyncCheck, width: int, *, whole: 
     keys_by_replica = _holdings(row, judgement)
     common_attributes = frozenset.intersection(*(key.attributes for keys in keys_by_replica for key in keys))
     numbers = {replica.name: number for number, replica in enumerate(check.replicas, 1)}
+    # For each replica that has answered: its cell, its objects, and its number on the screen.
     holdings = [
         (cell, keys_by_replica[index], numbers[reading.replica.name])
         for index, (cell, reading) in enumerate(zip(row.cells, judgement.report.readings, strict=True))
     ]
+    # Replicas with the same cell and the same objects share a line.
     groups = [
         (cell, _fingerprint_text(keys, common_attributes), [number for *_, number in members])
         for (cell, keys), members in groupby(sorted(holdings, key=_holding_sort_key), key=lambda holding: holding[:2])
@@ -281,6 +290,7 @@ def _replica_column(
     elif pitch > 1:
         subheadings = ("".join(number.ljust(pitch) for number in numbers),)
     else:
+        # With one character for each replica, the two digits of its number stand above each other.
         subheadings = ("".join(number[0] for number in numbers), "".join(number[1] for number in numbers))
     width = pitch * len(members)
     if not members[0][1].group:  # tokens without a site

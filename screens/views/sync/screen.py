@@ -1,12 +1,15 @@
 """The Sync tab: whether a key or user is missing on an HSM, the evidence for it, and the next steps.
 
 It shows the last `SyncCheck`, which comes in two forms. For a real cluster, `check.coverage` holds what `cloudhsm-cli`
-and CloudWatch report, and the rows are `Compared` items. If HSMs or tokens (*replicas*) were read one by one,
-`check.judgement` holds their comparison, and the table is the key matrix. Before any check, it lists the stored open
-problems.
+and CloudWatch report, and the rows are `Compared` items. If HSMs or tokens (`check.replicas`) were read one by one,
+`check.judgement` holds their comparison, and the table is the key matrix; `check.through_host` says that a client host
+did that reading. Before any check, it lists the stored open problems.
 
-A `Repair` is the list of steps that resolves a finding. A *hold* is a stored mark that blocks deletions in the cluster
-meanwhile.
+A *finding* is one difference that a check saw, and a *problem* is a line of `hsmctl status`, which may be made from a
+finding. A `Repair` is the list of steps that resolves either, and `due` is the step to take now. Only a repair that
+replaces an HSM has a `title`; while one is shown, the CSS class `-repair` fixes the layout. A *hold* is a stored mark
+that blocks deletions in the cluster meanwhile. Keys that agree share one row, unless the user has *unfolded* them or is
+searching.
 """
 
 from __future__ import annotations
@@ -147,8 +150,9 @@ class SyncScreen(ClusterOrTokenScreen):
     def check(self) -> SyncCheck:
         """Return the last check, without its results if the open problems are to be shown instead.
 
-        That is the case if the results are outdated. It is also the case if a repair step has read each HSM, because
-        its matrix would change the layout in the middle of the repair.
+        `current` drops results that are outdated. They are also dropped while an HSM is being replaced, if the check
+        read each HSM through a client host although the user did not ask for `--via each-hsm`. Such a check is a step
+        of the repair, and its matrix would change the layout midway. Unfolding or searching the keys shows it anyway.
         """
         check = super().check.current
         is_step = check.through_host and not (check.options and check.options.via == EACH_HSM)
@@ -158,6 +162,7 @@ class SyncScreen(ClusterOrTokenScreen):
 
     @property
     def _is_repairing(self) -> bool:
+        """Whether a problem of this tab has a repair that replaces an HSM."""
         return any(problem.remedy.repair and problem.remedy.repair.title for problem in self.subject_problems())
 
     @property
@@ -253,7 +258,11 @@ class SyncScreen(ClusterOrTokenScreen):
         super().action_check(arguments)
 
     def _select_result(self) -> None:
-        """Go to the worst finding of the check that the user asked for, unless another row was selected meanwhile."""
+        """Move the cursor to the first row, which has the worst finding, after a check.
+
+        This happens if the selected row is gone. It also happens if the user has not moved the cursor since starting
+        the check, and the first row has a finding while the selected one has none.
+        """
         is_unmoved = self._row_at_check_start == (self.rows.current_identity,)
         self._row_at_check_start = None
         if self.rows.is_selection_gone or (is_unmoved and self._finding(first=True) and not self._finding()):
@@ -267,7 +276,9 @@ class SyncScreen(ClusterOrTokenScreen):
     def reload(self) -> None:
         """Check again if the last check failed, or if a change may have repaired the cluster.
 
-        The second case is skipped in the lab, which is checked automatically.
+        A failed check is repeated unless that would send a refused password again (`may_be_repeated`). A completed one
+        is repeated if it has a finding or its results are outdated (`is_overtaken`), but not after a refused login, and
+        not in the lab (`free_reads`), which is checked automatically.
         """
         check = super().check
         if self.cluster is None:
@@ -277,7 +288,11 @@ class SyncScreen(ClusterOrTokenScreen):
             self.hsmctl_app.check(self.cluster)
 
     def form_values(self, form: Form) -> FieldValues | None:
-        """Fill in the cluster or token, and the key of the selected finding."""
+        """Return a form's initial values: the cluster or token, and what the selected finding is about.
+
+        The field `first` is the first side of a comparison. A key is named by its reference on the HSM if the finding
+        has one, because labels need not be unique.
+        """
         values = dict(self.cluster_values(form))
         own_name = self._cluster_id
         if self.token:
@@ -432,6 +447,12 @@ class SyncScreen(ClusterOrTokenScreen):
         self._top.styles.height = min(max(lines, 2) + 2, max_height)
 
     def _verdict(self, room: Size) -> list[Spans]:
+        """Return the banner, with notes on HSMs that were not read, a hold, and what was checked.
+
+        The banner shows the result of the check. If there is none, it shows the worst open problem, or else when a
+        stored check last passed. A stored pass counts as "passed" only if it happened while the UI was open
+        (`is_checked`).
+        """
         check = self.check
         now = self.session.connection.clock.now()
         mark, word, sentence = check_verdict(check)
@@ -496,10 +517,21 @@ class SyncScreen(ClusterOrTokenScreen):
         return row.finding if isinstance(row, Compared) else None
 
     def _caution_and_repair(self) -> tuple[str, Repair | None]:
-        """Return the warning and the repair for the "Next steps" pane.
+        """Return a warning about what must not be done, and the repair for the "Next steps" pane.
 
-        A repair with a running step comes first. Otherwise it is that of the selected finding, else of the worst
-        finding, else of an open problem or a hold. The repair is None if there is nothing to do.
+        The finding is that of the selected row, else that of the first row. The first case that applies decides:
+
+        Tokens outside a cluster that differ get the steps for the selected key, or else for the first key that differs.
+
+        A repair for which AWS is creating or deleting an HSM is kept, whatever the check found.
+
+        A finding gets the repair of the problem with its name; `discriminator` tells apart keys with the same label. A
+        finding about a connection, unless it has a problem that follows from no other, gets the steps of the worst root
+        problem instead. Without a problem, the steps are derived from the finding, or are just "Check again" until the
+        cluster's status has been read.
+
+        Without a finding, a check that ended without passing gets the steps of the worst root problem, or "Check
+        again". Otherwise the repair is that of an open sync problem or a hold, or None if there is nothing to do.
         """
         problems = self.fleet.problems.get(self._cluster_id, ())
         check = self.check
@@ -546,7 +578,11 @@ class SyncScreen(ClusterOrTokenScreen):
 
     @on(Table.Moved)
     def _show_next_steps(self) -> None:
-        """Fill the "Next steps" pane with a repair, a finished repair, or else other ways to check."""
+        """Fill the "Next steps" pane with a repair, a finished repair, or else other ways to check.
+
+        This also sets two CSS classes: `-quiet` if there is no repair to show, and `-repair` for a finished repair or
+        one that replaces an HSM. `-repair` shrinks the table, so it is left off if the user wants to see the keys.
+        """
         caution, repair = self._caution_and_repair()
         self._evidence_panel.entitle(self._title())
         finished = self.finished_repair
@@ -567,6 +603,11 @@ class SyncScreen(ClusterOrTokenScreen):
             self._steps.draw(partial(sync_evidence.option_lines, self._ways_to_check()))
 
     def _ways_to_check(self) -> Sequence[tuple[str, str]]:
+        """Return the `:check` commands that are possible here, each with its description.
+
+        `hsms_are_tokens` is true only in the lab, where each HSM can be opened directly. `is_checked_by_coverage` says
+        that a plain check relies on what the cluster reports about itself.
+        """
         has_cluster = self.cluster is not None
         lab = has_cluster and self.session.conveniences.hsms_are_tokens
         by_coverage = self.cluster is not None and self.session.is_checked_by_coverage(self.cluster)

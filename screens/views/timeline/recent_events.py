@@ -64,7 +64,9 @@ def read_recent_actions(connection: Connection, cluster_id: str) -> RecentEvents
 def group_recent_events(timeline: Timeline) -> RecentEvents:
     """Group repeated audit log events, such as key generation, so that they do not crowd out the others.
 
-    Logins and logouts are dropped. The group with the newest event comes first.
+    Successful events about keys are grouped by their opcode (`what`), and other audit log events by title and user. An
+    event from any other source stays alone. Logins and logouts are dropped. The group with the newest event comes
+    first.
     """
     by_kind: dict[Hashable, list[TimelineEvent]] = {}
     for number, event in enumerate(timeline.happenings):
@@ -74,6 +76,7 @@ def group_recent_events(timeline: Timeline) -> RecentEvents:
         elif event.source is EventSource.AUDIT:
             kind = event.title, event.who
         if event.weight is not Importance.SESSION:
+            # Inserting the group again moves it to the end, so the groups are ordered by their newest event.
             by_kind[kind] = by_kind.pop(kind, [])
             by_kind[kind].append(event)
     groups = [EventGroup(tuple(members)) for members in reversed(by_kind.values())]
@@ -111,6 +114,11 @@ def _event_symbol(event: TimelineEvent) -> tuple[str, TextRole]:
 
 
 def _group_text(group: EventGroup[TimelineEvent], *, names_resource: bool) -> str:
+    """Return the title of a group with its count, or that of a single event with its resource.
+
+    `event.on` lists the resources that an event concerns. One is named if it is the only one besides the cluster that
+    the title lacks, and if there is room (`names_resource`) or the event is an API call on an HSM, such as DeleteHsm.
+    """
     event = group.members[-1]
     title = event_title(event)
     if len(group.members) > 1:

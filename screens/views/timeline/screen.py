@@ -138,6 +138,7 @@ def event_details(row: TimelineRow, width: int) -> list[Spans]:
 
 
 def _part_fact(event: TimelineEvent) -> tuple[str, str]:
+    """Return the time and the description of one of the source events that were merged into an action."""
     origin = [SOURCES[event.source]]
     if event.source is not EventSource.JOURNAL:
         origin += (event.what, *event.on, event.address, event.reference)
@@ -366,6 +367,7 @@ class TimelineScreen(ClusterBaseScreen):
             yield from note_lines(
                 sign(Mark.UNREADABLE), f"Could not read {join_first_names(sources, _MAX_NAMED_SOURCES)}: {why}", width
             )
+        # `looked` has every source that was asked. A note says what was left out of a large audit log.
         if note := max((source.note for source in timeline.looked), default=""):
             yield from note_lines(sign(Mark.UNPROVEN), note, width)
 
