@@ -37,6 +37,7 @@ class HostSearch(Generic[T]):
 
     cluster_id: str
     hosts: Sequence[str]
+    """The names of the candidate hosts, in the order of the settings."""
     prepare: Callable[[str, ExitStack], Callable[[], T]]
     """Checks that the named host serves the cluster, and returns a function that connects from there. Both register
     what they open with the stack."""
@@ -86,11 +87,17 @@ class _Failure:
 
     error: HsmctlError
     serves: bool
+    """Whether the host had been found to be configured for the cluster before it failed."""
     seconds: float
+    """How long the attempt took."""
 
     @property
     def is_refusal(self) -> bool:
-        """Return whether another try cannot help, as after a changed host key or a refused SSH login."""
+        """Whether another try cannot help, as after a changed host key or a refused SSH login.
+
+        That is every error in preparing the host except Unreachable (no answer) and Conflict (something is missing
+        there).
+        """
         return not self.serves and not isinstance(self.error, Unreachable | Conflict)
 
 
@@ -118,6 +125,10 @@ class HostChoice:
 
     def start(self, search: HostSearch[T], stack: ExitStack, skipped: list[SkippedHost] | None = None) -> T:
         """Start the program on the first host that works; it stays open until `stack` is closed.
+
+        Hosts that have recently refused or failed slowly are "postponed": they are tried last. The hosts that come
+        before the chosen one in `search.hosts`, and failed now or recently, count as skipped. The operator is told of
+        those that are broken.
 
         Raises HsmctlError if no host works, preferring the error of a host that serves the cluster.
 
@@ -154,12 +165,17 @@ class HostChoice:
         }
 
     def _record_failure(self, cluster_id: str, host: SkippedHost, failure: _Failure, used_host: str) -> None:
+        """Postpone a host that refused or failed slowly, and store it if it cannot reach the HSMs.
+
+        `host.is_cut_off` means that the host answers and has the cluster's addresses, but did not connect to the HSMs.
+        """
         if failure.seconds >= _COSTLY_SECONDS or failure.is_refusal:
             self._postponed[cluster_id, host.name] = (self._clock.monotonic() + _POSTPONED_SECONDS, failure)
         if host.is_cut_off:
             self._remember(cluster_id, host.name, f"client {host.says}; {used_host} was used instead")
 
     def _record_late_error(self, cluster_id: str, name: str, used_host: str, error: HsmctlError) -> None:
+        """Record the error of a slow host whose attempt failed after `used_host` had been chosen."""
         if host := skipped_host(name, cluster_id, error, serves=True, has_other_hosts=True):
             self._record_failure(cluster_id, host, _Failure(error, serves=True, seconds=_COSTLY_SECONDS), used_host)
 
@@ -168,7 +184,13 @@ class HostChoice:
     ) -> tuple[str, T] | None:
         """Return the first host that connects, with its program, or None if all fail.
 
-        The next host is started when the previous one has failed or has been silent for the head start.
+        The next host is started when the previous one has failed or has been silent for the head start. A silent host
+        is entered in `failures` with the error `Overtaken`, but its thread runs on, and it is still used if it connects
+        first. Errors that are not hsmctl's, and Ctrl-C at a prompt, end the search at once.
+
+        Args:
+            waiting_hosts: The hosts in the order in which to try them; each is removed when it is started.
+            failures: Receives the reason for each host that failed or was silent.
         """
         progress: queue.SimpleQueue[_HostAttempt[T] | None] = queue.SimpleQueue()
         running: list[_HostAttempt[T]] = []
@@ -176,6 +198,7 @@ class HostChoice:
             while waiting_hosts or running:
                 if waiting_hosts and all(attempt.host in failures for attempt in running):
                     running.append(_HostAttempt(waiting_hosts.pop(0), self._clock.monotonic()))
+                    # However the search ends, release the thread, which waits to close its resources.
                     decision.callback(running[-1].decided.set)
                     attempt = partial(running[-1].run, search, progress)
                     threading.Thread(target=copy_context().run, args=(attempt,), daemon=True).start()
@@ -185,6 +208,7 @@ class HostChoice:
                     silence = Overtaken(f"no answer within {self._head_start:.0f} s")
                     failures[running[-1].host] = _Failure(silence, running[-1].serves, _COSTLY_SECONDS)
                     continue
+                # A host has been prepared, which restarts its head start.
                 if ended is None:
                     continue
                 running.remove(ended)
@@ -215,6 +239,7 @@ def _try_alone(search: HostSearch[T], stack: ExitStack, failures: dict[str, _Fai
 def _describe_failures(
     search: HostSearch[T], hosts: Sequence[str], failures: Mapping[str, _Failure]
 ) -> list[SkippedHost]:
+    """Describe those of `hosts` that have failed, except hosts that belong to another cluster."""
     described = (
         skipped_host(
             host,
@@ -230,7 +255,11 @@ def _describe_failures(
 
 
 def _final_error(search: HostSearch[T], failures: Mapping[str, _Failure]) -> HsmctlError:
-    """Return the error of a search in which no host worked."""
+    """Return the error of a search in which no host worked.
+
+    If a host serves the cluster, the error has the type and hint of the first such host, and lists the reasons of all
+    hosts. Otherwise it is the first refusal, or else what `search.none_serves` makes of all errors.
+    """
     serving_hosts = [host for host, failure in failures.items() if failure.serves]
     if serving_hosts:
         error = failures[serving_hosts[0]].error

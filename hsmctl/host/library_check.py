@@ -89,6 +89,12 @@ class LibraryCheck:
         host_names: Callable[[str], Sequence[str]],
         clock: Clock,
     ) -> None:
+        """Prepare the check; `hosts` and `account` are called only when a host or AWS is needed.
+
+        Args:
+            context: The selected settings, with their lists of `tokens` and `clients`.
+            host_names: Returns the names of the client hosts for a cluster id.
+        """
         self._context = context
         self._hosts = hosts
         self._account = account
@@ -99,8 +105,11 @@ class LibraryCheck:
     def check(self, replica: Replica, deadline: float) -> LibrarySetup:
         """Return how the library of a token is configured for its cluster.
 
-        Raises:
-            Unreachable: the library does not serve the cluster; another token may serve it.
+        The cluster is `replica.known_cluster_id`. That is `cluster_id` if the token's settings name one, and otherwise
+        the cluster that the command asked about. A library without `cloudhsm` in its file name passes even without a
+        configuration file.
+
+        Raises Unreachable if the library does not serve the cluster; another token may serve it.
         """
         if setup := self._cached_setup(replica):
             return setup
@@ -128,6 +137,9 @@ class LibraryCheck:
         """Describe, for `HostChoice`, how to find a host with the library for an implied token and start it.
 
         The search raises NoLibrary if no host has a usable library, but cloudhsm-cli serves the cluster on one.
+
+        Args:
+            start: Starts the library with a setup that has passed the check, and closes it with the stack.
         """
 
         def prepare(host: str, resources: ExitStack) -> Callable[[], T]:
@@ -149,8 +161,9 @@ class LibraryCheck:
     def _check_implied(self, replica: Replica, deadline: float) -> LibrarySetup:
         """Check the library on one candidate host.
 
-        If it is missing or not for the cluster, raises NoLibrary, unless cloudhsm-cli's configuration there fails the
-        check too.
+        If the library is missing or not configured for the cluster, this raises NoLibrary, which tells callers that
+        cloudhsm-cli may still list the keys. So the configuration of cloudhsm-cli there is checked first, and if that
+        is not for the cluster either, its error is raised instead.
         """
         if setup := self._cached_setup(replica):
             return setup
@@ -179,6 +192,10 @@ class LibraryCheck:
         return setup
 
     def _read(self, replica: Replica, deadline: float) -> _Installation:
+        """Read the library's configuration, its CA file and the configuration of cloudhsm-cli on its host.
+
+        One command reads all. A second is needed only if the configuration names another CA file than the default.
+        """
         host, module = _host_and_module(replica)
         folders = {entry.name: entry.config_folder for entry in self._context.clients}
         folder = folders.get(host) or CLI_FOLDER
@@ -205,8 +222,12 @@ class LibraryCheck:
     ) -> Cluster | None:
         """Raise an error unless the configuration is for the token's cluster, and return that cluster.
 
-        Returns None if the token's settings name the cluster and AWS cannot be asked; the addresses then stay
-        unchecked.
+        Normally AWS is asked: one configured address must be an HSM of the cluster, none an HSM of another, and the CA
+        file must be the cluster's.
+
+        The addresses stay unchecked, and None is returned, only if the token's settings name the cluster and the
+        configuration has an entry that may be for it. That happens if the context sets nothing about AWS (no clusters,
+        account, region or profile), or if AWS cannot be asked. For any other token, a failure of AWS is an error.
         """
         cluster_id = replica.known_cluster_id
         has_entry = any(entry.name == replica.name for entry in self._context.tokens)

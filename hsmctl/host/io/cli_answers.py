@@ -87,6 +87,7 @@ class CliExchange:
 
 
 CliListener = Callable[[CliExchange], None]
+"""A function that is shown every piece of cloudhsm-cli's output, for example to record it for `doctor`."""
 
 
 def ignore_exchange(_: CliExchange) -> None:
@@ -156,7 +157,10 @@ def strip_terminal_codes(text: str) -> str:
 
 
 def without_log(text: str) -> str:
-    """Remove log lines and panics from a text that has no terminal control sequences."""
+    """Remove log lines and panics from a text that has no terminal control sequences.
+
+    A prompt or question in front of a log line, which is group 1 of the pattern, is kept.
+    """
     if LOG_START.search(text):
         return _BETWEEN_ANSWERS.sub(r"\1", text)
     return text
@@ -214,7 +218,11 @@ def hsms(answer: CliAnswer) -> tuple[HsmInfo, ...]:
 
 
 def users(answer: CliAnswer) -> tuple[HsmUser, ...]:
-    """Parse `user list`. A missing flag becomes `unknown`, which counts as a problem."""
+    """Parse `user list`. A missing flag becomes `unknown`, which counts as a problem.
+
+    Here and below, `coverage` is cloudhsm-cli's word for whether all connected HSMs have the item (`full` or
+    `inconsistent`), and `more` keeps the JSON members that hsmctl does not know.
+    """
     return tuple(
         HsmUser(
             name=_required_text(entry, "username", "users").lower(),
@@ -260,7 +268,11 @@ def quorum_tokens(answer: CliAnswer) -> tuple[QuorumToken, ...]:
 
 
 def open_tokens(ask: Callable[[str], CliAnswer]) -> tuple[QuorumToken, ...] | None:
-    """List the open quorum tokens through `ask`; None if that fails, as releases differ in who may list them."""
+    """List the open quorum tokens; None if that fails, as releases differ in who may list them.
+
+    Args:
+        ask: Runs a command line of cloudhsm-cli and returns its answer.
+    """
     try:
         return quorum_tokens(ask("quorum token-sign list"))
     except HsmctlError as error:
@@ -276,6 +288,7 @@ def quorum_values(answer: CliAnswer) -> dict[str, int | None]:
 
 
 def _approvals_needed(value: object) -> int | None:
+    """Convert a quorum value to the approvals that it needs: 0 for CloudHSM's 1, which means off."""
     number = _number(value)
     if number is None:
         return None
@@ -331,7 +344,7 @@ class KeyPages:
         """The total number of keys on the last page."""
 
     def take(self, answer: CliAnswer) -> str | None:
-        """Add a page and return the token of the next one; None after the last."""
+        """Add a page, and return the `--starting-token` of the next one; None after the last."""
         new_keys = 0
         for entry in _entries(answer, "matched_keys"):
             reference = _required_text(entry, "key-reference", "matched_keys")
@@ -413,7 +426,11 @@ def _flag(value: object) -> str:
 
 
 def _factor_status(value: object) -> str:
-    """The status of MFA or of a quorum registration. Older releases leave the member out; that means none."""
+    """Return the status of a user's MFA or quorum registration, from its list of `{"status": ...}`.
+
+    An empty list, or a missing member as in older releases, means none and gives an empty text. Entries with different
+    statuses give `inconsistent`.
+    """
     if value in (None, []):
         return ""
     if not isinstance(value, list):

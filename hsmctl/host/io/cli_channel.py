@@ -70,7 +70,14 @@ class CliChannel:
     def __init__(
         self, program: CliProgram, choice: ModeChoice, clock: Clock, listener: CliListener = read.ignore_exchange
     ) -> None:
-        """`listener` gets everything that the program prints, without passwords."""
+        """Prepare the channel.
+
+        Args:
+            choice: The host's mode, shared with its other channels. `choice.mode` is AUTO until one of the two modes
+                has worked, and `choice.learn` records which. `is_fixed` means that the mode was prescribed, as by the
+                host's settings, and `is_remembered` that an earlier process fell back to single commands.
+            listener: Gets everything that the program prints, without passwords.
+        """
         self._program = program
         self._choice = choice
         self._clock = clock
@@ -110,6 +117,7 @@ class CliChannel:
             replies: The replies to the command's questions, keyed by a part of the question's text.
         """
         check_line(line)
+        # These are the commands that set a password, or that create or use an MFA or quorum token.
         if needs_session(line):
             self.require_session([line])
         with waiting_on(f"cloudhsm-cli on {self._program.client} ({read.command_name(line)})"):
@@ -121,7 +129,7 @@ class CliChannel:
             return self._single.ask(line, self._deadline())
 
     def hsms(self) -> tuple[HsmInfo, ...]:
-        """Return the HSMs that the program is connected to."""
+        """Return the HSMs that the program is connected to. A single command asks without logging in."""
         if self._dialog is None and self._single.logins:
             connected = read.hsms(self._single.ask_without_login(_HSM_INFO, self._deadline()))
         else:
@@ -130,7 +138,13 @@ class CliChannel:
         return connected
 
     def log_in(self, login: Login, role: Role, cluster_id: str = "") -> None:
-        """Log in with a password; `cluster_id` names a second cluster. A command without a login must come first."""
+        """Log in with a password. A command without a login must come first, to settle the mode.
+
+        Single commands have no session, so there the password is only tested, and kept for the later commands.
+
+        Args:
+            cluster_id: A second cluster to log in to, as replication needs; empty for the channel's own.
+        """
         with waiting_on(f"cloudhsm-cli on {self._program.client} (login)"):
             self.start()
             if self._dialog:
@@ -148,6 +162,7 @@ class CliChannel:
         if self._dialog is None and is_mode_untested:
             self._try_both_modes(_HSM_INFO)
         self.start()
+        # Repeat in the new session the logins that were made for single commands.
         while self._dialog and self._single.logins:
             cluster_id = next(iter(self._single.logins))
             login, role = self._single.logins.pop(cluster_id)
@@ -174,7 +189,12 @@ class CliChannel:
             self._dialog.close()
 
     def _try_both_modes(self, line: str) -> CliAnswer:
-        """Run a command without login interactively, or else as a single command, and record which worked."""
+        """Run a command without login interactively, or else as a single command, and record which worked.
+
+        There is no fallback if the mode is not the cause of the failure: for a missing program (Conflict), a refusal
+        (Denied), a message that is in the catalogue of cloudhsm-cli's errors, or when the time is up. If the single
+        command fails too, its error is raised and the mode stays unknown.
+        """
         deadline = self._deadline()
         comparison = _SingleRun(lambda: self._single.ask_without_login(line, deadline))
         try:
@@ -272,6 +292,7 @@ class _ComparedTerminal:
             self._compare()
             return self.receive(deadline)
         if _CURSOR_QUERY in part:
+            # The query gets no reply, so end the head start now; the next silence starts the comparison.
             self._due = self._clock.monotonic()
         return part
 

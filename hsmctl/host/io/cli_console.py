@@ -85,7 +85,14 @@ class CliConsoles:
         clock: Clock,
         state_folder: Path | None = None,
     ) -> None:
-        """`state_folder` is where the hosts without an interactive mode are remembered."""
+        """Prepare the consoles; nothing is connected yet.
+
+        Args:
+            entries: The settings of the client hosts.
+            gate: Returns the context manager around each login. It refuses a password that was refused before, and
+                records a password as refused if PinRefused is raised inside it.
+            state_folder: Where the hosts without an interactive mode are remembered.
+        """
         self._choices = {entry.name: ModeChoice.for_client(entry, clock, state_folder) for entry in entries}
         self._clients = ContextClients(hosts, entries, clock)
         self._gate = gate
@@ -107,6 +114,7 @@ class CliConsoles:
             Unreachable: it did not answer.
         """
         with self._clients.connect(host) as client, ExitStack() as stack:
+            # `doctor` and `config setup` can force a mode and listen to the output; otherwise `trial.mode` is None.
             trial = current_trial()
             choice = self._choices[host] if trial.mode is None else ModeChoice(trial.mode, self._clock)
             yield CliConsole(
@@ -166,7 +174,12 @@ class CliConsole:
         stack: ExitStack,
         config: str,
     ) -> None:
-        """Prepare the console without starting anything. Sessions are closed with `stack`."""
+        """Prepare the console without starting anything. Sessions are closed with `stack`.
+
+        Args:
+            client: The connection to the host, the access to its files, and its settings.
+            config: The path of a configuration file on the host to use instead of cloudhsm-cli.cfg; empty for none.
+        """
         self._client = client
         self._client_host, self._files, entry = client
         self._has_custom_config = bool(config)
@@ -209,6 +222,7 @@ class CliConsole:
                     f"{self.host}: {path}", why, "let the login read it, or remove it from the configuration"
                 )
         if not in_terminal:
+            # The launcher's input: no variables, an empty line, then one argument on each line.
             result = self._program.run_single(b"\n--version\n", time.monotonic() + answer_timeout())
             return parse_version(result.stdout + result.stderr, self.host)
         with closing(self._program.start("--version")) as terminal:
@@ -293,6 +307,7 @@ class CliConsole:
         if checks_user:
             self._check_user(login, role, factor)
         entry = self._configuration.entry_for(self._cluster_id)
+        # The SDK's key availability check refuses keys that fewer than two HSMs have, and only after a long wait.
         checks_availability = role is Role.CRYPTO_USER and entry is not None and entry.availability_check
         with closing(self._take_reader()) as channel:
             session = CliSession(channel, self._files, login.user, checks_availability=checks_availability)
@@ -305,6 +320,7 @@ class CliConsole:
             try:
                 yield session
             except HsmctlError as error:
+                # `channel.refusal` is set if a single command was refused with the password that had been accepted.
                 if channel.refusal or _NOT_LOGGED_IN in str(error):
                     self._record_late_refusal(login)
                 raise
@@ -352,10 +368,9 @@ class CliConsole:
             yield console
 
     def isolated(self, logins: Sequence[Login]) -> IsolatedCli:
-        """Return a cloudhsm-cli that reads single HSMs as these crypto users.
+        """Return a cloudhsm-cli that can be limited to one HSM at a time, to read as these crypto users.
 
-        Raises:
-            Denied: a user is locked, differs between HSMs or uses MFA.
+        Raises Denied if a user is locked, differs between HSMs or uses MFA.
         """
         from hsmctl.host.io.isolated_cli import IsolatedCli  # late, because it reads its program from a file
 
@@ -363,6 +378,7 @@ class CliConsole:
             self._check_user(login, Role.CRYPTO_USER, None)
 
         def log_in(session: CliSession, login: Login, hsm: str) -> None:
+            """Log in to the HSM named `hsm`; if that is empty, to the whole cluster, where every HSM must accept."""
             self._log_in(session, login, hsm or self.host, everywhere=not hsm)
 
         if self.mode is CliMode.AUTO:  # find the mode now: in isolation, a failure has too many other causes
@@ -389,7 +405,9 @@ class CliConsole:
     ) -> None:
         """Send the password once, unless it was refused before.
 
-        Raises PinRefused if the cluster refused it, or failed in a way that does not rule this out.
+        Raises PinRefused if the cluster refused it, or failed in a way that does not rule this out. Only Unreachable
+        and UsageError are passed on unchanged, and do not block the password. The gate identifies the cluster, and who
+        refused, by a `Replica`.
 
         Args:
             where: The host or HSM under which a refusal is recorded.

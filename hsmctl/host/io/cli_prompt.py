@@ -36,6 +36,7 @@ Reply = Secret | Callable[[], str]
 """The answer to a question: a secret, or a function that makes it, such as one that signs a file."""
 
 PASSWORD = "password"  # noqa: S105 - a word of the question
+"""A part of the question for a password. Like the next two constants, it is a key of `replies`."""
 SIGNED_TOKEN = "signed token file path"  # noqa: S105
 PUBLIC_KEY = "public key PEM file path"
 
@@ -150,6 +151,7 @@ class CliDialog:
                 why = f"it printed more than {_MAX_OUTPUT_BYTES // 1024**2} MB without a result"
                 raise Unreachable(command, why, "run the command on that host by hand")
             tail = _last_lines(printed)
+            # Test the cheap tail first. A log line in it may hide the prompt, so that also calls for the full test.
             if _ends_with_prompt(tail) or _pending_question(_last_line(tail)) or LOG_START.search(tail):
                 text = without_log(strip_terminal_codes(printed.decode("utf-8", "replace")))
                 if _ends_with_prompt(text) or _pending_question(text):
@@ -210,7 +212,10 @@ def _ends_with_prompt(text: str) -> bool:
 
 
 def _pending_question(text: str) -> str:
-    """Return the question at the end of the output; empty if there is none, or the command has answered."""
+    """Return the question at the end of the output; empty if there is none, or the command has answered.
+
+    A command has answered once the output contains an "envelope", its JSON object with `error_code`.
+    """
     question = _QUESTION.fullmatch(_last_line(text))
     if question and not LOG_START.search(question[0]) and not any(envelopes(text)):
         return question[1].strip()

@@ -1,9 +1,13 @@
 """The cloudhsm-cli commands that need a login, as Python methods (user guide, cloudhsm_cli-reference).
 
-`CliConsole.login` yields a `CliSession`. Its methods build the command line, reply to the prompts and parse the answer.
-A `factor` is a user's signing key for MFA or quorum, an `approval` is a quorum token file that the approvers have
-signed, and a `reference` is cloudhsm-cli's key reference. Files that the commands read and write are in a temporary
-folder on the client host, readable only by the login's user.
+`CliConsole.login` yields a `CliSession`. Its methods build the command line, reply to the prompts and parse the answer
+with `read`, which is `cli_answers.py`. Files that the commands read and write are in a temporary folder on the client
+host, readable only by the login's user.
+
+A "token" here is a challenge that the HSM writes into a JSON file, and that must be signed for MFA or for a quorum. A
+`factor` is a user's signing key for that. An `approval` is the content of a quorum token file that the approvers have
+signed; None if the command needs no quorum. A `service` is a group of commands with its own quorum, and a `reference`
+is cloudhsm-cli's id of a key or trust anchor.
 """
 
 from __future__ import annotations
@@ -49,6 +53,8 @@ class CliSession:
         """Wrap a channel for one user.
 
         Args:
+            channel: Runs the commands: in an interactive session if the host has one, or else each in a process of its
+                own that logs in again ("single commands").
             checks_availability: Whether the SDK's key availability check, which needs two HSMs, applies to this user.
         """
         self._channel = channel
@@ -204,6 +210,7 @@ class CliSession:
             verbose: If False, a key has only its reference and label.
         """
         pages = read.KeyPages()
+        # `tally` collects the keys so far, for the progress display; `token` is the position of the next page.
         with track_listing("key", SystemClock()) as tally:
             line, answer = self._first_page(only or {}, verbose=verbose)
             while (token := pages.take(answer)) is not None:
@@ -279,7 +286,10 @@ class CliSession:
             raise Conflict(what, why, one_hsm_fix("cli"))
 
     def _first_page(self, only: Mapping[str, str], *, verbose: bool) -> tuple[str, CliAnswer]:
-        """Return the `key list` command with the largest page that is accepted, and its answer."""
+        """Return the `key list` command with the largest page that is accepted, and its answer.
+
+        The size that worked is remembered, so that later listings do not try the larger ones again.
+        """
         page_options = self._page_options
         while True:
             line = _key_list_command(only, page_options[0], verbose=verbose)
@@ -313,7 +323,7 @@ class CliSession:
         return read.token_path(self._channel.ask(token_line(service, self._files.new_temporary_path(), reference)))
 
     def _approval_option(self, approval: Approval | None) -> str:
-        """The option that passes an approval."""
+        """Write an approval to a temporary file on the host, and return the option that names it."""
         if approval is None:
             return ""
         return f" --approval {self._files.put(json.dumps(approval))}"
@@ -368,7 +378,11 @@ def _arguments(words: Sequence[str]) -> str:
 
 
 def signed_tokens(document: Mapping[str, Any], sign: Callable[[bytes], bytes]) -> dict[str, Any]:
-    """Sign every token in a file for MFA or registration. Each decoded token is the digest to sign."""
+    """Return a token file for MFA or registration with every token in it signed.
+
+    The file is `{"tokens": [{"unsigned": BASE64, "signed": BASE64}, ...]}`. Each decoded `unsigned` is the digest to
+    sign.
+    """
     tokens = document.get("tokens")
     if not isinstance(tokens, list) or not all(isinstance(token, dict) for token in tokens):
         raise UsageError("the token file", "it has no list of tokens", "update hsmctl")

@@ -86,6 +86,7 @@ class SingleCommands:
             raise UsageError(f"the password of {login.user}", "it has a line break or a NUL byte", "correct it")
         cluster_option = ("--cluster-id", cluster_id) if cluster_id else self._cluster_option
         try:
+            # A refusal by the SDK's key availability check, or a filter without a match, shows that the login worked.
             with suppress(KeyUnavailable):  # this check comes after the login
                 self._ask(_LOGIN_TEST, cluster_option, {"": (login, role)}, deadline)
         except Conflict as error:
@@ -107,6 +108,7 @@ class SingleCommands:
             return self.ask_without_login(line, deadline)
         if self.refusal:
             raise self.refusal
+        # These keys are prefixes of the variables. A replication names both clusters itself, and needs both PINs.
         logins = {"": self.logins[""]}
         cluster_option = self._cluster_option
         for cluster_id, credentials in self.logins.items():
@@ -133,7 +135,15 @@ class SingleCommands:
     def _ask(
         self, line: str, cluster_option: tuple[str, ...], logins: Mapping[str, tuple[Login, Role]], deadline: float
     ) -> CliAnswer:
-        """Run a command; `logins` has the credentials by the prefix of their variables."""
+        """Run a command, and return its answer.
+
+        The output is first parsed as it is. If that gives an error, it is parsed again with the passwords masked, so
+        that the error which is raised contains none.
+
+        Args:
+            logins: The credentials by the prefix of their variables: empty for the own cluster, `DESTINATION_` for the
+                destination of a replication.
+        """
         command = command_name(line)
         variables = []
         for prefix, (login, role) in logins.items():

@@ -1,7 +1,8 @@
 """Records what cloudhsm-cli prints, by command, to find where it differs from what hsmctl expects.
 
-A caller such as `doctor` passes a `CliTranscript` as the listener of `cli_trial`, and reads `surprises` afterwards. A
-successful answer is kept only as its shape: its JSON members and their types.
+A caller such as `doctor` passes a `CliTranscript` as the listener of `cli_trial`, a context manager inside which all
+output of cloudhsm-cli goes to that listener. Afterwards it reads the differences from `surprises`. A successful answer,
+which is a JSON object (the "envelope") with `error_code` 0, is kept only as its shape: its members and their types.
 """
 
 from __future__ import annotations
@@ -41,7 +42,11 @@ class CommandRecord:
 
     @property
     def is_refused(self) -> bool:
-        """Return whether it has never succeeded, and no known message puts the cause elsewhere."""
+        """Whether cloudhsm-cli seems to reject the command itself, as an unsupported release may.
+
+        That is so if it has printed something but has never succeeded, which leaves `shape.types` empty. It is not so
+        if the last text looks like a wrong password, or is a known message with a cause in `_CAUSES_ELSEWHERE`.
+        """
         if self.shape.types or not self.other_output:
             return False
         if REFUSED_LOGIN.search(self.other_output[-1]):  # a single command logs in by itself

@@ -56,11 +56,16 @@ class HostConnections:
         profile: str | None = None,
         region: str | None = None,
     ) -> None:
-        """Prepare the hosts; `ssh_config` replaces the SSH configuration of the user and the system.
+        """Prepare the hosts; nothing is connected yet.
 
-        `known_hosts` is hsmctl's own file of host keys, for configurations that keep none. `commands` has
-        the `exec` of the hosts without SSH. A shared connection stays open for `idle_seconds` after its last use.
-        `profile` and `region` are for a ProxyCommand that calls AWS, as that of Session Manager does.
+        Args:
+            addresses: The SSH address of each client host, by its name.
+            ssh_config: A file that replaces the SSH configuration of the user and the system.
+            known_hosts: hsmctl's own file of host keys, for configurations that keep none.
+            commands: The setting `exec` of each host without SSH, by its name.
+            idle_seconds: How long a shared connection stays open after its last use.
+            profile: With `region`, the context's AWS settings, for a ProxyCommand that calls AWS, as that of Session
+                Manager does.
         """
         self._addresses = addresses
         self._commands = commands or {}
@@ -87,7 +92,10 @@ class HostConnections:
         return host
 
     def shared(self, name: str, deadline: float, *, extendable: bool = False) -> LocalHost | HostLease:
-        """Lease the connection that all users of a host share. Unlike `connect`, it measures no round trip."""
+        """Lease the connection that all users of a host share. Unlike `connect`, it measures no round trip.
+
+        The lease works like a host, and closing it leaves the connection open for the others.
+        """
         if name == LOCAL:
             return LocalHost()
         return self._shared.lease(name, partial(self._connect_remote, name, deadline, extendable=extendable), deadline)
@@ -104,7 +112,11 @@ class HostConnections:
         return host
 
     def _connect_remote(self, name: str, deadline: float, *, extendable: bool) -> SshHost | ExecHost:
-        """Connect before the deadline, or give up after a silence, which SSH's ConnectTimeout always extends."""
+        """Connect to a host, and give up at `deadline`, or earlier if the host stays silent.
+
+        The silence that is allowed is 30 s, or the rest of a longer --timeout. SSH's ConnectTimeout always extends that
+        limit, but extends the caller's `deadline` only with `extendable`.
+        """
         if name not in self._commands and name not in self._addresses:
             raise unknown_client(name, (*self._addresses, *self._commands))
         give_up_at = deadline_for_answer(deadline)
@@ -134,7 +146,9 @@ class HostConnections:
     def _log_in(self, routes: SshRoutes, name: str, deadline: float, *, extendable: bool) -> SshHost | ExecHost:
         """Log in with the built-in client, or else with OpenSSH, which supports more methods.
 
-        An untrusted host key is an error, and is not retried with OpenSSH.
+        OpenSSH is tried if the server refused the keys, or the built-in client cannot make this connection
+        (`NeedsOpenSsh`). It is also used for a host that does not answer, if OpenSSH still has a connection to it open
+        (ControlMaster). An untrusted host key is an error, and is not retried with OpenSSH.
         """
         address = self._addresses[name]
         open_ssh = (*routes.env_command, *ssh_without_prompt(address, self._ssh_config))
@@ -171,7 +185,7 @@ def unknown_client(name: str, known_names: Iterable[str]) -> Conflict:
 
 
 class LocalHost:
-    """This machine as a client host."""
+    """This machine as a client host. Like the remote hosts, it takes deadlines on `time.monotonic`."""
 
     name = LOCAL
     round_trip = 0.0

@@ -68,6 +68,7 @@ printf 'cli %s\\netc %s\\n' "$cli" "$etc"
 )
 """Prints the lines `cli PATH` and `etc FOLDER`; what is not found is empty."""
 _CONFIGURE = ("sh", "-c", 'set -f; umask 022; IFS= read -r tool && IFS= read -r words && exec "$tool" $words')
+"""Reads the path of a configure tool and a line of options, and runs the tool without expanding wildcards."""
 _PROTECT = ("sh", "-c", 'IFS= read -r path && chmod go-w -- "$path"')
 _CHECK_READABLE = ("sh", "-c", 'IFS= read -r path; LC_ALL=C ls -dL -- "$path" && test -r "$path"')
 _CHECK_KEY = (
@@ -77,6 +78,8 @@ _CHECK_KEY = (
     'own=$(openssl pkey -pubout -in "$path") && certified=$(openssl x509 -noout -pubkey -in "$cert") || exit 0; '
     'test "$own" = "$certified" || exit 4',
 )
+"""Reads the paths of a private key and of its certificate. Exits with 1 if the key is encrypted, 3 if it cannot be
+read, and 4 if it does not match."""
 _KEY_PROBLEMS = {3: "it is missing, or this user cannot read it", 4: "it is not the key of the certificate"}
 """Messages by the exit status of `_CHECK_KEY`. Without openssl, the key is not compared with its certificate."""
 _OPTIONS = frozenset(
@@ -91,6 +94,7 @@ _INSTALL = (
     "-c",
     'IFS= read -r path && cat > "$path.hsmctl" && chmod 644 "$path.hsmctl" && mv "$path.hsmctl" "$path"',
 )
+"""Reads a path, and atomically replaces that file with the rest of the input, readable by all."""
 _REWRITE = (
     "sh",
     "-c",
@@ -102,7 +106,12 @@ rm -f -- "$new"; exit 1""",
 
 
 class HostClients:
-    """The CloudHSM client on the client hosts of a context."""
+    """The CloudHSM client on the client hosts of a context, which is the selected set of settings.
+
+    `host` is always the name of a client host, and `entry` holds its settings. Its `cli` and `config_folder` are paths
+    that replace AWS's defaults, and `sudo` says whether changes are made with `sudo -n`. `files.run` runs a command on
+    the host with the given standard input.
+    """
 
     def __init__(self, hosts: HostConnections, entries: Sequence[ClientEntry], clock: Clock) -> None:
         self._clients = ContextClients(hosts, entries, clock)
@@ -122,6 +131,7 @@ class HostClients:
             if run.status:
                 fix = "check that the host has a POSIX sh and coreutils"
                 raise Unreachable(host, printable(run.stderr.decode(errors="replace").strip()), fix)
+            # Each line of `_INSPECT_SCRIPT` becomes its keyword and up to three fields; a path keeps its spaces.
             lines = [line.split(" ", 3) for line in run.stdout.decode(errors="replace").splitlines()]
             components = tuple(_components(lines, folder))
             if not components:
@@ -145,12 +155,13 @@ class HostClients:
             )
 
     def python(self, host: str, libraries: Sequence[str], wheels: Sequence[bytes] = ()) -> HostPython:
-        """Describe the host's Python for key operations, after unpacking these wheels for it.
+        """Describe the Python in which the host would run hsmctl's PKCS#11 agent for key operations.
 
         Raises NoPython if the host has no Python that is new enough.
 
         Args:
             libraries: The paths of the PKCS#11 libraries to look for.
+            wheels: The contents of wheel files to unpack for that Python first.
         """
         if host == LOCAL:
             return _own_python(libraries)
@@ -286,9 +297,13 @@ def _keyword_value(lines: Sequence[Sequence[str]], keyword: str) -> str:
 
 
 def _components(lines: Sequence[Sequence[str]], folder: str) -> Iterator[Component]:
-    """Yield every configuration file once, with the version of its package if that is installed.
+    """Yield a component for every configuration file, with the version of its package if that is installed.
 
-    A file outside the folder is named by its path if one inside has its name.
+    `cloudhsm-pkcs11.cfg` gives the component `pkcs11`. A file outside the folder is named by its path if one inside has
+    its name. `own_tool` says whether one of AWS's configure tools manages the file.
+
+    Args:
+        lines: The output of `_INSPECT_SCRIPT`, split into fields.
     """
     versions = {line[1]: line[2] for line in lines if line[0] == "version" and len(line) > 2}
     files = {PurePosixPath(line[3]): line for line in lines if line[0] == "file" and len(line) == 4}
@@ -353,7 +368,7 @@ def _read_or_empty(files: HostFiles, path: str) -> str:
 
 
 def _host_time(lines: Sequence[Sequence[str]]) -> datetime:
-    """Return the host's time."""
+    """Return the time in the line `time SECONDS`; 1970 if there is no such line."""
     seconds = next((int(line[1]) for line in lines if re.fullmatch("time [0-9]{1,11}", " ".join(line))), 0)
     return datetime.fromtimestamp(seconds, UTC)
 

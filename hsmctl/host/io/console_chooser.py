@@ -43,8 +43,11 @@ class ConsoleChooser:
     """The client hosts with cloudhsm-cli."""
 
     consoles: CliConsoles
+    """Opens cloudhsm-cli on a given host, without checking which cluster that host serves."""
     account: Account
+    """Reads the clusters and the addresses of their HSMs from AWS."""
     choice: HostChoice
+    """Tries the hosts in order, and reports those that it skips."""
     host_names: Callable[[str], Sequence[str]]
     """Returns the names of the hosts that the context lists for a cluster id."""
 
@@ -75,7 +78,11 @@ class ConsoleChooser:
 
     @contextmanager
     def shared(self, cluster_id: str) -> Iterator[None]:
-        """Let the reads in this context use one console, which saves the seconds that cloudhsm-cli needs to start."""
+        """Let the calls of `open` inside the `with` block use one console for this cluster.
+
+        That saves the seconds that cloudhsm-cli needs to start. Calls that pass `host`, `config` or `skipped` get their
+        own. In nested blocks, the console of the outer one is used.
+        """
         outer_consoles = _SHARED.get({})
         with ExitStack() as resources:
             reset_token = _SHARED.set({cluster_id: _SharedConsole(resources), **outer_consoles})
@@ -97,6 +104,11 @@ class ConsoleChooser:
         cluster, clusters = self.account.cluster_and_neighbors(cluster_id)
 
         def prepare(name: str, resources: ExitStack) -> Callable[[], CliConsole]:
+            """Check that a host is configured for the cluster and has its CA, without contacting an HSM.
+
+            It serves the cluster if a configured address is an HSM of this cluster, and none is an HSM of another.
+            Returns the function with which `HostChoice` then connects from that host.
+            """
             console = resources.enter_context(self.consoles.open(name, cluster_id, config))
             verdict = judge_serving(console.configuration(), cluster, clusters)
             if not verdict.serves:
@@ -132,7 +144,11 @@ class ConsoleChooser:
 
 
 def _join_errors(cluster: Cluster, errors: Mapping[str, HsmctlError]) -> HsmctlError:
-    """Return one error for hosts that do not serve the cluster or could not be read."""
+    """Return one error for hosts that do not serve the cluster or could not be read.
+
+    If no configuration could be judged, it is the last host's error. If all were judged, it is NotServed. If only some
+    were, it is Unreachable.
+    """
     verdicts = {
         name: error.verdict for name, error in errors.items() if isinstance(error, NotServing) and error.verdict
     }

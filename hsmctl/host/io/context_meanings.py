@@ -37,7 +37,13 @@ class ContextMeanings:
         return self._host(name)
 
     def token(self, name: str) -> str:
-        """Describe a PKCS#11 token by its library, the settings that select it, and its host."""
+        """Describe a PKCS#11 token by its library, the settings that select it, and its host.
+
+        An example is `/usr/lib/libsofthsm2.so, label test on app1.example.com:22`.
+
+        Args:
+            name: The token's name in the settings, or its label.
+        """
         tokens = self.context.tokens
         by_label = {token.label: token for token in tokens}
         by_name = {token.name: token for token in tokens}
@@ -59,10 +65,11 @@ class ContextMeanings:
         return f"{entry.module}{words} on {self._host(entry.host or LOCAL)}"
 
     def setting(self, key: str, cluster: str) -> str:
-        """Describe a setting that a plan relies on, for the cluster with this id or name.
+        """Describe a default that a plan relies on, for the cluster with this id or name.
 
         Args:
-            key: `first client`, `customer_ca`, `hardware_roots` or `user`, as listed in `Uses.settings`.
+            key: `first client` for the first client host on which hsmctl can run programs, or the name of a setting:
+                `customer_ca`, `hardware_roots` or `user`.
         """
         context = self.context_of(cluster) if self.context_of else self.context
         if key == "first client":
@@ -76,7 +83,10 @@ class ContextMeanings:
         return " and ".join(str(value) for value in values[key] if value)
 
     def _host(self, name: str) -> str:
-        """Describe a host. An SSH alias is resolved to host name and port, because its target can change."""
+        """Describe a host. An SSH alias is resolved to host name and port, because its target can change.
+
+        A `remote` client is one with an SSH host, or with `exec`, a command such as `kubectl exec` that replaces SSH.
+        """
         entry = next((client for client in self.context.clients if client.name == name and client.remote), None)
         if name == LOCAL:
             return THIS_MACHINE

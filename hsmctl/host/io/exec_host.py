@@ -40,9 +40,14 @@ relay(far.fileno())
 
 
 class ExecHost:
-    """A client host behind an `exec` command, which is started once for each shell that is needed."""
+    """A client host behind an `exec` command, which is started once for each shell that is needed.
+
+    Deadlines are values of `time.monotonic`. A command line "must be constant", without secrets or other data, because
+    other users of the host can see it.
+    """
 
     round_trip = 0.0
+    """The seconds of a round trip to the host, which only SSH measures."""
 
     def __init__(self, name: str, command: Sequence[str], deadline: float) -> None:
         """Start the first shell.

@@ -177,13 +177,14 @@ class FramedShells:
         return program in self._programs
 
     def makes_terminals(self, deadline: float) -> bool:
-        """Whether `open_terminal` works on the host."""
+        """Return whether `open_terminal` works: the host has python3 or `script`, and its shell no terminal."""
         has_program = self.has("python3", deadline) or self.has("script", deadline)
         return has_program and "terminal" not in self._programs
 
     def run(self, command: Sequence[str], stdin: bytes, deadline: float) -> CommandResult:
         """Run a command. printf is built into the shell, so the input is in no command line."""
         text = _split_quoted_text(_escape_for_printf(stdin))
+        # The command's output goes to descriptor 3, and its errors and exit status are captured by the caller's $(...).
         piped = f"printf '{text}' 2>/dev/null | {shlex.join(command)} 2>&1 >&3 3>&-; echo \" $?\""
         shell = self._acquire_shell(deadline)
         # The shell prints the marker, standard output, the marker, standard error with the status, and the marker.
@@ -268,7 +269,12 @@ class FramedShells:
         return None
 
     def _acquire_shell(self, deadline: float) -> FramedSession:
-        """An idle shell, or a new one."""
+        """Return an idle shell, or start a new one.
+
+        A new shell prints the marker and the output of `_LIST_PROGRAMS`, which is kept in `_programs`. If that has the
+        word `terminal`, the host has put the shell into a terminal. Such a shell is refused, unless `runs_in_terminal`
+        allows it; then its echo and output processing are turned off.
+        """
         while (shell := self._take_idle()) is not None:
             if shell.running:
                 return shell

@@ -52,7 +52,14 @@ class IsolatedCli:
         mode: CliMode,
         listener: CliListener,
     ) -> None:
-        """`log_in` sends a password once; its last argument names the HSM, for the record of a refusal."""
+        """Prepare the starts; nothing is run yet.
+
+        Args:
+            client: The connection to the host, the access to its files, and its settings.
+            log_in: Sends a password once. Its last argument names the HSM, for the record of a refusal.
+            mode: Whether cloudhsm-cli runs interactively or once for each command on this host.
+            listener: Gets everything that cloudhsm-cli prints.
+        """
         self._client = client
         self._cluster_id = cluster_id
         self._log_in = log_in
@@ -76,7 +83,10 @@ class IsolatedCli:
     def _start(self, address: str, deadline: float, stack: ExitStack) -> tuple[CliChannel, tuple[str, ...]]:
         """Start cloudhsm-cli, and return its channel and the serial numbers of the HSMs that it lists.
 
-        If only root may create namespaces and the client's settings allow sudo, the start is repeated with sudo.
+        The output of the start shows what went wrong. `one_hsm` prints `NO_NAMESPACES` if it may not create namespaces.
+        If the client's settings allow sudo, the start is then repeated with sudo, which later starts use too. `one_hsm`
+        prints `CONNECTED` once it has relayed a connection to the address. Without that line, the answer did not come
+        from the wanted HSM, and is refused.
         """
         host, _, entry = self._client
         now = self._clock.monotonic()
@@ -135,9 +145,13 @@ class ReadingSession:
         return read.users(self._session.ask("user list"))
 
     def keys(self, only: Mapping[str, str] | None = None, *, verbose: bool = True) -> tuple[ReportedKey, ...]:
-        """List the token keys that the user can see; `only` filters by cloudhsm-cli's attribute names.
+        """List the token keys that the user can see, without session keys.
 
         Raises Unreachable if the listing is incomplete.
+
+        Args:
+            only: Filters by cloudhsm-cli's attribute names, such as `{"label": "db-kek"}`.
+            verbose: If False, a key has only its reference and label.
         """
         keys, total = self._session.keys(only, verbose=verbose)
         if total is not None and total != len(keys):
@@ -158,6 +172,7 @@ class _IsolatedProgram:
     deadline: float
     """When all commands must have answered."""
     has_started: bool = False
+    """Whether the first command has answered; the output until then is kept to explain a failure."""
     cluster_option: tuple[str, ...] = ()
     """Always empty, because the isolated configuration has only one cluster."""
 

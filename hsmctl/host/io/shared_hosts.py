@@ -69,7 +69,10 @@ class _CountedConnection:
         self._dead_until = 0.0
 
     def recent_slow_failure(self) -> HsmctlError | None:
-        """Return the error of a connection attempt that has just failed after a long wait, or None."""
+        """Return the error of a connection attempt that has just failed after a long wait, or None.
+
+        An attempt that got no answer for at least `DEAD_FOR_SECONDS` is not repeated for that same time.
+        """
         if time.monotonic() < self._dead_until:
             return self._error
         return None

@@ -97,6 +97,7 @@ def _signed_with_sha1(certificate: SSHCertificate, blob: bytes) -> bool:
     key = certificate.signature_key()
     if not isinstance(key, RSAPublicKey):
         return False
+    # Cut off the signature, which is as long as the key, and the four bytes of its length.
     return blob[: -key.key_size // 8 - 4].endswith(_SHA1)
 
 

@@ -207,7 +207,13 @@ def _matches_pattern(pattern: str, name: str) -> bool:
 def check_host_key(settings: SshSettings, known_hosts: Sequence[KnownHost], host_key: HostKey) -> None:
     """Raise Denied if the key that a host has sent is revoked, unknown, or differs from the known one.
 
-    As in ssh(1), if the host's certificate is not accepted, the plain key in it is checked instead.
+    The first case that applies decides, as in ssh(1). A revoked key or authority is refused. A valid certificate of a
+    known authority is accepted; if it is not valid, the plain key in it is checked instead. A key that is known for
+    exactly this host and port is accepted. If another key of its type is known there, it is refused as changed. A key
+    that is known for the host's name without the port is accepted. Any other is unknown.
+
+    Args:
+        known_hosts: The lines of known_hosts that match the host.
     """
     certificate = parse_certificate(host_key.certificate) if host_key.certificate else None
     signer = authority(certificate) if certificate else b""

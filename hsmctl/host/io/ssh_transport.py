@@ -108,9 +108,10 @@ class SshTransport(paramiko.Transport):
         return HostKey(type_of(blob), blob, certificate)
 
     def keep_alive(self) -> None:
-        """Start sending keep-alives, and close the connection if they stay unanswered for `patience()` seconds.
+        """Start sending keep-alives, and close the connection if they stay unanswered too long.
 
-        This detects a dead host even while a program on it is allowed to be silent for longer.
+        The limit is `answer_timeout()`: 30 s, or the rest of a longer --timeout. This detects a dead host even while a
+        program on it is allowed to be silent for longer.
         """
         self._greeting.set_keepalive(_KEEPALIVE_SECONDS, partial(self._send_keepalive, answer_timeout()))
 

@@ -156,6 +156,7 @@ def differences(command: str, shape: Shape, *, with_optional: bool = False) -> I
         path = tuple(name.replace(ITEM, f".{ITEM}").split("."))
         types = shape.types.get(path, set())
         texts = {text.lower() for text in shape.texts.get(path, ())}
+        # A member is missing only if the object that should hold it was seen. An empty list lacks nothing.
         is_missing = not types and OBJECT in shape.types.get(path[:-1], ()) and path[-1] != ITEM
         if is_missing and not member.is_optional:
             yield f"{command} has no {name}"

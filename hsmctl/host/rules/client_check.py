@@ -26,10 +26,11 @@ _FIRST_FOR_HSM2 = (5, 9)
 _OLDEST_SUPPORTED = (5, 15)
 """AWS supports the newest minor release and the three before it; 5.18 is the newest that hsmctl knows."""
 _FAULTY = {(5, 17, 0), (5, 17, 1)}
+"""The releases that fail with parallel requests."""
 
 
 def judge_release(version: str, hsm_type: str, component: str = "cli") -> tuple[FindingLevel, str]:
-    """Judge the version of a component for clusters with this HSM type."""
+    """Return the level and the message for a component's version, on clusters with this HSM type."""
     numbers = tuple(map(int, re.findall(r"\d{1,9}", version)[:3]))
     if len(numbers) < 2:
         return FindingLevel.WARN, f"{version} is not a known version"
@@ -85,6 +86,7 @@ class ConfiguredCluster:
     """The ports of those addresses, as they are written, each once."""
     ca_file: str = ""
     availability_check: bool = True
+    """Whether the SDK refuses keys that fewer than two HSMs have."""
     certificate_storage: bool = False
     client_certificate: str = ""
     client_key: str = ""
@@ -150,7 +152,8 @@ class ClientState:
     time: datetime
     """The host's clock."""
     locked: str = ""
-    """Why hsmctl cannot change the client's files; empty if it can."""
+    """Why hsmctl cannot change the client's files; empty if it can. "The login", here and in messages, is the user of
+    the operating system as which hsmctl works on the host."""
     unlock: str = ""
     """The fix for `locked`."""
     missing: frozenset[str] = frozenset()
@@ -295,6 +298,10 @@ def _check_clock(skew: timedelta) -> Finding:
 
 
 def _check_availability_setting(component: Component, entry: ConfiguredCluster, expected: ExpectedClient) -> Finding:
+    """Judge the key availability check, which refuses keys that fewer than two HSMs have.
+
+    It must be off for a cluster with one HSM, and should be on for a larger one.
+    """
     if expected.is_parked:
         return Finding(AVAILABILITY, FindingLevel.OK, "not judged, because the cluster is parked")
     if expected.has_single_hsm and not entry.availability_check:
@@ -317,7 +324,12 @@ def _check_file_mode(component: Component) -> Finding:
 
 
 def _check_addresses(entry: ConfiguredCluster, client: ExpectedClient) -> tuple[FindingLevel, str]:
-    """Compare the configured addresses with those of the cluster's HSMs."""
+    """Compare the configured addresses with those of the cluster's HSMs.
+
+    It is BAD if there are none, if one belongs to another cluster, or if none is an HSM of this cluster. Outdated or
+    missing addresses beside a correct one give only a warning, because a client learns the other HSMs from the first
+    that answers. An HSM that is being deleted need not be configured.
+    """
     configured = set(entry.addresses)
     expected = set(expected_addresses(client.hsms, entry.addresses))
     if UNCONFIGURED in configured or not configured:

@@ -25,6 +25,8 @@ _NUMBER_AFTER_KEYWORD = re.compile(
     rf"|C_\w+(?:\(\))?(?= ?[:=]))\b[ :=(\[]{{1,4}}{_NUMBER}(?![.-]\w| (?:key|object|slot|byte|session|time)s?\b)",
     re.IGNORECASE,
 )
+"""Matches a word such as `rv`, `error` or `C_Sign:` and the number after it, as two groups. A number that is part of a
+version or counts something, as in `returned 5 keys`, does not match."""
 _PKCS11 = re.compile(r"\bC_[A-Z]|(?i:pkcs ?#?11|cryptoki|\b(?:ck_)?rv\b|\bckr\b)")
 _OTHER_CODES = re.compile(
     r"\b(?:HRESULT|NTE_|NCrypt|BCrypt|CertUtil|SignTool|WIN32|Windows|GetLastError|errno|exit)", re.IGNORECASE
@@ -105,6 +107,12 @@ def _candidate_numbers(text: str) -> Iterator[str]:
 
 
 def _may_be_return_value(number: str, word_before: str, line: str) -> bool:
+    """Return whether a number after a keyword may be a PKCS#11 return value, judging by its line.
+
+    A hex number may, unless the line speaks of other error codes (Windows, errno) and not of PKCS#11. Decimal numbers
+    are too common for that: the line must speak of PKCS#11 and of no other codes, and the keyword must not be a bare
+    `failed`.
+    """
     about_pkcs11 = bool(_PKCS11.search(line))
     about_other_codes = bool(_OTHER_CODES.search(line))
     if _is_hex(number):

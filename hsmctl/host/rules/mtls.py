@@ -119,7 +119,10 @@ def too_few_hosts(problems_by_host: Mapping[str, str]) -> str:
 
 
 def admin_problem(users: Sequence[HsmUser]) -> str:
-    """Return why the user `admin`, who alone can enforce mTLS, cannot act; empty if nothing is wrong."""
+    """Return why the user `admin`, who alone can enforce mTLS, cannot act; empty if nothing is wrong.
+
+    It cannot if it is missing, locked, or not the same on all HSMs.
+    """
     for user in users:
         if user.name == ADMIN_NAME:
             return user.problems

@@ -1,9 +1,11 @@
 """The rules for CloudHSM's quorum authentication, and the bundle file in which approvals are collected.
 
-A service is a group of commands, and its quorum value M is the number of approvals that they need. An approver is an
-admin with a registered signing key, and counts only if every connected HSM has the registration. Switching a quorum on
-needs M + 1 approvers, so that the loss of one does not block the cluster (user guide, best practices for HSM user
-management). Later changes may use up that spare approver, but M must remain.
+A service is a group of commands, and its quorum value M is the number of approvals that they need. A token is the
+challenge that the HSM issues for one such command, and an approval is a signature of it. An approver is an admin with a
+registered signing key, and counts only if every connected HSM has the registration.
+
+Switching a quorum on needs M + 1 approvers, so that the loss of one does not block the cluster (user guide, best
+practices for HSM user management). Later changes may use up that spare approver, but M must remain.
 """
 
 from __future__ import annotations
@@ -79,7 +81,8 @@ class ApprovalBundle:
     """The number of approvals required."""
     expires_at: datetime
     token: Mapping[str, Any]
-    """cloudhsm-cli's token file, with the signatures."""
+    """cloudhsm-cli's token file, with the signatures. Its member `token` is the digest to sign, and `signatures` is a
+    list of `{"username", "role", "signature"}`. Digest and signatures are in base64."""
     approvers: Mapping[str, str] = field(default_factory=dict)
     """The users who can approve, each with the fingerprint of the registered key; empty if that is unknown."""
 
@@ -229,8 +232,9 @@ def inconsistent_services(values: QuorumValues) -> tuple[str, ...]:
 def remaining_approvers(users: Sequence[HsmUser], without: str) -> tuple[str, ...]:
     """Return the approvers who can be relied on once the user `without` is no longer one.
 
-    AWS does not say whether a locked admin can approve. So one counts only if `without` is locked too: otherwise two
-    locked admins would keep each other from being unlocked.
+    AWS does not say whether a locked admin can approve, so locked admins are left out. They do count if `without` is
+    locked too, because otherwise two locked admins would keep each other from being unlocked. A user is taken as locked
+    unless cloudhsm-cli reports the text `false`.
     """
     locked_names = {user.name for user in users if user.locked != "false"}
     others = [name for name in approvers(users) if name != without]
@@ -274,7 +278,11 @@ def check_enough_left(users: Sequence[HsmUser], values: QuorumValues, without: s
 
 
 def next_approver_step(users: Sequence[HsmUser]) -> Command:
-    """Return the next step towards one more approver: register an admin, unlock or repair one, or create one."""
+    """Return the next step towards one more approver: register an admin, unlock or repair one, or create one.
+
+    An admin is `healthy` if it is not locked and is the same on all HSMs. Otherwise `troubles` lists its defects in the
+    order in which they are repaired.
+    """
     admins = [user for user in users if user.role == Role.ADMIN]
     for admin in admins:
         if admin.healthy and not admin.approves:
@@ -306,6 +314,7 @@ def check_value(users: Sequence[HsmUser], values: QuorumValues, service: QuorumT
         raise Conflict(f"no quorum service {service}", f"this cluster has: {services}", "choose one of these")
     approver_names = approvers(users)
     other_values = {name: number for name, number in values.items() if name != service}
+    # The same approvers serve all services, so the spare must exist for the largest value.
     needed = max(value, largest_quorum_value(other_values))
     if approvals(value) and len(approver_names) < needed + 1:
         raise Conflict(

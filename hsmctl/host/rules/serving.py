@@ -31,6 +31,7 @@ class Serving:
     is_stranded: bool = False
     """Whether the configuration is meant for the cluster, but none of its addresses is an HSM any more."""
     is_unconfigured: bool = False
+    """Whether the entry for the cluster has no HSM address yet, as after the SDK's installation."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -68,8 +69,15 @@ class NotServing(Unreachable):
 def judge_serving(configuration: ClientConfiguration, cluster: Cluster, clusters: Iterable[Cluster]) -> Serving:
     """Judge a configuration: one of its addresses must be an HSM of the cluster, and none an HSM of another.
 
-    `clusters` are all known clusters, with or without this one. Addresses that are missing or out of date do no harm,
-    because a client learns the other HSMs from the first one that answers.
+    Addresses that are missing or out of date do no harm, because a client learns the other HSMs from the first one that
+    answers. The entry that is judged is the one with the cluster's id, or the only entry if that has no id.
+
+    If none of its addresses is any cluster's HSM, the verdict is "stranded", so that hints advise to update them. An
+    entry without a cluster id is not called stranded while another activated cluster has no HSMs, because it may have
+    been that cluster's.
+
+    Args:
+        clusters: All known clusters, with or without this one.
     """
     others = [other for other in clusters if other.cluster_id != cluster.cluster_id]
     entry = configuration.entry_for(cluster.cluster_id)
@@ -123,7 +131,11 @@ def configure_command(cluster_id: str, host: str, *, has_other_hosts: bool) -> C
 
 
 def not_served_error(cluster: Cluster, hosts: Sequence[tuple[str, Serving]]) -> NotServed:
-    """Return the error for hosts of which none serves the cluster; `hosts` has their names and verdicts."""
+    """Return the error for hosts of which none serves the cluster; `hosts` has their names and verdicts.
+
+    The hint is the first of these that applies: add an HSM to a cluster without any, update the stranded hosts,
+    configure a host that no other cluster uses, add a host without a tunnel, or take a host from another cluster.
+    """
     cluster_id = cluster.cluster_id
     names = [name for name, _ in hosts]
     reasons = [f"{name} {verdict.why}" for name, verdict in hosts]

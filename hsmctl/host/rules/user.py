@@ -118,7 +118,11 @@ class UserDefect(StrEnum):
 
 
 def troubles_mark(troubles: Sequence[str]) -> Mark:
-    """Return the symbol for a user with these `UserDefect` values; an unreported state is unknown, not bad."""
+    """Return the status symbol for a user with these `UserDefect` values.
+
+    It is a check mark (REPORTED) without defects, a question mark (UNREADABLE) if the only defect is a state that was
+    not reported, and otherwise a cross.
+    """
     if not troubles:
         return Mark.REPORTED
     if set(troubles) == {UserDefect.UNKNOWN}:
@@ -199,11 +203,15 @@ def check_password(password: str) -> None:
 def check_may_touch(name: str, *, key_store: str | None, fix: str = Command("kms store list", cluster=None)) -> None:
     """Refuse changes of users that AWS manages.
 
-    `key_store` is the KMS key store that uses the cluster; None if there is none, empty if unknown. A disconnected key
-    store uses nothing: then its user is changed and repaired (KMS developer guide, fix-keystore).
+    A disconnected KMS key store does not use the cluster, so kmsuser may then be changed and repaired (KMS developer
+    guide, fix-keystore).
 
-    Raises:
-        Denied: the user belongs to CloudHSM, or to KMS while a key store is or may be connected.
+    Raises Denied if the user belongs to CloudHSM, or to KMS while a key store is or may be connected.
+
+    Args:
+        key_store: The name of the key store that uses the cluster. None means that there is none, and an empty text
+            that this is unknown.
+        fix: The hint in the error for kmsuser.
     """
     if name == APPLIANCE:
         raise Denied(f"user {name}", "it belongs to the CloudHSM service", "do not change it")
