@@ -69,7 +69,11 @@ class ApprovalWindow(ReadingWindow):
             self._open_signing(self._request.arguments[0])
 
     async def _poll_change(self) -> None:
-        """Show the signatures or the change's last message, and close the window once the change has ended."""
+        """Show the signatures or the change's last message, and close the window once the change has ended.
+
+        The change is the first one that the session started after this window was created; until then nothing happens.
+        Its `approval_request` is the command that approvers run, whose first argument is the path of the request file.
+        """
         for run in self._session.fleet.runs[self._run_index :][:1]:
             self._request = run.approval_request
             if not run.running:

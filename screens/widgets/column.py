@@ -109,6 +109,7 @@ def wrap_text(text: str, width: int) -> list[str]:
             lines.append(line.replace(_OPTION_SPACE, " "))
             continue
         for word in line.split(_OPTION_SPACE):
+            # Each piece is the rest if that fits, else the longest part that ends in a comma, else a full line.
             lines += re.findall(f".{{1,{width}}}$|.{{1,{width - 1}}},|.{{{width}}}", word)
     return lines
 
@@ -211,8 +212,9 @@ def lay_out(columns: Sequence[TableColumn[Item]], items: Sequence[Item], width: 
 def share_room(least: Sequence[int], wanted: Sequence[int], room: int) -> list[int]:
     """Divide `room` among columns, and return the size of each.
 
-    Each gets at least its size in `least` and no more than it needs to reach that in `wanted`. Columns that need little
-    are served first.
+    Each gets its size in `least`, even if that exceeds the room. What is left is shared equally, but no column grows
+    beyond its size in `wanted`; what one does not need goes to the others. With `least` of 5 and 5, `wanted` of 7 and
+    30, and a room of 20, the result is 7 and 13.
     """
     widths = list(least)
     spare = max(0, room - sum(least))

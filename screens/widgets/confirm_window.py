@@ -2,11 +2,15 @@
 
 It receives a `PlanOffer` (the plan, the passwords to ask for and the fixes of failed checks) and is dismissed with the
 plan to run. Failed checks come first, then the steps and their effects. The cost, the irreversible steps and what the
-operator must compare always stay visible.
+operator must compare always stay visible. A long `cluster up` is shown as *phases*, which are groups of steps.
 
-An irreversible plan needs the last characters of an id. A failed check is either *waived* with a reason, which the
-journal records, or must be fixed first. The first required field has the focus, and Enter applies the plan or says why
-it cannot. Typed text survives a refused password and a changed plan.
+An irreversible plan needs the last characters of an id (`CONFIRMED_BY` is their number). A failed check is either
+*waived* with a reason, which the journal records, or must be fixed first. A check's `waiver` is the option that can
+waive it, such as `--allow-outage`, and is empty if none can; `waived` is the reason given. `plan.unmet` lists the
+checks that failed and have no reason yet.
+
+The first required field has the focus, and Enter applies the plan or says why it cannot. Typed text survives a refused
+password and a changed plan.
 """
 
 from __future__ import annotations
@@ -62,11 +66,16 @@ if TYPE_CHECKING:
 def deleted_name(plan: Plan, done: Collection[int] = (), target: str = "") -> str:
     """Return the name or id that must be typed to confirm a plan; empty if nothing must be typed.
 
-    That is the one thing that the plan deletes, or else the plan's target.
+    If the remaining irreversible steps all delete one thing, and its name can be typed, it is that name. With any other
+    irreversible steps it is the plan's target, such as the cluster's id.
+
+    A plan without such steps can still ask for confirmation by setting `confirmed_by`. If that is the end of the
+    target's id, as for a password change, the target must be typed. If it is the name of a new cluster, nothing must be
+    typed here.
 
     Args:
         done: The numbers of the steps that are already done.
-        target: Replaces the plan's own target.
+        target: Replaces the plan's own target, for a plan with irreversible steps.
     """
     deletions = [
         step for number, step in enumerate(plan.steps, 1) if number not in done and step.effect is Effect.DESTROY
@@ -188,7 +197,11 @@ class ConfirmWindow(Window[Plan | None]):
         self._build()
 
     def _build(self) -> None:
-        """Create the widgets for the offered plan, or for its variant that does not update clients."""
+        """Create the widgets for the offered plan, or for its variant that does not update clients.
+
+        The plan can be applied if it has steps and each unmet check can be waived. It then gets one input for the
+        reason of each waiver option. An id or a long name is confirmed by its end, and a short name is asked for whole.
+        """
         plan = self._offer.plan
         if self._offer.without_clients and not self._updates_clients:
             plan = self._offer.without_clients
@@ -295,6 +308,11 @@ class ConfirmWindow(Window[Plan | None]):
         yield _collapsible("Every step", steps)
 
     def _compose_steps(self, plan: Plan, *, summed_up: bool) -> Iterator[Widget]:
+        """Yield the list of steps. Irreversible steps get two panes, of which CSS shows one.
+
+        The `unless-pinned` pane explains each such step in a sentence, unless `summed_up` says that the foot has a
+        summary of them. The `if-pinned` pane only marks them, because the foot then explains them.
+        """
         done = self._done
         rows = numbered_rows(plan)
         yield _text_pane(lambda _: [plan_text.heading("What happens")])
@@ -515,7 +533,11 @@ class ConfirmWindow(Window[Plan | None]):
 
     @property
     def _matches(self) -> bool:
-        """Return whether the end of the id was typed, or more of it, or what confirms the plan on the command line."""
+        """Whether the typed text confirms the plan; true for an empty text if nothing must be typed.
+
+        The last characters of the deleted name are enough, and any longer end of it counts too. A plan that only
+        deletes HSMs also accepts the ids that confirm it on the command line (`confirming_ids`), such as the cluster's.
+        """
         return confirms(self._typed.value.strip(), self._name_end, (self._deleted_name, *self._plan.confirming_ids))
 
     def _unfilled_fields(self) -> Sequence[Input]:
@@ -538,7 +560,11 @@ class ConfirmWindow(Window[Plan | None]):
 
     @on(Button.Pressed, "#apply")
     def action_apply(self) -> None:
-        """Apply the plan, go to what is missing, or say that it cannot be applied."""
+        """Apply the plan, go to what is missing, or say that it cannot be applied.
+
+        A key that was pressed within `reaction_seconds` after the plan appeared is refused, because it was typed ahead
+        and the plan cannot have been read. If the plan needs passwords, they are tested before the window closes.
+        """
         if self._busy or not self.is_active:
             return
         if not self._can_apply:
@@ -570,6 +596,11 @@ class ConfirmWindow(Window[Plan | None]):
         self.set_focus(field, scroll_visible=False)
 
     async def _apply_if_accepted(self, actions: PlanActions, plan: Plan) -> None:
+        """Test the typed passwords, and close with the plan if all are accepted.
+
+        Otherwise the window stays open and says why. The password is cleared, unless its test failed only because
+        something could not be reached.
+        """
         self._show_message(Mark.PENDING, "Checking what you typed; nothing is changed yet")
         refusal = await actions.accept(self._passwords.answers)
         if refusal is None:

@@ -91,7 +91,11 @@ class Choice(RadioSet):
         return self.has_class("-across")
 
     def move(self, by: int) -> bool:
-        """Move the cursor in a column; returns False if it leaves the choices."""
+        """Move the cursor among stacked options by `by`, without selecting one.
+
+        Returns False if the cursor would leave the options, or if they stand side by side. The form then moves to
+        another field.
+        """
         values = [option.value for option in self.options]
         if self.is_horizontal:
             return False
@@ -148,6 +152,7 @@ class Choice(RadioSet):
 
     def action_previous_button(self) -> None:
         """Take the previous choice."""
+        # The current option is last in that list, so the previous one is second to last, if there are two.
         self.choose(self._options_after_current[-min(2, len(self.options))].value)
 
     def action_toggle_button(self) -> None:

@@ -3,6 +3,11 @@
 `FormWindow` embeds a `FieldList`. A `Form` describes a command's options as `Field`s, and a `Layout` is a function that
 returns the form for the current values, because one answer can reveal, hide or change other fields. After each edit,
 the layout is applied again until the form stops changing.
+
+`FieldValues` maps field names to sequences of texts. A field's `preset` is its initial text, which is a suggestion or
+else the command's default, and `usual` describes what applies if it stays empty. A `rare` field goes under Advanced,
+unless it starts with a value other than its preset. The input is a `Check` for a flag, a `Choice` for a few fixed
+values, and otherwise a `Picker`, a text input with suggestions.
 """
 
 from __future__ import annotations
@@ -291,6 +296,10 @@ class FieldList(VerticalGroup):
 
 
 def _validation_error(field: Field, value: str) -> str:
+    """Return what is wrong with a value; empty if nothing is.
+
+    A file is checked with a time limit, and passes if its folder does not answer in time.
+    """
     if field.kind is FieldKind.FILE:
         return FILES.ask(value, field.check, unknown="")
     return field.check(value)
@@ -357,7 +366,11 @@ def _placeholder(field: Field) -> str:
 
 
 def _options(field: Field, value: str) -> list[FieldChoice]:
-    """Return a field's options. An invalid `value` is included, so that the command can say what is wrong."""
+    """Return a field's options. An invalid `value` is included, so that the command can say what is wrong.
+
+    An optional field without a preset also gets an empty option, for no value. The command's default is labelled as
+    such only if the field is a command-line option and starts with that value.
+    """
     choices = list(field.choices)
     if not (field.preset or field.required):
         choices.insert(0, "")

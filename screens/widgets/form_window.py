@@ -180,7 +180,11 @@ class FormWindow(Window[FormAnswer | Future[FormAnswer] | HsmctlError | None]):
             self.action_send()
 
     def action_send(self) -> None:
-        """Run the command, unless it is already running."""
+        """Run the command, unless it is already running.
+
+        The window has the CSS class `COVER` for as long as it runs. That class also makes the app's key queue hold back
+        keys for the window that opens next.
+        """
         if not self.has_class(COVER):
             self._fields.take_pick()
             self.add_class(COVER, update=False)
@@ -209,7 +213,13 @@ class FormWindow(Window[FormAnswer | Future[FormAnswer] | HsmctlError | None]):
 
     @work(group="send", exclusive=True, exit_on_error=True, description="")
     async def send(self) -> None:
-        """Run the command on a thread and show its error, if any."""
+        """Validate the values, run the command on a thread, and close with its result.
+
+        For a form that `plans`, the command only makes the plan, which the operator confirms later. After the time
+        limit, the window closes with the future of the running command. An error is shown in the form, unless its hint
+        names a field that the form lacks; the window then closes with the error. Keys typed ahead for the next window
+        are dropped in both cases.
+        """
         try:
             self._fields.form.check(self.entered)
             if self._allowed and not await self._allowed():

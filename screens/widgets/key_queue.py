@@ -47,7 +47,11 @@ class KeyQueue:
         """The screen that is known to have set its focus."""
 
     async def put(self, event: Key | Paste) -> None:
-        """Deliver a key in its turn. Escape cancels a wait, and with it the keys typed ahead."""
+        """Deliver a key in its turn. Escape cancels a wait, and with it the keys typed ahead.
+
+        After `drop`, a key is discarded if it belongs to the dropped burst. Each such key extends the burst, so that
+        the rest of a typed text is discarded too.
+        """
         if isinstance(event, Key) and event.key in ("escape", "ctrl+q") and self._is_holding_keys:
             self._waiting.clear()
             await self._deliver(event)
@@ -91,7 +95,12 @@ class KeyQueue:
                 await _wait_until_handled(node)
 
     def _widgets_to_wait_for(self, event: Key | Paste) -> Sequence[DOMNode]:
-        """Return the widgets to wait for, in order."""
+        """Return the widgets that must have handled a key before the next is delivered, in order.
+
+        These are the focused widget, or else the screen, and its ancestors, to which the key may bubble. A widget that
+        consumes the key, as an input does with a letter, is awaited alone. Nothing is awaited for a table outside a
+        window.
+        """
         focused = self._app.focused
         if focused is None:
             return _widget_and_ancestors(self._app.screen)

@@ -53,6 +53,7 @@ def strip_lines(runs: Sequence[RunningChange], commands: Sequence[str], now: dat
 def progress_line(run: RunningChange, now: datetime, width: int) -> Spans:
     """Return an operation's title, its current step, and that step's elapsed and usual time."""
     steps = run.plan.steps
+    # Steps count from 1. Between two steps, and before the first, the next one is shown.
     number = max(run.number, min(run.done + 1, len(steps)))
     step = steps[number - 1]
     spent = run.time_spent(number, now) or timedelta()

@@ -1,8 +1,10 @@
 """The text input of forms, with a drop-down list of suggestions or of a folder's files. Typing filters the list.
 
 `FieldList` makes a `Picker` for each text `Field`, mounts its `pick_list` below it, and forwards the arrow, Enter and
-Tab keys. A `Pick` is one suggestion from `field.offered`. If `field.several` is set, the text holds several values
-separated by spaces, and the list applies to the last.
+Tab keys. A `Pick` is one suggestion from `field.offered`, and `field.suggested` is the initial text that the form
+proposes. If `field.several` is set, the text holds several values separated by spaces, and the list applies to the
+last. `field.takes_new` says that the value may be a new name, which no similar suggestion may replace unasked.
+`_cursor` is the index of the highlighted entry of the list, or None if there is none.
 """
 
 from __future__ import annotations
@@ -134,7 +136,10 @@ class Picker(Input):
             self._show_all()
 
     def move(self, by: int) -> bool:
-        """Move the cursor of the list; returns False if it leaves the list."""
+        """Move the cursor of the list by `by` entries; returns False if it would leave the list.
+
+        Without a highlighted entry, a move down goes to the first one.
+        """
         cursor = by - 1
         if self._cursor is not None:
             cursor = self._cursor + by
@@ -170,7 +175,12 @@ class Picker(Input):
         return [pick for pick in self.field.offered if pick.value not in taken]
 
     def complete(self) -> bool:
-        """Take the entry that was moved to, or complete the text as a shell does; returns whether the text changed."""
+        """Handle Tab, and return whether the text changed.
+
+        The highlighted entry is taken if it is not the first, which typing preselects, or if a name that may be new was
+        typed. Otherwise a typed word is completed as in a shell, and only if that finds nothing is the highlighted
+        entry taken. An empty word and the unedited suggestion are not completed.
+        """
         before = self.value
         if self._cursor or (self.field.takes_new and self._current_word):
             self.take()
@@ -190,7 +200,11 @@ class Picker(Input):
         self._show(())
 
     def _enter_folder(self, folder: str) -> None:
-        """List another folder. A file that is to be written keeps its name."""
+        """Put another folder into the text, and list its files.
+
+        If the command writes the file (`field.written`) and its name is still the suggested one, the name is kept after
+        the new folder. Any other name is dropped.
+        """
         name = ""
         if self.field.written and self.field.suggested:
             name = self._current_word.rpartition("/")[2]
@@ -255,6 +269,7 @@ def _file_picks(typed: str) -> Sequence[Pick]:
 def _without_parent(folder: str) -> str:
     """Shorten `a/b/../` to `a/`."""
     parts = folder.split("/")
+    # `a/b/../` splits into `a`, `b`, `..` and an empty text, so `parts[-3]` is the folder that is left.
     if folder.endswith(f"/{_PARENT}") and parts[-3] not in ("", ".", "..", "~"):
         return "".join(f"{part}/" for part in parts[:-3])
     return folder

@@ -79,6 +79,7 @@ def step_lines(
         if step.usual:
             note = f"about {elapsed_text(step.usual)}"
         if row.step_numbers[0] in done:
+            # A row can be a request followed by the wait for it, so it may be half done.
             note = "✓ done" if row.step_numbers[-1] in done else "requested; the wait is left"
             spans = (label, TextRole.MUTED), (text, TextRole.MUTED)
         elif is_final(row, done) and summed_up:
@@ -151,7 +152,10 @@ def final_summary_lines(steps: Sequence[Step], width: int) -> Iterable[Spans]:
 
 
 def deleted_item_name(step: Step) -> str:
-    """Return the id or name of what a step deletes; empty if it concerns the whole target."""
+    """Return the id or name of what a step deletes; empty if it concerns the whole target.
+
+    A step's `inputs` are strings. They hold a key's label in hexadecimal, and a key without a label is named by its id.
+    """
     match step.action:
         case ClusterAction.DELETE_HSM:
             return step.inputs.get("hsm", "")
@@ -202,6 +206,7 @@ def first_warning_lines(plan: Plan, width: int) -> Iterator[Spans]:
 def _hsm_effects(plan: Plan, cluster: Cluster) -> Iterator[tuple[str, str]]:
     """Yield facts about a plan that adds or deletes HSMs, such as their number over time: 2 → 3 → 2."""
     counts = [len(cluster.hsms)]
+    # `HSM_CHANGES` gives +1 or -1 for a step. Consecutive additions, or deletions, make one jump.
     for change, run in groupby(HSM_CHANGES[step.action] for step in plan.steps if step.action in HSM_CHANGES):
         counts.append(counts[-1] + change * len(list(run)))
     deleted_ids = {step.inputs.get("hsm") for step in plan.steps if step.action == ClusterAction.DELETE_HSM}
@@ -240,7 +245,11 @@ def compared_lines(checks: Iterable[Precondition], width: int) -> Iterator[Spans
 
 
 def check_lines(checks: Iterable[Precondition], width: int) -> Iterator[Spans]:
-    """Yield each precondition with its result; a failed one with its fix or the reason for waiving it."""
+    """Yield each precondition with its result; a failed one with its fix or the reason for waiving it.
+
+    The text is the requirement (`what`). A failed check shows its error (`refusal`) instead, if it has a sentence of
+    its own for that (`problem`) or could not be made (`unknown`). A key's label at the start keeps its case.
+    """
     for check in checks:
         mark = _check_mark(check)
         text = check.what
@@ -283,6 +292,12 @@ def plan_lines(plan: Plan, wording: PlanWording, width: int) -> Iterator[Spans]:
 
 
 def _check_mark(check: Precondition) -> Mark:
+    """Return the symbol of a precondition.
+
+    A check that holds but was made only in part gets no tick, and one that holds fully gets the mark of its evidence
+    (`grade`). A failed check is a warning if it was waived, "not checked" if it could not be made, and otherwise a
+    failure.
+    """
     if check.is_partial:
         return Mark.UNREADABLE
     if check.holds:

@@ -23,6 +23,10 @@ def repair_lines(repair: Repair, room: Size, caution: str = "") -> list[Spans]:
     """Return the checklist, the `caution` (what must not be done), and the notes and keys of the current step.
 
     A height of 0 means no limit. If the rows do not fit, only the current one is shown.
+
+    If the due action is the current row's own, its `f` key stands in that row. Otherwise the action is described in
+    full, and its key stands below the notes. Neither `f` nor `Y` is offered while AWS is creating or deleting an HSM
+    for the step (`is_running`).
     """
     due = repair.due
     rows = [_step_line(repair, position, room.width) for position in range(len(repair.rows))]
@@ -70,6 +74,11 @@ def _past_step_line(text: str, *, is_done: bool) -> Spans:
 
 
 def _step_line(repair: Repair, position: int, width: int) -> Spans:
+    """Return one row of the checklist: past, current or still to come.
+
+    A row before the current one that was not done gets a dash. Rows are numbered only if there are several, which is
+    when `repair.progress` is not empty.
+    """
     title, is_done = repair.rows[position]
     text = f" {position + 1}  {title}" if repair.progress else f" {title}"
     if position == repair.current:

@@ -349,6 +349,7 @@ class TableView(ScrollView, Generic[Item]):
         return self.size.width >= column.from_width and column.name not in self.hidden
 
     def _heading_strip(self, y: int) -> Strip:
+        # `~y` is -1, -2 and so on, which keeps the heading apart from the rows in the cache.
         strip = self._strips.get((~y, False))
         height = self._head_height
         if strip is None:
@@ -504,7 +505,11 @@ class Table(TableView[Item], can_focus=True):
         return len(self._shown), len(self.rows.items)
 
     def show(self, items: Sequence[Item], columns: Sequence[TableColumn[Item]] | None = None) -> None:
-        """Show these items and keep the cursor on its item. `columns` replaces the columns."""
+        """Show these items and keep the cursor on its item. `columns` replaces the columns.
+
+        If all marked items are gone, the marks are dropped and nothing is selected. Otherwise a command meant for them
+        would act on the row under the cursor.
+        """
         selected = self._selected_identity
         if columns is None:
             self.rows.set_items(items, self.rows.columns)
@@ -588,7 +593,11 @@ class Table(TableView[Item], can_focus=True):
         self._select_awaited()
 
     def clear(self) -> None:
-        """Remove all rows; the selected one is selected again when it returns."""
+        """Remove all rows; the selected one is selected again when it returns.
+
+        That request is not made if another item is already awaited. Nor is it needed with `lists_targets`, where the
+        table remembers the missing item anyway.
+        """
         selected = self.current_identity
         self.show(())
         if self._awaited is None and not self.lists_targets:
@@ -637,7 +646,10 @@ class Table(TableView[Item], can_focus=True):
         self._place_cursor(selected, user_requested=True)
 
     def action_move(self, by: int) -> None:
-        """Move the cursor by rows. If its item is gone, the next one has its place already."""
+        """Move the cursor by rows, and post `Left` if a single step would leave the table.
+
+        If the selected item is gone, the item after it already stands at the cursor, so a move down is one row shorter.
+        """
         self.keep_selection()
         if self.is_selection_gone and by > 0:
             by -= 1
@@ -702,9 +714,14 @@ class Table(TableView[Item], can_focus=True):
     def _place_cursor(self, selected: Hashable, *, user_requested: bool) -> None:
         """Put the cursor back on the item with the identity `selected`, after the rows have changed.
 
+        If that item is missing, the cursor keeps its row number and nothing is selected (`is_selection_gone`). There
+        are two exceptions, in which the row at the cursor counts as selected: the user caused the change, or the table
+        is empty and its items cannot be deleted (`lists_targets`).
+
+        The table scrolls to the cursor, except after a refresh of a `shows_newest` table that is scrolled to the top.
+
         Args:
-            user_requested: Whether the user caused the change. Only then may another item take the place of a missing
-                one.
+            user_requested: Whether the user caused the change, for example by filtering or sorting.
         """
         index = self._index_of(selected, -1)
         is_missing = selected is not None and index < 0

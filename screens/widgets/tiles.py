@@ -97,6 +97,7 @@ def _tile_spans(tile: Tile, width: int, note_width: int) -> Iterable[Span]:
     else:
         name = tile.name[-width:]
     name_role = TextRole.PLAIN
+    # Marks are ranked worst first, so the name is coloured for a problem or for work in progress.
     if rank(tile.mark) <= rank(Mark.PENDING):
         name_role = role(tile.mark)
     yield sign(tile.mark)
