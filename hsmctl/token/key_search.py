@@ -5,7 +5,8 @@ a label, an id or a public value with the wanted keys. On those few objects, the
 and for pairs (`rules/key_pairs.py`) give the same answers as on all. It falls back to a listing if the token cannot
 search, or if too many searches are needed.
 
-A *half* is the private or the public key of a pair.
+A *half* is the private or the public key of a pair. A *template* maps attribute names to the values to search for, as
+in `{"label": b"db-kek"}`. A key's *identity* is its class, id and label.
 """
 
 from __future__ import annotations
@@ -52,6 +53,10 @@ class _TokenSource:
         self._token = token
 
     def find(self, template: Template, most: int | None = None) -> Sequence[Key] | None:
+        """Search the token; None if it refuses a template with more than class, id and label.
+
+        The refusal of a simpler search, and a lost session (`LOST`), are raised, because a listing would not help.
+        """
         try:
             return self._token.objects.find(template, most)
         except DeviceError as error:
@@ -113,7 +118,11 @@ class KeySearch:
         return [key for key in candidates if key.identity in wanted]
 
     def find_named(self, names: Iterable[KeyName]) -> list[Key]:
-        """Add and return the objects that the names match. Only a name without label and id needs a listing."""
+        """Add and return the objects that the names match. Only a name without label and id needs a listing.
+
+        Args:
+            names: Parsed names as an operator types them. `uri` has the label and id that one asks for, if any.
+        """
         names = list(names)
         templates = [_name_templates(name.uri.label, name.uri.key_id) for name in names]
         if not all(templates):
@@ -175,8 +184,9 @@ class KeySearch:
     def _has_other_half(self, key: Key) -> bool:
         """Return whether the key's other half has been found for certain.
 
-        Labels that are only similar, such as `tls:Private` and `tls:Public`, do not count: further keys may have them
-        too.
+        `group_of` pairs the key among the objects found so far, and `joined_by` is what links the halves: a value, the
+        id or the label; None if there is no partner. Labels that are only similar, such as `tls:Private` and
+        `tls:Public`, do not count: further keys may have them too.
         """
         private, public, joined_by = group_of(key, self.keys)
         if joined_by is JoinedBy.LABEL:
@@ -186,7 +196,9 @@ class KeySearch:
     def _find_other_half(self, key: Key) -> None:
         """Search for the other half by public value, or else read all halves of the key's type.
 
-        Pairs that cloudhsm-cli creates share neither label nor id, so only their values link them.
+        Pairs that cloudhsm-cli creates share neither label nor id, so only their values link them. The check value is
+        tried first, then the modulus or EC point. The search ends when the other half is found, or when a search that
+        is known to work has shown everything with that value.
         """
         for template in self._value_templates(key):
             same_value = self._find(template) or ()

@@ -2,7 +2,8 @@
 
 A *replica* is one place where keys can be read separately. It is usually a PKCS#11 token that an *entry* under `tokens`
 in the settings describes; CloudHSM's library shows a whole cluster as one token. In the lab, hsmctl's local emulation
-of CloudHSM, each HSM is a replica.
+of CloudHSM, each HSM is a replica. The *context* is the selected set of settings, and an entry's `module` is the path
+of its library.
 """
 
 from __future__ import annotations
@@ -51,7 +52,10 @@ class NoLibrary(Unprepared):
 
 
 def lab_replicas(cluster: Cluster) -> tuple[Replica, ...]:
-    """Return the HSMs of a lab's cluster, those that are still being created last."""
+    """Return the HSMs of a lab's cluster, those that are still being created last.
+
+    These cannot be read yet, and have the reason in `absent`. HSMs that are being deleted are left out.
+    """
     hsms = [hsm for hsm in cluster.hsms if hsm.state is not HsmState.DELETE_IN_PROGRESS]
     joining = HsmState.CREATE_IN_PROGRESS
     return tuple(
@@ -68,10 +72,11 @@ def lab_replicas(cluster: Cluster) -> tuple[Replica, ...]:
 
 
 def token_replicas(context: Context) -> tuple[Replica, ...]:
-    """Return the context's PKCS#11 tokens, here and on client hosts; a cluster and each of its clones is one.
+    """Return a replica for each token entry of the context, on this machine or on a client host.
 
-    Raises:
-        UsageError: the context names none.
+    A whole cluster is one token, and so is each of its clones.
+
+    Raises UsageError if the context has no entry.
     """
     if not context.tokens:
         raise UsageError(
@@ -138,7 +143,14 @@ def missing_setting(context: Context, user: str = "") -> MissingSetting | None:
 
 
 def no_token_error(context: Context, cluster_id: str | None, missing: MissingSetting) -> HsmctlError:
-    """Return the error for a cluster that none of the context's tokens belongs to."""
+    """Return the error for a cluster that none of the context's tokens belongs to.
+
+    It is a UsageError if there is no cluster or no token at all, and otherwise Unreachable. If the context has no
+    client hosts and sets nothing about AWS (`names_aws`), the hint for no cluster also offers SoftHSM.
+
+    Args:
+        missing: Why the keys cannot be reached without an entry either.
+    """
     reasons = [f"token {entry.name} belongs to {entry.cluster or 'no cluster'}" for entry in context.tokens]
     reasons.append(missing.why)
     if not cluster_id:
@@ -169,7 +181,10 @@ def missing_token_entry(cluster_id: str) -> MissingSetting:
 
 
 def _address(entry: TokenEntry) -> str:
-    """Return the token's address; a module with several tokens needs one of label, serial and slot."""
+    """Return the token's address, such as `module:PATH?token=LABEL` or `ssh:HOST:PATH?slot=0`.
+
+    A module with several tokens needs one of label, serial and slot.
+    """
     selectors = {"token": entry.label, "serial": entry.serial, "slot": "" if entry.slot is None else str(entry.slot)}
     pairs = [f"{name}={quote(value, safe='')}" for name, value in selectors.items() if value]
     pairs += [f"env={quote(f'{name}={value}', safe='')}" for name, value in entry.environment.items()]

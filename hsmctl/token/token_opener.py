@@ -1,8 +1,12 @@
 """Runs one task of a `key` command on the first replica that answers, with a single login.
 
-A *replica* is a PKCS#11 token or, in the lab (hsmctl's emulation), one HSM of a cluster. Work that only reads may move
-on to the next replica if one fails; a change is never repeated on another. The functions below the class serve such
-tasks: they find a key by name, identify a token, and explain an unsupported mechanism.
+A *replica* is a PKCS#11 token or, in the lab (hsmctl's emulation), one HSM of a cluster. One that is `absent` is still
+being created, and is skipped. The next replica is tried after no answer (Unreachable), or if a cluster's library failed
+before the login (NotInitialized). Work that only reads may also move on after it has begun; a change is never repeated
+on another.
+
+The functions below the class serve such tasks: they find a key by name, identify a token, and explain an unsupported
+mechanism.
 """
 
 from __future__ import annotations
@@ -96,6 +100,7 @@ class TokenOpener:
         return self.clock.monotonic() + seconds
 
     def _run_with_retry(self, replica: Replica, deadline: float, work: Work[T]) -> T:
+        """Log in and run the work; do both once more if the return value says that the session was lost."""
         login = self.login(replica)
         try:
             with self.tokens.open(replica, login, deadline) as token:
@@ -158,6 +163,7 @@ def permanent_identity(replica: Replica, token: Token) -> str:
 def exact_identity(replica: Replica, token: Token) -> str:
     """Return `permanent_identity`, but identify a token without a serial number, like NSS, by address."""
     identity = permanent_identity(replica, token)
+    # Only the name was left. A cluster's own token is named by its cluster id, and that is exact.
     if identity == replica.name != replica.cluster_id:
         return f"the address {_address_digest(replica.address)}"
     return identity
@@ -172,8 +178,15 @@ def _address_digest(address: str) -> str:
 def find_one(token: Token, name: KeyName, classes: Sequence[ObjectClass] = (), where: str = "") -> Key:
     """Return the one object on this token that a name matches (`key_name.choose`).
 
-    Raises:
-        Conflict: No object matches, none has a usable class, or several match.
+    There are two indirect matches. A plain label that only certificates have stands for their unlabelled private key,
+    if a private key is wanted and a certificate is not. And the name of one half of a pair stands for the other, if
+    only that is usable.
+
+    Raises Conflict if no object matches, none has a usable class, or several match.
+
+    Args:
+        classes: The usable classes, the best first; empty for any.
+        where: The name of the HSM or token, for messages.
     """
     search = KeySearch.for_token(token)
     matches = search.find_named([name])

@@ -99,7 +99,10 @@ def _tls_contexts(authority: Path, _written: int) -> tuple[ssl.SSLContext, ssl.S
 
 
 def _lab_source_address(host: str) -> str:
-    """Return the source address that the lab's injected network faults never block; else empty."""
+    """Return the source address that the lab's injected network faults never block; else empty.
+
+    For an HSM at `127.16.1.10` that is `127.16.0.1`. The added dots only make sure that any host has two parts.
+    """
     first, second, *_ = f"{host}..".split(".")
     if first == "127" and second:
         return f"127.{second}.0.1"
@@ -116,8 +119,11 @@ def open_module(
 ) -> Channel:
     """Start an agent that loads the PKCS#11 library, and return the channel to it.
 
+    The library's environment and its parameters for C_Initialize reach the agent as environment variables.
+
     Args:
-        locks: The folder for the lock files of agents, one for each library and configuration.
+        locks: The folder for the lock files of agents, one for each library and configuration. Two processes that log
+            in to one SoftHSM folder at once would destroy its token.
         grace: The seconds between SIGTERM and SIGKILL when the channel is closed.
     """
     environment = {**os.environ, **address.environment, PARAMETERS: address.parameters}

@@ -3,6 +3,9 @@
 The agent is the separate program that makes the PKCS#11 calls. An open `Token` (`agent_tokens.py`) offers the three
 classes here as `token.objects`, `token.uses` and `token.speed`, and gives them the function that sends a request.
 Requests and replies are JSON, with bytes in hex. A request that may have changed something is never repeated here.
+
+A `template` maps PKCS#11 attribute names, in lower case and without CKA_, to their values. A key's `material` is its
+fingerprint: a digest of its public parts, or else its key check value.
 """
 
 from __future__ import annotations
@@ -35,7 +38,7 @@ from hsmctl.token.rules.key_data import Template
 from hsmctl.token.rules.mechanism import KeyOutput, Mechanism, MechanismInfo, Speed, TokenFacts, Tried
 
 Ask = Callable[[str, Mapping[str, object]], Mapping[str, Any]]
-"""Sends a request and returns the single reply."""
+"""Sends a request, given the operation's name and its arguments, and returns the single reply."""
 ReadKeys = Callable[[Mapping[str, Any]], tuple[Key, ...]]
 """Reads the keys that a reply lists."""
 
@@ -71,8 +74,11 @@ class TokenObjects:
     def describe(self, *, only_to_show: bool = False) -> TokenFacts:
         """Return the token's description and its mechanisms.
 
-        Plans begin with this request, so it fails on a client host that can only list keys, unless `only_to_show` is
-        set.
+        A client host without python-pkcs11 can list keys but not change them. Plans of changes begin with this request,
+        so it fails on such a host, before any step is run.
+
+        Args:
+            only_to_show: The description is only displayed, so such a host may answer too.
         """
         raw = self._ask("token", {"only_to_show": only_to_show})
         mechanisms = tuple(map(_parse_mechanism_info, raw["mechanisms"]))
@@ -80,7 +86,7 @@ class TokenObjects:
         return TokenFacts(**facts, mechanisms=mechanisms)
 
     def probe(self) -> tuple[Tried, ...]:
-        """Try every mechanism that hsmctl uses once, with session keys."""
+        """Try every mechanism that hsmctl uses once, with session keys; return how each attempt ended."""
         return tuple(
             Tried(trial["mechanism"], trial["on"], trial["ended"]) for trial in self._ask("probe", {})["tried"]
         )
@@ -140,6 +146,7 @@ class TokenUses:
     def agree(self, by: Key, mechanism: Mechanism, size: int) -> bytes:
         """Derive a secret of `size` bytes and return its value; nothing is stored."""
         arguments = {"by": key_reference(by), "mechanism": _encode_mechanism(mechanism)}
+        # 0x10 is CKK_GENERIC_SECRET, and `value` asks for the key's bytes instead of a stored key.
         return bytes.fromhex(
             self._ask("derive", {**arguments, "key_type": 0x10, "bits": 8 * size, "value": True})["data"]
         )
@@ -158,11 +165,14 @@ class TokenSpeed:
         self._handle = 0
 
     def prepare(self, bench: Bench) -> None:
-        """Create the session key."""
+        """Create the session key of the type and size that the benchmark `bench` needs."""
         self._handle = self._ask("bench-key", {"kind": bench.kind, "size": bench.size})["handle"]
 
     def measure(self, bench: Bench, seconds: float, threads: int) -> Speed:
-        """Use the session key repeatedly, in several parallel sessions. Other keys cannot be used."""
+        """Use the session key repeatedly, in several parallel sessions. Other keys cannot be used.
+
+        Each operation signs or encrypts, as `bench.how` says, `bench.bytes` bytes of zeros.
+        """
         operation = {
             "how": bench.how,
             "mechanism": _encode_mechanism(bench.mechanism),
@@ -174,6 +184,9 @@ class TokenSpeed:
 
 def key_reference(key: Key) -> dict[str, object]:
     """Return the description by which the agent finds exactly this object.
+
+    The agent searches by class, id and label. It tells objects that share these apart by `material`, and then by
+    `attributes`, a bit field of the boolean attributes that are true.
 
     Raises Conflict if hsmctl does not support the object's class.
     """
@@ -244,7 +257,12 @@ def parse_keys(reply: Mapping[str, Any], vendor: str) -> tuple[Key, ...]:
 
 
 def _parse_key(raw: Mapping[str, Any], vendor: str) -> Key:
-    """Convert one listed key. Equal keys of several HSMs share one object, which saves memory and time."""
+    """Convert one listed key. Equal keys of several HSMs share one object, which saves memory and time.
+
+    In `raw`, `class` and `key_type` are PKCS#11 numbers, and `material` is `{"kind", "digest"}` or None. `pair_hint` is
+    the fingerprint that the other half of an EC pair has. `proof` is there only if the keys were used on a challenge,
+    to compare their values across HSMs, and holds that result.
+    """
     material = raw["material"] or {}
     key = _build_key(
         (raw["class"], raw["id"], raw["label"]),

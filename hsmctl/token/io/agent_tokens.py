@@ -2,7 +2,12 @@
 
 An *agent* is the separate program that loads the PKCS#11 library, and a *conversation* is one connection to it, with
 its own child process or socket. `Tokens.open` takes a `Replica`, which is one HSM or token with its address, and yields
-a logged-in `Token`. CKR_*, TLS and socket errors are converted to hsmctl's errors here and nowhere else.
+a logged-in `Token`. CKR_*, TLS and socket errors are converted to hsmctl's errors here and nowhere else. The *lab* is
+hsmctl's local emulation of CloudHSM.
+
+A `LibrarySetup` says how CloudHSM's library is configured for the replica. Its `private_configuration` is set if the
+host knows several clusters, and is a copy with only the wanted one. `checks_availability` means that the library
+refuses keys that fewer than two HSMs have, and `refuses_every_key` that this is so and the cluster has too few HSMs.
 
 A refused login is never repeated: five wrong ones lock the user, which may be the one the application uses.
 """
@@ -140,7 +145,11 @@ class Tokens:
             self._locate(replica, deadline, partial(self._start_library, "", deadline), stack)
 
     def _start_library(self, user: str, deadline: float, setup: LibrarySetup, stack: ExitStack) -> StartedLibrary:
-        """Start the library without logging in. For a cluster, a DeviceError becomes NotInitialized."""
+        """Start the library without logging in.
+
+        For a cluster, a DeviceError becomes NotInitialized, which tells callers that the library of another host may
+        work.
+        """
         address = parse_address(setup.replica.address)
         try:
             if setup.private_configuration:
@@ -262,11 +271,12 @@ class Token:
         return [SlotInfo(*slot) for slot in self._request("slots", {})["slots"]]
 
     def log_in(self, user: str, password: Secret, token: Mapping[str, str | int]) -> None:
-        """Log in once, without retries.
+        """Log in once, without retries. After that, the agent's messages may be larger.
 
-        Raises:
-            PinRefused: The PIN was refused.
-            Denied: The user cannot log in for another reason.
+        Raises PinRefused if the PIN was refused, and Denied if the user cannot log in for another reason.
+
+        Args:
+            token: The `label`, `serial` or `slot` of the library's token; empty if it has only one.
         """
         with self._close_on_error():
             arguments = {"user": user, "password": password.reveal(), "token": token}
@@ -330,7 +340,16 @@ class Token:
             return parse_keys(next(self._replies("generate", arguments)), self._vendor)
 
     def _request(self, op: str, args: Mapping[str, object]) -> Mapping[str, Any]:
-        """Send a request and return its single reply. If the HSM is busy, one that changes nothing is repeated."""
+        """Send a request and return its single reply.
+
+        If the HSM is busy, which it shows by quickly refusing with a return value in `RETRIED`, a request that changes
+        nothing is repeated after each of `_PAUSES`. A request without an answer is never repeated; if it stores or
+        removes something, the error says that the change may have been made.
+
+        Args:
+            op: The name of the agent's operation, such as `find`.
+            args: Its arguments, as JSON values.
+        """
         for pause in (*_PAUSES, None):
             began = time.monotonic()
             try:
@@ -374,7 +393,11 @@ class Token:
             return parse_keys(reply, self._vendor)
 
     def _request_inventory(self, op: str, args: Mapping[str, object]) -> Inventory:
-        """Request a listing, and collect it from its several replies."""
+        """Request a listing, and collect it from its several replies.
+
+        Each reply has `keys`, in which an object that could not be read is `{"unreadable": CKR}`, and may have
+        `expected`, the size of the whole listing. The last has `total`, the number of objects of all users, or None.
+        """
         taken_at = self._clock.now()
         keys: list[Key] = []
         unreadable: list[str] = []
@@ -412,7 +435,11 @@ class Token:
             raise
 
     def _replies(self, op: str, args: Mapping[str, object]) -> Iterator[Mapping[str, Any]]:
-        """Yield the `ok` values of all replies to one request; the caller must read every one."""
+        """Send a request, and yield the `ok` values of all its replies; the caller must read every one.
+
+        A reply is `{"id", "ok"}`, with `more` if another follows, or `{"id", "error"}`. An error has the return value's
+        name in `ckr` and a message in `what`, and `needs_package` if the host lacks python-pkcs11.
+        """
         self._request_id += 1
         deadline_ms = max(0, int((self._deadline - time.monotonic()) * 1000))
         silence = _allowed_silence(op, args)

@@ -65,6 +65,11 @@ class FileBreaker:
     """Records refused logins in the state folder of this machine, and blocks their repetition."""
 
     def __init__(self, folder: Path, clock: Clock, *, turn: float = TURN_SECONDS) -> None:
+        """Prepare the breaker in the state folder.
+
+        Args:
+            turn: The seconds after which a login without an answer no longer blocks the user's other logins.
+        """
         self._folder = folder
         self._path = folder / "breaker.json"
         self._clock = clock
@@ -75,8 +80,14 @@ class FileBreaker:
     def gate(self, replica: Replica, login: Login, deadline: float) -> Iterator[None]:
         """Wrap one login, and record its result. Until one is accepted, a user's logins run one at a time.
 
+        If the `with` block raises PinRefused, the PIN is stored as refused. A refusal applies to the whole cluster,
+        whose HSMs share their users, or to the token if that has no cluster.
+
         Raises LoginBlocked if this PIN was refused before, and Unreachable if other logins of the user take until the
         deadline.
+
+        Args:
+            replica: The HSM or token that is logged in to.
         """
         cluster_or_token = replica.cluster_id or replica.name
         attempt = _LoginIdentity(cluster_or_token, login.user, login.password.fingerprint(self._fingerprint_key))
@@ -201,6 +212,7 @@ class FileBreaker:
         return sorted(self._folder.glob("locks/refused,*,*,*,*"))
 
     def _write(self, logins: Sequence[RefusedLogin]) -> None:
+        """Replace the file with these refusals, and delete the marker files, which it now supersedes."""
         rows = [_encode_refusal(login) for login in logins]
         document = {"v": VERSION, "refused": rows}
         if outdated := [position for position, login in enumerate(logins) if login.is_outdated]:

@@ -38,11 +38,14 @@ done
 if [ -n "$best" ]; then echo; exec "$best" -I -S -c "$boot"; fi
 printf '%s,' "$([ -r /etc/os-release ] && . /etc/os-release; echo "$ID,$VERSION_ID")"
 if command -v "$1" >/dev/null; then echo "$("$1" --version 2>&1) as $1"; else echo "no $1"; fi"""
-"""The shell script that starts the first of the most capable Pythons, after printing an empty line. If none will do, it
-prints the operating system and its Python version instead."""
+"""The shell script that starts the first of the most capable Pythons, after printing an empty line. Its arguments are a
+test program (`ability`), the program to run (`boot`), and the Pythons to try. The test prints `operations` if a Python
+has python-pkcs11, and `listing` if it is only new enough to list keys. If none will do, the script prints the operating
+system, its release and its Python version instead, separated by commas."""
 _FOLDER = Path(agent.__file__).parent
 COMMAND = ("sh", "-c", _START_SCRIPT, "sh", (_FOLDER / "host_python.py").read_text(), BOOT)
-"""The command on the client host; the Pythons to choose from are appended."""
+"""The command on the client host; the Pythons to choose from are appended. `BOOT` reads what `_pack_program` sends,
+loads the modules into memory, and calls `main` of the last one."""
 MODULES = (
     *("ckr", "frame", "object_reader", "inventory", "conversation", "proof", "listing", "module_start"),
     *("operations_token", "operations_mechanism", "operations_create", "operations_object", "operations_use"),

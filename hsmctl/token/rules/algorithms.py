@@ -92,8 +92,13 @@ def is_weak_hash(key: Key, digest: str) -> bool:
 def signing_method(key: Key, algorithm: str | None, digest: str) -> Signing:
     """Return how the key signs with this algorithm, or with the default for its type.
 
-    Raises:
-        UsageError: The key's type does not support the algorithm.
+    For RSA and ECDSA the token gets a digest, in PKCS#1 v1.5 behind its DigestInfo. For EdDSA, ML-DSA and MACs it gets
+    the data itself.
+
+    Raises UsageError if the key's type does not support the algorithm.
+
+    Args:
+        digest: The name of the hash, such as `sha256`.
     """
     supported = signing_algorithms(key)
     selected = algorithm or (supported[0] if supported else "")
@@ -117,15 +122,19 @@ def signing_method(key: Key, algorithm: str | None, digest: str) -> Signing:
 
 
 def signature_input(how: Signing, parts: Iterable[bytes], *, prehashed: bool) -> bytes:
-    """Return the token's input for a signature: the digest of the data, or the data itself if it already is a digest.
+    """Return what the token signs: the digest of the data, behind the prefix that `how` needs.
 
-    Raises:
-        UsageError: The given digest has the wrong length.
+    Raises UsageError if a given digest has the wrong length.
+
+    Args:
+        parts: The data, in chunks of any size.
+        prehashed: Whether the data already is the digest, raw or in hex.
     """
     if prehashed:
         digest_size = hashlib.new(how.hash, usedforsecurity=False).digest_size
         digest = _parse_digest(read_at_most(parts, _DIGEST_FILE_BYTES))
         if len(digest) != digest_size:
+            # A longer input was not read to its end, so the message leaves out its length.
             raise UsageError(
                 "invalid digest" + f" of {len(digest)} bytes" * (len(digest) <= _DIGEST_FILE_BYTES),
                 f"a {how.hash} digest has {digest_size} bytes",

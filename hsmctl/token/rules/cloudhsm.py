@@ -38,11 +38,16 @@ class CloudHsmToken:
     """Checks operations against the limits of a token of CloudHSM's library, or of an emulated lab HSM."""
 
     replica: Replica
+    """The token or HSM. Its `hsm_type` and `cluster_id` are empty if they are not known."""
     is_fips: Callable[[], bool] = lambda: False
     """Returns whether the cluster is known to be in FIPS mode. It is called only if that matters."""
 
     def generate_limit(self, spec: KeySpec) -> Limit | None:
-        """Return why CloudHSM cannot generate this key, or None."""
+        """Return why CloudHSM cannot generate this key, or None.
+
+        `spec.size` is a text: the bits, the curve or the parameter set. `spec.attributes` has the boolean attributes by
+        "half", which is `secret`, `private` or `public`.
+        """
         if spec.kind is KeyKind.X25519:
             return Limit(
                 "CloudHSM does not support X25519 keys",
@@ -71,6 +76,10 @@ class CloudHsmToken:
         """Return why CloudHSM cannot import or unwrap this object, or None.
 
         `bits` and `curve` describe a key whose template has no values, as for unwrapping.
+
+        Args:
+            template: The PKCS#11 attributes by their names in lower case without CKA_. `class` and `key_type` are
+                numbers.
         """
         object_class = CLASSES[int(template["class"])]
         if len(_bytes_attribute(template, "label")) > LONGEST_LABEL:
@@ -103,7 +112,10 @@ class CloudHsmToken:
         return None
 
     def change_limit(self) -> Limit | None:
-        """Return why the attributes of keys cannot be changed on this token, or None."""
+        """Return why the attributes of keys cannot be changed on this token, or None.
+
+        CloudHSM's library cannot change them. cloudhsm-cli can, but must be told the cluster.
+        """
         if self.replica.cluster_id:
             return None
         why = f"on CloudHSM this requires cloudhsm-cli, and the token {self.replica.name} has no cluster setting"
@@ -148,6 +160,7 @@ def is_cloudhsm(replica: Replica) -> bool:
 
 
 def _is_lab(replica: Replica) -> bool:
+    """Return whether this is an HSM of the lab, hsmctl's local emulation; only those have a `tls:` address."""
     return replica.address.startswith("tls:")
 
 
@@ -171,6 +184,10 @@ def _type_limit(key_type: str, curve: str) -> Limit | None:
 
 
 def _attribute_limit(key_type: str, object_class: ObjectClass, attributes: Mapping[str, object]) -> Limit | None:
+    """Return why CloudHSM refuses these attributes for a key of this type and class, or None.
+
+    A "use" is a usage attribute such as `sign` or `wrap`. `derive` is not checked.
+    """
     for name in ("private", "sensitive"):
         if attributes.get(name) is False:
             return Limit(f"every key on CloudHSM is {name}", f"omit --attr {name}=false")

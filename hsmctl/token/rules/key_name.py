@@ -81,7 +81,11 @@ class KeyName:
         return template
 
     def fits(self, key: Key) -> bool:
-        """Return whether the name matches this object."""
+        """Return whether the name matches this object.
+
+        Label, id and class must be equal as far as the name has them. If it has a fingerprint, that must be the start
+        of the key's own, which is in `key.material`.
+        """
         identity = key.identity
         pairs = (
             (self.uri.label, identity.label),
@@ -103,6 +107,9 @@ class NoSuchKey(Conflict):
 def choose(name: KeyName, keys: Sequence[Key], classes: Sequence[ObjectClass] = (), where: str = "") -> Key:
     """Return the one object among `keys` that a name matches, preferring the best class.
 
+    If the name matches one half of a pair and only the other is usable, the other is taken. A URI that `is_shared` was
+    printed for one of several indistinguishable objects, and is always refused.
+
     Raises NoSuchKey if none matches or none has a usable class, and Conflict if several match.
 
     Args:
@@ -117,6 +124,7 @@ def choose(name: KeyName, keys: Sequence[Key], classes: Sequence[ObjectClass] = 
             why = f"no key on {where} has this label, and key-references cannot be looked up here"
         raise NoSuchKey(f"no key {name.text}", why, _not_found_hint(name), name=name)
     if needs_other_half(name, matches, classes):
+        # The pair's private key and its public keys; without a partner, just the matched key.
         key, public, _ = group_of(matches[0], keys)
         matches = [key, *public]
     if name.uri.is_shared:

@@ -3,6 +3,10 @@
 PKCS#11 has no link between the two *halves* of a pair. Most tools give them one id, but cloudhsm-cli and AWS's JCE
 provider give them two labels and no id. So the halves are matched by id, then by label, then by public value or check
 value. Names match two keys only if their types and values do not contradict that.
+
+A listing has up to two values of a key. `material` is its own fingerprint: a digest of its public value, or else its
+24-bit key check value. `pair_hint`, only of EC keys, is what the other half has as its fingerprint: the digest of the
+point for a private key, and the check value for a public key.
 """
 
 from __future__ import annotations
@@ -15,6 +19,7 @@ from typing import NamedTuple
 from hsmctl.token.rules.key import Key, MaterialKind, ObjectClass
 
 HALF_IN_LABEL = re.compile(rb"private|public|(?<![a-z])(priv|pub)(?![a-z])")
+"""Matches the words by which a label in lower case names its half, as in `tls:private` or `tls-pub`."""
 
 
 class JoinedBy(StrEnum):
@@ -34,10 +39,17 @@ class KeyGroup(NamedTuple):
     public: tuple[Key, ...] = ()
     """The public key; several if they have the same name and nothing tells them apart."""
     joined_by: JoinedBy | None = None
+    """The best evidence that the keys are a pair; None for an object alone."""
 
 
 def group_pairs(keys: Iterable[Key]) -> list[KeyGroup]:
-    """Group a token's objects in their order, each public key with its private key. This takes linear time."""
+    """Group a token's objects in their order, each public key with its private key. This takes linear time.
+
+    Each link in `_LINKS`, such as the id, is tried in turn on the keys that are still unpaired. A private key is
+    skipped if other private keys (`rivals`) have the same value of that link. Otherwise it gets all public keys with
+    that value that `may_be_pair` does not rule out. By public value it gets only the first, because the others are
+    copies of the same key.
+    """
     keys = tuple(keys)
     private, public = (
         {index: key for index, key in enumerate(keys) if key.identity.object_class is half}
@@ -60,6 +72,7 @@ def group_pairs(keys: Iterable[Key]) -> list[KeyGroup]:
             )
             if partners := partners[: 1 if joined_by is JoinedBy.PUBLIC_VALUE else None]:
                 evidence = _evidence(key, keys[partners[0]]) or joined_by
+                # Both halves are removed from the unpaired keys, so that later links do not see them.
                 pairs[index] = KeyGroup(private.pop(index), tuple(map(public.pop, partners)), evidence)
                 paired_indexes.update(partners)
     return [pairs.get(index) or KeyGroup(key) for index, key in enumerate(keys) if index not in paired_indexes]
@@ -81,7 +94,11 @@ def other_halves(selected: Iterable[Key], keys: Iterable[Key]) -> list[Key]:
 
 
 def with_unknown_half(selected: Iterable[Key], keys: Iterable[Key]) -> Iterator[Key]:
-    """Yield the selected keys whose other half may be on the token, but cannot be identified."""
+    """Yield the selected keys whose other half may be on the token, but cannot be identified.
+
+    These are the members of a group with several public keys, and each unpaired half for which an unpaired half of the
+    other class is not ruled out.
+    """
     selected_set = set(selected)
     groups = group_pairs(keys)
     yield from (
@@ -126,6 +143,7 @@ def _by_link(keys: Mapping[int, Key], link: Callable[[Key], Hashable]) -> dict[H
 
 
 def _public_value(key: Key) -> bytes:
+    """Return the digest of a key's public value; empty if the listing does not show it."""
     if key.material and key.material.kind is not MaterialKind.CHECK_VALUE:
         return key.material.digest
     return key.pair_hint if key.identity.object_class is ObjectClass.PRIVATE else b""
@@ -153,4 +171,5 @@ _LINKS: tuple[tuple[JoinedBy, Callable[[Key], Hashable]], ...] = (
     (JoinedBy.CHECK_VALUE, check_value),
 )
 """The functions that return what two halves may share, in the order in which they are tried. Names come first, because
-a token can hold several copies of one key."""
+a token can hold several copies of one key. The first function returns id and label together (`identity[1:]`). An empty
+result links nothing."""

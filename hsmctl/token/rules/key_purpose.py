@@ -93,7 +93,10 @@ def possible_uses(key_type: str, object_class: ObjectClass) -> tuple[str, ...]:
 
 
 def purposes_of(kind: KeyKind) -> tuple[Purpose, ...]:
-    """Return the purposes that fit a key type, the default first."""
+    """Return the purposes that fit a key type, the default first.
+
+    `derive` is left out, because it is one of the `USE_WORDS`, which are accepted but not offered.
+    """
     default = _DEFAULTS.get(kind, Purpose.SIGN)
     return default, *(
         purpose for purpose in Purpose if kind in _KINDS[purpose] and purpose not in (default, *USE_WORDS)
@@ -130,10 +133,11 @@ def attributes_for(
 
 
 def attributes_of_half(half: str, named: Mapping[str, bool]) -> dict[str, bool]:
-    """Return the attributes of a half that is imported alone; names without a prefix apply to this half.
+    """Return the attributes of a half that is imported alone, each named as in `public.verify`.
 
-    Raises:
-        UsageError: An attribute belongs to the other half, or this half cannot have it.
+    Names without a prefix apply to this half.
+
+    Raises UsageError if an attribute belongs to the other half, or this half cannot have it.
     """
     attributes = {}
     for name, value in named.items():
@@ -168,11 +172,16 @@ def with_secret_defaults(named: Mapping[str, bool], *, extractable: bool) -> dic
 
 
 def attribute_warnings(named: Mapping[str, bool], keys: Iterable[Key]) -> Iterator[str]:
-    """Warn about named attributes: values that the token did not apply, and keys that are not sensitive."""
+    """Warn about named attributes: values that the token did not apply, and keys that are not sensitive.
+
+    Args:
+        keys: The new objects as the token lists them; `attributes` has the names of those that are true.
+    """
     for key in keys:
         object_class = key.identity.object_class
         for name, value in named.items() if object_class in HALVES else ():
             half, _, attribute = name.rpartition(".")
+            # Skip what is meant for another half. A name without a prefix is for the private or secret key.
             if half != HALVES[object_class] and (half or object_class is ObjectClass.PUBLIC):
                 continue
             if (attribute in key.attributes) is not value:
@@ -183,10 +192,12 @@ def attribute_warnings(named: Mapping[str, bool], keys: Iterable[Key]) -> Iterat
 
 
 def parse_attributes(words: Iterable[str], also_settable: Collection[str] = ()) -> dict[str, bool]:
-    """Parse `name=true` and `name=false`.
+    """Parse `name=true` and `name=false`; a name may begin with its half, as in `public.verify`.
 
-    Raises:
-        UsageError: The value is not a boolean, or the attribute cannot be set.
+    Raises UsageError if the value is not a boolean, or the attribute cannot be set.
+
+    Args:
+        also_settable: Further attributes that this command can set, such as `trusted`.
     """
     attributes = {}
     for word in words:

@@ -59,6 +59,7 @@ class MechanismInfo:
     most: int | None
     """With `least`, the range of key sizes: in bits or bytes, depending on the mechanism."""
     uses: tuple[str, ...]
+    """The operations that its flags allow, such as `sign`, `wrap` or `generate_key_pair`."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -152,6 +153,7 @@ def explain_missing(facts: TokenFacts, wanted: Sequence[str], instead: Sequence[
         wanted: The mechanisms of which the operation needs one.
         instead: The mechanisms to mention as alternatives, if the token lists them.
     """
+    # Name only CloudHSM's vendor mechanisms on CloudHSM, and only standard ones elsewhere, if any remain.
     wanted = [name for name in wanted if name.startswith("CLOUDHSM_") == facts.is_cloudhsm] or wanted
     listed = [name for name in wanted if facts.offers(name)]
     problem = f"it lists {' and '.join(listed)} but rejects it" if listed else f"it has no {' or '.join(wanted)}"

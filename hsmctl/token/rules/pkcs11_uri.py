@@ -1,7 +1,11 @@
 """Parses and writes PKCS#11 URIs (RFC 7512), which name a token or an object in one line.
 
-Values are kept as bytes, so any label can be written. Objects can share class, id and label; hsmctl tells them apart
-with an attribute of its own, `x-fingerprint`. A PIN in a URI is an error, because the URI would be written to logs.
+Values are kept as bytes, so any label can be written. A PIN in a URI is an error, because the URI would be written to
+logs.
+
+An object's `Identity` is its class, id and label, which several objects can share. hsmctl tells them apart with an
+attribute of its own, `x-fingerprint`. It holds the start of the object's `Material`, which is a digest of its public
+value or its key check value.
 """
 
 from __future__ import annotations
@@ -169,7 +173,7 @@ def pair_uri(key: Key) -> str:
 
 
 def uri_to_type(identity: Identity, fingerprint: str = "") -> str:
-    """Return an object's URI for a suggested command. A very long label is left out if there is an id."""
+    """Return an object's URI for the operator to type. A very long label is left out if there is an id."""
     uri = uri_of(identity, fingerprint=fingerprint)
     if identity.key_id and len(identity.label) > LONGEST_LABEL:
         return uri.replace(f"object={_percent_encode(identity.label)};", "")
@@ -191,6 +195,7 @@ def fingerprints_for_uris(keys: Iterable[Key]) -> Mapping[tuple[Identity, Materi
     ambiguous_counts = Counter(
         (key.identity, key.material, key.owner) for key in keys if shared and key.identity in shared
     )
+    # The result is not keyed by owner. With the highest count last, a duplicate of any owner marks the entry as shared.
     most_common_last = reversed(ambiguous_counts.most_common())
     return {
         (identity, material): (_SHARED if count > 1 or identity.object_class not in _TYPE_NAMES else "")

@@ -2,11 +2,15 @@
 
 To prove that two *replicas* (HSMs or tokens) hold the same secret or private key, each uses the key on the same
 challenge. The result is the key's *proof*, usually a digest that can be compared directly. ECDSA signatures are random,
-so they are verified against a public key first, and replaced by a digest of that public key.
+so they are verified against a public key first, and replaced by a digest of that public key. For that, the proof of a
+public EC key holds its point, and that of a certificate the certificate.
 
 HSMs log every use of a key and may count it. So outside the lab, hsmctl's emulation, a key is used only if the setting
 `deep_allow` includes it and nothing known about it forbids that. Functions that need a cryptographic library are passed
 in.
+
+An `Inventory` lists the objects of one replica, and a `Reading` is a replica with its inventory or its error. An
+`Identity`, the tuple of class, id and label, names the same key on all replicas.
 """
 
 from __future__ import annotations
@@ -79,10 +83,11 @@ def forbidden_keys(
     certify: Certify,
     without_quorum: Container[Identity] = (),
 ) -> Mapping[Identity, str]:
-    """Return the keys that must not be used, each with the reason.
+    """Return the keys that must not be used, each with the first reason that applies.
 
-    A reason against one key applies to all with its identity. The inventory must include certificates, so that the keys
-    of CAs are recognized.
+    A key is forbidden if it belongs to KMS, is not in `deep_allow`, may need a quorum, is trusted, shares its id or
+    label with a CA certificate, or can only wrap and unwrap. A reason against one key applies to all with its identity.
+    The inventory must include certificates, so that the keys of CAs are recognized.
 
     Args:
         without_quorum: The keys that are known to need no quorum approval. On CloudHSM, only these are used.
@@ -178,7 +183,11 @@ _MOST_GUESSES = 20
 
 
 def _public_halves(inventories: Sequence[Inventory], certify: Certify) -> _Halves:
-    """Index the public points of all inventories by the id and label of the keys they may belong to."""
+    """Index the public points of all inventories by the id and label of the keys they may belong to.
+
+    First each public key and certificate is entered under its own names. A signing key that finds nothing under its
+    names then gets the points of its possible partners, as for a pair with two labels and no id.
+    """
     halves: dict[tuple[bytes | None, bytes | None], dict[bytes, None]] = {}
     for inventory in inventories:
         for key in inventory.keys:
@@ -195,6 +204,10 @@ def _public_halves(inventories: Sequence[Inventory], certify: Certify) -> _Halve
 
 def _pairs_with_other_names(inventory: Inventory, named: Container[object]) -> list[tuple[Key, Key]]:
     """Return (private key, possible public key) for each signing key whose name has no public point.
+
+    The public key is the one that `group_pairs` links to it, by a similar label or an equal value. Without one, up to
+    `_MOST_GUESSES` unpaired public keys are guessed, whose type and values do not rule them out. A key with neither id
+    nor label is skipped.
 
     Args:
         named: The id and label combinations under which a public point is known.
@@ -281,5 +294,10 @@ class _SignatureVerification:
         return list(dict.fromkeys(point for name in _lookup_names(identity) for point in self._halves.get(name, ())))
 
     def _with_digest_proof(self, key: Key, proof: Proof, output: bytes) -> Key:
+        """Return the key with the HMAC of `output` as its proof.
+
+        For a verified signature `output` is the public point, which is equal on all replicas with that key. For a
+        failed one it is the signature itself, which equals nothing.
+        """
         digest = hmac.digest(self._nonce, output, "sha256")
         return key.with_proof(Proof(ProofKind.DIGEST, digest, proof.how))

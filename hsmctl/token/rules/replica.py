@@ -82,7 +82,8 @@ class Replica:
     def permanent_id(self, serial: str) -> str:
         """Return a permanent id of the token: its cluster id, or else its serial number.
 
-        A token without a serial number has only its name, which is valid in this context only.
+        A token without a serial number, or with one of only zeros, has only its name, which is valid only in the
+        current settings.
         """
         return self.cluster_id or (serial if serial.strip("0 ") else self.name)
 

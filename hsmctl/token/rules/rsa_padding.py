@@ -21,7 +21,9 @@ class SignatureForm(NamedTuple):
     algorithm: str
     hash: str
     mgf: str = ""
+    """The hash of the PSS mask (MGF1); empty for PKCS#1 v1.5."""
     salt: int = 0
+    """The length of the PSS salt in bytes."""
 
     @property
     def options(self) -> str:
@@ -41,7 +43,12 @@ def longest_salt(bits: int, hash_name: str) -> int:
 
 
 def signature_forms(modulus: int, exponent: int, signature: bytes) -> list[SignatureForm]:
-    """Return the forms that a signature can have, the most likely first. This does not verify it."""
+    """Return the forms that a signature can have, the most likely first. This does not verify it.
+
+    The public key turns the signature back into its padded block. A PKCS#1 v1.5 block is `00 01 FF… 00`, then a
+    DigestInfo, which names the hash. A PSS block ends in 0xBC and names nothing, so every pair of hash and mask hash is
+    tried.
+    """
     number = pow(int.from_bytes(signature), exponent, modulus)
     bits = modulus.bit_length()
     block = number.to_bytes((bits + 7) // 8)
@@ -58,7 +65,11 @@ def signature_forms(modulus: int, exponent: int, signature: bytes) -> list[Signa
 def oaep_message(block: bytes, how: Mechanism) -> bytes | None:
     """Return the message in a decrypted block, or None if its OAEP padding is invalid.
 
-    This does not run in constant time.
+    The block is a zero byte, the masked seed and the masked content. Unmasked, the content is the hash of the label,
+    zeros, the byte 1 and the message. This does not run in constant time.
+
+    Args:
+        how: Has the `hash`, the `label`, and in `mgf` the hash of the mask if that differs.
     """
     size = hash_size(how.hash)
     mgf = how.mgf or how.hash
@@ -72,11 +83,19 @@ def oaep_message(block: bytes, how: Mechanism) -> bytes | None:
 
 
 def _pss_form(block: bytes, bits: int, hash_name: str, mgf: str) -> SignatureForm | None:
-    """Return the PSS form of the block if it fits this hash and mask hash, otherwise None."""
+    """Return the PSS form of the block if it fits this hash and mask hash, otherwise None.
+
+    The block is the masked content, a digest that seeds the mask, and 0xBC. It fits if the unmasked content is zeros,
+    the byte 1 and the salt.
+
+    Args:
+        bits: The size of the key.
+    """
     end = len(block) - hash_size(hash_name) - 1
     if end < 1:
         return None
     content = _unmask(block[:end], block[end:-1], mgf)
+    # Clear the leading bits that lie outside the encoded message, which has one bit less than the key.
     first = content[0] & 0xFF >> (8 * len(block) - bits + 1)
     rest = (bytes([first]) + content[1:]).lstrip(b"\0")
     if rest[:1] == b"\1":

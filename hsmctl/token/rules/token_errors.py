@@ -63,7 +63,11 @@ _DIAGNOSIS = {
 
 
 def library_of(replica: Replica) -> LibraryKind:
-    """Return the kind of library, by its file name. A token that stands in for a cluster counts as CloudHSM."""
+    """Return the kind of library, by its file name. A token that stands in for a cluster counts as CloudHSM.
+
+    The replica is the token or HSM. Its address is the library's path with a prefix and a query, as in
+    `module:/usr/lib/libsofthsm2.so?token=A`, or `tls:HOST:PORT` for an emulated HSM.
+    """
     file = replica.address.partition("?")[0].rpartition("/")[2]
     if replica.cluster_id or "cloudhsm" in file or file.startswith("tls:"):
         return LibraryKind.CLOUDHSM
@@ -82,6 +86,9 @@ def library_lines(output: str) -> list[str]:
 
 def token_error(replica: Replica, user: str, ckr: str, what: str, library_output: Sequence[str] = ()) -> HsmctlError:
     """Return the error for a failed request to a token.
+
+    It is Unreachable if the library was not loaded or called, Denied or PinRefused for a return value about the PIN,
+    and otherwise DeviceError.
 
     Args:
         ckr: The name of the return value; empty if the library was not called.
