@@ -48,7 +48,11 @@ class Refused(Exception):
 
 
 class DirectCalls:
-    """The functions of a loaded library. Every method raises Refused if the library does not return CKR_OK."""
+    """The functions of a loaded library. Every method raises Refused if the library does not return CKR_OK.
+
+    Sessions and keys are handles. A `mechanism` is a CK_MECHANISM built with ctypes, except in `mechanism_info`, and
+    `attributes` are raw values by their CKA_* numbers.
+    """
 
     def __init__(self, path: str) -> None:
         """Load the library; raises Refused if that fails."""

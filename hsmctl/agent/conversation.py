@@ -54,7 +54,12 @@ class Conversation:
     _session: ModuleSession | None = field(default=None, init=False)
 
     def answer(self, request: Mapping[str, Any]) -> Iterator[dict[str, object]]:
-        """Yield the replies to one request, all but the last with `more`; raise Malformed if it is invalid."""
+        """Yield the replies to one request; raise Malformed if it is invalid.
+
+        A request is `{"id", "op", "args"}`: a number that its replies repeat, the name of an operation or listing, and
+        the arguments. A reply is `{"id", "ok"}`, with `more` in all but the last, or `{"id", "error"}` if `Refused` was
+        raised, which ends the request.
+        """
         self.on_request(request)
         request_id = request.get("id")
         try:
@@ -77,7 +82,12 @@ class Conversation:
                 self.module.close(session)
 
     def _replies(self, request: Mapping[str, Any]) -> Iterator[Mapping[str, object]]:
-        """Run a request, and yield the `ok` value of each of its replies, at least one."""
+        """Run a request, and yield the `ok` value of each of its replies, at least one.
+
+        `hello` must come first. `ping`, `slots` and `login` need no login, and all others do. `slots` is not offered if
+        `authenticate` chooses the slot. `inventory`, the list of all objects, is built in unless `listings` replaces
+        it.
+        """
         op = _field(request, "op", str)
         args = _field(request, "args", dict)
         if op == "hello":
@@ -118,7 +128,11 @@ class Conversation:
         return {"protocol": PROTOCOL, "version": self.version, "hsm_id": self.hsm_id}
 
     def _login(self, args: Mapping[str, Any]) -> Mapping[str, object]:
-        """Open a session and log in, exactly once."""
+        """Open a session and log in, exactly once; after that, requests may be larger.
+
+        Args:
+            args: Has `user` and `password`, and in `token` the `label`, `serial` or `slot` of the wanted token.
+        """
         if self._session:
             raise Refused("CKR_USER_ALREADY_LOGGED_IN", "this conversation is already logged in")
         user = _field(args, "user", str)
@@ -159,7 +173,10 @@ class Conversation:
             return [slot for slot in self.module.slots() if slot.initialized]
 
     def _send_batches(self, batches: Iterator[list[dict[str, Any]]]) -> Iterator[Mapping[str, object]]:
-        """Send a listing in batches, then the total. The lock is free while a batch is sent."""
+        """Send a listing in batches, then the total. The lock is free while a batch is sent.
+
+        `expected` is the number of objects in the whole listing, if the batch knows it.
+        """
         while True:
             with self.lock:
                 batch = next(batches, None)

@@ -48,6 +48,7 @@ def main(header: Mapping[str, Any], read: Callable[[int], bytes]) -> None:
         "machine": os.uname().machine,
         "has_glibc": platform.libc_ver()[0] == "glibc",
         "has_library": any(map(_may_be_loaded, header["libraries"])),
+        # `load_package` imports python-pkcs11, and returns why it cannot be used, or "".
         "problem": failure or load_package(),
     }
     sys.stdout.write(f"\n{json.dumps(answer)}\n")

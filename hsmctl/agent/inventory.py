@@ -88,6 +88,7 @@ class Module:
         """Return the library's manufacturer (C_GetInfo)."""
         info = ctypes.create_string_buffer(_CK_INFO_BYTES)
         self.call("C_GetInfo", info)
+        # In CK_INFO, the 32 bytes of manufacturerID follow the two of the version.
         return _decode_padded(info.raw[2:34])
 
     def is_softhsm(self) -> bool:
@@ -109,6 +110,7 @@ class Module:
         label, manufacturer, model, serial = (
             _decode_padded(info.raw[start:end]) for start, end in ((0, 32), (32, 64), (64, 80), (80, 96))
         )
+        # In CK_TOKEN_INFO, the flags follow the four texts; then come ten counters and the two versions.
         flags = WORD.from_buffer(info, 96).value
         firmware = f"{info.raw[186]}.{info.raw[187]}"
         return Slot(slot_id, label, serial, manufacturer, model, bool(flags & _CKF_TOKEN_INITIALIZED), firmware)
@@ -157,6 +159,7 @@ class Module:
             keys = dict(zip(page, read(page)))  # noqa: B905 - `strict` is newer
             listed_handles |= {handle for handle, key in keys.items() if key}
             yield Batch((key for key in keys.values() if key), expected=len(handles))
+        # Some objects were gone. That is harmless only if a new search still finds all that were listed.
         if len(listed_handles) < len(handles) and not (listed_handles and listed_handles <= {*self.find(session)}):
             raise Refused("", "the objects vanished while they were being listed")
 

@@ -26,6 +26,7 @@ _PAGE = 400
 _FEW = 50
 """The number of objects up to which a single session is enough."""
 _ReadWith = Callable[[ObjectReader, list[int]], "list[dict[str, Any] | None]"]
+"""A method of `ObjectReader` that reads the objects for a page of handles; None for one that is gone."""
 
 
 def inventory(
@@ -46,7 +47,8 @@ def inventory(
 
 
 LISTINGS: Mapping[str, Listing] = {"inventory": inventory, "prove": prove}
-"""The listings, by request name, of an agent that does not share its library with other conversations."""
+"""The listings, by request name, of an agent that does not share its library with other conversations. `prove` also
+uses each key on a challenge, so that its value can be compared across HSMs."""
 
 
 @contextmanager

@@ -113,6 +113,16 @@ class ObjectReader:
     def __init__(
         self, get_attribute_value: Callable[..., int], session: int, sleep: Callable[[float], None] = time.sleep
     ) -> None:
+        """Build the template and the buffer that every read reuses.
+
+        The template is an array of CK_ATTRIBUTE as plain words, three for each: type, address and length. So `[2::3]`
+        are the lengths, which the library overwrites. The buffer has one byte for each flag, then the values in the
+        order of `_VALUES`.
+
+        Args:
+            get_attribute_value: The library's C_GetAttributeValue.
+            session: The handle of the session.
+        """
         self._function = get_attribute_value
         self._sleep = sleep
         self._session = session
@@ -193,7 +203,11 @@ class ObjectReader:
         return layout, layout.unpack(self._data)
 
     def _describe(self, handle: int, layout: _Layout, fetched: tuple[bytes, ...]) -> dict[str, Any]:
-        """Convert an object's raw values to its entry in a listing, and read missing ones separately."""
+        """Convert an object's raw values to its entry in a listing, and read missing ones separately.
+
+        `attributes` and `unknown` are sums of `BITS`. `material` is `{"kind", "digest"}`, or None if the object shows
+        neither public parts nor a check value.
+        """
         names, _, attributes, unknown = layout
         values = self.values = _NO_VALUES.copy()
         values.update(zip(names, fetched))  # noqa: B905 - `strict` is newer
@@ -230,6 +244,7 @@ class ObjectReader:
         self._class[:] = _UNTOUCHED
         if self._get_attributes(handle, self._template, len(_FLAGS) + len(_VALUES)) == _CKR_OBJECT_HANDLE_INVALID:
             return False
+        # The library stopped before the class, the last attribute. So ask for each alone, and mark those that fail.
         if self._class == _UNTOUCHED and self._template[-1] != _UNAVAILABLE:
             for index in range(2, len(self._template), 3):
                 if self._get_attributes(handle, ctypes.byref(self._template, (index - 2) * _WORD_BYTES), 1):
@@ -242,6 +257,12 @@ class ObjectReader:
         return self._layouts.get(cache_key) or self._layouts.setdefault(cache_key, self._new_layout())
 
     def _new_layout(self) -> _Layout:
+        """Build the layout from the lengths that the library has returned.
+
+        An unavailable attribute has the largest possible length, so it does not fit. The format for `struct` skips the
+        flags, and takes from each value's part of the buffer only the bytes that were filled. A flag is unknown unless
+        its length is 1.
+        """
         lengths = dict(zip((*_FLAGS, *_VALUES), self._template[2::3]))  # noqa: B905
         names = [name for name, size in _BUFFER_SIZES.items() if lengths[name] <= size]
         fields = (
@@ -310,6 +331,7 @@ def usual_encoding(part: bytes) -> bytes:
     """Return a public value as most tokens store it: numbers without leading zeros, points in an OCTET STRING."""
     if part[-44:-32] == _ED25519_INFO:  # CloudHSM's CKA_EC_POINT
         part = part[-32:]
+    # A bare point gets its DER header: the tag 4 and the length, in the long form from 128 bytes on.
     if len(part) == 32 or (part[0] == 4 and len(part) in _BARE_POINTS):
         return b"\x04" + (b"" if len(part) < 0x80 else b"\x81") + bytes([len(part)]) + part
     return part.lstrip(b"\0")

@@ -53,6 +53,7 @@ def main(address: str, configuration: str, cluster_id: str, seconds: str, *comma
             _fail(f"{command[0]}: {error.strerror}")
     child_end.close()
     signal.alarm(int(seconds))
+    # Receive the child's listening socket; none comes for the whole cluster.
     for _, _, descriptors in parent_end.recvmsg(1, socket.CMSG_LEN(4))[1]:
         listener = socket.socket(_family(address), fileno=array.array("i", descriptors)[0])
         threading.Thread(target=_relay, args=(listener, address), daemon=True).start()
@@ -85,7 +86,11 @@ def _isolate(address: str, configuration: Path, cluster_id: str, parent: socket.
 
 
 def _mount_configuration(path: Path, cluster_id: str, address: str) -> None:
-    """Mount over the configuration a copy for this cluster and address, without the key availability check."""
+    """Mount over the configuration a copy for this cluster and address, without the key availability check.
+
+    The copy is written to a tmpfs that covers the file's folder for a moment, and is bound onto the original through a
+    descriptor opened before. The tmpfs is then detached; the log reaches it through another descriptor.
+    """
     document = json.loads(path.read_bytes().decode())
     clusters = document["clusters"]
     document["clusters"] = [entry for entry in clusters if entry["cluster"].get("cluster_id") == cluster_id] or clusters

@@ -49,16 +49,19 @@ _SECRET_KEYS = {"aes": (0x1080, _ENCRYPT), "generic": (0x350, _SIGN)}
 
 
 def bench_key(module: Module, session: ModuleSession, args: Mapping[str, Any]) -> dict[str, object]:
-    """Create a session key of `kind` and `size` that encrypts (AES) or signs (all others), and return its handle.
+    """Create a session key that encrypts (AES) or signs (all others), and return its handle.
 
-    Raises:
-        Refused: The token cannot create such a key.
+    Raises Refused if the token cannot create such a key.
+
+    Args:
+        args: Has `kind` (aes, generic, rsa, ec or ed25519) and `size`, the bits or the name of the curve.
     """
     kind = str(args.get("kind"))
     size = str(args.get("size"))
     handle = WORD()
     if kind in _SECRET_KEYS and size.isdecimal():
         mechanism, use = _SECRET_KEYS[kind]
+        # 0x161 is CKA_VALUE_LEN, in bytes.
         template = (*_SECRET, use, _TemplateEntry(0x161, bytes(WORD(int(size) // 8))))
         _generate(module, "C_GenerateKey", session, mechanism, [template], handle)
     else:
@@ -104,10 +107,13 @@ BENCHES: Mapping[str, TokenOperation] = {"bench-key": bench_key, "bench": bench}
 def _pair_parameters(kind: str, size: str) -> tuple[int, tuple[_TemplateEntry, ...]]:
     """Return the mechanism that generates such a key pair, and the attributes for its size or curve."""
     if kind == "rsa" and size.isdecimal():
+        # CKM_RSA_PKCS_KEY_PAIR_GEN, with CKA_MODULUS_BITS and CKA_PUBLIC_EXPONENT.
         return 0x0000, (_TemplateEntry(0x121, bytes(WORD(int(size)))), _TemplateEntry(0x122, b"\x01\x00\x01"))
     if kind == "ec" and size in CURVES:
+        # CKM_EC_KEY_PAIR_GEN, with CKA_EC_PARAMS.
         return 0x1040, (_TemplateEntry(0x180, CURVES[size]),)
     if kind == "ed25519":
+        # CKM_EC_EDWARDS_KEY_PAIR_GEN, with CKA_EC_PARAMS.
         return 0x1055, (_TemplateEntry(0x180, ED25519),)
     raise Refused("CKR_ARGUMENTS_BAD", f"cannot measure a key of kind {kind} and size {size}")
 
@@ -167,6 +173,7 @@ def _prepare_work(
     output = ctypes.create_string_buffer(_OUTPUT_BYTES)
     length = WORD(_OUTPUT_BYTES)
     mechanism = prepared.packed()
+    # Only AES-GCM has this buffer, into which the token writes its IV.
     if prepared.written is not None:
         begin = partial(_with_zero_iv, begin, prepared.written)
     begin_arguments = (_word(session), ctypes.byref(mechanism), _word(key))

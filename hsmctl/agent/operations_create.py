@@ -1,9 +1,14 @@
 """The token agent's operations that create objects: generate, create from values, unwrap and derive.
 
 The agent is the process that holds a PKCS#11 library for hsmctl. Each operation gets that library (`module`), a
-logged-in session and the JSON arguments of a request, and replies with the new objects in the form of a listing. The
-helpers adapt templates to the differences between CloudHSM, SoftHSM, openCryptoki and TPMs. A use is a usage attribute
-such as CKA_SIGN; python-pkcs11's `DEFAULT` as a value removes an attribute from a template.
+logged-in session and the JSON arguments of a request, and replies with the new objects in the form of a listing. In the
+arguments, bytes are in hex, `template` has attributes by their lower-case names, and `by` identifies a key by class,
+id, label and fingerprint. The function `template` converts such attributes for python-pkcs11, and the variable `token`
+is a session of python-pkcs11.
+
+The helpers adapt templates to the differences between CloudHSM, SoftHSM, openCryptoki and TPMs. A use is a usage
+attribute such as CKA_SIGN. python-pkcs11 turns on uses of its own choice unless it gets `capabilities=0`, and its
+`DEFAULT` as a value removes an attribute from a template.
 """
 
 from __future__ import annotations
@@ -86,6 +91,7 @@ def create(module: Module, session: ModuleSession, args: Mapping[str, Any]) -> d
         }
     with open_session(module, session) as token:
         unsupported_uses = absent_uses(token, (args.get("template") or {}).get("key_type"))
+        # Drop an unsupported use that is false. One that is true stays, for the token to refuse.
         attributes = {name: value for name, value in attributes.items() if value or name not in unsupported_uses}
         return _list_objects(module, session, create_in_any_form(attributes, token.create_object))
 
@@ -94,6 +100,9 @@ def unwrap(module: Module, session: ModuleSession, args: Mapping[str, Any]) -> d
     """Unwrap the argument `data` with the key that the argument `by` identifies, and store the result.
 
     Raises Refused if the token cannot unwrap it.
+
+    Args:
+        args: Also has the `mechanism`, and for the new key the numbers `class` and `key_type`, and a `template`.
     """
     from pkcs11 import KeyType, ObjectClass
 
@@ -119,9 +128,11 @@ def unwrap(module: Module, session: ModuleSession, args: Mapping[str, Any]) -> d
 def derive(module: Module, session: ModuleSession, args: Mapping[str, Any]) -> dict[str, object]:
     """Derive a secret key from the key that the argument `by` identifies, and store it.
 
-    With the argument `value`, return the key's bytes instead, and store nothing.
-
     Raises Refused if the token cannot derive it.
+
+    Args:
+        args: Also has the `mechanism`, and for the new key the numbers `key_type` and `bits`, and a `template`. If
+            `value` is true, the reply has the key's bytes in `data` instead, and nothing is stored.
     """
     from pkcs11 import Attribute, KeyType
 
@@ -255,7 +266,11 @@ def _generate_objects(session: pkcs11.Session, args: Mapping[str, Any]) -> tuple
 
 
 def _generate_on_tpm(session: pkcs11.Session, args: Mapping[str, Any]) -> tuple[Any, ...]:
-    """Generate a pair, then set its uses: tpm2-pkcs11 ties CKA_ENCRYPT to CKA_SIGN, and CKA_VERIFY to CKA_DECRYPT."""
+    """Generate a pair, then set its uses: tpm2-pkcs11 ties CKA_ENCRYPT to CKA_SIGN, and CKA_VERIFY to CKA_DECRYPT.
+
+    So the pair is generated with uses that satisfy those ties, and each half then gets the requested ones. Without a
+    request, the pair signs and verifies.
+    """
     requested = args.get("attributes") or {}
     if args.get("kind") not in ("rsa", "ec"):
         return _generate_objects(session, args)

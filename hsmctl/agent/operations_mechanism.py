@@ -90,8 +90,11 @@ class Prepared:
 def prepare_mechanism(raw: Mapping[str, Any]) -> Prepared:
     """Convert a request's mechanism: `{"name": "AES_GCM", "iv": ..., "aad": ..., "tag_bits": ...}`.
 
-    Raises:
-        Refused: The mechanism is unknown, or a parameter is missing or invalid.
+    PSS takes `hash`, `mgf` and `salt`, a length in bytes. OAEP takes `hash`, `mgf` and `label`, and RSA-AES also
+    `aes_bits`. CBC and CTR take `iv`. ECDH takes `public`, the other party's point. HKDF takes `hash`, `seasoning` (its
+    salt) and `info`.
+
+    Raises Refused if the mechanism is unknown, or a parameter is missing or invalid.
     """
     name = str(raw.get("name"))
     try:
@@ -114,6 +117,7 @@ def _build_mechanism(name: str, raw: Mapping[str, Any]) -> Prepared:
     elif name.endswith("AES_GCM"):
         prepared.parameter = _gcm_parameters(prepared, raw)
     elif name == "AES_CTR":
+        # CK_AES_CTR_PARAMS: the bits of the counter, then the first counter block.
         prepared.parameter = bytes(_WORD(128)) + _bytes_of_length(raw["iv"], 16)
     elif name.startswith("AES_CBC"):
         prepared.parameter = _bytes_of_length(raw["iv"], 16)
@@ -121,6 +125,7 @@ def _build_mechanism(name: str, raw: Mapping[str, Any]) -> Prepared:
         prepared.parameter = _bytes_of_length(raw["iv"], 8)
     elif name.startswith("ECDH1"):
         point = bytes.fromhex(raw["public"])
+        # CK_ECDH1_DERIVE_PARAMS: no KDF, no shared data, then the point's length and address.
         prepared.parameter = bytes((_WORD * 5)(_CKD_NULL, 0, 0, len(point), _copy_to_buffer(prepared, point)))
     elif name == "HKDF_DERIVE":
         prepared.parameter = _hkdf_parameters(prepared, raw)
@@ -164,7 +169,7 @@ def _hash_and_mask(raw: Mapping[str, Any]) -> tuple[int, int]:
 
 
 def _oaep_parameters(prepared: Prepared, raw: Mapping[str, Any]) -> bytes:
-    """Return a CK_RSA_PKCS_OAEP_PARAMS."""
+    """Return a CK_RSA_PKCS_OAEP_PARAMS: hash, mask, CKZ_DATA_SPECIFIED (1), and the label with its length."""
     digest, mask = _hash_and_mask(raw)
     label = bytes.fromhex(raw.get("label", ""))
     return bytes((_WORD * 5)(digest, mask, 1, _copy_to_buffer(prepared, label), len(label)))

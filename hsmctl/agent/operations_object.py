@@ -1,8 +1,12 @@
 """The token agent's operations on existing objects: find, read public values, wrap, change and destroy.
 
 The description of a token is here too. The agent is the process that holds a PKCS#11 library for hsmctl. Each operation
-gets that library (`module`), a logged-in session and the JSON arguments of a request, and returns the reply. The
-arguments `key` and `by` identify an object by its class, id, label and fingerprint, and not by a handle.
+gets that library (`module`), a logged-in session and the JSON arguments of a request, and returns the reply.
+`module.direct` calls the library through ctypes, and `open_session` gives a session of python-pkcs11.
+
+The arguments `key` and `by` identify an object by its class, id, label and fingerprint, and not by a handle. If several
+objects match, the request is refused, unless `any_equal` says that any of them will do. A `template` has attributes by
+their lower-case names, with bytes in hex.
 """
 
 from __future__ import annotations
@@ -33,7 +37,8 @@ _PUBLIC_VALUES: Mapping[int, tuple[str, ...]] = {
     3: ("modulus", "public_exponent", "ec_params", "ec_point"),
     4: (),
 }
-"""The public values by object class. CKA_VALUE of a private or secret key is never read."""
+"""The public values by object class: data, certificate, public key, private key and secret key. CKA_VALUE of a private
+or secret key is never read."""
 _NUMBERS = numbers("""
     application 010 value 011 object_id 012 issuer 081 serial_number 082 subject 101 modulus 120 public_exponent 122
     ec_params 180 ec_point 181
@@ -51,6 +56,7 @@ def find(module: Module, session: ModuleSession, args: Mapping[str, Any]) -> dic
     search_attributes = args.get("template") or {}
     handles = module.direct.find(session.handle, search_template(search_attributes))
     keys = module.reader(session).page(handles[: args.get("most")])
+    # An empty id or label cannot be searched for, so `has_names` compares it now. It also drops deleted objects.
     return {"keys": [key for key in keys if has_names(key, search_attributes)]}
 
 
@@ -90,6 +96,7 @@ def destroy(module: Module, session: ModuleSession, args: Mapping[str, Any]) -> 
         Refused: No object or several match, or the token does not destroy it.
     """
     reference = args.get("key") or {}
+    # python-pkcs11 would read a certificate many times, and CloudHSM throttles such reads.
     if reference.get("class") == CERTIFICATE:
         module.direct.destroy_certificate(session.handle, find_handle(module, session, reference))
         return {}

@@ -48,7 +48,11 @@ Try = tuple[str, str, Callable[[], bool]]
 
 
 def probe(module: Module, session: ModuleSession, args: Mapping[str, Any]) -> dict[str, object]:  # noqa: ARG001 - an operation
-    """Return the result of every attempt: `ok`, `wrong` for a wrong output, or the name of the return value."""
+    """Try each mechanism, and reply in `tried` with one `{"mechanism", "on", "ended"}` for each attempt.
+
+    `on` describes the key. `ended` is `ok`, `wrong` for a wrong output, or the name of the return value. Here and
+    below, `token` is a session of python-pkcs11, and `offers` tells whether its token lists a mechanism.
+    """
     with open_session(module, session) as token:
         return {"tried": [_run_attempt(*attempt) for attempt in _attempts(module, token)]}
 
@@ -119,6 +123,7 @@ def _hmac_attempts(token: pkcs11.Session) -> Iterator[Try]:
     from pkcs11 import KeyType, MechanismFlag
 
     uses = MechanismFlag.SIGN | MechanismFlag.VERIFY
+    # On CloudHSM this removes the usage attributes that it refuses for such a key, even if they are false.
     template = absent_uses(token, KeyType.GENERIC_SECRET)
     key, attempt = _try_generate(
         lambda: token.generate_key(KeyType.GENERIC_SECRET, 512, capabilities=uses, template=template)

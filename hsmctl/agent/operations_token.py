@@ -161,7 +161,12 @@ def _search_value(name: str, value: Any) -> bytes:  # noqa: ANN401 - JSON
 
 
 def has_names(key: Mapping[str, Any] | None, names: Mapping[str, Any]) -> bool:
-    """Return whether a found object still exists, and has the empty id or label that the search left out."""
+    """Return whether a found object still exists, and has the empty id or label that the search left out.
+
+    Args:
+        key: The object as a listing shows it, with id and label in hex; None if it is gone.
+        names: The attributes that were asked for.
+    """
     return key is not None and not any(key[name] for name in _NAMES if names.get(name) == "")
 
 
@@ -290,9 +295,11 @@ def _attach_library(module: Module) -> lib:
     from pkcs11._pkcs11 import lib
 
     library = lib.__new__(lib, module.path)  # type: ignore[call-arg]  # loads it, without C_Initialize
+    # In CPython, `id` is the object's address, and its first field lies right behind the object header.
     field = ctypes.c_void_p.from_address(id(library) + object.__basicsize__)
     module_table = ctypes.cast(module.table, ctypes.c_void_p)
     if field.value != module_table.value:
+        # Count the pointers in the base class, which holds only function lists, before writing to that memory.
         function_lists = (lib.__mro__[1].__basicsize__ - object.__basicsize__) // ctypes.sizeof(field)
         if function_lists not in (1, 3):  # 0.10 added those of PKCS#11 3.0 and 3.2
             raise Refused(NOT_LOADED, f"this version of python-pkcs11 cannot use {module.path}")

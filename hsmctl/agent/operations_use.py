@@ -2,7 +2,10 @@
 
 The agent is the process that holds a PKCS#11 library for hsmctl. Each operation gets that library (`module`), a
 logged-in session and the JSON arguments of a request, and returns the reply. In the arguments, `key` identifies the
-key, `how` names the use, such as "sign", and bytes are in hex. The three `mac_` operations serve signatures too.
+key, `how` names the use, such as "sign", `mechanism` has a CKM_* name without its prefix and the parameters, and bytes
+are in hex. The three `mac_` operations serve signatures too.
+
+`module.direct` calls the library through ctypes, and `token` is a session of python-pkcs11.
 """
 
 from __future__ import annotations
@@ -45,7 +48,10 @@ def use(module: Module, session: ModuleSession, args: Mapping[str, Any]) -> dict
 
 
 def use_key(module: Module, key: Any, how: str, mechanism: Prepared, data: bytes) -> bytes:  # noqa: ANN401 - python-pkcs11's key
-    """Sign, encrypt or decrypt data in one call; `how` names the operation."""
+    """Sign, encrypt or decrypt data in one call; `how` names the operation.
+
+    AES-GCM encryption bypasses python-pkcs11, which asks for the output's length first; NSS then leaves out the tag.
+    """
     if how == "encrypt" and mechanism.mechanism.name.endswith("AES_GCM"):
         return module.direct.encrypt(key.session.handle, mechanism.packed(), key.handle, data)
     return bytes(getattr(key, how)(data, **mechanism.arguments))

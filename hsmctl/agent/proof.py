@@ -166,7 +166,12 @@ class _Prover:
         return [{**key, "proof": self._proof(handle, key)} for handle, key in keys if key]
 
     def _proof(self, handle: int, key: Mapping[str, Any]) -> dict[str, str]:
-        """Return the key's proof, the public value that others are verified with, or why there is neither."""
+        """Return the key's proof, the public value that others are verified with, or why there is neither.
+
+        Args:
+            key: The object as it is listed. `class` and `key_type` are PKCS#11 numbers, and `attributes` is a bit field
+                of the boolean attributes that are true. Its raw values are in `self._reader.values`.
+        """
         if key["class"] == _PUBLIC_KEY and key["key_type"] == _EC:
             return _proof_of("public", self._reader.values["ec_point"] or b"")
         if key["class"] == _CERTIFICATE:
@@ -296,6 +301,7 @@ def _reason_for_no_proof(key: Mapping[str, Any]) -> str:
 def _oaep_pad(message: bytes, size: int) -> bytes:
     """Pad the message to `size` bytes (RFC 8017, 7.1.1, SHA-1, no label), with a seed derived from the message."""
     seed = _sha1(message)
+    # OAEP adds 42 bytes: two SHA-1 digests and two single bytes.
     block = _sha1(b"") + bytes(size - len(message) - 42) + b"\1" + message
     masked = _apply_mask(block, seed)
     return b"\0" + _apply_mask(seed, masked) + masked

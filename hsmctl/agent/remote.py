@@ -89,7 +89,11 @@ def _end_after_hangup() -> None:
 
 
 def _run_operation(name: str, module: Module, session: ModuleSession, args: Mapping[str, Any]) -> Mapping[str, object]:
-    """Run an operation by its name; import python-pkcs11 first if the operation needs it."""
+    """Run an operation by its name; import python-pkcs11 first if the operation needs it.
+
+    The description of a token does not need the package, but changes begin with it. So it is refused too, which stops a
+    change early, unless the argument `only_to_show` says that no change follows.
+    """
     needs_package = name not in WITHOUT_PACKAGE and not args.get("only_to_show")
     if needs_package and (reason := _load_package_once()):
         raise _PackageMissing("", reason)
@@ -99,7 +103,8 @@ def _run_operation(name: str, module: Module, session: ModuleSession, args: Mapp
 def _load_module(path: str, parameters: str) -> Module:
     """Load and initialize the library. Its own file serves as SoftHSM's lock, so that no file is created.
 
-    Raises Refused if the library cannot be loaded or initialized.
+    Raises Refused if the library cannot be loaded or initialized, or is only the text file with which hsmctl's
+    emulation (the lab) stands in for one.
     """
     try:
         library = os.open(path, os.O_RDONLY | os.O_CLOEXEC)

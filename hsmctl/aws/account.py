@@ -37,7 +37,12 @@ class Account:
     """
 
     def __init__(self, open_aws: Callable[[], Aws], context: Context) -> None:
-        """Prepare the account. `open_aws` is called when the first request is needed."""
+        """Prepare the account. `open_aws` is called when the first request is needed.
+
+        Args:
+            context: The selected settings. They may pin the account's id, and limit hsmctl to a list of cluster ids
+                ("the context's clusters"). Without that list, all clusters of the region count.
+        """
         self._open_aws = open_aws
         self._account_id = context.account_id
         self._context_cluster_ids = tuple(context.clusters)
@@ -92,6 +97,7 @@ class Account:
         """
         with self._lock:
             listings = [key[1:] for key in self._cache or () if isinstance(key, tuple) and key[0] == "clusters"]
+        # Take the ids of a cached request that covers these; a request without ids covers all clusters.
         requested_ids = next(
             (listed_ids for listed_ids in listings if not listed_ids or (ids and set(ids) <= set(listed_ids))),
             tuple(ids),
@@ -99,6 +105,7 @@ class Account:
         clusters = self.read_once(("clusters", *requested_ids), lambda: self._aws.plane.clusters(requested_ids))
         names = {cluster.cluster_id: cluster.name for cluster in clusters if cluster.state is not ClusterState.DELETED}
         with self._lock:
+            # Only after a listing of all clusters, or of the context's, is it known whether a name is unique.
             is_complete = self.names.is_complete or requested_ids in ((), self._context_cluster_ids)
             self.names = ClusterNames({**self.names.by_id, **names}, is_complete)
         return tuple(cluster for cluster in clusters if not ids or cluster.cluster_id in ids)
@@ -137,6 +144,7 @@ class Account:
                 return cluster, clusters
         cluster = self.find_in_any_region(cluster_id)
         region = cluster.region
+        # `plane_in` gives the CloudHSM API of another region, here with two tries for each request.
         clusters_there = self.read_once(("clusters in", region), lambda: self._aws.plane_in(region, 2).clusters())
         return cluster, (*clusters, *clusters_there)
 

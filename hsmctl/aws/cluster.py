@@ -111,6 +111,7 @@ class Hsm:
 
         If none of the HSM's addresses is configured, the result is the one of the client's IP version.
         """
+        # IPv4 comes first and IPv6 last, so the slices below fall back to the other if the HSM has only one.
         hsm_addresses = [usual_address(address) for address in (self.address, self.address6) if address]
         uses_ipv6 = bool(configured) and all(":" in address for address in configured)
         return tuple(

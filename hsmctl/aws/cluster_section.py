@@ -1,8 +1,11 @@
 """Chooses the section of the configuration in which a setting for one cluster belongs.
 
-A context can override settings in `cluster.ID` or in `cluster.NAME`, where NAME is the Name tag. A section by id hides
-the section by name, and a section by name applies to every cluster with that name. Hints and plans that save a setting
-ask here, and commands warn of sections that apply to no cluster.
+A context, which is one named set of settings, can override them in `cluster.ID` or in `cluster.NAME`, where NAME is the
+Name tag. A section by id hides the section by name, and a section by name applies to every cluster with that name.
+Hints and plans that save a setting ask here, and commands warn of sections that apply to no cluster.
+
+`context.cluster` has the existing sections by their ID or NAME. A `ClusterSection` only names the section to write to;
+nothing is written here.
 """
 
 from __future__ import annotations
@@ -27,7 +30,11 @@ def new_section(context: Context, cluster: Cluster) -> ClusterSection:
 def own_section(context: Context, cluster: Cluster, list_clusters: Callable[[], Iterable[Cluster]]) -> ClusterSection:
     """Return the section in which a setting applies to this cluster alone, and its other settings stay.
 
-    If the cluster shares a section by name with another, the result is a new section by id that starts as a copy.
+    That is the section by name if the cluster uses one and no other cluster does. If it shares that section, the result
+    is a new section by id that starts as a copy of the one named in `like`. Otherwise it is the section by id.
+
+    Args:
+        list_clusters: Lists the region's clusters. It is called only if the cluster uses a section by name.
     """
     if not _uses_section_by_name(context, cluster):
         return ClusterSection(cluster.cluster_id)
@@ -74,7 +81,11 @@ def unmatched_sections(context: Context, clusters: Sequence[Cluster] | None) -> 
 
 
 def _unmatched_hint(context: Context, key: str, clusters: Sequence[Cluster]) -> str:
-    """Return the hint for an unused section: rename it for a cluster that has none, or remove it."""
+    """Return the hint for an unused section: rename it for a cluster that has none, or remove it.
+
+    A section by id is never renamed. Setting the key `SECTION_NAME` renames a section, and `NAME` is a placeholder for
+    the operator to fill in.
+    """
     removal = "if its cluster is gone: " + config_unset(f"cluster.{key}")
     candidates = [
         new_section(context, cluster).name
@@ -88,6 +99,10 @@ def _unmatched_hint(context: Context, key: str, clusters: Sequence[Cluster]) -> 
 
 
 def _uses_section_by_name(context: Context, cluster: Cluster) -> bool:
+    """Return whether a section by name applies: there is one, and none by the cluster's id.
+
+    A name that begins like an id, with `cluster-`, never selects a section.
+    """
     if cluster.cluster_id in context.cluster or cluster.name.startswith(ID_PREFIX):
         return False
     return cluster.name in context.cluster

@@ -58,6 +58,7 @@ _REFUSED = frozenset(
         "ValidationException",
     }
 )
+"""The error codes with which a service refuses the request itself, so that a retry would not help."""
 _KMS_HINTS = {
     f"{code}Exception": hint
     for hint, codes in {
@@ -181,7 +182,13 @@ def _iam_hint(action: str) -> str:
 
 
 def convert_client_error(action: str, error: ClientError, renewal: str) -> HsmctlError:
-    """Return hsmctl's error for an AWS error response. `renewal` is the hint on how to get new credentials."""
+    """Return hsmctl's error for an AWS error response. `renewal` is the hint on how to get new credentials.
+
+    The first case that applies decides. A missing permission, a wrong clock, expired or unknown credentials and a
+    disabled region give Denied. A request that KMS, CloudHSM or S3 refuses as such gives Conflict, but S3's status 403
+    gives Denied. Status 501, with which hsmctl's emulation of AWS (the lab) answers an action that it lacks, gives
+    UsageError. Everything else is Unreachable, and its hint says whether trying again may help.
+    """
     code = error.response["Error"]["Code"]
     why = error.response["Error"].get("Message", "").rstrip(".")
     metadata = error.response["ResponseMetadata"]
@@ -224,7 +231,11 @@ def convert_client_error(action: str, error: ClientError, renewal: str) -> Hsmct
 def is_refused_as_sent(error: HsmctlError) -> bool:
     """Return whether CloudHSM found the request itself invalid.
 
-    That excludes a missing permission, a quota and a temporary failure.
+    That excludes a missing permission, a quota and a temporary failure. An error code that hsmctl does not know arrives
+    as Unreachable, and counts unless it looks temporary.
+
+    Args:
+        error: An error from `aws_errors`; its cause is botocore's exception with AWS's response.
     """
     answer = getattr(error.__cause__, "response", None) or {}
     code = answer.get("Error", {}).get("Code", "")

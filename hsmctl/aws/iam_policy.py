@@ -158,7 +158,10 @@ def policy(role: PolicyRole, scope: PolicyScope) -> tuple[IamStatement, ...]:
 
 
 def roles_allowing(action: str) -> list[PolicyRole]:
-    """Return the roles that allow an action in every context; only the viewer or the scaler if that is enough."""
+    """Return the roles whose own policy allows an action, without statements that depend on the settings.
+
+    If the first is the viewer or the scaler, it is returned alone, because larger roles build on these.
+    """
     roles = [role for role in PolicyRole if any(action in part.actions for part in policy(role, PolicyScope()))]
     if roles and roles[0] in (PolicyRole.VIEWER, PolicyRole.SCALER):
         return roles[:1]
@@ -399,7 +402,12 @@ _READERS = (PolicyRole.VIEWER, PolicyRole.AUDITOR)
 def state_statements(role: PolicyRole, scope: PolicyScope, url: StateUrl, kms_key: str) -> Iterator[IamStatement]:
     """Yield the statements that a role needs for the team's shared state in S3.
 
-    Read-only roles may write only the results of their sync checks, not the journal or locks.
+    Read-only roles may write only the results of their sync checks, not the journal of changes or the locks. Journal
+    entries can only be added: the condition demands the header If-None-Match, with which S3 overwrites nothing.
+
+    Args:
+        url: The bucket and the prefix, which is empty or ends with a slash.
+        kms_key: The resource of the statements for the KMS key that encrypts the bucket.
     """
     bucket = f"arn:{scope.partition}:s3:::{url.bucket}"
     folder = f"{bucket}/{url.prefix}"

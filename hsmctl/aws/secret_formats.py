@@ -26,10 +26,15 @@ _FIELD_NAME = re.compile(r"[A-Za-z_.-]{1,40}\d?")
 def password_in(value: str, user: str, what: str, field: str = "") -> Secret:
     """Return the password of `user` from a stored value.
 
-    Raises UsageError if there is none, it looks like a mistake, or it is another user's, so that no login attempt is
-    wasted on it.
+    A JSON object has it in `field`, or else under a usual name, and may name its owner. Other text is `owner:password`
+    if it has a colon and there is a user, and otherwise the password alone. A chosen field may also hold a PIN, whose
+    `user:` is removed.
+
+    Raises UsageError if there is none, it is another user's, or it looks like a mistake of copying, such as quotes or
+    spaces around it. So no login attempt is wasted on it.
 
     Args:
+        user: The HSM user; empty for a token without users.
         what: Names the secret in errors.
         field: The JSON field that holds the password; empty for the usual names.
     """

@@ -58,8 +58,11 @@ class AwsPassword:
         """Prepare the access; nothing is read yet.
 
         Args:
+            source: The location: `kind` is the service, `aws_name` the name or ARN, and `json_field` the field with the
+                password if one was chosen.
             user: The HSM user whose password it is; empty for a token without users.
-            suffix: Empty for the current password. Otherwise it selects a pending or replaced one.
+            suffix: Empty for the current password, `.pending` for the next one, or `.replaced-TIME` for an earlier one.
+                In Secrets Manager these are the labels AWSCURRENT, AWSPENDING and `replaced-TIME`.
         """
         self._aws = aws
         self._source = source
@@ -111,11 +114,12 @@ class AwsPassword:
             raise Conflict(self.says, "it already has a value, which hsmctl will not overwrite", "choose another name")
 
     def put(self, secret: Secret) -> None:
-        """Store the password with the user's name, as AWS's samples do; a secret without a value is filled.
+        """Store the password with the user's name, as AWS's samples do, at a location without a value.
 
-        Raises:
-            Conflict: the place has a value.
-            Denied: IAM or KMS refused.
+        A pending or replaced password is stored as `replace` does. A parameter or secret is created. If the secret
+        exists already, or is named by an ARN, it gets the password as its value, provided that it still has none.
+
+        Raises Conflict if the location has a value, and Denied if IAM or KMS refused.
         """
         self.check_free()
         value = with_password(None, self._user, secret, self._source.json_field)
@@ -158,7 +162,10 @@ class AwsPassword:
             self._call("UpdateSecretVersionStage", SecretId=self._name, **label)
 
     def copy(self, suffix: str) -> AwsPassword:
-        """Return the location with this suffix: a parameter beside this one, or a version of the secret."""
+        """Return the location with this suffix: a parameter beside this one, or a version of the secret.
+
+        Nothing is read or written.
+        """
         return AwsPassword(self._aws, self._source, self._user, suffix=self._suffix + suffix)
 
     def version_suffix(self) -> str:
@@ -283,7 +290,10 @@ class AwsPassword:
         return IamDenial(what, why, "add a policy to your role that can read and save this password: " + command)
 
     def _call(self, operation: str, **request: object) -> Any:  # noqa: ANN401 - boto3's answer
-        """Call AWS and return its answer, or None if what is read does not exist, or what is created does."""
+        """Call an operation of the service, such as `GetParameter`, and return AWS's response.
+
+        Returns None if the secret or parameter does not exist, or if one that is to be created exists already.
+        """
         from botocore import xform_name
         from botocore.exceptions import ClientError
 

@@ -1,8 +1,11 @@
 """Creates all of hsmctl's boto3 clients, with their credentials, endpoints, timeouts and retries.
 
-`Aws` is the session of one context, and `StsIdentity` checks which account it belongs to. Reads are retried. A change
-is repeated only after throttling, because cloudhsmv2 has no client token, and a change without an answer may have
-happened.
+`Aws` is the session of one context, which is one named set of settings, and `StsIdentity` checks which account it
+belongs to. Reads are retried. A change is repeated only after throttling, because cloudhsmv2 has no client token, and a
+change without an answer may have happened.
+
+`current_limit().typed` holds the seconds of the option --timeout, and is None without it. `answer_timeout(n)` is n
+seconds, or the rest of a longer --timeout. `Silences` ends a read whose tries have all gone unanswered for too long.
 
 The lab, hsmctl's emulation of AWS, must be on localhost and real AWS must not be; every client's endpoint is checked
 for that. boto3 is imported only when a request is made, because it loads slowly.
@@ -258,7 +261,10 @@ class Aws:
             return self._clients[key]
 
     def quick_client(self, service: str) -> BaseClient:
-        """Return a client that gives up early, for a service without which a command can go on."""
+        """Return a client that gives up early, for a service without which a command can go on.
+
+        It tries twice, each time for 5 s, or for an eighth of the rest of --timeout if that is less, but at least 1 s.
+        """
         seconds = max(SHORTEST_WAIT, min(_SHORTEST_TRY, (_rest_of_timeout() or _CHANGE_SECONDS) / 8))
         return self._connect(service, self._region, self._endpoint_url if self._is_emulator else None, 2, seconds)
 
@@ -284,7 +290,10 @@ class Aws:
         return self._guard_client(service, client)
 
     def _guard_client(self, service: str, client: BaseClient) -> BaseClient:
-        """Check the client's endpoint, add the handlers for failed connections and foreign answers; return it."""
+        """Check the client's endpoint, add the handlers for failed connections, and return the client.
+
+        `refuse_foreign` rejects a response that does not come from AWS, such as the page of a proxy.
+        """
         self._check_endpoint(service, client.meta.endpoint_url)
         client.meta.events.register_first("needs-retry.*.*", self._refuse_bad_tls)
         client.meta.events.register_first("needs-retry.*.*", self._explain_no_connection)
@@ -320,6 +329,7 @@ class Aws:
         options["config"] = config
         options["region_name"] = options.get("region_name") or self._region
         client = create(service, **options)
+        # botocore chose an endpoint outside this machine, so create the client again with that of the lab.
         if self._is_emulator and self._endpoint_url and not is_loopback(client.meta.endpoint_url):
             client = create(service, **options, endpoint_url=self._endpoint_url)
         self._silences.watch(client, self._tries)
@@ -417,7 +427,12 @@ class Aws:
         )
 
     def _config(self, tries: int, seconds: float | None) -> Config:
-        """Return short timeouts and limited retries, without options that would change a custom endpoint."""
+        """Return short timeouts and limited retries, without options that would change a custom endpoint.
+
+        Args:
+            seconds: The limit of each try. None means 30 s; with --timeout, both that and `tries` are reduced to fit
+                the time that is left.
+        """
         from botocore.config import Config
 
         if seconds is None:

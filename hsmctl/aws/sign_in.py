@@ -47,7 +47,11 @@ _UNTRANSLATED = (AttributeError, LookupError, OSError, RuntimeError, TypeError, 
 
 
 class SignIn(Credentials):
-    """The credentials of all clients of one session. Nothing is loaded before the first request."""
+    """The credentials of all clients of one session. Nothing is loaded before the first request.
+
+    `_chain` is the profile with those that its `source_profile` leads to. It says whether a role on the way needs an
+    MFA code (`needs_mfa`), and has the hint for new credentials (`renewal`), such as `aws sso login`.
+    """
 
     def __init__(self, new_session: Callable[[], Session], ask: Callable[[Prompt], Secret], roles: RoleCache) -> None:
         """Prepare the credentials.
@@ -97,8 +101,15 @@ class SignIn(Credentials):
     def retry_if_renewed(self, response: tuple[Any, dict[str, Any]] | None, attempts: int, **_: object) -> int | None:
         """Handle botocore's event `needs-retry`: repeat a refused request if there are newer credentials.
 
-        That is safe for changes too, because AWS has not accepted the request. Returns the seconds to wait before the
-        retry, or None for no retry.
+        After the first try, the credentials are loaded again if AWS says that they may have expired, or if it does not
+        know a key that came from a file. The request is repeated only if that gives another access key. That is safe
+        for changes too, because AWS has not accepted the request. Any such refusal gets a hint under the key `FIX` of
+        the response, for the later error message.
+
+        Returns the seconds to wait before the retry, or None for no retry.
+
+        Args:
+            response: The HTTP response and its parsed content; None if no answer came.
         """
         if response is None:
             return None
@@ -119,6 +130,12 @@ class SignIn(Credentials):
         return 0
 
     def _load_or_refresh(self) -> ReadOnlyCredentials:
+        """Return valid credentials, after loading or refreshing them if necessary.
+
+        Without MFA, a refresh runs under a time limit. With MFA there is none, because a person types the code. All
+        sessions of the process then take turns, as AWS accepts each code only once, and a failure is recorded so that
+        nobody is asked again.
+        """
         if self._loaded is None:
             with self._sign_in_errors():
                 self._loaded = self._load()

@@ -72,7 +72,12 @@ class Silences:
         context["read_timeout"] = min(_FIRST_TRY, silence) if may_repeat else silence
 
     def _allowed_silence(self) -> float:
-        """Return the seconds for all tries of a request. --timeout does not extend them if nothing ever answered."""
+        """Return the seconds for all tries of a request.
+
+        Without --timeout (`limit.typed` is None), that is `SILENCE_SECONDS`, or `first_answer_seconds` until some
+        endpoint has answered. With --timeout it is at most `_SHARE_OF_LIMIT` of the time that is left. A long --timeout
+        extends it beyond `SILENCE_SECONDS` only after some endpoint has answered.
+        """
         limit = current_limit()
         if limit.typed is None:
             return SILENCE_SECONDS if self._has_answered else self._first_answer_seconds
@@ -97,6 +102,7 @@ class Silences:
         what = iam_action(operation)
         fix = "check the network and the endpoint"
         error = timed_out(what, silence=silence, fix=fix)
+        # If a short --timeout ended the wait, the endpoint may only be slow, so it is not marked as dead.
         is_cut_short = current_limit().typed is not None and silence < SILENCE_SECONDS
         if not is_cut_short:
             if not self._has_answered:  # a larger --timeout would not help
