@@ -148,7 +148,7 @@ class MetricsScreen(BaseScreen):
 
 
 def _evaluate_alert(alert: FindingAlert, fleet: FleetState) -> AlertCondition:
-    """Match an alert against the findings of all clusters, and against unfinished operations without one.
+    """Match an alert against the findings of all clusters, and unfinished work that none of them reports.
 
     The result is unknown if a cluster or its status was not read, or if a finding on one of the alert's topics is
     unknown.

@@ -79,9 +79,10 @@ class AuditTail(NamedTuple):
 
         This blocks, so it is called on a thread. `since` is the start of the period that the screen shows.
 
-        A log with more than `whole_up_to` entries in the period is only searched, which leaves out successful routine
-        entries; `filtered_before` is set then. The routine entries of earlier reads are dropped in that case too. The
-        others are flagged `follows_unread`, so that the holes between them are not reported as lost entries.
+        Of a log with more than `whole_up_to` entries in the period, only the newest are read in full. Before the time
+        `filtered_before`, frequent opcodes are left out unless they failed. In that case the successful routine entries
+        of earlier reads are dropped too. The others are flagged `follows_unread`, so that the holes between them are
+        not reported as lost entries.
 
         Raises HsmctlError if CloudWatch Logs cannot be read.
         """
