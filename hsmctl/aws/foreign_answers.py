@@ -39,6 +39,12 @@ def iam_action(model: OperationModel) -> str:
 
 
 def _is_foreign(response: AWSResponse, parsed: Mapping[str, Any], model: OperationModel) -> bool:
+    """Return whether a response lacks the signs of one from AWS.
+
+    An error needs one of AWS's error codes, or a request id beside a bare status. A download needs a request id or an
+    ETag. Any other response must not be HTML, and needs a request id or an expected member; if the operation returns no
+    members, an empty body is enough.
+    """
     has_id = any(name in response.headers for name in _REQUEST_IDS)
     if response.status_code >= 300:
         code = str(parsed.get("Error", {}).get("Code") or "")

@@ -26,6 +26,7 @@ if TYPE_CHECKING:
 
 _logger = logging.getLogger(__name__)
 _Reading = FanOut[str, tuple[HsmUser, ...]]
+"""A `user list` that runs on a background thread; `outcomes` waits for its result until a deadline."""
 
 
 class LockedUserCheck:

@@ -46,6 +46,7 @@ def change_obstacles(
     if console.mode is CliMode.INTERACTIVE:
         return ()
     uses_mfa = any(listed.mfa for listed in console.users() if listed.name == user.lower())
+    # `quorum()[0]` has the number of approvals that each service needs.
     needs_approval = bool(service and console.quorum()[0].get(service))
     typed_lines = [login_line(user, role, mfa_file="FILE" if uses_mfa else "")]
     for line in lines:

@@ -184,7 +184,7 @@ class FramedShells:
     def run(self, command: Sequence[str], stdin: bytes, deadline: float) -> CommandResult:
         """Run a command. printf is built into the shell, so the input is in no command line."""
         text = _split_quoted_text(_escape_for_printf(stdin))
-        # The command's output goes to descriptor 3, and its errors and exit status are captured by the caller's $(...).
+        # The command's output goes to descriptor 3; its errors and exit status are captured by the $(...) below.
         piped = f"printf '{text}' 2>/dev/null | {shlex.join(command)} 2>&1 >&3 3>&-; echo \" $?\""
         shell = self._acquire_shell(deadline)
         # The shell prints the marker, standard output, the marker, standard error with the status, and the marker.

@@ -37,7 +37,11 @@ class SshAliases:
                     self._hostnames[pattern] = words[0] if keyword == "hostname" else ""
 
     def name_of(self, names: Sequence[str]) -> str:
-        """Return the name to give ssh for a machine with these names and addresses; empty if none is configured."""
+        """Return the name to give ssh for a machine with these names and addresses; empty if none is configured.
+
+        That is the first alias without wildcards whose HostName is one of them, or else the first of them that a `Host`
+        pattern matches.
+        """
         for alias, hostname in self._hostnames.items():
             if hostname in names and not {"*", "?"} & set(alias):
                 return alias
