@@ -161,6 +161,7 @@ class HsmctlApp(SessionApp):
         """Apply the configured keys, subscribe to new data, and install the signal handlers."""
         self.set_keymap(self._keys)
         self.changed.subscribe(self, self._open_first_screen)
+        # `follow_news` reads the status again when a check has opened or closed a problem.
         self.changed.subscribe(self, self.follow_news)
         self.screen_change_signal.subscribe(self, lambda _: self.call_later(self.key_queue.flush))
         if self._handles_signals:
@@ -182,6 +183,7 @@ class HsmctlApp(SessionApp):
             sys.setswitchinterval(_THREAD_SWITCH_SECONDS)
             gc.set_threshold(_GC_THRESHOLD)
             self.set_timer(1.0, self._load_screens)
+        # Start the first read of the clusters from AWS.
         self.look()
         self.start_timer()
         if self._first_screen:
@@ -296,7 +298,12 @@ class HsmctlApp(SessionApp):
         start(commands_by_screen)
 
     def _visit(self, location: ScreenLocation) -> None:
-        """Show a screen. The stack holds the fleet screen and at most one other, so that one is replaced."""
+        """Show a screen. The stack holds the fleet screen and at most one other, so that one is replaced.
+
+        The location's cluster and token are remembered (`_cluster_id`, `last_token`) as the ones to which the tabs
+        lead; the fleet screen clears both. Leaving a screen that shows the result of a repair dismisses that result,
+        unless the user goes to the Sync screen for its details.
+        """
         self._start_on = ""
         source = self.current_screen
         target = self._screen_at(location)
@@ -331,8 +338,9 @@ class HsmctlApp(SessionApp):
     def _screen_at(self, location: ScreenLocation) -> BaseScreen | None:
         """Return the screen for a location; warn and return None if it needs a cluster and has none.
 
-        Screens are cached with their data and cursor, so that switching tabs reads nothing again. The screen of a
-        single HSM is not cached.
+        Screens are cached with their data and cursor, so that switching tabs reads nothing again. There is one for each
+        class, session, and cluster or token. An `OverallScreen` shows all open contexts, so it gets the whole group of
+        sessions. The screen of a single HSM is not cached.
         """
         from hsmctl.screens.frame.cluster_screen import ClusterOrTokenScreen
 
@@ -387,6 +395,7 @@ class HsmctlApp(SessionApp):
         is_only_cluster = len(clusters) == 1 and not self.sessions.many
         screen = self.current_screen
         is_typing = bool(screen.query("CommandLine, FilterLine"))
+        # `leaves_later`: the user has asked for a screen that opens once the clusters are known.
         going_elsewhere = len(self.screen_stack) > 1 or is_typing or screen.navigation.leaves_later
         if going_elsewhere or (self.sessions.uses_aws and not is_only_cluster):
             return

@@ -48,6 +48,7 @@ async def draw_screen(app: HsmctlApp, line: str, size: tuple[int, int], keys: Se
         await _open_screen(app, line)
         await _wait_for_data(app, pilot)
         for key in keys:
+            # `skipped_form`: the open plan came without its form, because that had nothing to ask.
             if app.key_queue.skipped_form and key in ("ctrl+j", "enter"):
                 # In a script for 0.1.0 this key sends the empty form; it must not apply the plan.
                 app.key_queue.skipped_form = False
@@ -101,6 +102,11 @@ async def _wait_for_workers(app: HsmctlApp) -> None:
 
 
 def _is_busy(app: HsmctlApp) -> bool:
-    """Return whether work is under way. A form or a plan whose window is open only waits for the user."""
+    """Return whether a worker is still running that the picture must wait for.
+
+    The workers of the group `plan` run for as long as a form or plan is open. They do not count while its window waits
+    for the user. They do count while the top window has the class `COVER`, which only blocks the screen until the next
+    window is ready.
+    """
     is_asking = app.screen.is_modal and not app.screen.has_class(COVER)
     return any(not (worker.is_finished or (is_asking and worker.group == "plan")) for worker in app.workers)

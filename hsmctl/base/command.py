@@ -360,7 +360,17 @@ def _words(
     options: Mapping[str, OptionValue],
     context: ShellContext | None,
 ) -> list[str]:
-    """Return the words after the verb. An argument that looks like an option goes behind `--`."""
+    """Return the words after the verb, unquoted.
+
+    The cluster becomes the first argument or --cluster, depending on the verb. Its name may replace its id in the verbs
+    of `_CLUSTER_BY_NAME`, unless the command names its own context or region, where the name may mean another cluster.
+
+    The run's context options are added, except to `lab` commands. The command's own --context and --region override
+    them, and its own --context also removes --lab.
+
+    Options follow the arguments, but come before another program's command line. If an argument looks like an option,
+    all arguments go behind `--`.
+    """
     all_options = {option: value for option, value in options.items() if option not in _CONTEXT_OPTIONS}
     is_elsewhere = any(map(options.get, _CONTEXT_OPTIONS))
     if cluster and context and verb in _CLUSTER_BY_NAME and _is_known(cluster) and not is_elsewhere:

@@ -129,6 +129,12 @@ def stored_commands(stored: str) -> str:
 
 
 def _parse_command(line: str) -> Command:
+    """Rebuild a `Command` from a plain command line, by the habits of hsmctl's own suggestions.
+
+    The verb has two words, or three for `sync hold`. An option takes the next word as its value, unless that is an
+    option too. The cluster is the first argument of the verbs in `CLUSTER_AS_ARGUMENT`, else the value of --cluster,
+    else `SAME_CLUSTER`, which is filled in later. Commands that take no cluster, and those with --backup, get None.
+    """
     words = [Blank(word) if word in _BLANKS else word for word in shlex.split(line)[1:]]
     verb_length = 3 if words[:2] == ["sync", "hold"] else 2
     verb = " ".join(words[:verb_length])

@@ -129,6 +129,10 @@ def deadline_for_extras(clock: Clock, deadline: float | None = None) -> float:
 def timed_out(what: str, *, silence: float | None = None, fix: str = "", activity: Activity | None = None) -> TimedOut:
     """Return a timeout error that says what was awaited and how far the work got, and suggests --timeout.
 
+    The message blames the peer's silence only if the wait was for one answer, --timeout was not given, and the overall
+    limit is not over. Otherwise, if a listing was making progress (`activity.slowest`), the peer is only slow, so `fix`
+    is left out.
+
     Args:
         what: The start of the message, such as `no answer from app1`.
         silence: The seconds that were given to `answer_timeout`, if the wait was for one answer.

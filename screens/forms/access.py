@@ -1,9 +1,12 @@
 """The UI's forms for `user create` and `client add`.
 
 Each of the two functions gets the `FormSituation` (the command's fields and what the screen knows) and returns a
-`Layout`, a function that builds the form from the current values after every key press. A `Pick` is one choice with its
-label, a `rare` field is folded under "Advanced", `usual` says what an empty field means, and `fixed` values go to the
-command without being shown.
+`Layout`, a function that builds the form from the current values after every key press. `situation.typed` has the
+values typed after `:`, and `situation.filled` those that the screen supplies.
+
+A `Pick` is one choice with its label, a `rare` field is folded under "Advanced", `usual` says what an empty field
+means, and `fixed` values go to the command without being shown. `setting` is a pattern for the configuration key that a
+field sets or makes unnecessary.
 """
 
 from __future__ import annotations
@@ -32,7 +35,11 @@ _STORES = (
 
 
 def create_user(situation: FormSituation) -> Layout:
-    """Ask for the name, the role and where the password comes from."""
+    """Ask for the name, the role and where the password comes from.
+
+    The fields `store` and `place` exist only in the form. Together they give the command's `sink`, the place where a
+    generated password is saved, such as `ssm:/hsm/orders/app`. The field `bundle` is the file of a quorum approval.
+    """
     form = situation.form
     context = situation.context
     users = {row.name: row for row in situation.rows if isinstance(row, HsmUser)}

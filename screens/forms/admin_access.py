@@ -73,6 +73,7 @@ def read_admin_needs(situation: FormSituation) -> AdminNeeds:
         return AdminNeeds()
     approvals = 0
     if form.field("bundle"):
+        # `values` has the number of approvals that each quorum requires.
         approvals = state.values.get(service) or 0
     approvers = [admin.name for admin in state.admins if admin.approves]
     mfa_admins = frozenset(admin.name for admin in state.admins if admin.mfa)
@@ -86,6 +87,7 @@ def _key_approvals(situation: FormSituation) -> int:
         return 0
     reports = [report for row in chosen_rows(situation) for report in row.reports if report]
     quorums = [report.manage_quorum if form.changes else report.use_quorum for report in reports]
+    # A quorum of `OFF` (1) needs no approval.
     return max((quorum for quorum in quorums if quorum and quorum > OFF), default=0)
 
 

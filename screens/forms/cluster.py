@@ -1,12 +1,16 @@
 """The UI's forms for `hsm add` and `cluster up`, which creates, finishes or restores a cluster.
 
 Each form function gets the `FormSituation` (the command's fields and what the screen knows) and returns a `Layout`, a
-function that builds the form from the current values after every key press. These forms also show what the new HSMs
-cost.
+function that builds the form from the current values after every key press. `situation.typed` has the values typed
+after `:`, and `situation.filled` those that the screen supplies. These forms also show what the new HSMs cost.
 
 A `Pick` is one choice with its label, a `rare` field is folded under "Advanced", `usual` says what an empty field
-means, and `fixed` values go to the command without being shown. A cluster's *table* is its own section in the
-configuration file, with its client hosts and CA file.
+means, and `fixed` values go to the command without being shown. `setting` is a pattern for the configuration key that a
+field sets or makes unnecessary. A *sink* is the place where a generated password is saved.
+
+A cluster's *table* is its own section in the configuration file, with its client hosts and CA file; `context.cluster`
+has the tables by cluster name or id. `conveniences.own_secrets` is true only in the lab (emulated AWS), which has its
+own CA and a place for the admin's password.
 """
 
 from __future__ import annotations
@@ -42,7 +46,12 @@ _SINK_HELP = "Where the generated password is saved. hsmctl asks for it until th
 
 
 def add_hsm(situation: FormSituation) -> Layout:
-    """Ask for the AZ and the number, and show what the HSMs cost."""
+    """Ask for the AZ and the number, and show what the HSMs cost.
+
+    With "Balanced" the command gets only the number. A chosen AZ is instead passed once for each HSM. An uninitialized
+    cluster can have only one HSM, so the number is not asked. If the screen supplies no cluster, or several AZs were
+    typed, the command's generated default form is used.
+    """
     form = situation.form
     cluster = situation.cluster
     if cluster is None or "cluster" not in situation.filled or len(situation.typed.get("zones", ())) > 1:
@@ -174,7 +183,15 @@ def _host_fields(context: Context, values: FieldValues) -> tuple[Field, ...]:
 
 
 def _create_or_finish_layout(situation: FormSituation) -> Layout:
-    """Return the form for a new cluster; for an existing one, it shows only the fields of the remaining steps."""
+    """Return the form for a new cluster; for an existing one, it shows only the fields of the remaining steps.
+
+    The fields for the CA and the hardware roots appear if the cluster's certificate is still to be signed, and those
+    for admins if it is still to be activated. A cluster from a backup needs neither. A place for the admin's password
+    is required unless the context has one.
+
+    Client hosts and a CA file of its own are asked for only if the cluster can still get a table: it is new, or it is
+    unsigned, has no table, and no signed certificate was typed.
+    """
     form = situation.form
     context = situation.connection.context
     given_name = first({**situation.typed, **situation.filled}, "name")
@@ -320,7 +337,14 @@ def _ca_kind_picks(context: Context, tokens: Sequence[Pick]) -> tuple[Pick, ...]
 
 
 def _ca_fields(situation: FormSituation, authorities: Sequence[Pick], values: FieldValues) -> Iterator[Field]:
-    """Yield the choice of the CA and the fields of every kind; only those of the chosen kind are shown."""
+    """Yield the choice of the CA and the fields of every kind; only those of the chosen kind are shown.
+
+    The kinds are `files` (a key file), `token` (a key in a cluster or token), `offline` (the CSR is signed elsewhere),
+    `new` (hsmctl creates a CA) and `lab`. An option that was typed after `:` preselects its kind.
+
+    Args:
+        authorities: The kinds to offer; the first is the default.
+    """
     form = situation.form
     context = situation.connection.context
     typed_kinds = {"ca_token": "token", "ca_key_out": "new", "trust_anchor": "offline", "ca_key": "files"}
@@ -355,7 +379,11 @@ def _ca_fields(situation: FormSituation, authorities: Sequence[Pick], values: Fi
 
 
 def _own_ca_field(context: Context, values: FieldValues) -> Field:
-    """Return the field for the cluster's own CA file, shown only if its CA differs from the context's."""
+    """Return the field for the cluster's own CA file, shown only if its CA differs from the context's.
+
+    It also stays hidden if the cluster has a table already, if the context is unnamed or the lab's, or if the context's
+    CA file does not exist yet and so is free for this CA. `FILES.ask` tests that without blocking on a hung folder.
+    """
     field = Field(
         name=CA_FILE,
         setting="*customer_ca",

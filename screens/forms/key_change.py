@@ -107,6 +107,7 @@ def delete_keys(situation: FormSituation) -> Layout:
     if object_count > len(rows):
         note += f" ({object_count} objects in all)"
     reason_help = "Needed unless disabled for 7 days; it is logged."
+    # The option --now takes the reason for deleting a key that has not been disabled long enough.
     reason = replace(form["now"], label="Reason", help=reason_help, rare=False)
     fields = with_remaining_fields(situation, reason, replace(form["pair"], hidden=True))
     introduction = "Deletes keys permanently."

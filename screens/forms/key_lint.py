@@ -2,6 +2,9 @@
 
 After every key press it builds a `Key` as the form's values would create or change it, and applies the rules of `hsmctl
 key lint`. For each broken rule, a remark appears below the field that causes it.
+
+A `Layout` is the function that builds a form from its current values, which are lists of strings by field name. A key's
+`attributes` are the names of its PKCS#11 flags that are true. A `Broken` result says in `saw` what is wrong.
 """
 
 from __future__ import annotations
@@ -57,7 +60,15 @@ def with_lint_remarks(layout: Layout, situation: FormSituation) -> Layout:
 
 
 def _broken_rules(situation: FormSituation, values: FieldValues) -> list[tuple[str, Broken]]:
-    """Return the id and the result of each lint rule that the resulting key would break."""
+    """Return the id and the result of each lint rule that the resulting key would break.
+
+    A form with a label creates a new key. Any other changes the first selected key, whose flags are overridden by the
+    typed ones.
+
+    The rule on sharing applies only in a cluster, and reads cloudhsm-cli's report on the key. For a new key that report
+    is made up, with a quorum of 2 if the form sets any. The form's users are added to it as sharing the key on all HSMs
+    (`FULL`); the rule allows `FEW` (2) of them.
+    """
     words = (word for name in _ATTRIBUTE_FIELDS for word in values.get(name, ()))
     attributes = parse_attributes(word for word in words if word)
     quorum = 2 if {"use_quorum", "manage_quorum"} & values.keys() else 0
@@ -91,6 +102,7 @@ def _new_key(values: FieldValues, attributes: dict[str, bool], *, is_generated: 
     object_class = ObjectClass.PRIVATE if kind in PAIRED else ObjectClass.SECRET
     label = b""
     if kind in tuple(KeyKind):
+        # The flags that this type and purpose give to each half of the key, with the typed ones applied.
         halves = attributes_for(KeyKind(kind), PURPOSE_WORDS.get(first(values, "purpose")), attributes)
         attributes = halves[HALVES[object_class]]
         label = first(values, "label").encode(errors="surrogateescape")

@@ -28,7 +28,12 @@ _AES_WRAPS = ("aes-kwp", "aes-kw", "aes-gcm", "aes-pkcs5-pad")
 
 
 def wrap_key(situation: FormSituation) -> Layout:
-    """Ask for the one wrapping key that is needed, and offer its algorithms."""
+    """Ask for the one wrapping key that is needed, and offer its algorithms.
+
+    The form's own field `way` chooses between a listed key and a partner's RSA public key in a file. A key with
+    CKA_WRAP_WITH_TRUSTED allows only listed keys that are trusted, or whose CKA_TRUSTED could not be read (`unknown`).
+    Without a selected key, or if arguments were typed after `:`, the command's generated default form is used.
+    """
     form = situation.form
     key = chosen_key(situation)
     if key is None or situation.typed:
@@ -83,7 +88,11 @@ def _generated_with_usable_keys(situation: FormSituation, use: str) -> Layout:
 
 
 def _keys_allowing(situation: FormSituation, use: str) -> dict[str, Key]:
-    """Return the keys that allow `use` and are visible to the command's user, by an unambiguous label or URI."""
+    """Return the keys that allow `use` and are visible to the command's user, by an unambiguous label or URI.
+
+    A label need be unique only among the objects whose class can have this use (`POSSIBLE_USES`). The two halves of a
+    pair can therefore share theirs.
+    """
     rows = [row for row in situation.rows if isinstance(row, KeyGroupRow)]
     keys = keys_seen_by(first({**situation.filled, **situation.typed}, "crypto_user"), rows)
     able_keys = [key for key in keys if use in key.attributes]

@@ -54,7 +54,11 @@ if TYPE_CHECKING:
 
 
 def token_values(form: Form, name: str) -> dict[str, Sequence[str]]:
-    """Return the form values that make a `key` or `token` command act on the token `name`."""
+    """Return the form values that make a `key` or `token` command act on the token `name`.
+
+    Depending on the command, the field for the token is called `on`, `replica` or `source`. `form.path` has the words
+    of the command, such as `("key", "sign")`.
+    """
     if form.path[0] not in ("key", "token"):
         return {}
     return {field: (name,) for field in ("on", "replica", "source") if form.field(field)}
@@ -278,7 +282,16 @@ class BaseScreen(DataScreen):
         self.menu.open_other_screens()
 
     async def action_fix(self) -> None:
-        """Open the next step for the selected problem, or else for the worst one."""
+        """Open the next step for the selected problem, or else for the worst one.
+
+        The first case that applies decides. A step that has a command, or that the selected problem asks the user to
+        take, is opened. For a problem that is in progress or has a list of steps, and has no command now, a message
+        says what is next. A problem whose details are on another screen opens that screen. A step that is only a
+        sentence is shown.
+
+        If the selection has no step, the selected problem is taken, or else the worst of the cluster, or of all
+        clusters. Without any problem, the hint of the screen's failed read is shown.
+        """
         from hsmctl.screens.frame.fix import fix_action, open_fix, problem_action, step_action
 
         problem = self.problem
@@ -418,6 +431,7 @@ class BaseScreen(DataScreen):
 
     @on(HandedOver)
     async def _handed_over(self, event: HandedOver) -> None:
+        """Run a command that was asked for on another screen, as soon as this screen's data is ready."""
         self._handover.waiting = event
         await self.on_worker_state_changed()
 

@@ -205,7 +205,17 @@ def _read_form(path: Sequence[str]) -> Form:
 async def _run_form(
     screen: BaseScreen, window: WaitWindow, command: UiCommand, arguments: str, *, suggested: bool
 ) -> None:
-    """Collect the typed and the screen's values, then go straight to the plan or open the form."""
+    """Collect the typed and the screen's values, then go straight to the plan or open the form.
+
+    Typed values win over the screen's. A command that the screen declares gets all that the screen can supply, such as
+    its selected rows; any other gets only the cluster, HSM and token. An *undeclared* command, a shell command that no
+    screen declares, does not get the HSM. On a screen that lists several clusters, the cluster that the user works on
+    replaces that of the selected row, unless the command is about that row.
+
+    The command runs without asking if all required values are known, and either arguments were typed or it is declared
+    `at_once`. There are two exceptions for commands that show no plan: a suggested one always waits in its form, and an
+    undeclared one does unless it has no fields.
+    """
     form = await call(partial(_read_form, command.form))
     typed = typed_values(form, _strip_context_options(screen.session, form, arguments), command.shorthand)
     typed_names = set(typed)
@@ -235,6 +245,7 @@ async def _run_form(
     subject_lines: Sequence[Spans] = ()
     if is_own_command:
         subject_lines = screen.form_subject(untyped_form)
+    # In a list whose rows can be deleted, the selection must still be the one of the key press.
     if subject_lines and screen.table.lists_targets and screen.target_name != screen.runner.form_target:
         screen.warn("the list has changed since that key was pressed; select again")
         return
@@ -273,7 +284,8 @@ class _FormRun:
         """Make and show the plan without opening the form first.
 
         The form opens after all if a value or password is refused, or if the plan is cancelled and its failed checks
-        advise a field of the command.
+        advise a field of the command. When the form opens in place of the plan, keys that were typed ahead for the plan
+        are dropped.
 
         Args:
             may_ask: Whether the form also opens if the plan lacks an approval file or an MFA key.
@@ -288,6 +300,7 @@ class _FormRun:
         if answer is None or answer.plan is None:
             self._finish(answer, values)
             return
+        # `unmet` has the plan's failed safety checks.
         if answer.plan.unmet and may_ask:
             needs = await self.window.wait(call(partial(read_admin_needs, self._situation(typed))))
             if needs and not needs.are_met(self.form, values):
@@ -318,6 +331,7 @@ class _FormRun:
         if layout is None:
             return
         initial_form = prepare_initial_form(layout, {**self.filled, **typed})
+        # A `rare` field is folded under "Advanced". If only such fields are left, go straight to the plan.
         asks_nothing = all(field.rare and not (field.required or field.suggested) for field in initial_form.shown)
         if self.form.plans and asks_nothing and not (refused or typed or advice):
             self.screen.hsmctl_app.key_queue.skipped_form = True
@@ -476,6 +490,7 @@ class _FormRun:
             show_answer(self.screen, self.form, answer)
             if self.form.changes:
                 self._select_result(values)
+                # Everything read so far may be outdated now; `look` below reads only what is due.
                 app.look_anew()
             else:
                 self.screen.reload()

@@ -61,7 +61,12 @@ class CommandRunner:
     async def perform(self, command: UiCommand, argument: str = "", *, suggested: bool = False) -> None:
         """Run a command, after asking to allow changes if it makes any.
 
-        A command of another screen opens that screen first, unless it is a form.
+        Without an argument, the screen may swap the command for one that fits the selected row, or refuse it. A command
+        of another screen opens that screen first, unless it is a form. A suggested command that opens a screen
+        (`command.noun`), from a list of several clusters, opens it for the selected row's cluster.
+
+        Refreshing and checking also make hsmctl ask again for passwords that were refused. Refreshing after a failed
+        MFA code asks for a new one, and reads everything again.
 
         Args:
             suggested: Whether hsmctl chose the command as a fix. Its form or plan is then shown even if its arguments
@@ -81,6 +86,7 @@ class CommandRunner:
         if command.name in (REFRESH.name, CHECK.name):
             screen.session.connection.passwords.forget_refused()
         if command.changes or command.form:
+            # Cancel any pending move of the cursor, so that the command acts on the row that the user saw.
             screen.table.keep_selection()
         if command.changes and not screen.session.arming.armed:
             self.when_allowed(partial(self.perform, command, argument, suggested=suggested))

@@ -71,7 +71,13 @@ class FixAction(NamedTuple):
 
 
 def fix_action(fix: Fix) -> FixAction | None:
-    """Return what `f` does with a fix; None if it has no command."""
+    """Return what `f` does with a fix; None if its text does not begin with a command.
+
+    A command of the AWS CLI is copied. A command of hsmctl that only shows something, such as `hsm list` without
+    options, opens the matching screen. One in `UI_EQUIVALENTS` runs the UI's own command, with the operation's id or
+    the reason as its argument, unless it has `--local`. Any other opens its form, filled in with its `known_words`: the
+    arguments and options that are not placeholders.
+    """
     text = fix.command or fix.says
     suggested = parts_of(text)[0]
     if not isinstance(suggested, Command):
@@ -113,6 +119,7 @@ def step_action(fix: Fix) -> FixAction:
 def problem_action(problem: Problem) -> FixAction | None:
     """Return the action for the next step that `hsmctl status` prints; None if there is only to wait."""
     repair = problem.remedy.repair
+    # A repair is a checklist of several steps, and `due` is the one to take now.
     fix = repair.due.fix if repair else problem.next_step
     if action := fix_action(fix):
         return action
@@ -147,7 +154,16 @@ def _known_value(command: Command, option: str) -> str:
 
 
 async def open_fix(screen: DataScreen, runner: CommandRunner, action: FixAction) -> None:
-    """Open the plan, form or window of a fix, or show and copy it if only a shell can run it."""
+    """Open the plan, form or window of a fix, or show and copy it if only a shell can run it.
+
+    A step for HSMs or clients is refused while an operation changes the cluster, or has ended and its effect has not
+    been read yet (`unread_runs`). A hold or its release is always confirmed in a window, although the fix supplies the
+    reason; a release first needs changes to be allowed (`armed`). The file for AWS Support needs a complete sync check,
+    so one is started if there is none.
+
+    If the UI cannot run the step now, its shell command is shown and copied, or else the reason is shown. With neither,
+    the details of the selected row open.
+    """
     if action.line == "lab up" and screen.session.fleet.error is LAB_STOPPED:
         screen.app.run_worker(_start_lab(screen), group="operation")
         return
@@ -206,6 +222,7 @@ def _run_suggested_check(screen: DataScreen, cluster: Cluster, arguments: str) -
     from hsmctl.screens.state.check_arguments import check_options
     from hsmctl.screens.state.sync_check import CheckOptions
 
+    # `step_checks` has the clusters for which such a suggested check is running or waiting.
     if cluster.cluster_id in screen.session.fleet.step_checks:
         screen.notify("A check is still running")
         return

@@ -81,7 +81,12 @@ class Navigation:
             app.go(FLEET.name, None)
 
     def open_problem(self, problem: Problem) -> None:
-        """Open the screen that shows a problem best, at its row."""
+        """Open the screen that shows a problem best, at its row.
+
+        A problem without a cluster opens its operation, whose id is `problem.about`, or the comparison of its tokens,
+        whose names are in `problem.hsms`. If it has neither, or if its screen is already shown, the details of the
+        selected row open instead.
+        """
         app = self._screen.hsmctl_app
         noun = screen_of_problem(problem)
         if problem.cluster is None and noun == OPERATION.name:

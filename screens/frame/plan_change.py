@@ -101,7 +101,10 @@ async def confirm_and_apply(
 ) -> bool:
     """Show a plan with warnings about other activity, and start it if the user confirms.
 
-    Return True if it was confirmed or there is nothing to change.
+    Return True if it was confirmed, or if it has neither steps nor failed checks (`unmet`).
+
+    Once started, a plan with a quorum approval file (a step's input `bundle`) shows who has signed. A change of keys is
+    waited for in a window, unless it is the fix of another plan. Any other runs in the background.
 
     Args:
         make: Makes the plan; it is called again after a fix.
@@ -143,6 +146,7 @@ async def confirm_and_apply(
     if before:
         before()
     _show_bring_up(screen, window, confirmed_plan, confirmed_plan.cluster_id or "")
+    # The playbook carries out the steps. Nothing runs until this coroutine is awaited.
     change = session.apply(confirmed_plan, review.secrets.playbook)
     is_a_fix = any(isinstance(open_screen, ConfirmWindow) for open_screen in screen.app.screen_stack)
     if any(step.inputs.get("bundle") for step in confirmed_plan.steps):
@@ -232,7 +236,11 @@ class _Review:
         return offer
 
     def _make_checked_offer(self, make: Callable[[], Plan]) -> tuple[PlanOffer, PlanSecrets]:
-        """Make the plan, evaluate its checks, and collect what its window offers. Runs on a thread."""
+        """Make the plan, evaluate its checks, and collect what its window offers. Runs on a thread.
+
+        A plan that adds or deletes HSMs can have two variants, between which the user chooses in the window. The first
+        (`updating`) also updates the client hosts, and the second (`leaving_alone`) does not.
+        """
         from hsmctl.screens.frame.plan_fixes import plan_fixes
         from hsmctl.screens.frame.settings_prompt import settings_prompt
         from hsmctl.screens.state.plan_wording import plan_advice
@@ -280,6 +288,7 @@ class _Review:
         settings = self._session.connection.settings
         if settings.context.kind is ContextKind.LAB:
             return plan
+        # The plan would remove a section of the settings, which is left to the user.
         if plan.settings and plan.settings.removes:  # a restored cluster would need them again
             return with_save_advice(plan)
         other_contexts = self._screen.hsmctl_app.other_contexts

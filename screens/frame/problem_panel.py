@@ -1,8 +1,12 @@
 """The Problems panel: one row for each problem that `hsmctl status` reports.
 
 Below the selected row it shows an explanation and the keys that deal with the problem. The functions for columns and
-rows are public so that other tables of problems look the same. A problem has three texts: `says` is the full sentence,
-`summary` an optional replacement for it, and `brief` a few words. `Spans` are one line of styled text.
+rows are public so that other tables of problems look the same. `Spans` are one line of styled text.
+
+A problem has three texts: `says` is the full sentence, `summary` an optional replacement for it, and `brief` a few
+words. If a sync check has found it, its `sync_finding` adds the `effect` on applications, a `caution` and the time
+`since` which it exists. If its remedy has several steps, `remedy.repair` is their checklist, with a `progress` such as
+`step 4 of 8`; only a repair that replaces an HSM has a `title`.
 """
 
 from __future__ import annotations
@@ -80,6 +84,7 @@ class ProblemPanel(Panel):
         else:
             most_lines = 2
         _, explanation = split_title(problem.summary or problem.says, _short_title(problem), self.table.filling_width)
+        # Effect and caution no longer apply once the HSM is replaced and only the last check is left.
         if problem.sync_finding and not (problem.remedy.repair and problem.remedy.repair.awaits_last_check):
             for remark in (problem.sync_finding.effect, problem.sync_finding.caution):
                 longer = f"{explanation} {remark}".strip()

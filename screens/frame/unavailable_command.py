@@ -65,6 +65,7 @@ def reachable_commands(own_commands: Sequence[UiCommand], screen: CommandTarget)
     `:sign`, `:verify` and `:csr` mean steps of the initialization only while the cluster needs one; otherwise they mean
     the key commands.
     """
+    # A noun is the name of a screen; `ceremony` is the Initialization screen.
     initialization_commands = [(noun, command) for noun, command in commands_by_screen() if noun == "ceremony"]
     other_commands = [(noun, command) for noun, command in commands_by_screen() if noun != "ceremony"]
     if needs_initialization(screen):
@@ -88,7 +89,15 @@ def screen_of(name: str) -> str:
 def read_line(line: str, own_commands: Sequence[UiCommand], screen: CommandTarget) -> tuple[UiCommand | None, str]:
     """Return the command that a `:` line names, or None, and its arguments.
 
-    Shell commands count too, as in `cluster scale --to 8`.
+    The first word is looked up among the UI's commands: by its exact name, else by a unique prefix among the screen's
+    usable commands, else among those of all screens. Without arguments, that command is the result.
+
+    With arguments, a shell command with which the line begins wins, as in `cluster scale --to 8`. Its words are removed
+    from the arguments, and leading options such as `--context` are passed on for the form to check. If a UI command and
+    a shell command of one word have the same name, the shell command wins only if there are options.
+
+    Options after a UI command that takes no argument select its shell equivalent in `UI_EQUIVALENTS`. `operation resume
+    ID` always becomes the UI's `resume`.
     """
     line = line.strip().removeprefix("hsmctl ").strip()
     context_options = ""
@@ -110,6 +119,7 @@ def read_line(line: str, own_commands: Sequence[UiCommand], screen: CommandTarge
     shell_command = _shell_command(words, commands)
     if shell_command is None:
         return ui_command, arguments
+    # `form` has the words of the shell command. All but the first are still in `arguments`.
     verb_count = len(shell_command.form) - 1
     has_options = any(word.startswith("-") for word in arguments.split())
     if exact_match and verb_count == 0 and not has_options:  # both have this name, and only options tell them apart
@@ -121,7 +131,10 @@ def read_line(line: str, own_commands: Sequence[UiCommand], screen: CommandTarge
 
 
 def is_undeclared(command: UiCommand) -> bool:
-    """Return whether this is a shell command that no screen declares."""
+    """Return whether this is a shell command that no screen declares.
+
+    `_shell_command` gives such a command the words of its shell command as its name.
+    """
     return command.name == " ".join(command.form)
 
 

@@ -67,12 +67,14 @@ class CheckSummary:
 
 def summarize(report: Report) -> CheckSummary:
     """Summarize a report, on a thread."""
+    # `unsettled` keys changed during the check, or are new and still being copied.
     different = (*report.differences, *report.unsettled)
     distinct_rows = Counter(row.cells for row in report.rows)
     names = [reading.replica.name for reading in report.readings]
     worst = {}
     if distinct_rows:
         worst = dict(zip(names, _weakest_cells(distinct_rows), strict=True))
+    # The report's rows are sorted worst first, so those after the `different` ones agree.
     return CheckSummary(
         report=report,
         words=report.words,

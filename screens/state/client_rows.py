@@ -3,6 +3,9 @@
 `read_host` runs the checks of `hsmctl client check` on a host, and `read_probes` loads the stored *probes*, which are
 earlier connection tests from a host to an HSM. A row combines both with the problems that `status` reports for the
 host. From these it derives its texts, its `Mark` (a status symbol such as ✓) and the suggested fix.
+
+A *finding* is one result of the host's check; its `what` is the topic, such as `addresses` or `CA`, and `says` is its
+message. A lower `rank` is a worse mark, and `NO_FINDING` is the mark of a pass.
 """
 
 from __future__ import annotations
@@ -148,7 +151,12 @@ class ClientRow(NamedTuple):
 
     @property
     def configuration(self) -> tuple[Mark, str]:
-        """The mark and a few words for the host's check, or for its network problem if that is worse."""
+        """The mark and a few words for the host's configuration.
+
+        As a rule this is the result of the host's check. A problem on its network path replaces that result if it is
+        worse. Without such a problem, a passed check is replaced by any other problem that `status` reports for the
+        host.
+        """
         mark, words = self._check_result
         if mark.tone is Tone.GOOD and self.problem and not self.path_problems:
             return self.problem.mark, self.problem.says
@@ -226,7 +234,17 @@ class ClientRow(NamedTuple):
 
     @property
     def fix(self) -> Fix:
-        """Return the next step; a command if hsmctl has one."""
+        """Return the next step; a command if hsmctl has one.
+
+        The first case that applies decides. If the host could not be read, it is the error's hint. A host that is
+        assigned to a cluster but configured for none gets `client add`. Then comes the step that `status` suggests,
+        unless that is `client check`, whose result this row already shows.
+
+        Next are the findings that `client fix` can correct. A finding about the configuration whose advice is only a
+        sentence keeps that sentence, and one about a host that is configured for another cluster (`OTHER_CLUSTER`) is
+        skipped. After those, a failed connection test or a network problem gets `net explain`. Last comes the advice of
+        the worst finding.
+        """
         if self.error:
             return Fix(says=self.error.hint)
         if self.reading and not self.reading.is_set_up and self.given:
@@ -313,8 +331,10 @@ def clusters_assigned_to(connection: Connection, clusters: Iterable[Cluster], ho
 def read_host(connection: Connection, host: str) -> HostReading:
     """Check a host for the clusters that it serves or should serve.
 
-    Raises:
-        HsmctlError: the host or AWS did not answer in time.
+    These are the clusters that its client is configured for, and those whose own section of the settings lists the
+    host. If there is none, and the settings assign the host to exactly one cluster, it is checked for that one.
+
+    Raises HsmctlError if the host or AWS did not answer in time.
     """
     state = run_within(lambda: connection.clients.inspect(host), host, clock=connection.clock)
     clusters = connection.account.clusters()

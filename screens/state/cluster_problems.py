@@ -2,7 +2,14 @@
 
 A `FleetState` is the UI's snapshot of one context and region. Its problems were already judged by `status/rules`, so
 the screens agree with `hsmctl status`. The symbol, a `Mark`, also reflects the UI's own sync check (the comparison of
-keys across HSMs) and whether data is still missing. `rank` orders marks with the worst first.
+keys across HSMs) and whether data is still missing.
+
+A `SyncCheck` has one of two results: `judgement`, with its `report`, if the HSMs were read one by one, or `coverage` if
+the check relied on what CloudWatch and cloudhsm-cli report about the cluster.
+
+`rank` orders marks with the worst first: failures, UNREADABLE, warnings, PENDING, UNPROVEN (not checked), and passes
+such as `NO_FINDING`. `sign_of(subject, known, seen)` returns the mark of the worst known problem that the predicate
+`subject` selects, or `seen` if that is worse.
 """
 
 from __future__ import annotations
@@ -27,7 +34,11 @@ from hsmctl.status.rules.unfinished import reported_operation_ids
 
 
 def all_problems(fleet: FleetState) -> tuple[Problem, ...]:
-    """Return all problems, worst first."""
+    """Return all problems, worst first.
+
+    These are the root problems of each cluster, the regions and contexts that could not be read (`unread_because` for
+    this one, `unread` for others), slow answers from AWS, and unfinished work.
+    """
     problems = [problem for cluster in fleet.clusters or () for problem in causes_of(cluster, fleet)]
     if error := fleet.unread_because:
         problems.append(unread_region_problem(error))
@@ -54,7 +65,10 @@ def causes_of(cluster: Cluster, fleet: FleetState) -> list[Problem]:
 
 
 def problems_of_hsm(cluster: Cluster, name: str, fleet: FleetState) -> list[Problem]:
-    """Return the cluster's problems that concern this HSM, worst first."""
+    """Return the cluster's problems that name this HSM, or whose repair replaces it; worst first.
+
+    A problem that only says that no HSM could be read is left out.
+    """
     return [
         problem
         for problem in filter(hsm_subject(name), problems_of(cluster, fleet))
@@ -70,7 +84,11 @@ def waiting_mark(fleet: FleetState) -> Mark:
 def cluster_mark(cluster: Cluster, fleet: FleetState) -> Mark:
     """Return the symbol of a cluster: that of its worst problem, or else how well its state is known.
 
-    A cluster is not shown as good before its status has been read and its keys checked.
+    Without problems, the cluster passes if the UI's sync check has a `coverage` result, or if another command has
+    stored a passed check since the UI opened. Otherwise `check_mark` decides. Until the status has been read, a symbol
+    that shows nothing wrong is replaced by `waiting_mark`.
+
+    A cluster is thus not shown as good before its status has been read and its keys checked.
     """
     known_problems = fleet.known_problems(cluster)._replace(problems=causes_of(cluster, fleet))
     if known_problems.problems:
@@ -139,7 +157,11 @@ def replica_mark(name: str, check: SyncCheck) -> Mark:
 
 
 def hsm_problem(cluster: Cluster, name: str, fleet: FleetState) -> str:
-    """Return everything that is wrong with an HSM in a few words; empty if nothing is known."""
+    """Return everything that is wrong with an HSM in a few words; empty if nothing is known.
+
+    The parts are its state unless it is active, how its keys differ in the UI's comparison, and problems with its
+    health, metrics or connection tests. Without a comparison, the first problem that any sync check has found is added.
+    """
     parts = [
         f"{state_word(hsm.state)} {hsm.message}".strip()
         for hsm in cluster.hsms

@@ -103,7 +103,11 @@ class ClusterProgress:
     interrupted: tuple[Operation, ...] = ()
     """The cluster's open operations that no process is running."""
     status: InitializationStatus | None = None
+    """The step that the initialization has reached; its stage is CHANGED if the cluster's CSR is no longer the one that
+    was verified or signed."""
     initialization: Initialization = field(default_factory=lambda: Initialization(cluster_id=""))
+    """What hsmctl has stored about the initialization. Its hashes of the verified CSR and of the signed certificate are
+    empty until those steps are done."""
     certificates: Mapping[str, CertificateSummary] = field(default_factory=dict)
     """The trust anchor and the signed certificate, by the names of their files."""
     transcript: tuple[str, ...] = ()
@@ -115,6 +119,7 @@ class ClusterProgress:
     def open_operation(self) -> Operation | None:
         """Return the `cluster up` that is running or was interrupted."""
         operation = self.operation
+        # `left` has the steps that are not finished.
         if operation and operation.state is OperationState.OPEN and operation.left:
             return operation
         return None
@@ -155,7 +160,12 @@ class ClusterProgress:
 
     @cached_property
     def passed(self) -> Mapping[Stage, Mark]:
-        """The completed stages, each with a mark for how its result is known, such as proved or reported."""
+        """The completed stages, each with a mark for how its result is known, such as proved or reported.
+
+        The cluster's state decides first, and the journal then corrects it. A stage with an unfinished step is not
+        complete. The preparation, the client host and the users cannot be seen at AWS, so they count as reported once
+        the journal has all their steps as done.
+        """
         marks = self._stages_evident_from_cluster()
         for stage, records in self.records.items():
             if any(record.state is not StepState.DONE for record in records):
@@ -203,6 +213,7 @@ class ClusterProgress:
             Stage.USERS: is_activated,
             Stage.MORE_HSMS: is_activated and len(cluster.active_zones) > 1,
         }
+        # `unverified` is the reason why the hardware was not verified; `statements` say what was.
         if stored.unverified:
             verification_mark = Mark.ATTENTION
         elif stored.statements:
@@ -226,6 +237,7 @@ def read_progress(connection: Connection, cluster_id: str, started_here: Collect
     name = cluster_id
     target = cluster_id
     if operation and not cluster_id:
+        # `found` has the results of the finished steps, so the id is there once the cluster was created.
         name = operation.found.get("cluster_id", "")
         target = name or operation.target
     interrupted = connection.use(UnfinishedWorkFinder).interrupted()

@@ -1,8 +1,13 @@
 """Puts the state of a cluster into the mark, word and sentence that the screens' banners show.
 
-The input is a `FleetState`, the UI's snapshot of one context and region, with the problems that `status` has found. A
-`Mark` is a status symbol such as ✓. An *area* is one aspect of a cluster (HSMs, key sync, users, network, backups,
-certificates) and has its own mark. `last_known` condenses the verdicts for the next start of the UI.
+The input is a `FleetState`, the UI's snapshot of one context and region, with the problems that `status` has found. An
+*area* is one aspect of a cluster (HSMs, key sync, users, network, backups, certificates) and has its own mark.
+`last_known` condenses the verdicts for the next start of the UI.
+
+A `Mark` is a status symbol such as ✓; a lower `rank` is worse. `sign_of(subject, known, seen)` returns the mark of the
+worst known problem that the predicate `subject` selects, or `seen` if that is worse, and turns a pass into "not
+checked" if the problems are outdated. `screen_of` names the screen with a problem's details. A problem has a
+`sync_finding` if a sync check has found it.
 """
 
 from __future__ import annotations
@@ -67,7 +72,13 @@ _OUTDATED = VerdictText(Mark.UNPROVEN, "outdated", "The status is not current. P
 
 
 def cluster_verdict(cluster: Cluster, fleet: FleetState) -> VerdictText:
-    """Return the verdict; it is healthy only when every source has answered and the keys were checked."""
+    """Return the verdict; it is healthy only when every source has answered and the keys were checked.
+
+    The first case that applies decides: the lab is stopped; anyone could still set the first admin's password
+    (`takeover_warning`); the cluster is not activated; AWS could not be read; there are problems; the cluster has no
+    HSM; all is well. The remaining cases say why a pass is not certain: the status is old, reads are running, or the
+    keys were checked only earlier or never.
+    """
     problems = causes_of(cluster, fleet)
     mark = cluster_mark(cluster, fleet)
     if fleet.error is LAB_STOPPED:
@@ -151,7 +162,13 @@ def _where_missing(cluster: Cluster, problems: Sequence[Problem]) -> str:
 
 
 def _problem_phrase(problem: Problem) -> str:
-    """Say in a few words what is wrong and where. `problem.brief` alone often lacks the where."""
+    """Say in a few words what is wrong and where. `problem.brief` alone often lacks the where.
+
+    Some causes have a fixed phrase. Otherwise the topic of the problem's screen, such as `network`, is put before the
+    brief text, unless that already names its subject. Problems with backups, and sync findings that are not critical,
+    get only the topic. A repair that has replaced its HSM and lacks only the final check (`awaits_last_check`) keeps
+    its brief text.
+    """
     if problem.remedy.repair and problem.remedy.repair.awaits_last_check:
         return problem.brief
     if problem.cause is Cause.NOT_CONNECTED and problem.topic is StatusTopic.REACH:
@@ -207,6 +224,12 @@ def _hsm_count(cluster: Cluster, mark: Mark | None) -> str:
 
 
 def _area_mark(cluster: Cluster, fleet: FleetState, screen: str, topic: StatusTopic) -> Mark | None:
+    """Return the worst mark of an area, or None if the status has no result for it.
+
+    It combines the problems whose details are on `screen` with the status's worst result for `topic`, which may be a
+    pass. If the network looks good, failed connection tests count too. Until the status is read, an area without
+    problems gets `waiting_mark`.
+    """
     known_problems = fleet.known_problems(cluster)
     marks = [problem.mark for problem in filter(area_subject(screen), known_problems.problems)]
     status = fleet.statuses.get(cluster.cluster_id)
@@ -222,6 +245,12 @@ def _area_mark(cluster: Cluster, fleet: FleetState, screen: str, topic: StatusTo
 
 
 def _keys_mark(cluster: Cluster, fleet: FleetState) -> Mark | None:
+    """Return the mark of the area `Key sync`.
+
+    A known sync problem decides. Otherwise the area passes if the keys were checked since the UI opened, unless that
+    check could not read everything. It is pending during a check, and else not checked. It is None if the cluster is
+    not in service or has no active HSM, and so has no keys to check.
+    """
     known_problems = fleet.known_problems(cluster)
     is_sync_problem = area_subject("sync")
     check = fleet.check(cluster).current

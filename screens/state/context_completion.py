@@ -53,6 +53,11 @@ def complete_context(context: Context, values: FieldValues, path: Path) -> Conte
     """Return the context with the form's values, and save them in the file `path` if the user chose that.
 
     Raises HsmctlError if a value is missing or invalid, or the file cannot be written.
+
+    Args:
+        values: The form's answers by field name. `save` is always asked; `name`, `host`, `source`, `sudo`, `user` and
+            `password` only if the context lacks them. `password` is the place of the password, never the password
+            itself.
     """
     answers: dict[str, str] = {}
     for field in _missing_fields(context):
@@ -81,6 +86,7 @@ def complete_context(context: Context, values: FieldValues, path: Path) -> Conte
 
 
 def _has_crypto_user(context: Context) -> bool:
+    # A variant is the context with the overrides of one cluster's section applied, or with none.
     return any(variant.user and variant.password for variant in every_variant(context))
 
 

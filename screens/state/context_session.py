@@ -9,6 +9,11 @@ The *epoch* is a counter that rises whenever a change makes earlier reads outdat
 earlier epoch is repeated or dropped. `Facts` are the inputs from which the rules of `hsmctl status` derive a cluster's
 problems; `Memory` is what earlier checks have stored about it. `conveniences.free_reads` is true in the lab (emulated
 AWS), where requests cost nothing and more is read automatically.
+
+A *run* is an operation started in this UI; `fleet.unread_runs` are those that are running or ended after the clusters
+were last listed. A *hold* is a stored mark that forbids deleting from a cluster. A sync check's result is in
+`judgement` if it read the HSMs one by one (`through_host`: by way of a client host), and in `coverage` if it relied on
+the cluster's own reports, the *evidence*.
 """
 
 from __future__ import annotations
@@ -211,7 +216,13 @@ class ContextSession:
         return timedelta(seconds=seconds)
 
     async def _notice_changes(self) -> None:
-        """Compare cheap indicators with those of the last refresh, and outdate or reload what has changed."""
+        """Compare cheap indicators with those of the last refresh, and outdate or reload what has changed.
+
+        If a cluster or HSM has changed its state, all data becomes outdated. If only the lab's faults or the stored
+        connection tests have changed, or a refused login was cleared (`circumstances.invalidate`, which is only a
+        test), the epoch rises but the checks of client hosts stay valid. A cluster's `Memory` is loaded again if its
+        stored check results (`looks`) have changed.
+        """
         from hsmctl.screens.state.outside_changes import read_circumstances
 
         with suppress(HsmctlError):  # then everything is still read again at its interval
@@ -232,6 +243,10 @@ class ContextSession:
     async def refresh_status(self, *, afresh: bool = False) -> None:
         """Read the status (metrics, networks, backups) if it is due; CloudWatch requests cost money.
 
+        It is due when it is older than its interval, the set of clusters has changed, the epoch has risen, or a check
+        has opened or closed a problem. If only its age makes it due, and networks and backups were read recently, only
+        the metrics are read. If the epoch rises meanwhile, it is read once more.
+
         Args:
             afresh: Whether to read it even if it is not due.
         """
@@ -249,6 +264,7 @@ class ContextSession:
         self._reading_status = True
         self._read_in["status"] = self.epoch
         try:
+            # The facts that views have read so far. The new status replaces these, but not later ones.
             read_before = dict(self._facts.newer)
             rest = timedelta(seconds=min(STATUS_EVERY, _SECONDS_PER_CLUSTER * len(self.fleet.clusters)))
             if has_changed or self._all_read_at is None or now - self._all_read_at >= rest:
@@ -372,6 +388,7 @@ class ContextSession:
             account, region, clusters, self._last_answer_seconds = await call(self._read_account_and_clusters)
             slow_twice = min(previous_seconds, self._last_answer_seconds) >= SLOW_SECONDS
             slow_seconds = self._last_answer_seconds if slow_twice else 0.0
+            # The last error was not just a missing answer, so the credentials may have been renewed.
             if self.fleet.error and not isinstance(self.fleet.error, Unreachable):
                 self._reread_after_sign_in()
             fleet = self.fleet._replace(account=account, region=region, clusters=clusters, error=None)
@@ -422,6 +439,10 @@ class ContextSession:
         Without `options`, the previous options apply, and nothing happens if a check is already running. With
         `options`, this waits for the running check. The option `deep`, which uses the keys, is not kept for later
         checks.
+
+        With `options.once`, no option is kept. Such a check is the suggested next step of a problem, and is listed in
+        `fleet.step_checks` so that the step shows as running. In the lab, a check during which the epoch rose is
+        repeated.
         """
         if options is None and self.fleet.check(cluster).running:
             return
@@ -448,8 +469,12 @@ class ContextSession:
     def clusters_due_for_full_check(self, shown: Cluster | None) -> list[Cluster]:
         """Return the clusters for which `check_everything` should now run without the user's request.
 
-        These are the clusters whose earlier run is due again, and the cluster on the screen (`shown`) for its first
-        run. A cluster with a failed login is never returned, nor are the lab's, which are checked anyway.
+        These are the clusters whose earlier run is due again and that no operation is changing. The cluster on the
+        screen (`shown`) is added for its first run, if no operation runs at all and the context allows a login that
+        nobody asked for.
+
+        A cluster with a refused login or a password that was not entered (`needs_operator`) is never returned, nor are
+        the lab's, which are checked anyway. None is returned while the terminal lacks the focus.
         """
         if not self.has_focus or self.conveniences.free_reads:
             return []
@@ -527,6 +552,7 @@ class ContextSession:
                 self._set_check(cluster, check)
             if check.judgement and not check.through_host:  # a check of the evidence may have followed the comparison
                 check = replace(check, memory=await self._load_stored(cluster))
+            # `not_read` is the error that kept the HSMs from being read one by one.
             if check.not_read:
                 self._complete_hint(check.not_read, cluster.cluster_id)
             check = replace(check, error=None)
@@ -654,6 +680,17 @@ class ContextSession:
         )
 
     def _is_due(self, cluster: Cluster) -> bool:
+        """Return whether a sync check of the cluster should start automatically.
+
+        Never while one is running or the cluster is not in service; always if the last one failed before the AWS
+        credentials were renewed.
+
+        Otherwise, on AWS, only if an operation of this UI has changed the cluster since the last check, that check's
+        results have become outdated (`is_overtaken`), and no login was refused.
+
+        In the lab, a check is due when the epoch has risen, or after `CHECK_EVERY`. After a refused login only the
+        epoch counts, because repeated attempts would lock the user.
+        """
         check = self.fleet.check(cluster)
         if not cluster.state.in_service or check.running:
             return False

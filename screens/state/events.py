@@ -64,7 +64,10 @@ def event_title(event: TimelineEvent) -> str:
 
 
 def event_mark(event: TimelineEvent) -> Mark | None:
-    """Return the symbol of a failure, an alarm or a passed check; None for all other events."""
+    """Return the symbol of a failure, an alarm or a passed check; None for all other events.
+
+    A failed login (`CN_LOGIN` in the HSM audit log) does not count as a failure here.
+    """
     if event.failed and event.what != "CN_LOGIN":
         return Mark.BAD
     if event.weight is Importance.ALARM:
@@ -107,7 +110,11 @@ def _check_event(check: PastCheck, cluster_id: str) -> TimelineEvent:
 
 
 def _key_generation_events(records: Iterable[Mapping[str, Any]], cluster_id: str) -> Iterator[TimelineEvent]:
-    """Yield the keys generated from this machine; the audit log has no labels."""
+    """Yield the keys generated from this machine; the audit log has no labels.
+
+    In the journal, a record of the kind `key-generate` names the cluster. The `KEY_GENERATED` records after it belong
+    to that cluster, and have the time (`at`), the label in hex, and the user who ran hsmctl.
+    """
     is_for_cluster = False
     for record in records:
         if record.get("kind") == "key-generate":

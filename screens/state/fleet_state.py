@@ -133,7 +133,11 @@ class FleetState(NamedTuple):
         return self.checks.get(cluster.cluster_id, SyncCheck())
 
     def is_checked(self, cluster: Cluster) -> bool:
-        """Return whether keys were checked while the UI was open: by a view, or by whatever stored a passed check."""
+        """Return whether the cluster's keys were checked since the UI opened.
+
+        Either the UI's own check is complete and not outdated, whatever it found, or any command has since stored a
+        passed check that counted keys.
+        """
         if self.check(cluster).current.complete:
             return True
         facts = self.facts(cluster)

@@ -42,13 +42,20 @@ class HsmFigures(NamedTuple):
 
 
 def figures_by_zone(cluster: Cluster, fleet: FleetState) -> dict[str, list[HsmFigures]]:
-    """Return the figures of the HSMs by AZ, those with problems first. An AZ without HSMs has an empty list."""
+    """Return the figures of the HSMs by AZ, those with problems first. An AZ without HSMs has an empty list.
+
+    An HSM that is not active shows its state at AWS. An active one shows its worst problem, or else the clients that
+    cannot reach it, or else `unknown` if it could not be checked. It counts as behind in keys only if it also has a
+    problem.
+    """
     status = fleet.statuses.get(cluster.cluster_id)
     report = fleet.check(cluster).coverage
     facts = status.facts if status else None
     checked_at = fleet.check(cluster).at
+    # Both sources have a `coverage` report with the counts. Take the status's unless the check is newer.
     if facts and isinstance(facts.coverage, Ok) and not (report and checked_at and checked_at > facts.at):
         report = facts.coverage.value
+    # CloudWatch's values by metric, then by HSM id.
     counts = report.evidence.counts if report else {}
     key_counts = counts.get(KEY_METRIC, {})
     free_user_slots = counts.get(USER_METRIC, {})

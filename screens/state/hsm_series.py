@@ -95,7 +95,11 @@ def _read_series(
 
 
 def _failure_samples(checks: Sequence[PastCheck], hsm_ids: Sequence[str]) -> Iterator[Sample]:
-    """Yield 1 for each failed check, else 0. Where HSMs cannot be asked one by one, the cluster's result counts."""
+    """Yield 1 for each failed check, else 0. Where HSMs cannot be asked one by one, the cluster's result counts.
+
+    A check's `replicas` are the HSMs that it read one by one. It has failed for `hsm_ids` if one of them could not be
+    read (`keys` is None) or had differing keys (`wrong`). A check that read only other HSMs gives no sample.
+    """
     for check in checks:
         own_replicas = [replica for replica in check.replicas if replica.name in hsm_ids]
         if own_replicas:

@@ -1,9 +1,13 @@
 """Builds the rows of the Keys screen: one for each key or key pair, with its lint findings and sync state.
 
 `list_keys` lists the objects over PKCS#11, and `read_reports` asks cloudhsm-cli for owners, sharing and *coverage*,
-which tells whether all HSMs have a key. `key_rows` joins both with the last sync check and the known problems. That
-check either compared *replicas* (HSMs or tokens read one by one, with a `Cell` as the result for each key on each) or
-has only the cluster's own reports, called *evidence*.
+which tells whether all HSMs have a key: `FULL` if they do, and `SESSION` for a session key, which exists on one HSM
+only. `key_rows` joins both with the last sync check and the known problems.
+
+That check either compared *replicas* (HSMs or tokens read one by one, with a `Cell` as the result for each key on
+each), and has the result in `judgement` and `report`. Or it has only the cluster's own reports, called *evidence*, in
+`check.coverage`. A `Doubt` stands in for data that could not be read. A `Mark` is a status symbol, and a lower `rank`
+is worse.
 
 The work grows with the number of keys, so all of it runs on a thread.
 """
@@ -257,8 +261,10 @@ def read_reports(connection: Connection, listing: ReplicaListing) -> CliListing:
         connected = len(console.hsms())
         logins = listings.logins(cluster_id, console.users(), first=login)
         reported = listings.list_on_console(console, logins)
+    # No crypto user could list keys, so raise the error of the token's own user.
     if not reported.listed_by:
         raise reported.errors[login.user.lower()]
+    # Some users' keys were not listed. The total count of keys shows whether they have any.
     if reported.unlisted:
         reported = replace(reported, count=connection.use(AllKeyListings).count(listing))
     return CliListing(reported, connected, began)
@@ -284,11 +290,14 @@ def key_rows(
 ) -> KeyRows:
     """Build the sorted rows from a listing, the last sync check and cloudhsm-cli's reports.
 
-    Keys that the listed HSM lacks but other HSMs have get a row too.
+    Keys that the listed HSM lacks but other HSMs have get a row too. A pair has the worse sync state of its halves. A
+    row's mark and status are those of its sync state, except that a lint finding takes their place unless the HSMs
+    differ.
 
     Args:
         cluster: The cluster of the listing; None if a token is shown by itself.
         cli: cloudhsm-cli's reports; None if there are none yet.
+        known: The cluster's open problems, which can override a pass.
     """
     all_keys = merge_reported_keys(listing, cli.listing) if cli else visible_keys(listing)
     keys = all_keys.inventory.keys
@@ -302,6 +311,7 @@ def key_rows(
     if cluster or listing.replica.cluster_id:
         unchecked = _UNCHECKED
     now = connection.clock.now()
+    # What is known about when the keys were created, for their ages.
     origins = connection.use(KeyLinter).origins(listing.replica, [listing.replica.name, *hsm_ids])
     ages = {}
     if origins and not isinstance(origins, Doubt):
@@ -327,6 +337,7 @@ def key_rows(
     noun = "HSM" if compared_hsms else "token"
     sync_by_cells: dict[tuple[Cell, ...], KeySync] = {}  # most keys have the same cells
 
+    # Keep only the problems that concern the Keys screen.
     known = known._replace(problems=list(filter(tab_subject("key"), known.problems)))
     problem_by_reference = {
         name: problem for problem in known.problems if problem.sync_finding for name in problem.sync_finding.references
@@ -351,7 +362,19 @@ def key_rows(
         return KeySync(mark, "outdated", "The status is not current", sync.source)
 
     def checked_sync(key: Key, report: ReportedKey | None) -> KeySync:
-        """Return the state from the best source: the comparison, the check's evidence, or else `report`."""
+        """Return a key's sync state from the best source that knows the key.
+
+        First comes a complete comparison of replicas. If those were tokens and the key belongs to a cluster, only a
+        difference counts.
+
+        Second comes the check's evidence, unless the key is new enough to be still being copied. A check that used
+        cloudhsm-cli knows no certificates and data objects, so those are "not compared".
+
+        Last comes `report`, from the screen's own listing. A key that some HSM lacks is then missing if an open problem
+        says so. It is being copied if a problem says that, or if a check listed the keys less than `SETTLED` (15
+        minutes) ago; otherwise it may be either. Full coverage passes only if all HSMs are active and cloudhsm-cli was
+        connected to all.
+        """
         if row := comparison_by_identity.get(key.identity):
             if row.cells not in sync_by_cells:
                 sync_by_cells[row.cells] = _sync_from_comparison(row, replica_names, noun)
@@ -422,10 +445,16 @@ def rows_so_far(keys: Sequence[Key]) -> KeyRows:
 def _row_sort_key(row: KeyGroupRow) -> tuple[bool, int, bytes, str, bytes]:
     """Return the sort key of a row: differing keys first, then worse marks, then by label."""
     object_class, key_id, label = row.key.identity
+    # INFERRED is the first of the passing marks, so all passes sort alike.
     return not row.sync.differs, min(rank(row.mark), rank(Mark.INFERRED)), label, object_class, key_id
 
 
 def _lint_words(violation: Violation) -> str:
+    """Return a few words for a lint finding.
+
+    The rule KY-09 covers both a key that is shared too widely and one without a quorum. Any other finding on a key
+    without a label is shown as `no label`.
+    """
     if violation.rule.rule_id == "KY-09" and not violation.is_overshared:
         return "no quorum"
     if violation.key.identity.label:
@@ -462,6 +491,7 @@ def _keys_only_on_other_hsms(listing: AllKeys, check: SyncCheck) -> Iterator[Key
     if listing.replica.name in names:
         for row in check.judgement.different:
             if row.identity not in listed_identities and row.cells[names.index(listing.replica.name)] is Cell.MISSING:
+                # `holdings` has the key's objects on each replica; take those of the first that has any.
                 yield from next(filter(None, row.holdings), ())
 
 

@@ -4,6 +4,10 @@
 once; between two reads, views and checks supply newer ones. `ContextSession` calls `KnownFacts.judge` before it
 publishes a `FleetState`, so all screens show the same problems. The result is cached for each cluster until an input
 changes.
+
+A `SyncCheck` is the UI's own comparison of keys. Its result is in `judgement` if it read the HSMs one by one, and in
+`coverage` if it relied on what the cluster reports about itself. `memory` is what all checks have stored about a
+cluster, and a *hold* is a stored mark that forbids deleting from it.
 """
 
 from __future__ import annotations
@@ -101,7 +105,15 @@ class KnownFacts:
         self._read = {}
 
     def judge(self, fleet: FleetState, context: Context, now: datetime, running_ids: frozenset[str]) -> FleetState:
-        """Return the fleet with the status of each cluster. `running_ids` are operations that are not interrupted."""
+        """Return the fleet with the status and the problems of each cluster.
+
+        A cluster whose status has not been read gets problems from the other facts, but no entry in `statuses`. A sync
+        check that waits for no more HSMs is marked `is_overtaken` if later facts contradict it. Repairs are tracked
+        too, so that one that has ended can be shown.
+
+        Args:
+            running_ids: The ids of the operations that are running, and so must not be reported as interrupted.
+        """
         for cluster in fleet.clusters or ():
             facts = self._read.get(cluster.cluster_id)
             if facts and _is_serving(cluster) and not _is_serving(facts.cluster):  # it had no backups or metrics then
@@ -164,7 +176,11 @@ class KnownFacts:
 
 
 def _is_outdated(check: SyncCheck, facts: Facts, problems: Iterable[Problem]) -> bool:
-    """Return whether what was seen after a check contradicts its result."""
+    """Return whether what was seen after a check contradicts its result.
+
+    That is so if a stored problem with keys, users or policies was opened or closed since the check, if the check
+    failed and one of its HSMs has left the cluster, or if a newer status shows a difference that the check missed.
+    """
     if is_overtaken(check.memory, facts.memory):
         return True
     if _hsms_of_failed_check(check) - {hsm.hsm_id for hsm in facts.cluster.hsms}:
@@ -184,7 +200,12 @@ def _hsms_of_failed_check(check: SyncCheck) -> set[str]:
 
 
 def _was_missed(problem: Problem, check: SyncCheck) -> bool:
-    """Return whether the status has just seen a difference that the check does not show."""
+    """Return whether the status has just seen a difference that the check does not show.
+
+    Only a critical sync finding counts, and only one that was read just now; a problem with `as_of` rests on earlier
+    evidence. A `coverage` result has missed it if it lacks that finding. A comparison has missed it if it is about keys
+    and the comparison found no problem at all.
+    """
     if problem.sync_finding is None or problem.as_of or problem.severity is not StatusSeverity.CRITICAL:
         return False
     if check.coverage:

@@ -56,7 +56,12 @@ def plan_advice(plan: Plan, context: Context) -> list[str]:
 
 
 def _cost_text(plan: Plan, context: Context | None) -> str:
-    """Return what the plan means for the bill, also if it names no cost itself."""
+    """Return what the plan means for the bill, also if it names no cost itself.
+
+    The text then counts the HSMs that the steps add or delete. If they cancel out and the first step adds one, the plan
+    is a replacement, during which both are billed. `SET_PRICE`, the advice to configure the hourly price, is appended
+    if HSMs are added and the context has no price.
+    """
     if plan.cost:
         return plan.cost
     changes = [HSM_CHANGES[step.action] for step in plan.steps if step.action in HSM_CHANGES]
@@ -94,6 +99,7 @@ class PlanWording:
         steps = tuple(replace(step, says=self.text(step.says)) for step in plan.steps)
         warnings = tuple(map(self.text, dict.fromkeys(plan.warnings)))
         cost = _cost_text(plan, self.context)
+        # Drop the advice to set a price if this window cannot save that setting.
         if commands_in(SET_PRICE)[0] not in self.settings:
             cost = cost.removesuffix("; " + SET_PRICE)
         return replace(

@@ -112,6 +112,7 @@ class Reachability:
         """Return the different fixes that the paths need, those of the worst client first."""
         pairs = [pair for paths in self.client_paths for pair in paths.pairs.values()]
         findings = [finding for pair in pairs for finding in (pair.primary, *pair.findings) if finding]
+        # A finding `decides` if it blocks or degrades the path, or leaves it unknown.
         return tuple(dict.fromkeys(finding.fix for finding in findings if finding.decides and finding.fix))
 
     def more_fixes(self, fix: str) -> str:
@@ -142,7 +143,15 @@ class Reachability:
         return None
 
     def mark(self, pair: PairResult) -> Mark:
-        """Return the symbol of a path: AWS's configuration, or "proved" if a probe confirms it."""
+        """Return the symbol of a path, from the AWS configuration and any connection tests.
+
+        A probe that was just run and gave a result decides, combined with the configuration: a reachable path is then
+        PROVED. `STATIC_DECIDES` means that the probe gave no result.
+
+        Otherwise a stored test counts. The path is PROVED if that test and the configuration both say reachable and
+        there is no newer probe result; if not, it gets the worse of their two marks. Without any test the configuration
+        decides, and an allowed path is only REPORTED.
+        """
         combined = self.combined_result(pair)
         if combined and combined.agreement is not Agreement.STATIC_DECIDES:  # the probe got as far as the HSM
             return Mark.PROVED if combined.verdict is NetVerdict.REACHABLE else combined.verdict.mark

@@ -50,6 +50,10 @@ async def run_check(
 ) -> AsyncIterator[SyncCheck]:
     """Check a cluster, or without one the context's tokens, and yield each new state of the check.
 
+    The thread reports, in this order: a tuple of the replicas that it will read, a `Reading` from each, the `Report`
+    that compares them, and the final `SyncResult`. A check of the evidence alone reports only its result. While
+    readings arrive, they are compared provisionally, with pauses so that this takes little of the time.
+
     Args:
         before: The previous check. Its readings stand in for the replicas that have not answered yet.
     """
@@ -89,7 +93,11 @@ async def run_check(
 def _with_result(connection: Connection, check: SyncCheck, result: Report | SyncResult) -> SyncCheck:
     """Return the check with a finished result and the history of earlier checks. Runs on a thread.
 
-    The evidence of a cluster is shown instead of a comparison of its tokens if it has the worse result.
+    A `Report` becomes the check's `judgement`. An `EvidenceResult` becomes its `coverage`, and removes the judgement.
+
+    Any other result concludes a comparison. If that read a cluster's HSMs through a client host (`each_hsm_of`), its
+    report is taken. Otherwise it read tokens, and its report has arrived already. The evidence of the first cluster
+    behind those tokens (`clusters`) is then shown instead if the overall result is worse than the comparison's.
 
     Raises HsmctlError if that evidence could not be read.
     """

@@ -67,6 +67,11 @@ class WindowWording:
     def reword(self, text: str, *, is_advice: bool = False, waiver: str | None = None) -> str:
         """Return the text as the window shows it.
 
+        A `config set` command whose effect the form's fields can have becomes an instruction to fill those in. In a
+        form whose text has named the fields already, it is dropped together with the `, or` before it. Any other
+        `config set` becomes a key to press, or advice to edit the file. A repeated command becomes instructions for its
+        new options. All other commands stay shell commands, completed with the context and cluster.
+
         Args:
             is_advice: Whether an option at the start of a clause is an instruction to set it.
             waiver: The option that overrides a failed check; the window asks for a reason instead of it.
@@ -163,12 +168,23 @@ class WindowWording:
         if not isinstance(advice, Command) or advice.verb != SET:
             return []
         shown_fields = [field for field in self.fields if not field.hidden]
+        # `field.setting` is a pattern for the configuration keys that the field sets or makes unnecessary.
         setters = [[field for field in shown_fields if fnmatchcase(key, field.setting)] for key in settings_in(advice)]
         if not all(setters):
             return []
         return [field for fields_of_key in setters for field in fields_of_key]
 
     def _reword_option(self, match: re.Match[str], *, is_advice: bool) -> str:
+        """Reword one match of `_OPTION`, so that it names the option's field.
+
+        An option inside a command line stays. One without a field stays too, or becomes the UI's command for it, such
+        as `:region`. A placeholder after the option, such as FILE, is dropped.
+
+        `omit --label` becomes 'clear "Label"'. A mere mention becomes the quoted label. An instruction, which has a
+        verb or begins a clause of advice, becomes 'set "Size" to 256' if a value follows, and otherwise 'fill in
+        "Label"' or 'tick "Force"'. A following word of only letters counts as a value only if it is one of the field's
+        choices.
+        """
         verb, option, word = match.groups("")
         if _is_in_command_line(match):
             return match[0]

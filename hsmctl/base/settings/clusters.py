@@ -131,7 +131,18 @@ def unassigned_clients(context: Context) -> tuple[ClientEntry, ...]:
 
 
 def _apply_table(context: Context, entry: ClusterEntry) -> Context:
-    """Return the context with one cluster's table applied to its settings, and all tables removed."""
+    """Return the context with one cluster's table applied to its settings, and all tables removed.
+
+    `password` is the source of the crypto user's password, and `passwords` has the sources by user name. The result's
+    `password` is the first of these: the table's `password`; the table's `passwords` entry for the user; the context's
+    `password` if the user is the same, or else the context's `passwords` entry for that user. One user's password is
+    thus never tried for another.
+
+    If that source is a prompt and the table lists the user in `count_only_users`, whose keys a sync check only counts,
+    the source is dropped.
+
+    A table without `clients` gets the hosts that no table lists.
+    """
     user = entry.user or context.user
     passwords = dict(context.passwords)
     password = context.password

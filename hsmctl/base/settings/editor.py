@@ -139,6 +139,7 @@ class ConfigFile:
             key = parse_key(name)
             value = typed_value(key, text)
             _check_value(key, value, self.path)
+            # A key of three or more parts, such as `clients.app1.host`, belongs to a member.
             if len(key.parts) > 2 and key.parts[0] != UI:
                 self._add_member(context, key, like)
             path = self._path_of(context, key)
@@ -180,6 +181,7 @@ class ConfigFile:
         self.removed.append(str(key))
         if key.parts[0] == "clients" and key.kind is SettingType.MEMBER and isinstance(removed_value, dict):
             self._remove_from_clusters(context, removed_value.get("name"))
+        # Remove the tables and lists that are empty now, from the inside out, but never the context.
         for length in range(len(path) - 1, 2, -1):
             if self._value(path[:length]) in ({}, []):
                 self._remove(path[:length])
@@ -261,7 +263,12 @@ class ConfigFile:
         return ("context", context, *parts)
 
     def _add_member(self, context: str, key: SettingKey, like: str) -> None:
-        """Add the client, token, waiver or cluster that the key belongs to, unless it exists."""
+        """Add the client, token, waiver or cluster that the key belongs to, unless it exists.
+
+        A member that is addressed by its index must exist already. A new client, token or waiver is appended to its
+        list, with only the key that names it (`NAMED_BY`). A new cluster section is empty, or a copy of the section
+        `like`.
+        """
         group, name = key.parts[:2]
         path = self._path_of(context, key)[:4]
         if self._value(path) is not None:
@@ -279,7 +286,11 @@ class ConfigFile:
             self._add_table(path, {})
 
     def _effective_list(self, context: str, path: KeyPath) -> list[object]:
-        """Return the list that --add extends. A cluster without its own starts from the inherited list."""
+        """Return the list that --add extends. A cluster without its own starts from the inherited list.
+
+        For `clients`, it inherits the hosts that no cluster's section lists; for any other key, the context's list.
+        `path[2]` is the key within the context, and so `cluster` for a path into a cluster's section.
+        """
         own_list = self._value(path)
         if own_list is not None or path[2] != "cluster":
             return own_list if isinstance(own_list, list) else []
@@ -452,6 +463,7 @@ def _password_places(path: KeyPath, value: object) -> Iterator[tuple[str, str]]:
     if not isinstance(value, dict):
         return
     for name, inner in value.items():
+        # A source is the table at `password` or `passwords.USER`; its key is the kind, such as `file`.
         if path[-1:] != ("password",) and path[-2:-1] != ("passwords",):
             yield from _password_places((*path, name), inner)
         elif name == SourceKind.COMMAND and isinstance(inner, list) and inner:

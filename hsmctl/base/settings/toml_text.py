@@ -64,7 +64,16 @@ class TomlText:
         return tomllib.loads(_with_line_ends(self.text, "\n"))
 
     def put(self, path: KeyPath, value: object) -> None:
-        """Set a value. A new key goes after the others of the nearest table above it."""
+        """Set a value. A new key goes after the others of the nearest table above it.
+
+        If a statement assigns the value, or an inline table or list that contains it, that statement is changed.
+        Otherwise any headers and dotted keys at or below `path` are removed first.
+
+        The new statement then goes into the deepest enclosing table that the text defines, as a dotted key if need be:
+        below `[context.prod]`, the path `context.prod.passwords.ann` becomes `passwords.ann = …`. If the next table on
+        the path exists only as part of a deeper header, it gets a header of its own instead. With no related statement
+        at all, the key goes to the top of the file.
+        """
         statements = self._statements()
         if (index := _find_assignment(statements, path)) is not None:
             self._change_within(statements, index, path, value)
@@ -72,6 +81,7 @@ class TomlText:
         if any(_is_within(statement.path, path) for statement in statements):
             self.remove(path)
             statements = self._statements()
+        # The number of leading keys of the path that the deepest such table has.
         depth = max((_defined_depth(statement, path[:-1]) for statement in statements), default=0)
         has_header_below = any(_is_within(statement.section, path[: depth + 1]) for statement in statements)
         if has_header_below:  # a dotted key cannot extend a table that a header has made
@@ -285,6 +295,7 @@ def _change_item(container: Any, path: KeyPath, value: object) -> None:  # noqa:
     if rest and exists:
         _change_item(container[key], tuple(rest), value)
     elif rest:
+        # The parent is missing: wrap the value in its table or list, and set that one level higher.
         _change_item(container, path[:-1], [value] if isinstance(path[-1], int) else {path[-1]: value})
     elif value is None:
         del container[key]
