@@ -29,7 +29,7 @@ from hsmctl.base.text_format import age, pluralize, user_names
 from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC
 
 _NO_DIFFERENCE = "no difference seen"
-"""A value of `sync.rules.comparison.Verdict`, repeated here so that the first frame need not import that module."""
+"""A value of `SyncVerdict`, repeated here so that the first frame need not import its module."""
 _BANNER_WORDS = {_NO_DIFFERENCE: "passed"}
 STALE = timedelta(minutes=5)
 """Age from which a result is dimmed."""
