@@ -73,7 +73,7 @@ def read_admin_needs(situation: FormSituation) -> AdminNeeds:
         return AdminNeeds()
     approvals = 0
     if form.field("bundle"):
-        # `values` has the number of approvals that each quorum requires.
+        # `values` has the approvals that each quorum requires: 0 if it is off, None if the HSMs disagree.
         approvals = state.values.get(service) or 0
     approvers = [admin.name for admin in state.admins if admin.approves]
     mfa_admins = frozenset(admin.name for admin in state.admins if admin.mfa)

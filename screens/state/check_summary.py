@@ -74,7 +74,7 @@ def summarize(report: Report) -> CheckSummary:
     worst = {}
     if distinct_rows:
         worst = dict(zip(names, _weakest_cells(distinct_rows), strict=True))
-    # The report's rows are sorted worst first, so those after the `different` ones agree.
+    # The report's rows are sorted worst first, so those after the `different` ones show no difference.
     return CheckSummary(
         report=report,
         words=report.words,

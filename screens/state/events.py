@@ -39,7 +39,8 @@ _CHECK = "sync check"
 def read_events(connection: Connection, cluster_id: str, since: datetime, until: datetime, seconds: float) -> Timeline:
     """Read the events of a period, one for each action. This blocks, so call it on a thread.
 
-    Raises HsmctlError if the cluster cannot be read.
+    If hsmctl's own records cannot be read, the timeline is returned without them, and with the error in `looked`, its
+    list of the sources that were asked. Raises HsmctlError if the cluster cannot be read.
 
     Args:
         seconds: The time limit for reading from AWS.

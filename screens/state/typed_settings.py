@@ -62,6 +62,7 @@ def shell_line(form: Form, values: FieldValues, begin: Sequence[str]) -> str:
     secret_names = {field.name for field in form.fields if field.secret}
     line = command_line(form, {name: texts for name, texts in values.items() if name not in secret_names}, begin)
     settings: dict[str, Any] = {}
+    # A host's name is part of each of its keys, so it is set by itself only if there is no other key.
     if host := _typed_host(values):
         settings |= {
             f"clients.{host['name']}.{key}": value for key, value in host.items() if key != "name" or len(host) == 1

@@ -81,7 +81,7 @@ class TomlText:
         if any(_is_within(statement.path, path) for statement in statements):
             self.remove(path)
             statements = self._statements()
-        # The number of leading keys of the path that the deepest such table has.
+        # `path[:depth]` is the deepest enclosing table that the text defines.
         depth = max((_defined_depth(statement, path[:-1]) for statement in statements), default=0)
         has_header_below = any(_is_within(statement.section, path[: depth + 1]) for statement in statements)
         if has_header_below:  # a dotted key cannot extend a table that a header has made
