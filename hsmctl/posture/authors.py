@@ -68,6 +68,7 @@ class ChangeAuthors(Service):
         authors: dict[str, str] = {}
         for name in [change.name for change in changes if change.kind == ObjectKind.PRINCIPAL][:_MOST_PRINCIPALS]:
             try:
+                # The name has the form user/NAME or role/NAME, and CloudTrail knows only NAME.
                 events = self.use(iam_trail).resource_events(name.partition("/")[2], since, until).events
             except HsmctlError as error:
                 return authors, (f"events of IAM: {error}",)
@@ -78,7 +79,12 @@ class ChangeAuthors(Service):
 
 
 def _is_about(event: TimelineEvent, change: SnapshotChange) -> bool:
-    """Return whether the event names the changed object. That both happened at the same time would prove nothing."""
+    """Return whether the event names the changed object. That both happened at once would prove nothing.
+
+    `event.on` has the ids that the event is about, `event.what` its operation, and `event.says` its description, in
+    which the name may be a word. A network rule is named `GROUP DIRECTION PORTS PEER`. For it, the event must be about
+    that security group, and must modify rules, or authorize an added one, or revoke a removed one.
+    """
     if change.kind == ObjectKind.NETWORK_RULE:
         verb = "Authorize" if change.word is ChangeWord.ADDED else "Revoke"
         return change.name.split()[0] in event.on and event.what.startswith((verb, "Modify"))

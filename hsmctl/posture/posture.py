@@ -178,6 +178,7 @@ class PostureChecks(Service):
         statuses = self.use(StatusChecks).read_statuses(
             StatusOptions(ids=options.ids, seconds=options.seconds * _SHARE_FOR_STATUS)
         )
+        # The temporary cluster of a restore test that may still be running is checked only if it is named.
         if not options.ids:
             statuses = tuple(status for status in statuses if not is_being_tested(status.cluster, self.clock.now()))
         account = self.account.caller().account
@@ -208,10 +209,11 @@ class PostureChecks(Service):
         return account_facts, cluster_facts
 
     def _certificate_findings(self, status: ClusterStatus, needed: frozenset[str]) -> tuple[Problem, ...]:
-        """Return the status of the cluster's certificates.
+        """Return what `status` reports about the cluster's certificates.
 
-        Reading users, clients or keys can store certificates that `status` did not know before, so it is then judged
-        again.
+        Reading users, clients or keys can store certificates that `status` did not know before. If one of those facts
+        was needed, the status is therefore computed again, with `memory`, the observations that commands have stored,
+        loaded anew.
         """
         if status.facts and needed & {"policies", "clients", "keys"}:
             memory = self.use(StatusChecks).stored(status.cluster.cluster_id)
@@ -277,8 +279,8 @@ class PostureChecks(Service):
     def _read_policies(self, cluster: Cluster, *, with_keys: bool) -> CoverageReport:
         """Read the users, quorum values and trust anchors through a client host.
 
-        With `with_keys`, the keys are listed too, if the stored password was accepted or there are other crypto users
-        to try.
+        With `with_keys`, a full sync check follows, which lists the keys too. It is left out if nobody could list them:
+        the first reading did not log in (`as_user` is empty), and there is no second crypto user to try.
         """
         checks = self.use(EvidenceChecks)
         report = checks.check_policies(cluster)
@@ -312,7 +314,11 @@ class PostureChecks(Service):
         return {entry.source: entry.name for entry in self.context.clients if entry.source.startswith("i-")}
 
     def _read_sharing(self, cluster: Cluster) -> BackupSharing:
-        """Read the resource policy of each ready backup of the cluster, to find out with whom it is shared."""
+        """Read the resource policy of each ready backup of the cluster, to find out with whom it is shared.
+
+        The result's `marked` has the backups that a snapshot lists one by one: those that never expire or were deleted
+        early.
+        """
         backups = self.plane.backups(cluster.cluster_id)
         ready = [backup for backup in newest_first(backups, cluster, BackupState.READY) if backup.arn]
         policies = read_in_batches(self.connection, [backup.arn for backup in ready], self.use(AwsBackups).policy)
@@ -351,7 +357,12 @@ class PostureChecks(Service):
         )
 
     def _network_access(self, cluster: Cluster) -> NetworkAccess:
-        """Find out who can reach a cluster's HSMs, besides the registered clients."""
+        """Find out who can reach a cluster's HSMs, besides the registered clients.
+
+        A registered client is one whose `source`, such as an instance id or an address, is in the context. `families`
+        are the IP versions of the clients, by default IPv4. `exposure` has the other sources that the network lets in,
+        and `hosts` the EC2 instances among them.
+        """
         entries = self.connection.context_of(cluster).clients
         clients = tuple(parse_client_source(entry.source, entry.name) for entry in entries if entry.source)
         families = dict.fromkeys(family for client in clients for family in client.families or (4,))
@@ -376,6 +387,7 @@ class PostureChecks(Service):
         for host in hosts:
             name = host.name if host.has_plain_name and names.count(host.name) == 1 else host.instance_id
             command = set_client(name, source=host.instance_id)
+            # Whether the settings give some cluster its own list of clients.
             has_own_lists = any(section.clients is not None for section in self.context.cluster.values())
             if has_own_lists or len(self.account.clusters()) > 1:
                 command = Command("config setup", cluster=None, options={"--record-host": host.instance_id})

@@ -134,9 +134,9 @@ def _build_manifest(evidence: ClusterEvidence, scope: KeyScope, now: datetime) -
 def _require_healthy(report: CoverageReport) -> KeyScope:
     """Return whose keys the sync check has listed; raise Conflict if a manifest cannot be based on it.
 
-    A manifest needs a crypto user that can list keys. `evidence.key_scope` is None if no user has listed any; when the
-    users were read and nothing failed, that means that no crypto user was available. `_describe_obstacle` has the other
-    reasons.
+    A manifest needs a crypto user that can list keys. There is none if every crypto user is exempt from listing, as
+    `kmsuser` is (`needs_no_login`), or if no keys were listed (`key_scope` is None) although the users were read and
+    nothing failed. `_describe_obstacle` has the other reasons.
     """
     evidence = report.evidence
     scope = evidence.key_scope

@@ -85,7 +85,11 @@ class WhatIfs(Service):
         return tuple(ClientFacts(name, states.get(name), places.get(name)) for name in {**states, **sources})
 
     def _locate_clients(self, cluster: Cluster, clients: Mapping[str, Client]) -> dict[str, ClientPlace]:
-        """Find each client's zone and the HSMs that it cannot reach, with the analysis of `net explain`."""
+        """Find each client's zone and the HSMs that it cannot reach, with the analysis of `net explain`.
+
+        The network is read into a `snapshot`, and `pairs` has a verdict for the path from each client to each HSM.
+        `families` are IP versions; a client that is named by an AWS id has none, and is taken to use IPv4.
+        """
         families = dict.fromkeys(family for client in clients.values() for family in client.families or (4,))
         endpoints = Endpoints(cluster=cluster, clients=tuple(clients.values()), families=tuple(families))
         inquiry = load(self.use(NetCollector).collect(endpoints).document)
@@ -97,8 +101,12 @@ class WhatIfs(Service):
     def _read_keys(self, cluster: Cluster, seconds: float, via: str | None, *, may_prompt: bool) -> KeyFacts:
         """Read which HSMs have which keys.
 
-        In the lab, hsmctl's emulator, each HSM is listed separately if one user can see all keys. Otherwise the
-        evidence is AWS's key counts and, if a crypto user can log in, a client host's listing.
+        In the lab, hsmctl's emulator, each HSM can be opened as a token (`hsms_are_tokens`). Without `via`, the key
+        list of each HSM is then returned, provided that the user can log in and sees as many keys as each HSM reports
+        in `total`.
+
+        Otherwise the result is the evidence of a sync check. It has AWS's key counts (the level CONTROL) and, unless
+        `via` is `control`, a client host's listing if the context names a crypto user or a place for passwords.
         """
         connection = self.connection
         deadline = self.clock.monotonic() + seconds

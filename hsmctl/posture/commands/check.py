@@ -165,7 +165,11 @@ def _cluster_suffix(row: PostureRuleRow, shown: PostureShown, page: Page) -> str
 
 
 def _heading_lines(shown: PostureShown, page: Page) -> Iterator[str]:
-    """Yield the totals, the account and clusters that were checked, and whose keys were checked."""
+    """Yield the totals, the account and clusters that were checked, and whose keys were checked.
+
+    The rules are sorted worst first. With several clusters and without `-o wide`, the line about keys is printed only
+    for a cluster of which some keys may not have been listed (`scope.complete` is false).
+    """
     worst = shown.rules[0] if shown.rules else None
     yield from wrap_words(_mark(worst).glyph if worst else "–", shown.says.split(), page.width, 2)
     yield f"  account {shown.account}, {shown.region}: {_cluster_names(shown) or 'no cluster'}"
@@ -219,7 +223,10 @@ def _rule_lines(row: PostureRuleRow, shown: PostureShown, page: Page) -> Iterato
 
 
 def _split_chained_commands(line: str) -> Iterator[str]:
-    """Break a line after each `&&` and `||` between commands, where a shell goes on reading."""
+    """Break a line after each `&&` and `||` between commands, where a shell goes on reading.
+
+    `parts_of` splits the line into plain text and suggested commands (`Advice`); a command itself is never broken.
+    """
     current = ""
     for part in parts_of(line):
         if isinstance(part, Advice):

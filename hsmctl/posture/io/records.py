@@ -118,7 +118,12 @@ class AwsAccountRecords(Service):
         )
 
     def _read_recipient(self, arn: str) -> Recipient:
-        """Find out whether a notification to this ARN would reach anybody."""
+        """Find out whether a notification to this ARN would reach anybody.
+
+        The result has a `problem` if it would not, the `owner` if the SNS topic is in another account and cannot be
+        examined, and `unread` if reading the topic failed. With none of these, the recipient works; that is assumed for
+        services other than SNS that can notify, such as Lambda.
+        """
         padded_parts = arn.split(":") + [""] * 4
         service, region, account = padded_parts[2:5]
         if service in _SILENT_SERVICES:
@@ -174,6 +179,10 @@ class AwsAccountRecords(Service):
     def _filter_recipients(self, transformation: _Row) -> Iterator[Recipient]:
         """Yield the recipients of the alarms that a single match of a metric filter triggers.
 
+        Such an alarm has the filter's metric and dimensions, and needs only one data point. It must fire on the value
+        of a match and not on 0, unless it counts samples. An alarm that uses an expression or a percentile has no
+        `statistic` and cannot be tested, so its recipients are marked `unread`.
+
         Args:
             transformation: The filter's metric transformation, which names the metric and the value of a match.
         """
@@ -224,7 +233,13 @@ class AwsAccountRecords(Service):
 
 
 def _alarms_by_metric(raw: _Row) -> Iterator[tuple[str, MetricAlarm]]:
-    """Yield a namespace and an alarm without recipients for each metric that a row of DescribeAlarms uses."""
+    """Yield a namespace and an alarm without recipients for each metric that a row of DescribeAlarms uses.
+
+    A simple alarm names its metric itself. An alarm with metric math lists queries, each with a metric or an
+    expression, which is searched for the names of CloudHSM's metrics. The `statistic` is left empty unless the
+    threshold applies directly to one metric with a plain statistic such as Maximum.
+    """
+    # Each entry is the metric, its statistic, and the part of the row that has its period and unit.
     used = [(raw, raw.get("Statistic", ""), raw)] if "MetricName" in raw else []
     for query in raw.get("Metrics", ()):
         if stat := query.get("MetricStat"):
@@ -253,6 +268,8 @@ def _recipients(
     raw: _Row, composite: Sequence[_Row], read_recipient: Callable[[str], Recipient]
 ) -> Iterator[Recipient]:
     """Yield the recipients of the alarm's enabled actions, and those of the composite alarms that use it.
+
+    A composite alarm with AND or NOT may stay silent when this alarm fires, so its recipients are marked `unread`.
 
     Args:
         composite: All composite alarms, as DescribeAlarms returns them.

@@ -83,7 +83,11 @@ def check_capacity_alarms(alarms: Sequence[MetricAlarm], facts: ClusterFacts) ->
 
 
 def _judge_metric(metric: _Metric, alarms: Sequence[MetricAlarm], facts: ClusterFacts) -> PostureFinding:
-    """Return whether alarms monitor the metric, either for the whole cluster or for each HSM, as a finding."""
+    """Return whether alarms monitor the metric, either for the whole cluster or for each HSM, as a finding.
+
+    Each active HSM gets the best finding among the alarms that name it or name no HSM. The worst of these decides, or
+    for a replicated metric the best. A finding's `about` is the name of its alarm.
+    """
     cluster = facts.cluster
     alarm_findings = [
         (alarm.dimensions.get("HsmId", ""), _judge_alarm(alarm, metric, cluster))
@@ -110,7 +114,15 @@ def _judge_metric(metric: _Metric, alarms: Sequence[MetricAlarm], facts: Cluster
 
 
 def _judge_alarm(alarm: MetricAlarm, metric: _Metric, cluster: Cluster) -> PostureFinding:
-    """Return whether one alarm fires when it should, only then, and notifies somebody, as a finding."""
+    """Return whether one alarm fires when it should, only then, and notifies somebody, as a finding.
+
+    The alarm must use dimensions and a unit that CloudHSM publishes. It is then tried on made-up data, with one value
+    for each minute and HSM. It must fire if one HSM has the bad value (all of them, for a replicated metric), and must
+    not fire if all have the good one.
+
+    An alarm with an expression or a percentile, whose `statistic` is empty, cannot be tried. It is unknown, unless it
+    notifies nobody anyway.
+    """
     name = f"alarm {alarm.name}"
     dimension_names = set(alarm.dimensions)
     notification = replace(_judge_recipients(name, alarm.recipients), about=alarm.name)
@@ -145,7 +157,11 @@ def fires(alarm: MetricAlarm, values: Sequence[float]) -> bool:
 
 
 def _judge_recipients(name: str, recipients: Sequence[Recipient]) -> PostureFinding:
-    """Return the best finding about the recipients of an alarm or watch; `name` begins its sentence."""
+    """Return the best finding about the recipients of an alarm or watch; `name` begins its sentence.
+
+    A recipient's `problem` says why it reaches nobody, and `unread` why that is not known. `owner` is set for an SNS
+    topic of another account.
+    """
 
     def judge_recipient(recipient: Recipient) -> PostureFinding:
         if recipient.problem:
@@ -175,6 +191,7 @@ def _best(findings: Iterable[PostureFinding], otherwise: PostureFinding) -> Post
 def _create_alarm_commands(metric: _Metric, alarms: Sequence[MetricAlarm], facts: ClusterFacts) -> str:
     """Return the commands that create an alarm. It notifies a working topic of another alarm, or else a new topic."""
     cluster = facts.cluster
+    # A recipient with nothing but its ARN has no problem, was read, and belongs to this account.
     working_topics = (
         recipient.arn
         for alarm in alarms
@@ -236,7 +253,12 @@ def check_deletion_alerts(watches: Sequence[EventWatch], facts: AccountFacts) ->
 
 
 def _judge_watch(watch: EventWatch, trails: Sequence[Trail], facts: AccountFacts) -> PostureFinding:
-    """Return whether one watch gets events from a trail and notifies somebody, as a finding."""
+    """Return whether one watch gets events from a trail and notifies somebody, as a finding.
+
+    A watch with a `log_group` is a metric filter, which needs a trail that delivers to that group. An EventBridge rule
+    can use any trail. If none of those trails is known to record, one whose status could not be read makes the finding
+    unknown, or not applicable if another account owns it.
+    """
     name = f"{'metric filter' if watch.log_group else 'rule'} {watch.name}"
     if watch.log_group:
         group = arn("logs", facts.region, facts.account, f"log-group:{watch.log_group}")

@@ -78,7 +78,17 @@ def check_retention(cluster: Cluster, _: ClusterFacts) -> Iterator[PostureFindin
     also_needs=("backups",),
 )
 def check_recent_copy(elsewhere: BackupCopies, facts: ClusterFacts) -> Iterator[PostureFinding]:
-    """Check that another region has a recent copy of a backup that has not failed a restore test (BK-03)."""
+    """Check that another region has a recent copy of a backup that has not failed a restore test (BK-03).
+
+    Without such a copy the rule fails, with three exceptions. It does not apply to a just-restored cluster that has no
+    backup yet. It is unknown if some region could not be read. It does not apply if service control policies deny all
+    other regions.
+
+    Args:
+        elsewhere: The `copies` in other regions, and in `failed` those that failed a restore test. `regions` names the
+            regions that were read, `denied` those that a service control policy denies, and `unread` those that gave
+            another error.
+    """
     cluster_copies = sorted(
         _copies_of(elsewhere, facts.cluster), key=lambda copy: copy.created or facts.at, reverse=True
     )
@@ -111,6 +121,7 @@ def _copy_command(elsewhere: BackupCopies, last_copy: Backup | None, facts: Clus
     ready = newest_first(backups, facts.cluster, BackupState.READY)
     home_region = facts.cluster.region
     nearby_regions = (name for name in sorted(elsewhere.regions) if name.split("-")[0] == home_region.split("-")[0])
+    # Prefer a region that differs only in its number, such as eu-west-2 for eu-west-1.
     region = max(nearby_regions, key=lambda name: name[:-1] == home_region[:-1], default="REGION")
     if ready:
         return Command(

@@ -1,8 +1,13 @@
 """The posture rules about a cluster's availability (AV), and about its certificates and compliance (CR).
 
 Each decorator declares a rule. Its function gets the fact that `needs` names and all facts of the cluster, and yields
-findings: `broken` (failed), `kept` (passed), `unknown` or `not_applicable`. Whatever `status`, `sync check` and
-`client check` have already judged is converted to findings, and not judged again.
+findings: `broken` (failed), `kept` (passed), `unknown` or `not_applicable`. Whatever `status`, `sync check` and `client
+check` have already judged is converted to findings, and not judged again: `findings_from_status` converts the status
+lines of some topics, or yields its `default` if there are none.
+
+A finding's `about` names its subject, which a waiver can match. A rule whose failed findings are all `mild` is at most
+of medium severity. `facts.size` is the number of HSMs and AZs that the cluster is meant to have, and
+`REDUNDANT_MINIMUM` is 2. A parked cluster has no HSMs on purpose.
 """
 
 from __future__ import annotations
@@ -122,8 +127,12 @@ def _add_hsms_fix(cluster: Cluster, min_remaining: int) -> str:
 def check_drift(report: CoverageReport, facts: ClusterFacts) -> Iterator[PostureFinding]:
     """Check that the HSMs have the same keys, users and policies (AV-03).
 
-    The findings come from what a client host has just reported, and from the problems that `status` knows. Locked users
-    are left to US-05.
+    The findings come from the `report` of a sync check that a client host has just answered, and from the problems that
+    `status` knows. In the report, UNSEEN means that something could not be checked, and is unknown here. Everything
+    else fails the rule, mildly if only a key's attributes differ or if it is only a NOTE.
+
+    Left out are locked users, which US-05 reports, keys too new to be on every HSM (`COPYING`), and notes about counts.
+    If nothing has failed, a last finding says whether the keys were compared at all.
     """
     reported_findings = (
         PostureFinding(
@@ -145,7 +154,16 @@ def check_drift(report: CoverageReport, facts: ClusterFacts) -> Iterator[Posture
 
 
 def _status_drift_findings(report: CoverageReport, facts: ClusterFacts) -> Iterator[PostureFinding]:
-    """Yield the problems with keys and users that `status` knows, except those that the report has judged anew."""
+    """Yield the problems with keys and users that `status` knows, except those that the report judged anew.
+
+    A subject is one part of what a sync check covers, such as the users or the keys of one crypto user. A problem that
+    came from an earlier sync check (`sync_finding`) is dropped if the report has seen its subject completely, or has a
+    problem of its own about that subject. So is a difference in counts if the report has new counts, and one in the
+    number of users if the report names a user that some HSM lacks.
+
+    A key or user that no HSM lists any more (`GONE`) stays a problem even if its subject was checked, and so does a
+    problem that came from no sync check.
+    """
     if isinstance(facts.status, Failed):
         yield unknown(str(facts.status.error))
         return
@@ -170,7 +188,12 @@ def _status_drift_findings(report: CoverageReport, facts: ClusterFacts) -> Itera
 
 
 def _key_comparison_findings(report: CoverageReport, facts: ClusterFacts) -> Iterator[PostureFinding]:
-    """Yield whether the keys were compared, now or by a recent sync check. Equal counts are not enough."""
+    """Yield whether the keys were compared, now or by a recent sync check. Equal counts are not enough.
+
+    If keys were listed just now, `key_scope` says whose. That passes if it covers every key, or if every crypto user
+    that was left out is exempt from listing (`is_enough`); otherwise it is unknown. Without a listing, the finding is
+    unknown unless a recent sync check has made one, and then nothing is yielded.
+    """
     evidence = report.evidence
     if scope := evidence.key_scope:
         says = f"{report.headline}. {report.not_checked}".rstrip(". ")
@@ -184,7 +207,13 @@ def _key_comparison_findings(report: CoverageReport, facts: ClusterFacts) -> Ite
 
 
 def _last_check_listed_keys(report: CoverageReport, facts: ClusterFacts) -> bool:
-    """Return whether a recent sync check listed keys, or had none to list."""
+    """Return whether a recent sync check listed keys, or there are none to list.
+
+    `observations` are the stored results of earlier commands, and those with a `verdict` are sync checks. One counts if
+    it listed keys, or only counted them where the settings allow that (`has_checked_keys`), or if its scope has
+    `UNATTRIBUTED_KEYS`, which stands for a complete listing. There are no keys to list if CloudWatch counts 0 on every
+    HSM.
+    """
     status_facts = facts.status.value.facts if isinstance(facts.status, Ok) else None
     if status_facts is None or status_facts.last_check is None:
         return False
@@ -270,7 +299,11 @@ def check_open_operations(status: ClusterStatus, _: ClusterFacts) -> Iterator[Po
     needs="cluster",
 )
 def check_zone_loss(cluster: Cluster, facts: ClusterFacts) -> Iterator[PostureFinding]:
-    """Check that two HSMs survive the loss of any AZ (AV-08), unless the cluster is meant to be smaller."""
+    """Check that two HSMs survive the loss of any AZ (AV-08), unless the cluster is meant to be smaller.
+
+    Only the AZ with the most HSMs has to be tried. A cluster is meant to be small if its settings ask for one AZ, or
+    explicitly for at most two HSMs. It is excused only if it has that size.
+    """
     size = facts.size
     is_meant_small = size.zones < REDUNDANT_MINIMUM or (size.min_hsms is not None and size.hsms <= REDUNDANT_MINIMUM)
     for zone, lost in Counter(hsm.zone for hsm in cluster.active_hsms).most_common(1):
@@ -302,6 +335,7 @@ def check_client_hosts(
     for host, outcome in hosts.items():
         if isinstance(outcome, Failed):
             yield unknown(str(outcome.error), host, outcome.error.hint)
+        # The check `cluster` fails for a component that lacks this cluster; `addresses` runs for one that has it.
         elif {check.what for check in outcome.value} & {"cluster", "addresses"} == {"cluster"}:
             yield not_applicable(f"{host} is a client of another cluster")
         else:
@@ -375,6 +409,7 @@ def check_certificates(status: ClusterStatus, facts: ClusterFacts) -> Iterator[P
     """
     default = not_applicable("the cluster has no certificates yet")
     if facts.certificates is not None:
+        # Offer the next step as the fix even if it is only a suggestion, which needs an operator's decision.
         renewals = (replace(problem, remedy=Remedy(fix=problem.next_step)) for problem in facts.certificates)
         status = replace(status, findings=tuple(renewals))
     yield from findings_from_status(status, StatusTopic.CERTIFICATE, default=default)

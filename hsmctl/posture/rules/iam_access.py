@@ -155,7 +155,11 @@ def granted_resource_patterns(principal: Principal, action: str) -> list[str]:
 
 
 def statements_covering(statements: Iterable[PolicyStatement], action: str) -> list[PolicyStatement]:
-    """Return the statements whose Action or NotAction covers the action. IAM ignores case here."""
+    """Return the statements whose Action or NotAction covers the action. IAM ignores case here.
+
+    `by_service` has a statement's patterns by service, and under `*` those with a wildcard in the service. With Action
+    one of them must match, and with NotAction none may.
+    """
     name = action.lower()
     services = (name.partition(":")[0], "*")
     return [
@@ -172,6 +176,9 @@ def statements_covering(statements: Iterable[PolicyStatement], action: str) -> l
 
 def decide(policies: Sequence[Sequence[PolicyStatement]], resource: str, context: Context) -> IamDecision:
     """Return whether any request with stolen credentials is allowed by all of the policies and denied by none.
+
+    `stolen_requests` gives the condition keys of each kind of such a request, for example with an access key or through
+    a foreign VPC endpoint. The best answer among them counts.
 
     Args:
         policies: For each policy that must allow the request, its statements that cover the action.
@@ -199,6 +206,7 @@ def _evaluate(principal: Principal, action: str, resources: Iterable[Resource], 
     best = NO
     for resource in resources:
         best = max(best, decide(policies, resource.arn, {**context, **resource.keys}))
+        # One resource is enough if no statement can tell resources apart.
         if best == YES or (covers_all_resources and not any(map(_depends_on_resource, statements))):
             break
     return best
@@ -220,11 +228,16 @@ def _policy_allows(policy: Sequence[PolicyStatement], resource: str, context: Co
     denied = max((_applies(statement, resource, context) for statement in policy if not statement.allows), default=NO)
     if denied == YES:
         return NO
+    # `denied` is now NO or unknown, and a Deny that may apply makes the answer unknown.
     return min(granted, denied or YES)
 
 
 def _applies(statement: PolicyStatement, resource: str, context: Context) -> IamDecision:
-    """Return whether the statement's resources and conditions match the request."""
+    """Return whether the statement's resources and conditions match the request.
+
+    The answer is NO if any of them certainly does not match, and otherwise unknown if any cannot be evaluated. A
+    condition on a value that the caller can choose is met in an Allow statement, and not met in a Deny.
+    """
     where = f" in the policy {statement.policy}" if statement.policy else " in the trust policy"
     doubt = statement.doubt
     try:
@@ -261,6 +274,7 @@ class Access(IntEnum):
 def access(principal: Principal, action: str) -> Access:
     """Return whether the principal's own policies allow the action on any resource of its service, in any region."""
     service = action.partition(":")[0]
+    # The third part of an ARN is its service; the padding makes a short pattern such as `*` match any.
     service_patterns = [
         pattern
         for pattern in granted_resource_patterns(principal, action)

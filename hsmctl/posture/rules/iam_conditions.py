@@ -101,6 +101,13 @@ _TESTS: Mapping[str, Callable[[str, str], bool]] = {
 def is_condition_met(condition: IamCondition, context: Context, *, wanted: bool) -> bool | None:
     """Return whether the request meets the condition; None if that is unknown.
 
+    An operator has the form `[ForAllValues:|ForAnyValue:]NAME[IfExists]`, and `Not` in its name negates the test. The
+    condition is met if the request's value passes the test with any of the policy's values, or for a negated operator
+    with none.
+
+    If the request lacks the key, `IfExists` and `ForAllValues` are met, `ForAnyValue` is not, and otherwise only a
+    negated operator is met.
+
     Args:
         wanted: The result if the caller can choose the key's value: True in an Allow statement, False in a Deny.
     """

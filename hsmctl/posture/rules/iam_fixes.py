@@ -41,7 +41,14 @@ _ESCALATION_ACTIONS = (
 
 
 def user_fix(user: Principal, way: AccessPath, actions: Sequence[str], resources: Sequence[str]) -> str:
-    """Return the commands that deny a user the actions without MFA, and also any means to remove that denial."""
+    """Return the commands that deny a user the actions without MFA, and also any means to remove that denial.
+
+    The second denial is added if the user got the actions by escalation (`way.means`), or if its policies allow one of
+    `_ESCALATION_ACTIONS`.
+
+    Args:
+        resources: The ARNs for which the actions are denied.
+    """
     steps: list[str] = [_deny_command(user, f"{actions[0].partition(':')[2]}-needs-mfa", actions, resources)]
     iam_actions = (
         name
@@ -49,6 +56,7 @@ def user_fix(user: Principal, way: AccessPath, actions: Sequence[str], resources
         if statement.allows
         for name in statement.by_service.get("iam", ())
     )
+    # This finds granted names that match our patterns; `grants` below finds granted wildcards such as iam:*.
     has_escalation_action = any(
         matches_wildcards(name, pattern.lower()) for name in iam_actions for pattern in _ESCALATION_ACTIONS
     )
@@ -62,7 +70,11 @@ def user_fix(user: Principal, way: AccessPath, actions: Sequence[str], resources
 
 
 def role_fix(role: Principal, way: AccessPath, reach: PrincipalReach) -> str:
-    """Return the command that demands MFA in a role's trust policy, or advice if that could lock somebody out."""
+    """Return the command that demands MFA in a role's trust policy, or advice if that could lock somebody out.
+
+    It could if the role trusts a service, an identity provider or another account, if another role may need to assume
+    it (`dependent`), or if no statement of its trust policy is known.
+    """
     dependent = reach.dependent_role(role)
     callers_without_mfa = [
         *trusted_principals(role, "Service"),
@@ -85,7 +97,12 @@ def role_fix(role: Principal, way: AccessPath, reach: PrincipalReach) -> str:
 
 
 def narrowing_advice(principal: Principal, way: AccessPath) -> str:
-    """Return advice to narrow the policies of a role or a program's user, whose needs only its owner knows."""
+    """Return advice to narrow the policies of a role or a program's user, whose needs only its owner knows.
+
+    The advice is to remove the means of escalation if there is one, and otherwise the actions themselves. `way.through`
+    is the principal whose permissions are taken over. If no policy of this principal grants that, only the trust policy
+    of `through` can, so that is the one to change.
+    """
     actions = (way.means,) if way.means else way.actions
     policy_names = sorted({statement.policy for action in actions for statement in grants(principal, action)} - {""})
     if way.through and not policy_names:

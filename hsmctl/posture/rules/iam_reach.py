@@ -1,12 +1,16 @@
 """Finds the IAM users and roles that can do an action with stolen credentials, also by privilege escalation.
 
 A user or role can do an action if its own policies allow it, if it can change policies until they do, or if it can take
-over the permissions of another user, group or role. The posture rules about the account (IA) report each one, with the
-way that it has.
+over the permissions of another user, group or role. The posture rules about the account (IA) report each one, with its
+way (an `AccessPath`).
 
 An actor is the user or role whose credentials were stolen, and the means is the IAM or STS action by which it
-escalates. A verdict is YES, NO (which is false) or unknown; the `min` of verdicts is their "and", and the `max` is
-their "or".
+escalates. A takeover is assuming a role, passing it to a service, rewriting its trust policy, joining a group, or
+creating credentials for a user. A verdict is YES, NO (which is false) or unknown; the `min` of verdicts is their "and",
+and the `max` is their "or".
+
+`evaluator.may` gives the verdict of a principal's policies on one request without MFA and from an outside network.
+`grants` only finds Allow statements for an action, whatever their resources and conditions.
 """
 
 from __future__ import annotations
@@ -67,6 +71,7 @@ class _PrincipalIndex:
 
     def matching(self, pattern: str) -> Iterator[Principal]:
         """Yield the principals that a resource pattern may name. A policy variable is taken to match anything."""
+        # The ARN's sixth part, such as role/app-*, up to its first wildcard or variable; empty if there is none.
         literal_prefix = re.split(r"[*?$]", [*pattern.split(":", 5), *"*****"][5])[0]
         paths_from_prefix = (
             self._paths[index] for index in range(bisect_left(self._paths, literal_prefix), len(self._paths))
@@ -166,8 +171,12 @@ class PrincipalReach:
         """Yield the ways in which the actor gets the actions by writing or removing policies.
 
         Each change is a method that returns the actor as it would be afterwards, with the verdict and the action for
-        making that change. The first round makes only the changes that are certainly allowed, and the second also those
-        that may be. A grant is tried again at the end, because a removed denial may have blocked it.
+        making that change. The changes build on each other: grant itself everything, remove its boundary, remove its
+        denials. A grant is tried again at the end, because a removed denial may have blocked it.
+
+        The first round makes only the changes that are certainly allowed, and the second also those that may be. A way
+        is as certain as its least certain change, and its means is the first change's action. Last come the ways of
+        giving a policy to another user or role and acting as it.
 
         Args:
             direct_way: Returns what a principal's own policies allow.
@@ -221,7 +230,14 @@ class PrincipalReach:
         return replace(actor, statements=remaining), min(removed.values(), default=(NO, ""))
 
     def _can_remove_policy(self, actor: Principal, statement: PolicyStatement) -> tuple[IamDecision, str]:
-        """Return whether the actor can get rid of the statement's policy, and by which action."""
+        """Return whether the actor can get rid of the statement's policy, and by which action.
+
+        `statement.source` is the ARN of a managed policy, or of the user, role or group that has the policy inline.
+        `actor.attached` maps each managed policy to its holder: the actor or one of its groups.
+
+        The actor can leave the group that holds the policy, delete or overwrite an inline policy, write a new version
+        of a customer managed policy, or detach any managed policy.
+        """
         source = statement.source
         holder = actor.attached.get(source, source)
         kind = "Group" if holder in actor.groups else actor.kind.title()
@@ -236,6 +252,12 @@ class PrincipalReach:
 
     def _can_empower_other(self, actor: Principal, kind: str, action: str) -> IamDecision:
         """Return whether the actor can give a policy to a new or another user or role, and then act as it.
+
+        For a new one, the actor must be able to create it and give it the policy, and for a user also to create its
+        credentials. A new role needs nothing more, because the actor writes its trust policy.
+
+        An existing one must have no permissions boundary, and the actor must be able to take it over: a user by
+        creating credentials, and a role by assuming it, passing it or rewriting its trust policy.
 
         Args:
             kind: `User` or `Role`, as in the names of IAM's actions.
@@ -331,7 +353,13 @@ class PrincipalReach:
         return bool(self.evaluator.may(actor, means, (Resource(self.evaluator.arn("iam", name)) for name in names)))
 
     def _spread(self, able: Sequence[Principal], ways: dict[str, AccessPath]) -> list[Principal]:
-        """Record in `ways` who can take over one of the `able` principals, and return those whose way has improved."""
+        """Record in `ways` who can take over one of the `able` principals; return those whose way has improved.
+
+        The `able` principals can already do the actions. First come the callers that their trust policies name, and
+        then the actors whose own policies allow a takeover. Anybody may be able to assume a role, but the other means
+        need a permission to write in IAM, and only a user can join a group. For each actor and means, the search stops
+        at the first target that works.
+        """
         improved: dict[str, Principal] = {}
 
         def offer(actor: Principal, means: str, target: Principal, step: IamDecision) -> bool:

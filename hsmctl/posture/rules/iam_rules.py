@@ -305,10 +305,13 @@ def _review_advice(principal: Principal) -> str:
 def _protected_resources(
     facts: AccountFacts, evaluator: Evaluator, principal: Principal, action: str
 ) -> Iterator[Resource]:
-    """Yield the resources that must be protected from the action.
+    """Yield the resources that must be protected from the action, each with its known condition keys.
 
-    If there is no cluster, a made-up id stands for the next one. If the principal may tag a cluster, it can choose the
-    tags, so a condition on them protects nothing.
+    They are any backup or trail, a made-up secret that only a wildcard matches, the clusters' audit logs, their
+    security groups, or the clusters themselves. `ANY` is a name that no policy contains; if there is no cluster, an id
+    with it stands for the next one.
+
+    If the principal may tag a cluster, it can choose the tags (`FREELY`), so a condition on them protects nothing.
     """
     service = action.partition(":")[0]
     cluster_ids = [cluster.cluster_id for cluster in facts.clusters] or [f"cluster-{ANY}"]
@@ -356,6 +359,11 @@ class _Rights:
     def nobody_may(self, actions: Sequence[str], what: str, besides: Sequence[str] = ()) -> Iterator[PostureFinding]:
         """Yield a finding for each user or role that can do one of the actions, or one that passes the rule.
 
+        `reach.ways` finds who can do the actions, and how. A role that IAM Identity Center or the organization manages
+        (`trust.owner`) is only listed as not applicable. For any other, stolen credentials must also be enough to act
+        as it (`trust.exposure_of`), which is always so for a user. The rule fails if all of this is certain, and is
+        unknown if some of it is in doubt.
+
         Args:
             what: The actions in words, to follow "can".
             besides: If given, only users and roles that can also do one of these actions are reported.
@@ -401,6 +409,11 @@ class _Rights:
     ) -> str:
         """Return the fix for a user or role that can do the actions.
 
+        A role's trust policy should demand MFA. A program that reads secrets gets advice to narrow its policy. For a
+        user who gets the actions by assuming a role (`way.through`), that role is fixed. Any other user gets a policy
+        that denies the actions without MFA; for opening ports it names the HSMs' security groups, if there are real
+        ones and not too many.
+
         Args:
             ways: How each user and role can do the actions, by its name.
             is_program: Whether it is a user with only access keys, which cannot use MFA.
@@ -421,7 +434,11 @@ class _Rights:
 
 
 def _describe_way(way: AccessPath) -> str:
-    """Return in words how a user or role gets to do the actions."""
+    """Return in words how a user or role gets to do the actions.
+
+    `way.means` is the IAM or STS action that it needs first, if any, and `way.through` the principal whose permissions
+    that gives it.
+    """
     actions = ", ".join(way.actions)
     if way.through:
         return f"{way.means} gives it the permissions of {way.through.name}"

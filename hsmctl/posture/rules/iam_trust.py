@@ -92,7 +92,12 @@ class Trust:
         return {account_of(name) for name in trusted_principals(role, "AWS")} - {"", self._evaluator.account}
 
     def exposure_of(self, principal: Principal) -> IamDecision:
-        """Return whether stolen credentials are enough to act as the principal, also through a chain of roles."""
+        """Return whether stolen credentials are enough to act as the principal, also through a chain of roles.
+
+        The search goes backwards from the principal to the callers that its trust policy names, and on to theirs. A
+        chain counts if its last member is exposed directly, and is as certain as its weakest link. It does not go
+        through roles that somebody else manages (see `owner`).
+        """
         best = NO
         visited = {(principal.name, Possibility.YES)}
         chains = [(principal, YES)]
@@ -132,8 +137,10 @@ class Trust:
     def can_assume(self, caller: Principal, role: Principal) -> IamDecision:
         """Return whether the caller can assume the role.
 
-        If the trust policy names the caller directly, the caller's own policies need not allow it, but must not deny
-        it.
+        There are two ways, and the better verdict counts. Either the trust policy admits the caller, if only by its
+        account, and the caller's own policies allow the call. Or the trust policy names the caller directly; the
+        caller's own policies then need not allow it, but must not deny it. That is tested on a copy of the caller with
+        an added Allow for everything.
         """
         applicable = [
             statement for statement in statements_covering(role.trust, ASSUME) if self._includes(statement, caller.arn)
@@ -157,9 +164,15 @@ class Trust:
         return self._admits(role, self._evaluator.arn("iam", f"user/{ANY}"))
 
     def _direct_exposure(self, principal: Principal) -> IamDecision:
-        """Return whether the principal can be used without going through a user or role that its trust policy names.
+        """Return whether the principal can be used without going through a user or role that its trust names.
 
-        That is always so for an IAM user and for the role of a service, whose own credentials can be stolen.
+        That is always so for an IAM user, which has no trust policy, and for the role of a service, whose own
+        credentials can be stolen.
+
+        Any other role is exposed if its trust policy admits, without MFA and from an outside network, one of these: any
+        user of this account, a token of an identity provider, anybody (`*`) or another account, or a named user that is
+        not among the account's known users. An outside caller is assumed to meet conditions on its ARN and account,
+        unless the conditions on the ARN name only this account.
         """
         if not principal.trust or trusted_principals(principal, "Service"):
             return YES

@@ -103,6 +103,11 @@ def waiver_warnings(
 ) -> tuple[str, ...]:
     """Return a warning for each waiver that names no rule, or that matches no finding.
 
+    A waiver names a rule and, in `about`, what it accepts: a pattern for the subject of a finding, or a cluster or
+    account by id. Except for the rules about keys, a cluster's name works too. `UNKNOWN_AGE`, the word that accepts
+    keys of unknown age, always counts as a match, and so does a finding that carries the waiver's reason and date
+    (`terms`).
+
     Args:
         cluster_names: The name of each checked cluster, by its id.
         has_all_clusters: Whether all clusters were checked. If not, the waiver of a rule that passes may be meant for
@@ -154,6 +159,7 @@ def _judge_rule(
     # The lint has already applied waivers by name to listed keys; only it knows every label.
     if isinstance(facts, ClusterFacts) and not (rule.rule_id in KEY_RULES and isinstance(facts.keys, Ok)):
         names = [finding.about for finding in findings]
+        # A waiver that gives the cluster's name gets its id instead, which `with_waiver` matches.
         waivers = [waiver.for_cluster(scope, facts.cluster.name, names) for waiver in waivers]
     findings = [with_waiver(finding, rule.rule_id, [scope], waivers, facts.at) for finding in findings]
     findings = [_with_fix(finding, rule, cluster_id) for finding in findings]

@@ -105,7 +105,12 @@ def check_audit_events(logs: Mapping[str, HsmLog], facts: ClusterFacts) -> Itera
 
 
 def _signs_of_attack(log: HsmLog, now: datetime) -> Iterator[str]:
-    """Yield a sentence for each sign of an attack in one HSM's log."""
+    """Yield a sentence for each sign of an attack in one HSM's log.
+
+    The signs are a gap in the sequence numbers, a zeroize, and many failed logins. A gap counts once the entry after
+    it, whose time is `gap.before`, is old enough to rule out late delivery. `has_too_many_matches` means that the
+    search for failed logins found more than were fetched.
+    """
     lasting_gaps = (gap for gap in find_missing_entries(log.entries) if now - gap.before > _MAX_DELIVERY_DELAY)
     yield from (f"entries {gap.first} to {gap.last} are missing" for gap in lasting_gaps)
     yield from (f"zeroize requested at {entry.at:%H:%M} UTC" for entry in log.entries if entry.opcode == "CN_ZEROIZE")

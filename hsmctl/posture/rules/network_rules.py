@@ -43,7 +43,12 @@ _REVOKE = "revoke-security-group-ingress"
 def check_exposure(network: NetworkAccess, facts: ClusterFacts) -> Iterator[PostureFinding]:
     """Check that only registered clients can reach the HSMs (NW-01).
 
-    Instances are reported first, so that the operator registers them before revoking the rule that admits them.
+    `exposure.opened` has the unregistered sources, such as address ranges, that reach an HSM. One fails the rule if its
+    whole path is known to be open (`sure`), and is unknown otherwise. `exposure.gaps` says what else could not be
+    checked.
+
+    `network.hosts` has the EC2 instances behind those sources, each with its source in `admitted_as`. Instances are
+    reported first, so that the operator registers them before revoking the rule that admits them.
     """
     open_sources = {access.source.name for access in network.exposure.opened if access.sure}
     for host in network.hosts:
@@ -173,6 +178,10 @@ def _judge_security_group(
 
 def _closing_commands(opened: AccessFound, network: NetworkAccess, region: str) -> str:
     """Return the commands that narrow an admitted address range to the registered clients in it.
+
+    For each inbound rule on the HSM ports that covers the range, the registered clients inside it are authorized first,
+    unless they have their own rule, and then the rule's source is revoked. `rule.sources` pairs each range or prefix
+    list, as the rule names it, with its addresses.
 
     The result is empty if the source is not an address range, or if a rule that admits it also covers other ports.
     """

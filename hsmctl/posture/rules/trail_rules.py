@@ -43,7 +43,10 @@ _OPERATORS: Mapping[str, Callable[[str, str], bool]] = {
     needs="trails",
 )
 def check_trail_delivery(trails: Sequence[Trail], facts: AccountFacts) -> Iterator[PostureFinding]:
-    """Check that a trail records and delivers the changes in CloudHSM (LG-01)."""
+    """Check that a trail records and delivers the changes in CloudHSM (LG-01).
+
+    Only the best trails are reported: those that pass, or else those that cannot be judged, or else all.
+    """
     findings = [_judge_delivery(trail, facts) for trail in trails]
     if not findings:
         yield broken(f"no trail covers {facts.region}", fix=_create_trail_commands(facts))

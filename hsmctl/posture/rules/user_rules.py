@@ -4,6 +4,10 @@ Each decorator declares a rule. Its function gets the fact `policies`, which is 
 values and trust anchors, and all facts of the cluster. It yields findings: `broken` (failed), `kept` (passed),
 `unknown` or `not_applicable`.
 
+In `report.evidence`, `users`, `values` and `anchors` are None if they were not read. `values` has the approvals that
+each quorum service needs: 0 if its quorum is off, and None if the HSMs disagree. A user's `locked` is `true`, `false`,
+`inconsistent` or `unknown`, and `mfa` is `enabled`, `inconsistent` or empty.
+
 An approver is an admin who has registered a key for quorum authentication. A bundle is the file in which a command
 collects their approvals, so a suggested command gets `--bundle` if a quorum applies to it.
 """
@@ -235,7 +239,11 @@ def check_admin_mfa(report: CoverageReport, facts: ClusterFacts) -> Iterator[Pos
     needs="policies",
 )
 def check_locked_users(report: CoverageReport, facts: ClusterFacts) -> Iterator[PostureFinding]:
-    """Check that no user is locked on any HSM (US-05)."""
+    """Check that no user is locked on any HSM (US-05).
+
+    A retired user, whom the settings declare to stay locked, does not have the defect LOCKED, and so passes if it is
+    locked everywhere. For a lock on only some HSMs, the report's own sentence about that user is shown.
+    """
     if report.evidence.users is None:
         return iter((_unread_finding(report),))
     sentence_by_user = {
@@ -323,7 +331,12 @@ def _mtls_steps(report: CoverageReport, facts: ClusterFacts) -> str:
     needs="policies",
 )
 def check_mutual_tls(report: CoverageReport, facts: ClusterFacts) -> Iterator[PostureFinding]:
-    """Check that mutual TLS is enforced (CR-05)."""
+    """Check that mutual TLS is enforced (CR-05).
+
+    The rule does not apply to a cluster with a KMS key store. `evidence.enforcement` is empty if the setting could not
+    be read, which takes a crypto user's login. The fix is then to add such a user, unless one has logged in or tried
+    to, or the client host failed.
+    """
     evidence = report.evidence
     if facts.cluster.hsm_type == _TYPE_WITHOUT_MTLS:
         yield not_applicable(f"{_TYPE_WITHOUT_MTLS} has no mTLS")
