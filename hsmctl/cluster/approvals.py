@@ -54,7 +54,9 @@ def mfa_enrolment_results(cluster_id: str, user: str, public_key: str) -> dict[s
 def registered_keys(journal: Journal, cluster_id: str) -> dict[str, str]:
     """Return, by user name, the fingerprint of the key that the journal last recorded for the user.
 
-    A user has one key for both approvals and MFA.
+    A user has one key for both approvals and MFA. The journal has a `step-done` record for each finished step, with the
+    step's results under `found`. The results that count here are those of `registration_results` and
+    `mfa_enrolment_results`.
     """
     fingerprints = {}
     for record in journal.records():
@@ -179,10 +181,14 @@ class Approvals(Service):
 
 
 def _new_token(session: CliSession, request: ApprovalRequest) -> Approval:
-    """Create a token. Only one can be open for a service, so an earlier one of the same admin is deleted first.
+    """Create a quorum token. Only one can be open for a service, so the admin's earlier one is deleted first.
 
-    Raises:
-        Conflict: another admin has an open token for the service.
+    The token for a single key is simply created, because an earlier one cannot be deleted.
+
+    `session.tokens()` is None if the cluster does not list its open tokens. If the creation is then refused, the
+    admin's own tokens are deleted in case one was in the way, and the creation is tried once more.
+
+    Raises Conflict if another admin has an open token for the service.
     """
     if request.key_reference:
         return session.new_token(request.service, request.key_reference)

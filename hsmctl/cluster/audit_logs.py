@@ -118,6 +118,10 @@ class _StreamReader:
     def _read_unfiltered(self) -> datetime | None:
         """Read the newest entries, and all older ones too if there are few.
 
+        An HSM numbers its entries consecutively, so the sequence numbers of the newest and the oldest entry give the
+        size of the log without reading it. If the log is too large, the oldest entry of the part that was read is
+        marked `follows_unread`, so that the entries before it do not count as lost.
+
         Returns the time before which entries are still unread, or None if the whole period was read.
         """
         request = self._request
@@ -174,6 +178,7 @@ class _StreamReader:
 
         Only the actors of the newest entries with an `ALARMING` opcode, such as a deletion of a user, are searched for.
         """
+        # If older logins were left out as too frequent, the entries of that time cannot be matched to them.
         logins_since = self.log.left_out.get(LOGIN, self._request.since)
         self._copy_actors(with_actors(entry for entry in self.log.entries if entry.at >= logins_since))
         if self.log.entries and self.log.entries[0].sequence == 0 and not self.log.filtered_before:
@@ -181,6 +186,7 @@ class _StreamReader:
         unnamed = [
             entry for entry in self.log.entries if entry.opcode in ALARMING and entry.session and not entry.actor
         ]
+        # The last entry is searched for first: the newest key deletion (TOMBSTONE), or else the newest entry.
         unnamed.sort(key=lambda entry: (entry.opcode == TOMBSTONE, entry.at))
         for _ in range(_LOGIN_SEARCHES):
             if not unnamed:
@@ -191,6 +197,10 @@ class _StreamReader:
 
     def _search_logins(self, wanted: AuditEntry, unnamed: Sequence[AuditEntry]) -> set[AuditEntry]:
         """Fetch the logins before the `wanted` entry, and return that entry with its actor, if found.
+
+        An application is a group of sessions whose handles share their upper bits; it may log in with one session and
+        work with others. So the logins of the whole application are fetched first. If there are too many (`cut_at` is
+        set) and none of those fetched is of the wanted session, only that session's logins are fetched.
 
         The result also has those `unnamed` entries (entries without an actor) that the same logins cover.
         """

@@ -243,7 +243,12 @@ class Backups(Service):
         return self._sharing_plan(f"unshare {backup.backup_id}", backup, remaining, warnings)
 
     def playbook(self) -> Playbook:
-        """Return the runners for the steps of backup plans, and the function that rechecks a deletion."""
+        """Return the runners for the steps of backup plans, and the function that rechecks a deletion.
+
+        A `Runner` takes the method that performs the step, the one that finds out after an interruption whether it has
+        happened, and one that records beforehand what the second needs. `late` is the number of seconds for which a
+        request without a response can still take effect.
+        """
         runners: dict[str, Runner] = {
             BackupAction.COPY_BACKUP: Runner(
                 self._copy, self._find_copy, self._record_existing_copies, late=self.connection.grace_time
@@ -360,7 +365,12 @@ class Backups(Service):
         return self._check_deletable(self.show(BackupInputs.of(precondition.inputs).backup))
 
     def _check_deletable(self, backup: Backup) -> Precondition:
-        """Check whether the backup can be deleted now."""
+        """Check whether the backup can be deleted now.
+
+        A copy from another region has no cluster id, or names a cluster that this region does not have. It may go if
+        the region keeps a READY backup of the same cluster that is no older. Any other backup may go if its cluster has
+        HSMs and a newer READY backup. In both cases, a backup that failed a drill is no substitute.
+        """
         cluster = None
         if backup.cluster_id:
             cluster = next(iter(self.plane.clusters([backup.cluster_id])), None)

@@ -50,7 +50,10 @@ class CertificateNotes(Service):
     def note_client(self, cluster_id: str, state: ClientState) -> tuple[SeenCertificate, ...]:
         """Read, store and return the certificate that each SDK component of a host presents to a cluster.
 
-        A component whose configuration or certificate cannot be read keeps the certificate that was stored for it.
+        A component counts as read if its certificate was parsed, if it has none configured, or if the configured file
+        does not exist (`state.missing`). What was stored for such a component, or for one that is no longer installed,
+        is replaced. A component whose configuration or certificate cannot be read keeps the certificate that was stored
+        for it, and the reading is marked as incomplete.
         """
         paths = {}
         for component in state.components:
@@ -118,9 +121,15 @@ class CertificateNotes(Service):
     ) -> None:
         """Store the list of certificates in a cluster's certificate storage.
 
+        The listing is made as one crypto user. If it is complete, it replaces that user's stored certificates;
+        otherwise it only adds to them. Those of other users are kept, except for a certificate that this user had and
+        no longer has.
+
         Does nothing for a token that belongs to no known cluster.
 
         Args:
+            replica: The description of the PKCS#11 token: where it is, and which cluster it belongs to.
+            token: The open connection to that token.
             listed: The token's objects, if the caller has listed them already.
             is_whole: False if some objects may be missing from the listing.
             deleted: A certificate that the caller has just deleted, which may be stored under another crypto user too.
@@ -130,6 +139,7 @@ class CertificateNotes(Service):
         user = self.connection.login(replica).user.lower()
 
         def change(earlier: CertificateReading | None) -> CertificateReading:
+            # Class 1 is CKO_CERTIFICATE.
             keys = token.objects.find({"class": 1}) if listed is None else listed
             earlier_certificates = earlier.certificates if earlier else ()
             current_certificates = _stored_certificates(token, keys, user, earlier_certificates)
@@ -222,7 +232,11 @@ def _parse(pems: Iterable[tuple[str, str, str]]) -> tuple[SeenCertificate, ...]:
 def _stored_certificates(
     token: Token, keys: Iterable[Key], user: str, earlier_certificates: Iterable[SeenCertificate]
 ) -> list[SeenCertificate]:
-    """Return the certificates among a token's objects. Only new ones are read: an HSM allows ten reads a second."""
+    """Return the certificates among a token's objects, each with `user` as its `part`.
+
+    Only new ones are read, because an HSM allows ten reads a second. A known one is recognized by `material.digest`,
+    the SHA-256 that the listing gives for the object.
+    """
     known_by_digest = {certificate.sha256: certificate for certificate in earlier_certificates}
     certificates = []
     for key in keys:

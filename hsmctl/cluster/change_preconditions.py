@@ -184,7 +184,11 @@ class ChangePreconditions(Service):
         remember_hosts(self.connection.history, cluster.cluster_id, self.clock.now(), {subject: sentences})
 
     def _check_user_changeable(self, precondition: Precondition) -> Precondition:
-        """Check that the user does not belong to AWS."""
+        """Check that the user does not belong to AWS.
+
+        CloudHSM's appliance user can never be changed. kmsuser can be changed only if the cluster is known to have no
+        KMS key store, or a disconnected one.
+        """
         inputs = _PreconditionInputs.of(precondition.inputs)
         name = inputs.user
         changeable = replace(precondition, what=f"{name} can be changed", holds=True)
@@ -198,7 +202,10 @@ class ChangePreconditions(Service):
 
 
 def _check_approvers_remain(precondition: Precondition, _: Cluster, console: CliConsole) -> Precondition:
-    """Check that enough approvers remain."""
+    """Check that enough approvers remain for the largest quorum value without the user `loses`.
+
+    An approver is a user who has registered a key for signing quorum approvals.
+    """
     name = _PreconditionInputs.of(precondition.inputs).loses
     quorum_values = console.quorum()[0]
     users = console.users()
@@ -214,7 +221,12 @@ def _check_approvers_remain(precondition: Precondition, _: Cluster, console: Cli
 
 
 def _check_approval_possible(precondition: Precondition, _: Cluster, console: CliConsole) -> Precondition:
-    """Check that the HSMs agree on the approvals needed, and that a bundle file is given for them."""
+    """Check that the HSMs agree on the approvals needed, and that a bundle file is given for them.
+
+    A quorum service is a group of HSM commands that need the same number of approvals. A bundle is the file in which
+    the approvers' signatures are collected. The first result of `console.quorum()` has that number for each service: 0
+    if its quorum is off, and None if the HSMs disagree.
+    """
     inputs = _PreconditionInputs.of(precondition.inputs)
     quorum_values = console.quorum()[0]
     # Setting a quorum value is the repair, so it is never refused for this.

@@ -165,6 +165,10 @@ class Clusters(Service):
     def plan_delete(self, cluster: Cluster, waivers: Waivers) -> Plan:
         """Plan to delete a cluster without HSMs.
 
+        The cluster must not be on hold (a mark that blocks deletions), no HSM may still be leaving it, and no KMS key
+        store may use it. A cluster that was activated, and so can have keys, also needs a READY backup. The plan
+        includes the removal of the cluster's own section from the settings.
+
         Raises Conflict if the cluster still has HSMs.
         """
         name = cluster.cluster_id
@@ -225,6 +229,10 @@ class Clusters(Service):
 
     def plan_migrate(self, cluster: Cluster, hsm_type: str, waivers: Waivers) -> Plan:
         """Plan to migrate all HSMs to another type; a change to hsm1.medium is a rollback.
+
+        The cluster must not be on hold (a mark that blocks destructive changes), no HSM may be joining or leaving, and
+        the HSMs must be healthy and hold equal numbers of keys. Except for a rollback, the SDK on the client hosts must
+        also support the new type.
 
         Raises Conflict if the cluster already has this type, or the time for a rollback is over.
         """
@@ -327,7 +335,12 @@ class Clusters(Service):
         )
 
     def runners(self) -> Mapping[str, Runner]:
-        """Return the runner of each step."""
+        """Return the runner of each step.
+
+        A `Runner` takes the method that performs the step, its `_find_…` method, and one that records beforehand what
+        that needs. `late` is the number of seconds for which a request without a response can still take effect. With
+        `fresh_checks`, the step is stopped if its preconditions were checked too long ago.
+        """
         return {
             ClusterAction.CREATE_CLUSTER: Runner(
                 self._create_cluster,

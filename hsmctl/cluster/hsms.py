@@ -2,12 +2,17 @@
 
 The `hsm` commands and `cluster scale` call a `plan_…` method, which changes nothing and returns a `Plan`: steps and
 preconditions that the operator confirms. `waivers` holds the operator's reasons for overriding safety checks, from the
-`--allow-…` options. A *parked* cluster is one that was scaled to zero HSMs on purpose.
+`--allow-…` options. A *parked* cluster is one that was scaled to zero HSMs on purpose. `has_keys` is true once a
+cluster is activated. An HSM with `creation_failed` stays DEGRADED and never holds keys.
 
 `runners` supplies the methods that perform the steps. Each gets its step and the results of the earlier steps, yields
 progress texts and returns its own results. After an interruption, a `_find_…` method returns the results of a step that
 has already happened, or None if it has not. Steps count the HSMs in a zone instead of relying on ids, because CloudHSM
 can replace an HSM at any time.
+
+Results map names to strings. `cluster_id` is the cluster. `hsm_0`, `hsm_1` and so on (a step's `creation.name`) are the
+ids of the new HSMs. `known_hsms` and `known_backups` are the ids, separated by blanks, that existed before a request
+was sent.
 """
 
 from __future__ import annotations
@@ -165,7 +170,12 @@ class Hsms(Service):
         return self._plan(title, cluster, steps, leaving=[hsm], joining=1, deletes_first=keep_ip)
 
     def runners(self) -> Mapping[str, Runner]:
-        """Return the runner of each step."""
+        """Return the runner of each step.
+
+        A `Runner` takes the method that performs the step, its `_find_…` method, and one that records beforehand what
+        that needs. `late` is the number of seconds for which a request without a response can still take effect. With
+        `fresh_checks`, the step is stopped if its preconditions were checked too long ago.
+        """
         return {
             ClusterAction.CREATE_HSM: Runner(
                 self._create, self._find_creation, self._record_existing_hsms, late=self.connection.grace_time
@@ -231,6 +241,9 @@ class Hsms(Service):
         waivers: Waivers,
     ) -> tuple[Step, ...]:
         """Return the steps that check and delete these HSMs; if none remains, one more waits for the backup.
+
+        A cluster without HSMs is later restored from the backup of the HSM that was deleted last. So HSMs whose
+        creation failed, which hold no keys, are then deleted first.
 
         Args:
             keep: By zone, the number of HSMs that remain at the end.
@@ -351,7 +364,12 @@ class Hsms(Service):
         return {}
 
     def _wait_active(self, step: Step, results: StepResults) -> Wait[StepResults]:
-        """Wait until the zone has the wanted number of ACTIVE HSMs, also if CloudHSM replaces one meanwhile."""
+        """Wait until the zone has the wanted number of ACTIVE HSMs, also if CloudHSM replaces one meanwhile.
+
+        The wait fails if AWS could not create the new HSM (`check_created`), or if the zone has had too few HSMs for
+        ten minutes on end. The results have the new HSM's address. For the last wait of a scaling, they also say
+        whether the cluster has an unexpected size or DEGRADED HSMs.
+        """
         creation = HsmCreation.of(step.inputs)
         zone = creation.zone
         wanted = creation.wanted
@@ -403,6 +421,7 @@ class Hsms(Service):
                 )
             yield f"{deletion.zone} has {len(hsms)} HSMs already"
             return {}
+        # The ids among the results are those of the HSMs that this operation has created; they are never deleted.
         hsm = _choose_hsm_to_delete(deletion, [hsm for hsm in hsms if hsm.hsm_id not in results.values()])
         if hsm.hsm_id != deletion.hsm:
             yield f"CloudHSM replaced {deletion.hsm} with {hsm.hsm_id}"
@@ -442,7 +461,12 @@ class Hsms(Service):
         return unexpected_size(step, cluster)
 
     def _wait_counts(self, step: Step, results: StepResults) -> Wait[StepResults]:
-        """Wait until the HSMs' key counts agree, or until a replacement has caught up with the others."""
+        """Wait until the HSMs' key counts agree, or until a replacement has caught up with the others.
+
+        The second case applies if the step has the input `replaced`, the id of the old HSM, whose count may differ. The
+        input `remaining` then has the ids of the HSMs that stay, separated by blanks, and any other HSM is the new one.
+        The wait fails if there has been no new HSM for ten minutes.
+        """
         last_seen = self.clock.monotonic()
 
         def compare() -> Precondition:

@@ -50,7 +50,12 @@ class SafetyChecks(Service):
     """The safety checks of one region."""
 
     def before_removal(self, cluster: Cluster, leaving: Removal, waivers: Waivers) -> tuple[Precondition, ...]:
-        """Run the checks for deleting HSMs. The last HSM of a cluster also needs a backup and the CA's certificate."""
+        """Run the checks for deleting HSMs.
+
+        Every removal is checked for HSMs that are still joining or leaving, for a KMS key store, and for the HSMs and
+        zones that remain. On an activated cluster (`has_keys`), the key counts are compared too. If no ACTIVE HSM
+        remains of such a cluster, it also needs a recent backup and the CA's certificate.
+        """
         checks = list(_ALWAYS)
         samples: Outcome[Samples] = Ok({})
         if safety_checks.has_keys(cluster):
@@ -107,7 +112,13 @@ class SafetyChecks(Service):
     def _recheck(self, started: datetime, precondition: Precondition, results: StepResults) -> Precondition:
         """Check a precondition again with new data, and apply the operator's waiver if it still fits.
 
-        `started` is when the operation was started or resumed; a check that awaits counts needs newer ones.
+        A precondition's `waiver` is the option that can override it, and `waived` is the reason that the operator gave.
+        That reason carries over to the new result, except if the counts now show a last copy of a key and the reason
+        was not given for that.
+
+        A precondition with the input `AWAITS_COUNTS` first waits for key counts that are newer than `started`, the time
+        at which the operation was started or resumed. The value of that input is the operator's reason, if any, for
+        going on with an unknown result.
         """
         clusters = self.plane.clusters([results["cluster_id"]])
         if not clusters:
@@ -155,6 +166,11 @@ class SafetyChecks(Service):
     def _run_check(
         self, key: SafetyCheck, cluster: Cluster, removal: Removal, samples: Outcome[Samples], waivers: Waivers
     ) -> Precondition:
+        """Run the check named by `key`, and waive a failure if the operator gave a reason for it.
+
+        A result that shows the last copy of a key is waived only by the reason for `LAST_COPY`, whichever check found
+        it.
+        """
         active_ids = [hsm.hsm_id for hsm in cluster.active_hsms]
         checks: Mapping[SafetyCheck, Callable[[], Precondition]] = {
             SafetyCheck.SETTLED: lambda: safety_checks.settled(cluster),

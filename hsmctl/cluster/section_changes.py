@@ -54,7 +54,8 @@ class SectionChanges(Service):
         """Return the change that renames the cluster's section; None if no section is tied to its name.
 
         The section is named after the cluster's id instead if the new name is empty, looks like an id or is already in
-        use.
+        use. `section.like` is set if the cluster shares a section with another cluster of the same name; it names that
+        section, which is then copied instead of moved.
         """
         section = own_section(self.context, cluster, self.account.describe_clusters)
         if section.name == cluster.cluster_id and not section.like:

@@ -266,9 +266,13 @@ def scale(
         hsms = session.connection.use(Hsms)
         zones = session.connection.use(HsmZones)
         zones.read_ahead()
+        # `blocked` counts for each zone the clients that could not reach it; in `avoided` zones AWS will probably
+        # create no HSM.
         blocked = session.blocked_zones(session.connection, selected) if total else {}
         avoided = zones.doubts(selected).avoided
         wanted = wanted_counts(selected, total, per_zone, hsms.old_addresses(selected), blocked, avoided)
+        # The guards check that no HSM to be deleted has the last copy of a key, or is the only one that a client
+        # reaches.
         return session.with_guards(session.connection, hsms.plan_scale(selected, wanted, waivers), waivers)
 
     return run_change(session, options, plan)

@@ -85,6 +85,8 @@ def add_hsms(
         connection.use(HsmQuota).read_ahead()
         new_zones = zones
         if not zones:
+            # `blocked` counts for each zone the clients that could not reach it; in `avoided` zones AWS will probably
+            # create no HSM.
             blocked = session.blocked_zones(connection, selected)
             avoided = connection.use(HsmZones).doubts(selected).avoided
             new_zones = emptiest_zones(selected, count or 1, hsms.old_addresses(selected), blocked, avoided)
@@ -165,6 +167,7 @@ def replace_hsm(
         safety_checks = session.connection.use(SafetyChecks)
         if not _is_refused_only_for_unknown_keys(replacement) or not safety_checks.has_failed(selected, old_hsm):
             return replacement
+        # The HSM is DEGRADED or unhealthy, so its keys will never be counted: advise the waiver instead of waiting.
         waiver = {_ALLOW_UNEQUAL: "it has failed"}
         again = Command("hsm replace", old_hsm.hsm_id, cluster=selected.cluster_id, options=waiver, repeats=True)
         says = (
@@ -179,8 +182,10 @@ def replace_hsm(
 def _prepare_for_unequal_counts(plan: Plan, cluster: Cluster, replaced: str) -> Plan:
     """Adapt a replacement plan that can only run with `--allow-unequal`; return others unchanged.
 
-    The adapted plan does not wait for the `replaced` HSM to have the same key count as the others. So it can still
-    finish if the operator waives the check afterwards in the terminal UI.
+    `plan.unmet` are the checks that neither hold nor were waived, and a check's `waiver` is the option that would
+    override it. A normal replacement waits until all HSMs have the same key count, which never happens if the
+    `replaced` HSM differs. The adapted plan only waits until the new HSM has as many keys as those that remain. So it
+    can still finish if the operator waives the check afterwards in the terminal UI.
     """
     if not any(check.waiver == _ALLOW_UNEQUAL for check in plan.unmet):
         return plan

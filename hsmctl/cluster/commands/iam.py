@@ -133,6 +133,9 @@ def show_policy(
         return session.show_local(POLICY, Policy(role=policy_name, statements=policy(PolicyRole.NETWORK, scope)))
     sink_sources = _aws_sources("--sink", sinks)
     secret_sources = _aws_sources("--secret", secrets)
+    # The policy may need the passwords of crypto users, but must not get those of admins. Where the settings do not
+    # tell a user's role, the HSMs are asked, and the user counts only if it is a crypto user in every cluster that has
+    # it.
     unsure_users = users_of_unknown_role(role, session.state_connection.context)
     hsm_roles = _hsm_roles(session) if unsure_users else {}
     crypto_users = {user for user in unsure_users if hsm_roles.get(user) == {Role.CRYPTO_USER}}
@@ -215,7 +218,11 @@ def _parse_source_network(text: str) -> str:
 
 
 def _choose_partition(partition: str, region_option: str, context_region: str, state_key: str) -> str:
-    """Return the partition of the policy's ARNs; raises UsageError if the options name different ones."""
+    """Return the partition of the policy's ARNs; raises UsageError if the options name different ones.
+
+    `--partition` decides if it is given. Otherwise the partition is that of `--in`, or else of the ARN in
+    `--state-key`, or else of the context's region. A wildcard names no partition.
+    """
     partition_by_option = {}
     if "*" not in region_option:
         partition_by_option[f"--in {region_option}"] = partition_of(region_option)

@@ -85,9 +85,10 @@ class AwsAuditLog(Service):
     ) -> AuditLogEntries:
         """Return the newest entries of one stream that match, about `most` of them.
 
-        Raises:
-            Denied: IAM does not allow logs:FilterLogEvents.
-            Unreachable: CloudWatch Logs did not answer.
+        Events from 2024 on are fetched newest first. Older ones can only be fetched oldest first, so they are included
+        only if all of them fit into `most`. If entries were left unread, the result's `cut_at` says before which time.
+
+        Raises Denied if IAM does not allow logs:FilterLogEvents, and Unreachable if CloudWatch Logs did not answer.
         """
         events: list[Mapping[str, Any]] = []
         cut_at = None

@@ -34,7 +34,13 @@ def login_searches(entry: AuditEntry) -> tuple[LogSearch, LogSearch]:
 
 
 def with_actors(entries: Iterable[AuditEntry]) -> Iterator[AuditEntry]:
-    """Yield the entries of one HSM, oldest first, each with its actor if a login before it shows one."""
+    """Yield the entries of one HSM, oldest first, each with its actor if a login before it shows one.
+
+    If the entry's own session has logged in, that user is the actor. Otherwise the actor is inferred: it is the only
+    user who is logged in with the same application, or else the only user who has logged in with the entry's user
+    number (`actor_id`). Entries that already have an actor, have no session handle, or only open or close a session or
+    login are yielded unchanged.
+    """
     logins: defaultdict[int, dict[int, str]] = defaultdict(dict)
     users_by_id: defaultdict[str, set[str]] = defaultdict(set)
     for entry in entries:

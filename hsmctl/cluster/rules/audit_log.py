@@ -182,6 +182,7 @@ def parse_audit_entry(text: str) -> AuditEntry:
     handles = tuple(dict.fromkeys(filter(None, (_parse_number(fields.get(name, "")) for name in _HANDLE_FIELDS))))
     user = fields.get("User Name", "")
     actor = ""
+    # If the entry has a target user or is about a key, its `User Name` is the sender of the command, not its object.
     if "Target User Name" in fields or (handles and opcode not in _ABOUT_A_USER):
         actor = user
         user = fields.get("Target User Name", "")
@@ -286,6 +287,11 @@ def find_missed_changes(logs: Mapping[str, Sequence[AuditEntry]]) -> tuple[Misse
 
 
 def _compare_complete_logs(logs: Mapping[str, Sequence[AuditEntry]]) -> Iterator[MissedChange]:
+    """Yield, for each successful change in one log, a `MissedChange` for each HSM that lacks it.
+
+    Entries of two HSMs are the same change if they have the same opcode and changed user, and are at most
+    `SAME_CHANGE_WITHIN` apart. Each HSM is reported only once for an opcode and user.
+    """
     first_entry_times = {hsm_id: min(entry.at for entry in entries) for hsm_id, entries in logs.items()}
     write_times = {hsm_id: _times_of_writes(entries) for hsm_id, entries in logs.items()}
     reported: set[tuple[str, str, str]] = set()

@@ -106,7 +106,9 @@ def latest_common_counts(samples: Samples) -> Mapping[str, int]:
 def latest_counts_despite_failures(samples: Samples, failed_ids: Collection[str]) -> Mapping[str, int]:
     """Return `latest_common_counts`, but without the failed HSMs if they hide a change among the others.
 
-    A failed HSM reports nothing, so the last minute that all HSMs share stays the one before its failure.
+    A failed HSM reports nothing, so the last minute that all HSMs share stays the one before its failure. The counts of
+    that minute are returned as long as the gaps among the working HSMs are still the same. Once those gaps have
+    changed, only the newer counts of the working HSMs are returned.
     """
     all_counts = latest_common_counts(samples)
     working_counts = latest_common_counts({hsm_id: samples[hsm_id] for hsm_id in samples if hsm_id not in failed_ids})

@@ -127,6 +127,10 @@ def _finishes_cluster(plan: Plan) -> bool:
 
 
 def _causes_drift(step: Step) -> bool:
+    """Return whether a step adds or deletes an HSM, or modifies, tags or deletes the cluster.
+
+    A tag step with the input `resource` tags that resource instead of the cluster, and does not count.
+    """
     if step.action in (ClusterAction.TAG, ClusterAction.UNTAG):
         return "resource" not in step.inputs
     hsm_actions = (ClusterAction.CREATE_HSM, ClusterAction.DELETE_HSM)

@@ -240,6 +240,8 @@ def compare_counts_step(cluster: Cluster) -> Step:
 def catch_up_step(cluster: Cluster, replaced: str) -> Step:
     """Return the step that waits until a new HSM holds as many token keys as the HSMs that remain.
 
+    If the replaced HSM is the only ACTIVE one, the new HSM is compared with that.
+
     Args:
         replaced: The id of the HSM that is being replaced, whose count may differ.
     """
@@ -325,6 +327,11 @@ def check_created(cluster: Cluster, awaited: Collection[str] = ()) -> None:
 
 
 def _has_failed(hsm: Hsm, awaited: Collection[str]) -> bool:
+    """Return whether AWS could not create this HSM.
+
+    An `awaited` HSM is known to be new, so being DEGRADED is enough, and other HSMs are ignored. Without `awaited`, a
+    DEGRADED HSM may be an old one, so AWS's message must also say that its creation failed (`creation_failed`).
+    """
     if awaited:
         return hsm.hsm_id in awaited and hsm.state is HsmState.DEGRADED
     return hsm.creation_failed

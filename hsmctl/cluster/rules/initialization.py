@@ -1,12 +1,21 @@
 """The rules of a cluster's initialization: its current stage, what may happen next, and its steps.
 
 `cluster init` and `cluster up` call these functions with the cluster as AWS describes it and with an `Initialization`,
-which is hsmctl's stored record of what was fetched, verified and signed so far. `authority` holds the step inputs that
-say which CA signs, and `identity` those that name the root certificates for the hardware check, or skip it.
+which is hsmctl's stored record of what was fetched, verified and signed so far. Its `csr_sha256`, `verified_sha256` and
+`signed_csr_sha256` identify the CSR at these three stages, and `signed_sha256` the resulting certificate; each is empty
+until its stage is reached.
 
 The order follows the user guide (initialize-cluster, verify-hsm-identity): create the first HSM, fetch the CSR, verify
 the hardware, sign the CSR with the operator's CA, call InitializeCluster, activate. The SHA-256 of the CSR is stored,
 because CloudHSM makes a new CSR when it replaces the first HSM: the old signature is then refused.
+
+`authority` holds the step inputs that say which CA signs. Its entry `ca` is `file` for an existing CA or `new` for one
+to create, both with the paths `key`, `certificate` and perhaps `passphrase_file`. It is `token` for the `key` of that
+name on a PKCS#11 `token`, `offline` for a certificate that was signed elsewhere (the paths `signed` and `anchor`), and
+`context` for the CA in the settings.
+
+`identity` holds the inputs of the hardware check: the paths `aws_root` and `manufacturer_root`, or `skip` with the
+operator's reason. If it is empty, the root certificates come from the settings.
 """
 
 from __future__ import annotations

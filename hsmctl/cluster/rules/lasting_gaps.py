@@ -132,7 +132,12 @@ def _share_minutes(first: CountsByMinute, second: CountsByMinute) -> bool:
 
 
 def _fullest_hsm_id(counts: Mapping[str, CountsByMinute]) -> str:
-    """Return the id of the HSM with the highest recent counts, with which the others are compared."""
+    """Return the id of the HSM with the highest recent counts, with which the others are compared.
+
+    An HSM is established if it has reported both before and during the last 15 minutes; if none has, all that report
+    now are. If the established HSMs report in the same minutes, the counts are ranked minute by minute. Otherwise the
+    established HSM with the highest mean of the last 15 minutes is chosen.
+    """
     start = max(max(values) for values in counts.values()) - SETTLED
     reporting = {hsm_id: values for hsm_id, values in counts.items() if max(values) >= start}
     established = {hsm_id: values for hsm_id, values in reporting.items() if min(values) <= start} or reporting
@@ -146,7 +151,11 @@ def _fullest_hsm_id(counts: Mapping[str, CountsByMinute]) -> str:
 
 
 def _least_behind_hsm_id(counts: Mapping[str, CountsByMinute]) -> str:
-    """Return the id of the HSM with the smallest recent gaps, preferring those with enough values."""
+    """Return the id of the HSM with the smallest mean gap in the last 15 reported minutes.
+
+    An HSM that began to report during these minutes, or has too few values in them, ranks last, unless there are not
+    yet 15 minutes of values at all. Of equal HSMs, the one with more values wins.
+    """
     recent_minutes = sorted({minute for values in counts.values() for minute in values})[-_VALUES_PER_PERIOD:]
     highest = {
         minute: max(values[minute] for values in counts.values() if minute in values) for minute in recent_minutes
@@ -176,6 +185,8 @@ class _Growth:
         self._rate = abs(_mean(usual_changes))
         self._variance = _variance(usual_changes)
         self._recent_rate = abs(_mean(recent_changes))
+        # Keys that arrive at random moments give a variance about as large as the rate; a far smaller one means a fixed
+        # rhythm.
         self._is_regular = _variance(recent_changes) < self._recent_rate / 6
 
     def explained_gap(self, gap_variance: float) -> float:
@@ -194,7 +205,13 @@ class _Growth:
 
 
 class _GapSeries:
-    """The gap of one HSM in each minute for which it and the fullest HSM have a value."""
+    """The gap of one HSM in each minute for which it and the fullest HSM have a value.
+
+    The *alarm threshold* is the smallest gap that counts. It is just above the sum of two parts: the steady lag that
+    growth or constant copying can explain, and a margin of two standard deviations of the gap. If the counts never
+    change, both parts are 0, so a single key counts. `_medians` is the gap smoothed over seven values, and `_is_static`
+    says that neither HSM's count has ever changed.
+    """
 
     def __init__(self, fullest: CountsByMinute, counts: CountsByMinute, growth: _Growth) -> None:
         self._pair = (fullest, counts)
@@ -233,9 +250,14 @@ class _GapSeries:
     def lasting_gap(self, now: datetime, overshoots: int) -> LastingGap | None:
         """Return the gap if it is still there and has lasted 15 minutes, or since the counts began.
 
+        The smoothed gap must have stayed at or above the alarm threshold. A *dip* is a single value below the
+        threshold. One dip in the last 15 values is tolerated, and two more for each overshoot. The gap has closed if
+        the last value is a dip; where there are overshoots, the last two must be. Counts that ended more than 15
+        minutes ago show no gap.
+
         Args:
-            overshoots: The number of short peaks in the gaps. The more there are, the more dips below the threshold are
-                tolerated.
+            overshoots: The number of short peaks in the gaps. They show that keys are being copied, which also causes
+                dips.
         """
         if not self._gaps or now - self._minutes[-1] > SETTLED:
             return None
@@ -256,7 +278,17 @@ class _GapSeries:
         )
 
     def present_gap(self, now: datetime) -> PresentGap:
-        """Return the lasting gap, or else that of the last values unless copies in progress explain it."""
+        """Return the lasting gap, or else that of the last values unless copies in progress explain it.
+
+        On a quiet cluster, whose counts rarely change, the last value is the gap. But if the gap has jumped for a
+        single minute before, a gap of one key must show in the last two values.
+
+        On a busy cluster with too few values to estimate the variation, the last three gaps must each exceed the
+        largest change of a count between two values. A smaller gap that shows in every value is doubtful.
+
+        On a busy cluster with enough values, the last gap counts at once if it is far above the alarm threshold.
+        Otherwise the smallest of the last three must reach the threshold.
+        """
         if lasting := self.lasting_gap(now, self.overshoots):
             return PresentGap(size=lasting.size, smallest=self.smallest_loss, is_doubtful=False)
         if is_quiet(self._pair):
@@ -281,7 +313,10 @@ class _GapSeries:
         return PresentGap(size=size, smallest=self.smallest_loss, is_doubtful=False)
 
     def _has_lasted(self, start: int) -> bool:
-        """Return whether a gap that began at index `start` has enough values and has lasted long enough."""
+        """Return whether a gap that began at index `start` has enough values and has lasted long enough.
+
+        Counts that began less than 15 minutes ago and never changed are accepted at once; the gap is then `is_young`.
+        """
         if self._is_static and self._has_short_history:
             return True
         has_enough_values = self._is_static or len(self._gaps) - start >= _FEWEST_VALUES
@@ -301,7 +336,11 @@ class _GapSeries:
 class _NeighborComparison:
     """Compares two HSMs that report in different minutes, by pairs of values that are adjacent in time.
 
-    A change between two values widens one gap and not the next, and growth widens every other one. A loss widens all.
+    Each gap is the fullest HSM's count minus the other's, for one such pair. A change between two values enlarges one
+    gap and not the next, and growth enlarges every other one. A loss enlarges all.
+
+    The *alarm threshold*, the smallest gap that counts, is just above the usual change between two values. `_run` holds
+    the unbroken series of the latest gaps that reach it, newest first.
     """
 
     overshoots = 0

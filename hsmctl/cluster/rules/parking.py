@@ -102,7 +102,9 @@ def _judge_last_backup(cluster: Cluster, backups: Sequence[Backup], now: datetim
 def _is_parked_by_hsmctl(cluster: Cluster, operations: Sequence[Operation], backups: Sequence[Backup]) -> bool:
     """Return whether the journal has the deletion of the last HSM, and the backup of that HSM still exists.
 
-    A later backup means that the cluster has had HSMs again, and that something else removed them.
+    The operation that deleted the last HSM has that backup's id among its results (`found`). If a later operation has
+    created an HSM, the cluster is no longer parked. A later backup means that the cluster has had HSMs again, and that
+    something else removed them.
     """
     parking, later_operations = _last_parking(cluster, operations)
     if existing_hsms(cluster):  # it stays parked while its first HSM is being created
@@ -163,13 +165,16 @@ def _last_parking(cluster: Cluster, operations: Sequence[Operation]) -> tuple[Op
 
 
 def _is_parking(operation: Operation) -> bool:
+    """Return whether the operation deleted the cluster's last HSM; only that deletion has `last` set."""
     return any(deletion.last for deletion in _deletions(operation))
 
 
 def _deletions(operation: Operation) -> list[HsmDeletion]:
+    """Return the inputs of the operation's deletions of HSMs that have, or may have, happened."""
     return hsm_deletions(record.step for record in operation.steps if record.changed)
 
 
 def _creations(operations: Sequence[Operation]) -> list[HsmCreation]:
+    """Return the inputs of these operations' creations of HSMs that have, or may have, happened."""
     steps = (record.step for operation in operations for record in operation.steps if record.changed)
     return [HsmCreation.of(step.inputs) for step in steps if step.action == ClusterAction.CREATE_HSM]

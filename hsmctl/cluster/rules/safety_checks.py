@@ -1,8 +1,14 @@
 """Safety checks before HSMs are removed, clusters deleted or migrated; each says how to fix what it finds.
 
-Each check returns a `Precondition`. It runs when a change is planned and again just before each removal. Data that
-cannot be read makes the result unknown, and an unknown result refuses the change. `samples` are always CloudWatch's
-counts of token keys, by HSM.
+Each check returns a `Precondition`. It runs when a change is planned and again just before each removal. A result with
+`holds` false refuses the change, unless the operator gives the option in `waiver`. Data that cannot be read (an
+`Outcome` that is `Failed`) makes the result `unknown`, which normally refuses too. A result that is unknown and holds
+was checked only in part, and lets the change go on.
+
+`samples` are always CloudWatch's counts of token keys, by HSM. A *gap* says how far one HSM's count is behind
+another's. Its `size` is 0 if normal fluctuation explains the difference, `smallest` is the smallest loss that these
+counts would reveal, and `is_doubtful` means that the HSM was behind in every value but there are too few values to
+judge.
 
 Sources: user guide (custom key stores, backups, HSM metrics), KMS developer guide (a key store needs two ACTIVE HSMs in
 two zones).
@@ -102,7 +108,11 @@ def settled(cluster: Cluster) -> Precondition:
 
 
 def no_hold(cluster_id: str, hold: Outcome[Hold | None]) -> Precondition:
-    """Check that the cluster is not on hold."""
+    """Check that the cluster is not on hold, a mark that blocks deletions until it is released.
+
+    A team keeps its holds in a shared bucket. If they cannot be read, the check fails; it is waived if the operator has
+    allowed changes without the bucket (`offline`).
+    """
     base = Precondition(
         key=SafetyCheck.HOLD,
         what="the cluster is not on hold",
@@ -166,7 +176,10 @@ def enough_left(cluster: Cluster, leaving: Removal) -> Precondition:
 
 
 def zones_left(cluster: Cluster, leaving: Removal) -> Precondition:
-    """Check that the remaining HSMs are in two zones, unless the cluster was already in one zone only."""
+    """Check that the remaining HSMs are in two zones, unless the cluster was already in one zone only.
+
+    Removing all HSMs passes here, because `enough_left` refuses that.
+    """
     zones_before = len(cluster.active_zones)
     zones_after = sum(1 for count in leaving.left(cluster).values() if count)
     what = f"the cluster will span {pluralize(zones_after, 'AZ')}"
@@ -413,9 +426,15 @@ def caught_up(new_ids: Sequence[str], old_ids: Sequence[str], samples: Outcome[S
 
 
 def most_keys_remain(cluster: Cluster, leaving: Removal, samples: Outcome[Samples], now: datetime) -> Precondition:
-    """Check that no removed HSM has more keys than every remaining HSM. It would hold the last copy of some keys.
+    """Check that no removed HSM has more keys than every remaining HSM, and so the last copy of some.
 
-    --allow-unequal waives this only if the keys could not be counted, never if the counts show a last copy.
+    The remaining HSMs are the ACTIVE ones that stay, or else the DEGRADED ones that stay. If all of several HSMs are
+    removed, `leaving.last` takes that part, because the cluster is restored from its backup. HSMs whose creation failed
+    hold no keys and are ignored.
+
+    The check fails if a removed HSM is ahead of each remaining one; only --allow-last-copy waives that. It is unknown,
+    and refuses, if an HSM has no recent count or such a lead is doubtful; --allow-unequal waives only this case.
+    Otherwise it holds, but is marked unknown if the counts move so much that they could hide a small loss.
     """
     base = Precondition(
         key=SafetyCheck.MOST_KEYS,
@@ -474,8 +493,12 @@ def most_keys_remain(cluster: Cluster, leaving: Removal, samples: Outcome[Sample
 def awaiting_new_counts(check: Precondition, unchecked_reason: str) -> Precondition:
     """Make a planned `most_keys_remain` wait for new counts before the deletion.
 
-    This is for keys that nobody lists. Only counts can show their loss, and the counts of the plan may be older than
-    the loss. `unchecked_reason` is the operator's reason for going on if no new counts arrive; it may be empty.
+    This is for a deletion before which hsmctl cannot list all keys. Only the counts can show that such keys would be
+    lost, and the counts that were read for the plan may be older than the loss. The input `AWAITS_COUNTS` tells the
+    repeated check to wait, and `WAITS_FOR` says what it waits for.
+
+    Args:
+        unchecked_reason: The operator's reason for going on if no new counts arrive; it may be empty.
     """
     new_counts = "CloudWatch to count the keys again, which takes a few minutes"
     check = replace(check, inputs={**check.inputs, AWAITS_COUNTS: unchecked_reason, WAITS_FOR: new_counts})

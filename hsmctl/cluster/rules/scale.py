@@ -66,6 +66,9 @@ def balanced_counts(
 ) -> dict[str, int]:
     """Spread `total` HSMs evenly over the zones with as few changes as possible; return counts by zone.
 
+    The HSMs are dealt out one by one, each to the zone that has got the fewest. A tie goes to the zone that has the
+    most HSMs today, so that existing HSMs stay. For example, 4 HSMs for zones that now have 0, 2 and 1 give 1, 2 and 1.
+
     Raises Conflict if the cluster has no subnets.
 
     Args:
@@ -95,7 +98,13 @@ def balanced_counts(
 
 
 def scale_change(cluster: Cluster, wanted: Mapping[str, int], keys: Mapping[str, float] | None = None) -> ScaleChange:
-    """Choose the HSMs to add and remove to reach the `wanted` counts by zone; `keys` is the key count by HSM."""
+    """Choose the HSMs to add and remove to reach the `wanted` counts by zone.
+
+    An HSM that AWS could not create (`creation_failed`) does not count, and is always removed.
+
+    Args:
+        keys: The number of token keys of each HSM, by its id. A zone gives up those with the fewest keys.
+    """
     key_counts = keys or {}
     usable = {
         zone: [hsm for hsm in existing_hsms(cluster, zone) if not hsm.creation_failed] for zone in cluster.subnets

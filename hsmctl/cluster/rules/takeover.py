@@ -23,7 +23,11 @@ def takeover_warning(cluster: Cluster) -> str:
 
 
 def leaves_open_to_takeover(operation: Operation) -> bool:
-    """Return whether the operation's cluster is, or may be, initialized and not activated."""
+    """Return whether the operation's cluster is, or may be, initialized and not activated.
+
+    That is so if InitializeCluster was, or may have been, called and the activation is not done. An operation that only
+    activates began with an initialized cluster, so it leaves the risk until that step is done.
+    """
     records = {record.step.action: record for record in operation.steps}
     submission = records.get(ClusterAction.INITIALIZE)
     activation = records.get(ClusterAction.ACTIVATE)

@@ -61,6 +61,11 @@ def zone_doubts(
 ) -> ZoneDoubts:
     """Find the doubtful zones from AWS's list, which is only an indication, and recent operations.
 
+    An unlisted zone is doubtful unless the cluster has a working HSM there. The operations of the last day then apply
+    in order. A step that created an HSM, and so has its id among its results, clears the doubt. A CreateHsm whose error
+    ended its operation makes the zone doubtful. So does an HSM that failed after it was accepted, if the zone has no
+    working HSM and the cluster has more than two zones.
+
     Args:
         unlisted: The cluster's zones for which AWS does not list CloudHSM.
     """
