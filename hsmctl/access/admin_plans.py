@@ -45,7 +45,16 @@ class AdminPlans(Service):
         warnings: tuple[str, ...] = (),
         role: Role = Role.ADMIN,
     ) -> Plan:
-        """Return a plan with the preconditions that its effects need; `role` is that of the user who logs in."""
+        """Return a plan with the preconditions that its effects need.
+
+        It is also refused if the login is known to fail, or if the host lacks the interactive mode of cloudhsm-cli that
+        the change needs; that refusal lists the commands to type by hand.
+
+        Args:
+            effects: What the change affects: the changed user, the user who may stop being an approver (`loses`), and
+                the quorum `service` that must approve it.
+            role: The role of the user who logs in.
+        """
         with self.connection.console.open(access.cluster_id, access.host) as console:
             users = console.users()
             preconditions = change_obstacles(console, access.admin, role, typed_commands(steps), effects.service)

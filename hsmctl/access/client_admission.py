@@ -145,7 +145,12 @@ class ClientAdmissions(Service):
         return self.connection.plan("client", title, None, (step,), subject=f"client-{host}", warnings=tuple(warnings))
 
     def _split_revocable_rules(self, cluster: Cluster, host: str) -> tuple[list[InboundRule], list[str]]:
-        """Return the host's rules that can be taken back, and why each of its other rules stays."""
+        """Return the host's rules that can be taken back, and why each of its other rules stays.
+
+        A rule can go if hsmctl added it, it is not the one for the cluster's own group, and no other client host may
+        need it. Each rule is judged as if the revocable ones before it were gone, so that two rules cannot stand in for
+        each other.
+        """
         admissions = self.use(Admissions)
         rules = self.use(AwsClusterGroups).inbound_rules(cluster)
         origins = admissions.origins(host)
@@ -184,6 +189,7 @@ class ClientAdmissions(Service):
             not origins or any(is_admitted(origin, new_peers or ()) for origin in origins)
         )
         obstacles, unread = self._network_obstacles(cluster, host)
+        # The missing rule in the cluster's security group is no obstacle if this plan adds it.
         if will_be_admitted:
             obstacles = [finding for finding in obstacles if finding.code is not FindingCode.SG_INGRESS_NO_MATCH]
         for finding in obstacles[:_MAX_REPORTED_OBSTACLES]:
@@ -203,7 +209,10 @@ class ClientAdmissions(Service):
     def _network_obstacles(self, cluster: Cluster, host: str) -> tuple[list[NetFinding], str]:
         """Return the findings of `net explain` that block the host, and why the analysis is incomplete.
 
-        Findings with the same fix are reported once. The reason is empty if everything could be read.
+        The network's configuration is read from AWS, and each pair of the host and an HSM is analyzed. Findings with
+        the same fix are reported once. The reason names the first data that could not be read (`holes`); it is empty if
+        everything could be read. A host without a `source` setting cannot be analyzed, and has neither findings nor a
+        reason.
         """
         source = next((entry.source for entry in self.context.clients if entry.name == host), "")
         if not source:
@@ -235,6 +244,7 @@ class ClientAdmissions(Service):
         for rule in revocable:
             if rule.peer in inputs.peers:
                 self.use(AwsClusterGroups).revoke(cluster, rule)
+        # Storing no sentence for a subject closes the problems that `status` shows for it.
         gone = {Subject(topic, inputs.host): () for topic in (Topic.CLIENT, Topic.ADDRESSES, Topic.AVAILABILITY)}
         remember_hosts(self.connection.history, inputs.cluster, self.clock.now(), gone)
         return {"cluster_id": inputs.cluster, "kept": "; ".join(kept_reasons)}
@@ -266,7 +276,11 @@ class ClientAdmissions(Service):
         raise OperationFailed(f"{host} is configured, but does not connect to every HSM", says, fix)
 
     def _test_connection(self, cluster: Cluster, host: str) -> tuple[bool, str, str]:
-        """Return whether the host connects, what was seen, and the next step if it does not."""
+        """Return whether the host connects, what was seen, and the next step if it does not.
+
+        The connection test of `client check` decides. A host without cloudhsm-cli has no such finding; there it is
+        enough that every HSM answers a probe with TLS.
+        """
         ((_, outcome),) = self.use(ClientChecks).check(cluster, [host], seconds=seconds_left(), connect=True)
         if not isinstance(outcome, Ok):
             return False, str(outcome.error), outcome.error.hint

@@ -195,7 +195,15 @@ class ClientChecks(Service):
             return None
 
     def _store_problems(self, cluster: Cluster, host: str, findings: Sequence[ClientFinding]) -> None:
-        """Store a host's problems. One that serves another cluster has none here, unless it is listed for this one."""
+        """Store a host's problems for `status`, which replaces those of the last check.
+
+        They are stored under two subjects, and an empty list closes a subject's earlier problems. `Topic.CLIENT` gets
+        the errors, except those about the key availability check, which is stored separately. `Topic.ADDRESSES` gets
+        the warning that cloudhsm-cli has outdated addresses, because users cannot be changed through such a host.
+
+        A host that the settings do not give to this cluster has no problems here. Nor has one that serves another
+        cluster, unless it is listed for this one.
+        """
         client_subject = Subject(Topic.CLIENT, host)
         addresses_subject = Subject(Topic.ADDRESSES, host)
         errors = [finding for finding in findings if _is_setup_error(finding)]
@@ -256,7 +264,15 @@ class ClientChecks(Service):
         return *findings, *rejections, connection
 
     def _certificate_findings(self, cluster: Cluster, state: ClientState, *, is_connected: bool) -> list[ClientFinding]:
-        """Return a finding for each component without a certificate that the cluster needs and accepts."""
+        """Return a finding for each component without a certificate that the cluster needs and accepts.
+
+        The cluster's policy is its mTLS trust anchors and whether mTLS is enforced. Without anchors there are no
+        findings. If the policy is unknown, only a certificate's own faults, such as its expiry, are reported.
+
+        A finding is an error if mTLS is enforced or the connection test failed, and otherwise a warning. A missing
+        certificate is not reported if mTLS is known not to be enforced; `is_enforced` is None if that could not be
+        read.
+        """
         policies = self.use(MtlsPolicies)
         policy = policies.current(cluster)
         if policy is None:  # no host connects, so only a certificate's own faults are known
@@ -307,7 +323,15 @@ class ClientChecks(Service):
     def _connection_finding(
         self, cluster: Cluster, state: ClientState, findings: Sequence[ClientFinding], deadline: float
     ) -> ClientFinding:
-        """Test that cloudhsm-cli starts on the host and connects to the ACTIVE HSMs; `findings` may explain why not."""
+        """Test that cloudhsm-cli starts on the host and connects to the ACTIVE HSMs.
+
+        The result is OK if it connects to as many HSMs as are ACTIVE, a warning if to fewer, and an error if to none.
+        Through a tunnel (a forwarded port), one HSM is enough. If the host also reaches the DEGRADED HSMs that hold
+        keys, which `member_count` includes, the success is stored with the results of network probes.
+
+        Args:
+            findings: The findings about the host's configuration. If they explain a failure, the fix refers to them.
+        """
         host = state.host
         has_tunnel = any(other.component == "cli" and other.what == TUNNEL for other in findings)
 

@@ -82,11 +82,13 @@ class ClientSetups(Service):
     ) -> Plan:
         """Plan to write the addresses of the cluster's HSMs, and a client certificate if given, into every component.
 
-        Only with `may_switch` does it take over a component that has another cluster's id.
+        Only with `may_switch` does it take over a component that has another cluster's id. If the host gets a
+        certificate or comes from another cluster, the plan checks that mutual TLS would accept it. The plan warns if
+        none of the host's CA files is the cluster's CA (`ca_expiry` is None for those), unless the cluster is not
+        initialized yet and so has no CA.
 
-        Raises:
-            Conflict: the host has no client, a component is configured for other clusters, or the certificate or its
-                key is missing or cannot be used.
+        Raises Conflict if the host has no client, a component is configured for other clusters, or the certificate or
+        its key is missing or cannot be used.
         """
         state = self._read_changeable_host(host)
         if pair:
@@ -122,6 +124,7 @@ class ClientSetups(Service):
         ca_paths = dict.fromkeys(
             path for component in state.components for path in ca_files_of(component, cluster.cluster_id)
         )
+        # `ca_expiry` is None for a file that is unreadable or is not the cluster's CA.
         untrusted_paths = [
             path for path in ca_paths if not self.use(ClientChecks).ca_expiry(state.ca_files.get(path, ""), cluster)
         ]
@@ -218,7 +221,13 @@ class ClientSetups(Service):
     def plan_fix(self, cluster: Cluster, host: str, ca: str = "", wheels: str = "") -> Plan:
         """Plan to fix every finding that hsmctl can fix, and to install the packages for key operations.
 
-        Raises Conflict if there is nothing to fix, or for the reasons of `plan_configure` and `plan_install_ca`.
+        The findings are those of `client check`, and their `what` names the aspect, such as "CA" or "addresses". Key
+        operations are hsmctl's own PKCS#11 calls on the host. If their packages cannot be downloaded, the other steps
+        are planned with a warning, and without other steps PackagesUnavailable is raised. A faulty `wheels` folder is
+        always an error.
+
+        Raises NothingToFix if no finding has a fix, and Conflict if the remaining fixes must be made by hand, or for
+        the reasons of `plan_configure` and `plan_install_ca`.
 
         Args:
             wheels: A folder with the wheels of those packages; empty to download them.

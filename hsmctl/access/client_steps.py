@@ -296,7 +296,11 @@ class ClientSteps(Service):
     """Runs the steps of client plans on their hosts."""
 
     def playbook(self) -> Playbook:
-        """Return the playbook that runs the steps of client plans."""
+        """Return the playbook that runs the steps of client plans.
+
+        The second function of a `Runner` tells a resumed operation whether the step has happened. Here it always
+        returns None, for "run it again", because every change can be repeated.
+        """
         return Playbook(
             {
                 AccessAction.CONFIGURE_CLIENT: Runner(self._configure, lambda _, __: None, uses=client_uses),
@@ -370,6 +374,11 @@ def _is_configured_as_expected(component: Component, expected: CheckInputs) -> b
 
 
 def _has_addresses(component: Component, expected: CheckInputs) -> bool:
+    """Return whether a component has only expected addresses, and enough of them for all HSMs.
+
+    The expected addresses are those of all components together, so they can include an HSM's IPv4 and IPv6 address. A
+    component then needs only `expected.hsms` of them.
+    """
     allowed = set(expected.addresses)
     if not allowed:
         return True

@@ -141,7 +141,15 @@ class ClientUpdates(Service):
     """Adds the client hosts to plans that add or delete HSMs, and runs that part of them."""
 
     def choice(self, plan: Plan) -> PlanChoice | None:
-        """Return the plan with and without updates of the hosts; None if it changes no HSM that clients use."""
+        """Return the plan with and without updates of the hosts; None if it changes no HSM that clients use.
+
+        The result is also None if the cluster is not activated yet (`has_keys`) or has no client hosts. A plan that
+        removes all HSMs leaves no address to write, so both variants are the same and only warn.
+
+        The updating variant ends as partly done if a host of the cluster is left without a valid address. If the plan
+        keeps the cluster's size, or gives HSMs to a cluster without ACTIVE ones, that also applies to hosts that cannot
+        be read or assigned to a cluster (`RequiredHosts.ALL`).
+        """
         if (
             plan.noun != "cluster"
             or not plan.cluster_id
@@ -171,7 +179,9 @@ class ClientUpdates(Service):
     def _require_host_for_key_checks(self, plan: Plan, cluster: Cluster, hosts: _ClassifiedHosts) -> Plan:
         """Add a failed precondition if the plan would stop halfway for lack of a connected host.
 
-        The keys are checked before each deletion, which needs a host that has the address of a remaining HSM.
+        If the settings have a stored login (`reads_keys`), the keys are listed through a client host before each
+        deletion, so that no last copy is lost. That needs a host with the address of an HSM that still exists at the
+        last of these checks. Without an update, the hosts may know only HSMs that are deleted by then.
         """
         deleted_ids = _deleted_before_last_key_check(plan)
         if not deleted_ids or not hosts.serving or not self.use(RemovalCheck).reads_keys(cluster):
@@ -326,7 +336,12 @@ class ClientUpdates(Service):
     def _hosts_without_valid_address(
         self, cluster: Cluster, hsms: Sequence[Hsm], hosts: _ClassifiedHosts, required: ReportInputs
     ) -> dict[str, str]:
-        """Return the hosts without a valid address, each with its sentence for `status`."""
+        """Return the hosts without a valid address, each with its sentence for `status`.
+
+        A stranded host always counts. A host whose addresses belong to no known cluster counts only after an update,
+        which is when `required_hosts` is set, and only if all hosts are required or it is evidently meant for this
+        cluster. A host that could not be read counts only if all hosts are required.
+        """
         addresses = _addresses(hsms)
         requires_all = required.required_hosts is RequiredHosts.ALL
         sentences = {}
@@ -354,7 +369,15 @@ class ClientUpdates(Service):
     def _store_problems(
         self, cluster: Cluster, hsms: Sequence[Hsm], hosts: _ClassifiedHosts, left_behind: Mapping[str, str]
     ) -> None:
-        """Tell `status` about hosts without a valid address, and clear what an update or a new HSM has fixed."""
+        """Tell `status` about hosts without a valid address, and clear what an update or a new HSM has fixed.
+
+        An empty list of sentences closes a host's stored problem. That is done for a host with exactly the right
+        addresses, and for one that was stranded and now has at least one valid address. If all hosts are in order,
+        their other stored problems are checked again.
+
+        Args:
+            left_behind: The sentence for each host without a valid address, by its name.
+        """
         history = self.connection.history
         now = self.clock.now()
         problems = unclosed_problems(recall_if_readable(history, cluster.cluster_id, now).observations)
@@ -410,7 +433,13 @@ def _with_availability_warnings(plan: Plan, hosts: _ClassifiedHosts) -> Plan:
 
 
 def _classify(hosts: _ClassifiedHosts, state: ClientState, cluster: Cluster, owners: Ownership) -> None:
-    """Add one host to the groups of `hosts` that apply to it."""
+    """Add one host to the groups of `hosts` that apply to it.
+
+    A component has `own_tool` if one of AWS's configure tools writes its file, and `state.locked` says why hsmctl's
+    login cannot change the files. A host may serve this cluster if it is configured for it, or has addresses of no
+    known cluster. Such a host is `tunneled` if it connects through a forwarded port, or else `unowned` if none of its
+    entries belongs to this cluster alone.
+    """
     own_entries = owners.entries(state, cluster.cluster_id)
     if managed := _entries_with_own_tool(own_entries):
         hosts.serving[state.host] = managed
@@ -512,6 +541,7 @@ def _with_update_steps(plan: Plan, hosts: _ClassifiedHosts) -> Plan:
     actions = [step.action for step in steps]
     changes = [action for action in actions if action in (ClusterAction.CREATE_HSM, ClusterAction.DELETE_HSM)]
     if not changes or changes[-1] == ClusterAction.CREATE_HSM:
+        # This is the index just after the last step that waits for a new HSM.
         after_last_wait = len(actions) - actions[::-1].index(ClusterAction.WAIT_HSM)
         steps.insert(after_last_wait, _update_step(names, ()))
     if ClusterAction.DELETE_HSM in actions:

@@ -116,7 +116,14 @@ class KeyPackages(Service):
         )
 
     def steps_if_needed(self, host: str, folder: str) -> tuple[Step, ...]:
-        """Return the step for a host that lacks only the packages for key operations; raises the errors of `plan`."""
+        """Return the step for a host that lacks only the packages for key operations.
+
+        Such a host has a PKCS#11 library and a Python that cannot use python-pkcs11 (`problem` says why), and hsmctl
+        has pinned wheels for that Python (`wheel_set`). Any other host gets no step. Raises the errors of `plan`.
+
+        Args:
+            folder: The folder with the wheels; empty to download them.
+        """
         try:
             python = self._inspect_python(host)
         except NoPython:

@@ -220,10 +220,11 @@ class MutualTls(AdminPlans):
         return replace(plan, preconditions=(*plan.preconditions, *host_checks))
 
     def _check_last_anchor(self, cluster: Cluster) -> tuple[str, ...]:
-        """Refuse to deregister the only trust anchor while mTLS is enforced.
+        """Refuse to deregister the only trust anchor while mTLS is enforced; return the plan's warnings.
 
-        If enforcement cannot be read, raise Unreachable; but if no password is stored for reading it, return a warning
-        instead.
+        Only a logged-in crypto user can read the enforcement, so `evidence.enforcement` is empty if that did not
+        succeed. If a password is stored for it (`stored_login`), this raises Unreachable with the last failure of the
+        reading. If none is stored, a warning is returned instead.
         """
         evidence = self.use(EvidenceChecks).policies(cluster, may_prompt=False)
         if evidence.enforcement == MtlsEnforcement.NONE:
@@ -247,10 +248,12 @@ class MutualTls(AdminPlans):
     ) -> Plan:
         """Plan to require client certificates, or to stop requiring them.
 
-        `sources` is the precondition that the security group admits no source besides the registered client hosts.
+        Raises UsageError if the admin is not the user `admin`.
 
-        Raises:
-            UsageError: the admin is not the user `admin`.
+        Args:
+            level: `CLUSTER` requires certificates, after the interlocks are checked. `NONE` stops requiring them.
+            sources: The precondition that the security group admits no source besides the registered client hosts. It
+                is used only for `CLUSTER`.
         """
         if access.admin != ADMIN_NAME:
             raise UsageError(

@@ -66,6 +66,7 @@ class MtlsGuard(Service):
             else:
                 trusts.append(outcome.value)
         without_login = [entry.name for entry in self.connection.context_of(cluster).clients if entry.name not in hosts]
+        # Reading the enforcement needs a login, so it is done only if the answer matters for some host.
         if without_login or any(trust.problems or trust.unread for trust in trusts):
             new_policy = policies.with_enforcement(cluster, new_policy)
         checks = _connectivity_preconditions(trusts, new_policy)
@@ -76,7 +77,13 @@ class MtlsGuard(Service):
         return (*map(allow_unreachable_waiver, checks), *_connectivity_preconditions(unreadable, new_policy))
 
     def check_host(self, cluster: Cluster, state: ClientState, new_path: str = "") -> tuple[Precondition, ...]:
-        """Check a host that joins a cluster, or that gets the certificate at `new_path` on the host."""
+        """Check a host that joins a cluster, or that gets the certificate at `new_path` on the host.
+
+        There is nothing to check before the cluster is initialized (`BEFORE_TLS`), or if it has no trust anchors. If
+        the policy is unknown, or only derived from the journal because no host connects, the lenient rules of
+        `_check_unconnected` apply. Otherwise the host's certificates are judged against the anchors. Whether mTLS is
+        enforced needs a login, so it is read only if a certificate has a problem.
+        """
         if cluster.state in BEFORE_TLS:
             return ()
         policies = self.use(MtlsPolicies)
@@ -163,8 +170,15 @@ def allow_unreachable_waiver(check: Precondition) -> Precondition:
 def _connectivity_preconditions(trusts: Sequence[HostTrust], policy: MtlsPolicy | None) -> tuple[Precondition, ...]:
     """Return a failed precondition for the hosts that would be cut off, and one for those in doubt.
 
-    `policy` is None if it is unknown. Unless it says whether mTLS is enforced, a rejected certificate cuts its host
-    off, and a host without a certificate is in doubt.
+    A host's `problems` are its components with a missing or rejected certificate, and `unread` says why it could not be
+    judged.
+
+    If mTLS is enforced, any problem cuts the host off. If that is unknown, a rejected certificate cuts it off, and a
+    missing one leaves it in doubt. If mTLS is not enforced, a missing certificate is fine, and a rejected one leaves
+    the host in doubt. An unread host without problems is in doubt, unless mTLS is known not to be enforced.
+
+    Args:
+        policy: The policy to judge by; None if it is unknown.
     """
     is_enforced = policy.is_enforced if policy else None
     cut_off = []

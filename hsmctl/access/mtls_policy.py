@@ -69,7 +69,11 @@ class MtlsPolicies(Service):
         return level == MtlsEnforcement.CLUSTER
 
     def policy_of_backup(self, backup: Backup) -> MtlsPolicy | None:
-        """Return the policy that a cluster restored from a backup has; None if it is unknown."""
+        """Return the policy that a cluster restored from a backup has; None if it is unknown.
+
+        If the original cluster's policy can still be read, the journal's changes since the backup are undone in it.
+        Otherwise the policy is built from the journal's changes up to the backup alone.
+        """
         original_id = backup.source_cluster or backup.cluster_id
         taken_at = backup.created or self.clock.now()
         changes = list(self._journal_changes(original_id))
@@ -143,7 +147,11 @@ class MtlsPolicies(Service):
         return self.policy_of_backup(backup)
 
     def _journal_changes(self, cluster_id: str) -> Iterator[_PolicyChange]:
-        """Yield what the journal has of a cluster's trust anchors and enforcement, oldest first."""
+        """Yield what the journal has of a cluster's trust anchors and enforcement, oldest first.
+
+        A step about an anchor has the input `certificate`, and one that sets the enforcement has `level`. Only steps
+        that have, or may have, changed something count.
+        """
         for operation in self.connection.operations.current():
             if operation.plan.noun != "mtls" or operation.target != cluster_id:
                 continue

@@ -2,11 +2,13 @@
 
 `UserAccounts` passes in the steps that set the password on the HSMs, and this module adds the steps and checks around
 them. A *place* is where a password is stored, written as for --sink, such as `file:/media/a/admin`. Steps store it as
-their `sink`. The *context* is the operator's configuration, which names a place for each user.
+their `sink`. The *context* is the operator's configuration, which names a place for each user. An empty place name
+means that the password is typed, and `FROM_CONTEXT` stands for a source that hsmctl can only read, such as a command.
 
 A *rotation* replaces the password in the context's place. It copies the old password if that is still needed, saves a
-new one as *pending* beside the place, sets that on the HSMs, and only then *promotes* it into the place. Any other
-change sets a password that is given: one in a place that the operator names, or a typed one.
+new one as *pending* beside the place, sets that on the HSMs, and only then *promotes* it into the place. Its steps have
+the input `rotate`. The step result `KEPT_IN` says where the old password was copied, and `FINGERPRINT` identifies the
+pending one. Any other change sets a password that is given: one in a place that the operator names, or a typed one.
 
 `access` says which admin makes the change, through which client host. The connection's `breaker` remembers refused
 passwords, so that none is tried twice.
@@ -98,6 +100,9 @@ class PasswordChanges(Service):
     ) -> PasswordPlan:
         """Plan a rotation, or the setting of a given password.
 
+        It is a rotation if the operator named no place, and the context's place can be written and already holds
+        something.
+
         Args:
             setting_steps: The steps that set the password on the HSMs; this adds the steps before and after them.
             sink: The place that the operator named; empty for the context's place.
@@ -112,12 +117,19 @@ class PasswordChanges(Service):
     def add_stored_password_check(self, plan: Plan, cluster: Cluster, name: str) -> Plan:
         """Require a confirmation if the plan may give a user another password than its applications have.
 
-        This is for plans that set the stored password of the user `name` again, such as an unlock. They need the
-        confirmation if the place is empty, or if its password was refused or may be another cluster's. A password that
-        may only be outdated gets a warning.
+        This is for plans that set the stored password of the user `name` again, such as an unlock. A plan that sets
+        only typed passwords is returned unchanged. If the place is empty, the plan would generate a password, which
+        must be confirmed.
 
-        Raises Conflict if hsmctl has since set a newer password and stored that elsewhere, and Denied if the place of
-        the newer password may not be read.
+        Otherwise the journal's last change of the password (`stored.change`) is consulted. The stored password *may be
+        old* if that change saved its password in another place (`moved_to`), still has it pending, or left the old one
+        in the context's place (`left_in`). The first of these cases applies:
+
+        If it may be old, and a different password is in the other place or the HSMs have refused the stored one,
+        Conflict is raised. If the HSMs have refused it, or if the place may hold another cluster's password, the plan
+        must be confirmed. If it only may be old, the plan gets a warning.
+
+        Raises Denied if the place of the newer password may not be read.
         """
         passwords = self.use(Passwords)
         places = self.use(PasswordPlaces)
@@ -233,7 +245,15 @@ class PasswordChanges(Service):
     def _plan_rotation(
         self, cluster: Cluster, access: AdminAccess, user: RoleInputs, setting_steps: tuple[Step, ...], place: str
     ) -> PasswordPlan:
-        """Plan to replace the password in a place, which keeps the old one until the HSMs have the new one."""
+        """Plan to replace the password in a place, which keeps the old one until the HSMs have the new one.
+
+        The old password is copied first, because earlier backups and clones of the cluster still have it. If IAM
+        forbids the copy, `allowed_suffix` names the store's own old version instead.
+
+        The plan is refused if another cluster reads the same place (`sole_use`). It is also refused if an unfinished
+        rotation has set the admin's own pending password on the HSMs. Any other pending password that may be in use
+        only gives a warning.
+        """
         rotation = self.use(PasswordRotation)
         places = self.use(PasswordPlaces)
         storage = self.use(Passwords).storage(place, user.name)
@@ -285,7 +305,14 @@ class PasswordChanges(Service):
         """Plan a change that overwrites no stored password.
 
         The new password is the one in `place`, a generated one if that place is empty, or a typed one if there is no
-        place.
+        place. If the context reads another place, the plan warns that the old password stays there.
+
+        A change to the same password would go unnoticed, so it is refused where that can be tested. The admin's own
+        password can simply be compared. Another user's needs a login, which is possible only if the user has no MFA and
+        is `healthy`: unlocked, and the same on every HSM.
+
+        A typed password is tested when it is set (`must_differ`). A stored one gets a step of its own; for another
+        user, only if it may be the current one, and a warning replaces the step if no login is possible.
         """
         passwords = self.use(Passwords)
         role = RoleInputs.of(setting_steps[0].inputs).role

@@ -222,7 +222,12 @@ def _approvals_text(value: int | None) -> str:
 
 
 def _single_admin_warnings(values: QuorumValues, service: QuorumTopic, value: int) -> tuple[str, ...]:
-    """Warn if fewer admins could switch the new quorum off again than it asks for."""
+    """Warn if fewer admins could switch the new quorum off again than it asks for.
+
+    Quorum values are themselves guarded by the service `quorum`. If `user` is set to 3 while `quorum` needs 2
+    approvals, two admins can undo the change. `approvals` converts a value to a number of approvals: CloudHSM's 1 means
+    off, and becomes 0.
+    """
     guarding_value = values.get(QuorumTopic.QUORUM)
     if service is QuorumTopic.QUORUM or guarding_value is None or guarding_value >= approvals(value):
         return ()

@@ -43,7 +43,15 @@ class ReachCheck(Service):
         return Counter(zone for path in self._paths_to_all_zones(cluster) for zone in path.blocked_zones)
 
     def add_reach_check(self, plan: Plan, waivers: Waivers) -> Plan:
-        """Add the check to each deletion of the plan, and a warning for each new HSM that a client cannot reach."""
+        """Add the check to each deletion of the plan, and a warning for each new HSM that a client cannot reach.
+
+        The check is that no client loses its last reachable HSM. It is judged for the end of the plan: all of its
+        deletions count as done, and so do the HSMs that it creates before the step. The step stores only the HSMs that
+        are still to be deleted at that point, for repeating the check just before it runs.
+
+        Args:
+            waivers: The operator's reasons for overriding safety checks; the one for `SafetyCheck.REACH` applies.
+        """
         cluster = self.account.cluster(plan.cluster_id or "")
         new_zones = _new_zones(plan.steps)
         if not new_zones and not any(_needs_check(cluster, _leaving_hsm_ids(step, plan), ()) for step in plan.steps):

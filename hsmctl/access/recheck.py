@@ -60,7 +60,18 @@ class Rechecks(Service):
                 self.check(cluster_id, _REPAIRABLE_TOPICS[plan.noun], logged_in=plan.noun == "sync")
 
     def check(self, cluster_id: str, topics: Collection[Topic], *, logged_in: bool = False) -> None:
-        """Check those of the topics that have a problem; `logged_in` says that the password was typed already."""
+        """Check again those of the topics that have an open problem.
+
+        Client hosts and failed network probes are checked on their own. `Topic.CHECK` means that a sync check could not
+        read one of its sources, so a whole sync check is repeated if it can log in without a prompt.
+
+        Otherwise, problems of users, policies, keys, logins and mTLS enforcement get a check of the evidence. Its
+        `levels` are its sources: AWS's API, a client host, and a crypto user's login. The login is left out unless a
+        topic needs it and no prompt is necessary.
+
+        Args:
+            logged_in: Whether the crypto user's password was typed already.
+        """
         findings = [finding for finding in self._open_findings(cluster_id) if finding.subject.topic in topics]
         to_check = {finding.subject.topic for finding in findings}
         if not to_check:

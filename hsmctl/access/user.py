@@ -346,7 +346,11 @@ class UserAccounts(AdminPlans):
         return (*steps, *restoring_steps, _access_check_step(access, user))
 
     def _create(self, step: Step, earlier_results: StepResults) -> Wait[StepResults]:
-        """Create the user. If some HSMs already have it, use its current password instead of a new one."""
+        """Create the user. If some HSMs already have it, use its current password instead of a new one.
+
+        That is so if the plan says it (`current`), or if an interrupted attempt has created the user on some HSMs. The
+        password is then read from the step's `sink`, or else asked for.
+        """
         inputs = CreationInputs.of(step.inputs)
         name = inputs.name
         role = inputs.role
@@ -383,6 +387,12 @@ class UserAccounts(AdminPlans):
         return None
 
     def _delete(self, step: Step, results: StepResults) -> Wait[StepResults]:
+        """Delete the user with the step's role, and close the stored problems of its keys.
+
+        If the HSMs report an error and the user is unaffected, the error is raised. If only some HSMs refused, or the
+        user is gone all the same, the step ends with the error as its result `_REFUSAL`, which `_check_deleted` reports
+        at the end.
+        """
         user = DeletionInputs.of(step.inputs)
         try:
             yield from self._run_as_admin(
@@ -458,7 +468,11 @@ class UserAccounts(AdminPlans):
             return next((user for user in console.users() if user.name == name), None)
 
     def _with_password_place(self, step: Step, sink: str, cluster: Cluster) -> Step:
-        """Return the step with the place of the password that it sets, if it sets one and that is not typed."""
+        """Return the step with the place of the password that it sets, if it sets one and that is not typed.
+
+        Two kinds of step stay unchanged. One with the input `current` copies a user to more HSMs and needs the user's
+        existing password. One with `rotate` is part of the replacement of a stored password, and already has its place.
+        """
         if step.action not in _PASSWORD_SETTING_ACTIONS or {"current", "rotate"} & step.inputs.keys():
             return step
         user = RoleInputs.of(step.inputs)
@@ -595,7 +609,10 @@ def _access_check_step(access: AdminAccess, user: HsmUser) -> Step:
 
 
 def _effects_on_approver(user: HsmUser) -> ChangeEffects:
-    """Return what a change of password or MFA affects: it can end the user's registration as an approver."""
+    """Return what a change of password or MFA affects: it can end the user's registration as an approver.
+
+    `user.quorum` is set if the user is registered. The plan must then check that enough approvers remain without it.
+    """
     if user.quorum:
         return ChangeEffects(user=user.name, loses=user.name)
     return ChangeEffects(user=user.name)

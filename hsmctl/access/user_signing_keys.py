@@ -1,12 +1,16 @@
 """Builds and runs the steps that register a user's signing key on the HSMs.
 
 CloudHSM gives a user one RSA key, both for MFA and for signing quorum approvals. To *enrol* is to enable MFA with that
-key; the *registration* makes the user an approver. The plans of the `user` and `quorum` commands get these steps from
-here. A key is named by its *place*: a path or a PKCS#11 URI.
+key; the *registration* makes the user an approver. A user's `mfa` and `quorum` give the state of the two: empty if off,
+otherwise enabled or inconsistent between HSMs. The plans of the `user` and `quorum` commands get these steps from here.
+A key is named by its *place*: a path or a PKCS#11 URI. `access` says which admin logs in, through which client host.
 
 A password change, an unlock and a change of MFA can each end a user's registration as an approver, and an unlock also
 ends MFA; `restoring_steps` undoes that. AWS's guide says that enrolling registers the user; the steps here work whether
 or not it does.
+
+A step has the input `replaces` if the user already has MFA, perhaps with another key. It has `after_setting` if an
+earlier step sets the user's password, which this step then reuses instead of asking for it.
 """
 
 from __future__ import annotations

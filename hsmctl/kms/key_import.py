@@ -280,12 +280,19 @@ def _warnings(key: Key, expires: datetime | None) -> Iterator[str]:
 
 
 def _find_by_label_and_id(token: Token, key: Key) -> list[Key]:
+    """Return the token's objects that have this key's id and label, whatever their class.
+
+    An `identity` is the tuple of class, id and label.
+    """
     candidates = token.objects.find({"label": key.identity.label, "id": key.identity.key_id})
     return [candidate for candidate in candidates if candidate.identity[1:] == key.identity[1:]]
 
 
 def _find_planned_key(token: Token, planned_key: Key) -> Key:
-    """Find the key on the token again; raise Conflict if it is no longer the one that the plan showed."""
+    """Find the key on the token again; raise Conflict if it is no longer the one that the plan showed.
+
+    Besides its class, id and label, its `material` must be the same: a digest that tells one key value from another.
+    """
     for key in _find_by_label_and_id(token, planned_key):
         if (key.identity, key.material) == (planned_key.identity, planned_key.material):
             return key

@@ -161,7 +161,10 @@ class KmsKeyReader(Service):
     def _read_backing_keys(self, store: KeyStore, access: AdminAccess) -> tuple[Mapping[str, str], str]:
         """Return the key reference of each backing key by its label, and why the list may be incomplete.
 
-        The reason is empty if the list is complete.
+        The reason is empty if the list is complete; only then can a backing key be reported as missing. For that, the
+        host must be connected to every HSM that holds keys, and cloudhsm-cli must return as many keys as it says there
+        are, and at least one. It must also be evident that the admin sees the keys of kmsuser. Of several reasons, the
+        first is returned.
         """
         cluster = self.use(StoreChecks).cluster(store)
         if cluster is None:

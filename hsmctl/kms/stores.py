@@ -176,12 +176,19 @@ class KeyStores(Service):
     def repair(self, store: KeyStore, access: AdminAccess, password: KmsPassword | None, to: Cluster | None) -> Plan:
         """Plan to disconnect a key store, fix the cause of its failure or move it to a clone, and reconnect it.
 
+        A new password for kmsuser is set if the operator asks for it, if the last error is one that only a password
+        repairs, or if kmsuser is known to be missing, locked or different on some HSMs. Where the context stores a
+        password of kmsuser, that one is set again; only an explicit `KmsPassword.NEW` replaces it there with a random
+        one. A move needs ACTIVE HSMs in two zones, and any other repair one ACTIVE HSM.
+
         Raises Conflict if there is nothing to repair, or if its cluster is unusable and no other is given. Raises
         UsageError if `to` is the cluster that it uses already.
 
         Args:
-            password: How KMS gets the password of kmsuser. With None, a new one is set only if the error or the user's
-                state requires it.
+            access: The admin and the client host through which kmsuser is changed, on the cluster that the key store
+                will use.
+            password: How KMS gets the password of kmsuser: `NEW` sets one, and `ASK` takes the current one from the
+                operator. With None, one is set only if the error or the user's state requires it.
             to: The clone that the key store is to use from now on; None to keep its cluster.
         """
         error_code = last_error(store, self.journal)
@@ -340,6 +347,7 @@ class KeyStores(Service):
                 ),
             )
         else:
+            # `access` may name no host. The preconditions store the one that answered, and the step must use the same.
             access = replace(access, host=AdminAccess.of(preconditions[0].inputs).host)
         inputs = KmsUserInputs(renew="yes" if storage_to_renew else None)
         password_change = self._describe_password_change(access.cluster_id, storage_to_renew)
@@ -362,7 +370,12 @@ class KeyStores(Service):
         )
 
     def _replaceable_storage(self, cluster_id: str) -> PasswordStorage | None:
-        """Return the storage that holds a password of kmsuser, if hsmctl can replace it there."""
+        """Return the storage that holds a password of kmsuser, if hsmctl can replace it there.
+
+        A *place* is where the context stores a password, such as a file or a secret. It is an empty string if the
+        context stores none, and `FROM_CONTEXT` for a source that hsmctl can only read, such as a command. The result is
+        None for these two, and for a place that holds nothing yet.
+        """
         password_location = self.use(Passwords).place(KMS_USER, "", cluster_id)
         if password_location in ("", FROM_CONTEXT):
             return None
@@ -465,7 +478,15 @@ class KeyStores(Service):
         return {}
 
     def _next_password(self, cluster_id: str, storage_to_renew: PasswordStorage | None) -> Wait[Secret]:
-        """Return the password for kmsuser, saved first if the context stores it."""
+        """Return the password for kmsuser, saved first if the context stores it.
+
+        To renew a stored password, no other cluster may read it from the same place (`sole_use`). The old one is copied
+        if a clone may still need it (`keep`). The new one is saved beside it (`stage`), and the caller moves it into
+        place once the HSMs have it (`promote`).
+
+        Otherwise the result is the password in the context's place, which is generated if the place is empty, or else a
+        random one that is stored nowhere.
+        """
         if storage_to_renew:
             rotation = self.use(PasswordRotation)
             cluster = self.account.cluster(cluster_id)
@@ -647,7 +668,11 @@ def delete_step(store: KeyStore) -> Step:
 
 
 def last_error(store: KeyStore, journal: Journal) -> str:
-    """Return the unrepaired ConnectionErrorCode. KMS forgets it on disconnecting; the journal keeps it."""
+    """Return the unrepaired ConnectionErrorCode; empty if there is none.
+
+    KMS forgets the code on disconnecting, so for a disconnected key store it comes from the journal, whose summary has
+    only the last such record of each key store.
+    """
     if store.state != DISCONNECTED:
         return store.error
     for record in journal.summary().records:

@@ -2,8 +2,8 @@
 
 A key store keeps its keys in a CloudHSM cluster, where KMS logs in as the crypto user kmsuser. Each command builds a
 plan with `KeyStores`; `run_change` or `run_waived` shows it, asks for confirmation and runs it. `@waiver` adds an
-option that overrides a safety check, and its reason arrives in `**why`. `@through()` adds the options for the admin's
-login, which arrive in `reach`.
+option that overrides a safety check, and its reason arrives in `**why`. `@admin_options()` adds the options for the
+cluster and the admin's login, which arrive in `reach`.
 """
 
 from __future__ import annotations
