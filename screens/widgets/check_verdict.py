@@ -44,7 +44,13 @@ def result_cell(check: SyncCheck, known_problems: KnownProblems, now: datetime) 
 
 
 def check_verdict(check: SyncCheck) -> tuple[Mark, str, str]:
-    """Return the banner's symbol, word and sentence for a check."""
+    """Return the banner's symbol, word and sentence for a check.
+
+    An error comes first, and a `coverage` result has its own headline. For a comparison of replicas, the sentence is
+    the first that applies: the first difference; keys that could not be read; replicas with different numbers of
+    objects that the check's users cannot see (`scope.uneven`); only one replica, so nothing to compare; or no
+    differences among the replicas read so far.
+    """
     mark = check_mark(check)
     judgement = check.judgement
     if check.error:
@@ -85,7 +91,12 @@ def check_verdict(check: SyncCheck) -> tuple[Mark, str, str]:
 
 
 def check_scope(check: SyncCheck) -> str:
-    """Return what was checked and what was not, in sentences."""
+    """Return what was checked and what was not, in sentences; empty if there is nothing to say.
+
+    A crypto user sees only some keys. For replicas of clusters, `key_scopes` says for each cluster whose keys were
+    compared. Otherwise `scope` does: `visible` counts the objects that its `users` saw, `total` all objects if the
+    replicas report that, and `full` says that nothing was hidden.
+    """
     if check.coverage is not None or check.report is None:
         if check.coverage:
             return check.coverage.checked
@@ -116,7 +127,12 @@ def result_age(check: SyncCheck, now: datetime) -> str:
 
 
 def result_words(check: SyncCheck) -> str:
-    """Return the result in two or three words."""
+    """Return the result in two or three words.
+
+    For a comparison of replicas, `judgement.different` has the keys that differ or were still changing during the
+    check, and `wrong` counts those that really differ. "No differences" requires that all objects were visible
+    (`scope.full`).
+    """
     if check.coverage is not None and check.judgement is None:
         if check.coverage.verdict == _NO_DIFFERENCE:
             return "no differences"
