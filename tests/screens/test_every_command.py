@@ -163,6 +163,7 @@ OWN: dict[str, dict[str, tuple[str, Seen]]] = {
         "begin": ("", "cluster up NAME"),
     },
     "timeline": {
+        "check": ("", _checked),
         "since": ("1h", "from 11-23 01:1"),
         "until": ("2026-11-23T02:08", "to 11-23 02:08"),
         "sessions": ("", "crypto_user"),

@@ -124,10 +124,10 @@ class _Watched:
         vars(self).update(_part=part, _requests=requests, _name=name, _target=target, _is_client=is_client)
 
     def __setattr__(self, attribute: str, value) -> None:
-        setattr(self._selection_widget, attribute, value)
+        setattr(self._part, attribute, value)
 
     def __getattr__(self, attribute: str):
-        value = getattr(self._selection_widget, attribute)
+        value = getattr(self._part, attribute)
         name = f"{self._name}.{attribute}"
         if attribute in _PARTS:
             return _Watched(value, self._requests, name, self._target)

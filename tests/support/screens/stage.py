@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import AsyncIterator, Callable, Sequence
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass
 from typing import Any
 
@@ -16,6 +16,7 @@ from textual.events import Paste
 from textual.pilot import Pilot
 from textual.renderables.background_screen import BackgroundScreen
 from textual.widgets._toast import Toast
+from textual.worker import Worker, WorkerCancelled
 
 from hsmctl.base.settings import Context
 from hsmctl.connection import Connection
@@ -108,13 +109,19 @@ class Stage:
         """A request that waits for a window which stayed open fails the test, instead of holding up the suite."""
         if all(worker.is_finished for worker in self.app.workers):
             return
-        waiting = asyncio.ensure_future(self.app.workers.wait_for_complete())
+        waiting = asyncio.gather(*map(_ended, self.app.workers))
         await asyncio.wait([waiting], timeout=2 * PATIENCE)
         assert waiting.done(), f"a request is not answered:\n{self.text}"
         waiting.result()
 
     async def _until(self, shown: Callable[[str], bool], parts: Sequence[str]) -> None:
         await self.until(lambda: shown(self.text), parts)
+
+
+async def _ended(worker: Worker) -> None:
+    """Wait for a worker. One that a newer worker of its group has replaced is no failure."""
+    with suppress(WorkerCancelled):
+        await worker.wait()
 
 
 @asynccontextmanager
