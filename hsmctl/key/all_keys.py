@@ -41,7 +41,10 @@ _GRACE_SECONDS = 0.5
 
 
 class AllKeyListings(Service):
-    """Lists keys for the commands that judge or record them. No key is used."""
+    """Lists keys for the commands that judge or record them. No key is used.
+
+    `replicas` are the HSMs or tokens to try in turn, and `seconds` is the time limit for listing their keys.
+    """
 
     def list(self, replicas: Sequence[Replica], *, seconds: float, may_prompt: bool) -> AllKeys:
         """List the keys of every crypto user whose password is stored.

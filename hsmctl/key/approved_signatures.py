@@ -34,7 +34,10 @@ from hsmctl.token.token_opener import find_one
 
 
 class ApprovedSignatures(Service):
-    """Collects the approvals for one signature and then creates the signature."""
+    """Collects the approvals for one signature and then creates the signature.
+
+    `replicas` are the cluster's PKCS#11 tokens or HSMs; the key is searched for on the first that answers.
+    """
 
     def sign(
         self,

@@ -22,10 +22,13 @@ from hsmctl.token.rules.replica import Replica
 
 
 class KeyBenchmark(Service):
-    """Selects the benchmarks that a token supports and runs them."""
+    """Selects the benchmarks that a token supports and runs them.
+
+    `replicas` are the HSMs or PKCS#11 tokens to try in turn; the first that answers is used.
+    """
 
     def facts(self, replicas: Sequence[Replica], seconds: float) -> TokenFacts:
-        """Read the token's description, including the mechanisms that it supports."""
+        """Read the token's description, including its mechanisms, within a time limit of `seconds`."""
         return self.connection.token_opener.read(replicas, seconds, lambda _, token: token.objects.describe())
 
     def choose(self, facts: TokenFacts, names: Sequence[str]) -> tuple[Bench, ...]:
@@ -55,14 +58,23 @@ class KeyBenchmark(Service):
         threads: int,
         setup_seconds: float,
     ) -> Iterator[tuple[Bench, Speed]]:
-        """Run each benchmark for `seconds`; `setup_seconds` is the time limit for everything else.
+        """Run the benchmarks one after another, and yield each with its measured speed.
 
-        Raises:
-            Denied: The context does not allow changes; a benchmark slows an HSM down, so it counts as one.
-            Conflict: The token is SoftHSM, which supports only one process for each folder.
-            DeviceError: The token refused.
+        Raises Denied if the context (the selected settings) does not allow changes; a benchmark slows an HSM down, so
+        it counts as one.
+
+        Raises Conflict if several processes are requested for SoftHSM, which supports only one for each folder.
+
+        Raises DeviceError if the token refused.
+
+        Args:
+            seconds: How long each benchmark runs.
+            processes: How often the token is opened, each time in a process of its own.
+            threads: The number of parallel sessions in each process.
+            setup_seconds: The time limit for everything else, such as logins and creating the session keys.
         """
         fields = {"benches": [bench.name for bench in benches], "processes": processes, "threads": threads}
+        # This returns the reason that the operator gave to change a protected context, or None.
         break_glass = self.connection.check_may_write()
         self.journal.append(
             "key-bench", {**fields, "on": [replica.name for replica in replicas], "break_glass": break_glass}

@@ -37,14 +37,22 @@ class CertificateIssuer(Service):
     ) -> IssuedCertificate:
         """Issue a certificate for `csr`, signed with the CA key called `name`.
 
+        The CA's certificate is the one that has the public key of that key. It is taken from `ca_file` if that is
+        given, and so are the CA's own issuers. Otherwise both are read from the token.
+
         Raises UsageError if a file has the wrong kind of content, or a name is missing.
 
         Raises Conflict if the request is invalid, or the CA certificate belongs to another key or does not permit the
         request.
 
         Args:
-            ca_file: The content of a file with the CA's certificate or chain. If empty, the certificate is read from
-                the token.
+            replicas: The HSMs or PKCS#11 tokens that hold the CA key. They are tried in turn, and the first that
+                answers signs.
+            name: The CA's private key as the operator named it, for example by label, id or `pkcs11:` URI.
+            csr: The content of the request's file.
+            order: The purposes and validity of the new certificate, and any names that replace those of the request.
+            ca_file: The content of a file with the CA's certificate or chain; empty if none was given.
+            seconds: The time limit for the login and all work on the token. Typing the password does not count.
         """
         request = CheckedRequest(csr, order)
         certificates = self.use(KeyCertificates)
@@ -56,6 +64,7 @@ class CertificateIssuer(Service):
             ca_certificate = certificates.own_certificate(
                 token, key, file_certificates or certificates.stored_certificates(replica, token, key)
             )
+            # Each certificate's DER encoding is its PKCS#11 attribute `value`. The CA's own comes first.
             chain = [bytes(certificate.template["value"]) for certificate in (ca_certificate, *file_certificates)]
             stored_issuers = [] if file_certificates else certificates.stored_issuers(token, chain[0])
             issued = request.issue(chain, signer(token, key), self.clock.now(), stored_issuers)

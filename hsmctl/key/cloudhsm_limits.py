@@ -1,7 +1,8 @@
 """Refuses operations that CloudHSM does not support, before the operator is asked for a password.
 
-Key services call `check` with a method of `CloudHsmToken` (in `token/rules/cloudhsm.py`), which returns the reason and
-the fix if the operation is unsupported. Other PKCS#11 tokens always pass.
+Key services call `check` with a method of `CloudHsmToken` (in `token/rules/cloudhsm.py`), which returns a `Limit`, the
+reason and the fix, if the operation is unsupported. A *replica* is the HSM or PKCS#11 token on which the operation
+would run. Tokens other than CloudHSM's always pass.
 """
 
 from __future__ import annotations
@@ -21,7 +22,9 @@ class CloudHsmLimits(Service):
         """Raise UsageError if the first replica belongs to CloudHSM and `limit` returns a refusal for it.
 
         Args:
+            replicas: The HSMs or tokens that the command would try in turn. Without any, nothing is checked.
             what: The action, as it follows "cannot" in the message.
+            limit: Judges the operation; it returns None if CloudHSM supports it.
         """
         if not replicas:
             return

@@ -45,7 +45,11 @@ _KEY_CLASSES = (*_CLASSES_WITH_QUORUM, ObjectClass.PUBLIC)
 
 
 class ClusterKeys(Service):
-    """Asks cloudhsm-cli about keys, as the crypto user of a replica. No key is used."""
+    """Asks cloudhsm-cli about keys, as the crypto user of a replica. No key is used.
+
+    A `replica` is a PKCS#11 token or HSM of the cluster, `replicas` are several to try in turn, and `seconds` is the
+    time limit for each session with cloudhsm-cli or the token.
+    """
 
     @contextmanager
     def session(self, replica: Replica, seconds: float) -> Iterator[tuple[CliConsole, CliSession]]:

@@ -28,7 +28,11 @@ class CountGapWarnings(Service):
     """Reads the key counts while a listing runs. If that fails, there is simply no warning."""
 
     def read_ahead(self, cluster_id: str) -> Callable[[], tuple[str, ...]]:
-        """Start reading the counts, and return a function that later gives the warning, if there is one."""
+        """Start reading the counts on another thread, and return a function to call after the listing.
+
+        That function returns the warning as a tuple of one sentence. The tuple is empty if no HSM has a lasting gap, or
+        if the counts failed or came too late.
+        """
         _ = self.account  # create it now, so that both threads share one cache of AWS's answers
         deadline = self.clock.monotonic() + _COUNT_SECONDS
         reading = FanOut([cluster_id], self._read_warnings, self.clock)
@@ -47,6 +51,7 @@ class CountGapWarnings(Service):
         if len(hsm_ids) < 2:
             return ()
         samples = RecentMetrics(self.connection, [cluster]).samples(KEY_METRIC, hsm_ids)
+        # By HSM id; `since` is the time from which that HSM has had fewer keys.
         gaps = gap_trend(counts_by_minute(samples, hsm_ids), self.clock.now()).lasting
         if not gaps:
             return ()

@@ -49,7 +49,10 @@ _CLOUDHSM_IV_LIMIT = Limit(f"CloudHSM generates the AES-GCM IV itself ({GCM_IV_B
 
 
 class KeyEncryption(Service):
-    """Encrypts and decrypts data."""
+    """Encrypts and decrypts data.
+
+    Each method uses the first of `replicas` that answers; `seconds` is the time limit for the login and the work there.
+    """
 
     def encrypt(
         self,

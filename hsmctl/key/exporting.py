@@ -33,7 +33,10 @@ _SEARCHED_CLASSES = (ObjectClass.PUBLIC, ObjectClass.CERTIFICATE, ObjectClass.PR
 
 
 class KeyExport(Service):
-    """Reads objects of a token for other programs."""
+    """Reads objects of a token for other programs.
+
+    Each method reads the first of `replicas` that answers; `seconds` is the time limit for that.
+    """
 
     def export_public(
         self, replicas: Sequence[Replica], names: Sequence[KeyName], encoding: str, *, seconds: float

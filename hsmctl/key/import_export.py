@@ -70,7 +70,11 @@ _MONTGOMERY = 0x41
 
 
 class KeyImportExport(Service):
-    """Stores the content of key files on a token."""
+    """Stores the content of key files on a token.
+
+    `replicas` are the HSMs or tokens to try in turn, of which the first that answers gets the objects, and `seconds` is
+    the time limit for the login and the work there.
+    """
 
     def import_object(
         self, replicas: Sequence[Replica], imported: Imported, wanted: ImportOptions, *, seconds: float

@@ -60,9 +60,18 @@ class KeyOwners(Service):
         return users
 
     def search(self, replica: Replica, name: KeyName, seconds: float) -> PossibleOwners:
-        """Search for a key that PKCS#11 did not find, as the replica's user and all users with stored passwords.
+        """Search for a key that PKCS#11 did not find, as the command's user and all users with stored passwords.
+
+        cloudhsm-cli lists the keys on a client host, a machine that can reach the HSMs. The owners of matching keys
+        that the command's user cannot see are returned.
 
         Raises HsmctlError if no client host could list the cluster's users.
+
+        Args:
+            replica: The cluster or HSM on which the key was not found. It gives the cluster's id and the command's
+                user.
+            name: The key as the operator named it: by label, id, fingerprint, URI or key reference.
+            seconds: The time limit for the search.
         """
         login = self.connection.login(replica)
         user = login.user.lower()
@@ -72,6 +81,7 @@ class KeyOwners(Service):
         named = [key for key in listing.keys if _has_name(key, name)]
         is_inconsistent = any(key.is_visible_to(user) and key.coverage == INCONSISTENT for key in named)
         owners = {key.owner for key in named if not key.is_visible_to(user)} - {""}
+        # `listing.unlisted` are the crypto users whose keys were not listed, or not all of them.
         unlisted = (other.user for other in listing.unlisted if other.reason is not UnlistedReason.KMS)
         return PossibleOwners(tuple(sorted(owners)), tuple(sorted(set(unlisted) - {user})), is_inconsistent)
 

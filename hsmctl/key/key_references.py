@@ -33,12 +33,22 @@ class KeyReferences(Service):
 
         Raises Conflict if no key has this reference, PKCS#11 cannot tell it from another key, or cloudhsm-cli cannot be
         used.
+
+        Args:
+            replicas: The cluster's PKCS#11 tokens or HSMs, which are tried in turn until one answers.
+            seconds: The time limit for the search on the token, and also for asking cloudhsm-cli.
         """
         if not name.reference or not replicas or not replicas[0].cluster_id:
             return name
         return self.use(Keys).search(replicas, partial(self._resolve, name, seconds), seconds=seconds)
 
     def _resolve(self, name: KeyName, seconds: float, replica: Replica, search: KeySearch) -> KeyName:
+        """Ask cloudhsm-cli for the key with the reference, and find the same key on the token `replica`.
+
+        A key's *identity* is its class, id and label. If several keys on the token have the reported identity, their
+        fingerprints (`material`) must single one out, and the URI then includes the fingerprint. If none has it and
+        cloudhsm-cli calls the key's coverage inconsistent, the error says that the key is not on every HSM.
+        """
         if search.find_named([name]):
             return name
         try:

@@ -78,7 +78,11 @@ class CreatedKeys:
 
 
 class Keys(Service):
-    """Key operations on the replicas of one cluster or token."""
+    """Key operations on the replicas of one cluster or token.
+
+    `replicas` are its HSMs or tokens in the order in which they are asked, and `seconds` is the time limit for the work
+    on them, including any wait for a new key to reach them all.
+    """
 
     def list(self, replicas: Sequence[Replica], *, seconds: float, skip_unreadable: bool = False) -> ReplicaListing:
         """List the keys of the first replica that answers; PKCS#11 shows a cluster as one token.

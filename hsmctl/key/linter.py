@@ -30,7 +30,15 @@ class KeyLinter(Service):
     """Checks keys against the rules."""
 
     def judge(self, all_keys: AllKeys, replicas: Sequence[Replica], options: LintOptions) -> LintResult:
-        """Check the keys of a cluster or token; `replicas` are those on which they may have been created."""
+        """Check the listed keys of a cluster or token against the rules, and apply the waivers.
+
+        Args:
+            all_keys: The listing. `replica` is the HSM or PKCS#11 token that was listed, `inventory` has its keys,
+                `scope` says which crypto users' keys are included, and `gap` says which needed keys are missing.
+            replicas: All HSMs or tokens on which the keys may have been created. They are not contacted; their names
+                select the records of the journal, hsmctl's log of changes.
+            options: The operator's choices for the check.
+        """
         origins = self.origins(all_keys.replica, [other.name for other in replicas])
         records = KeyRecords(
             now=self.clock.now(),
@@ -51,7 +59,10 @@ class KeyLinter(Service):
         return self.waive(judge(all_keys.inventory.keys, options, records), all_keys, cluster)
 
     def waive(self, result: LintResult, all_keys: AllKeys, cluster: Cluster | None) -> LintResult:
-        """Return the result with the context's waivers for this cluster or token applied."""
+        """Return the result with the configured waivers for this cluster or token applied.
+
+        `cluster` is AWS's description of the listed cluster; None if the token is no cluster, or AWS could not be read.
+        """
         cluster_or_token = all_keys.replica.cluster_id or all_keys.replica.name
         waivers = self.context.waivers
         if cluster and waivers:
@@ -74,7 +85,12 @@ class KeyLinter(Service):
     def origins(self, replica: Replica, replica_names: Sequence[str]) -> KeyOrigins | Doubt:
         """Return when the keys were created or first seen, according to this machine's records.
 
-        The journal's records are more precise than those of sync checks, and replace them.
+        The journal's records are more precise than those of sync checks, which compare the keys of HSMs, and replace
+        them.
+
+        Args:
+            replica: The HSM or token whose keys were listed.
+            replica_names: The names of all HSMs or tokens on which the keys may have been created.
         """
         try:
             first_seen = check_origins(self.connection.history.sighted(replica.cluster_id or replica.name))

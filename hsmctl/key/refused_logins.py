@@ -2,7 +2,8 @@
 
 hsmctl does not retry a PIN that an HSM has refused, because repeated failures lock the user. The connection's `breaker`
 keeps those records on this machine. A team that shares its state in S3 also keeps them there; `team` is the connection
-to that state.
+to that state, which is a `LocalState` if nothing is shared. A record's `replica` is the name of the HSM or token that
+refused the PIN.
 """
 
 from __future__ import annotations
@@ -21,6 +22,7 @@ class RefusedLogins(Service):
         """Return this machine's refused logins, oldest first, followed by the team's."""
         refusals = self.connection.breaker.refused_logins()
         if not isinstance(team.state, LocalState):
+            # If S3 fails, this text becomes a warning and only this machine's records are returned.
             with team.state.bucket.optional("the failed logins of the team are unknown, and stay blocked"):
                 refusals += tuple(team.state.logins.refused())
         return refusals

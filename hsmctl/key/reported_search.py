@@ -29,7 +29,12 @@ class ReportedSource:
         """What cloudhsm-cli has said about the token keys that were found, by key-reference."""
 
     def find(self, template: Template, most: int | None = None) -> Sequence[Key] | None:  # noqa: ARG002 - a KeySource
-        """Return the keys with these attributes; None if a label cannot be written in a filter."""
+        """Return the keys with these attributes; None if a label cannot be written in a filter.
+
+        Args:
+            template: The wanted values, by PKCS#11 attribute name in lower case and without CKA_.
+            most: How many keys the caller needs at most. It is ignored here, and all matches are returned.
+        """
         try:
             key_filter = {name.replace("_", "-"): _filter_value(name, value) for name, value in template.items()}
         except UsageError:

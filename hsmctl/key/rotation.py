@@ -104,7 +104,11 @@ class _LabelClaim(Inputs):
 
 
 class KeyRotation(Service):
-    """Plans and runs rotations."""
+    """Plans and runs rotations.
+
+    `scope.replicas` are the HSMs or tokens to try in turn, and `seconds` is the time limit for each reading of keys
+    while the plan is made.
+    """
 
     def plan(
         self, scope: ChangeScope, name: KeyName, label: str, *, disable: bool, seconds: float, old_label: str = ""

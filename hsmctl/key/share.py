@@ -46,7 +46,11 @@ if TYPE_CHECKING:
 
 
 class KeyShare(Service):
-    """Plans and runs changes of who can use a key."""
+    """Plans and runs changes of who can use a key.
+
+    `scope.replicas` are the cluster's tokens or HSMs to try in turn, and `seconds` is the time limit for each reading
+    of keys while the plan is made.
+    """
 
     def plan(self, scope: ChangeScope, choose: ChooseKeys, wanted: SharingWanted, *, seconds: float) -> Plan:
         """Share or unshare keys. Public keys are left out, because every crypto user can use them.

@@ -56,7 +56,11 @@ class Signature:
 
 
 class KeySignatures(Service):
-    """Makes and verifies signatures and MACs."""
+    """Makes and verifies signatures and MACs.
+
+    `replicas` are the HSMs or tokens to try in turn, of which the first that answers is used, and `seconds` is the time
+    limit for the login and the work there.
+    """
 
     def sign(
         self,

@@ -56,7 +56,10 @@ class OfferedKey:
 
 
 class SshAgents(Service):
-    """Opens keys for an SSH agent."""
+    """Opens keys for an SSH agent.
+
+    `replicas` are the HSMs or tokens to try in turn at each login.
+    """
 
     @contextmanager
     def open_signer(

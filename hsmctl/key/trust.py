@@ -48,7 +48,11 @@ class TrustInputs(Inputs):
 
 
 class KeyTrust(Service):
-    """Plans and runs `key set KEY trusted=…` for a cluster."""
+    """Plans and runs `key set KEY trusted=…` for a cluster.
+
+    `scope.replicas` are the cluster's tokens or HSMs to try in turn, and `seconds` is the time limit for each reading
+    of the key while the plan is made.
+    """
 
     @property
     def runners(self) -> Mapping[str, Runner]:

@@ -54,7 +54,10 @@ class WrappedKey:
 
 
 class KeyWrapping(Service):
-    """Moves secret and private keys out of a token and into it, encrypted."""
+    """Moves secret and private keys out of a token and into it, encrypted.
+
+    Each method uses the first of `replicas` that answers; `seconds` is the time limit for the login and the work there.
+    """
 
     def wrap(
         self, replicas: Sequence[Replica], name: KeyName, by: KeyName, options: WrapOptions, *, seconds: float

@@ -103,6 +103,7 @@ class KmsImport(Service):
         """Find the secret or private key with this name; raise Conflict if there is none that KMS can import.
 
         Args:
+            replicas: The HSMs or tokens to try in turn; the first that answers is read.
             seconds: The time limit for reading the token.
         """
 

@@ -1,7 +1,8 @@
 """Collects what is needed to run the plans of the `kms` commands.
 
-A playbook maps each action of a plan to the runner that performs it. It also supplies readers, the functions that check
-a precondition again just before its step. hsmctl asks for the playbook when it starts or resumes an operation on a key
+A *plan* is the stored list of steps of a change, which the operator confirms; an *operation* is one run of it. A
+playbook maps each action of a plan to the runner that performs it. It also supplies readers, the functions that check a
+precondition again just before its step. hsmctl asks for the playbook when it starts or resumes an operation on a key
 store or a KMS key.
 """
 
@@ -29,6 +30,11 @@ class KmsSteps(Service):
 
         @contextmanager
         def open_readers() -> Iterator[Mapping[str, Reader]]:
+            """Yield the readers for one round of checks, by the id of their precondition.
+
+            They check the cluster, the KMS keys and the key store's state. Those that need cloudhsm-cli share one
+            process on each client host until the round ends.
+            """
             with self.use(ChangePreconditions).shared_readers() as readers:
                 yield {**readers, **keys.readers(), STATE_CHECK: stores.read_state}
 

@@ -60,7 +60,16 @@ def with_access_options(function: Callable[..., int]) -> Callable[..., int]:
 
 
 def check_access(choice: TokenChoice, access: KeyAccess, label: bytes, *, allow_duplicate: bool) -> None:
-    """Refuse sharing or a quorum that the new key could not get, and print warnings about approvers and labels."""
+    """Refuse sharing or a quorum that the new key could not get, and print warnings about approvers and labels.
+
+    A key that is shared with nobody needs no check, because it cannot have a quorum either.
+
+    Args:
+        choice: Its `single_token()` returns the selected token, or the HSMs of the selected cluster; the first is used.
+        access: The users with whom the key is to be shared, and its quorum values.
+        label: The label of the new key.
+        allow_duplicate: Whether --allow-duplicate was given, which is refused for a shared key.
+    """
     if not access.users:
         return
     from hsmctl.key.new_key_access import NewKeyAccess  # slow to import, and rarely needed

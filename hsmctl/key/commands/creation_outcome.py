@@ -20,7 +20,9 @@ P = ParamSpec("P")
 def creates_key(function: Callable[Concatenate[Session, P], int]) -> Callable[Concatenate[Session, P], int]:
     """Decorate a command so that it says whether its key exists after Ctrl-C or a late error.
 
-    An error is late if the request to create the key had already been sent.
+    An error is late if the request to create the key had already been sent and was not refused; only then is
+    `creation.label` set. `runnable` adds the cluster and the selected settings to the command that the sentence
+    suggests.
     """
 
     @functools.wraps(function)

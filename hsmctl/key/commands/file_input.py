@@ -60,9 +60,7 @@ def _check_not_damaged(data: bytes, path: str, what: str) -> None:
 def read_parts(path: str, seconds: float) -> Iterator[bytes]:
     """Read a file, or standard input for `-`, in parts.
 
-    Raises:
-        Conflict: The file cannot be read.
-        Unreachable: It has not ended after this time.
+    Raises Conflict if the file cannot be read, and Unreachable if it has not ended after `seconds`.
     """
     deadline = time.monotonic() + seconds
     try:

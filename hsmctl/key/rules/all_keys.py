@@ -3,6 +3,8 @@
 `AllKeyListings` builds an `AllKeys`; `key lint`, `key inventory` and `key list --all-users` read it. A user whose
 password is not stored cannot be listed, so the result has a *scope* that says whose keys it covers. Its `gap` is a
 `Doubt`: the reason why needed keys are missing, and the fix.
+
+The *context* is the selected set of hsmctl's settings. A *section* of it overrides settings for one cluster.
 """
 
 from __future__ import annotations
@@ -23,6 +25,7 @@ class AllKeys:
     """The objects of a cluster or token, each once, with its owner where that is known."""
 
     replica: Replica
+    """The HSM or PKCS#11 token whose keys were listed. CloudHSM's library shows a whole cluster as one token."""
     inventory: Inventory
     """The listed objects. Its `user` is the crypto user with whom key commands log in to the token."""
     scope: KeyScope | None = None
@@ -32,7 +35,7 @@ class AllKeys:
     token_failure: str = ""
     """Why the PKCS#11 listing failed, if only cloudhsm-cli listed the keys; certificates are then missing."""
     section: ClusterSection | None = None
-    """The section of the settings that a suggested command changes for this cluster; None for the context."""
+    """The cluster's section, which a suggested `config set` command changes; None to change the context itself."""
 
     @property
     def gap(self) -> Doubt | None:

@@ -38,6 +38,11 @@ def import_warnings(records: Iterable[Mapping[str, object]], keys: Sequence[Key]
     """Return a warning for each KMS key into which one of `keys` was imported, according to the journal.
 
     Keys are matched by class, id and fingerprint, because the label may have changed since.
+
+    Args:
+        records: The entries of the journal, hsmctl's log of changes. That of an import has the original's `class`, `id`
+            and `material` (its fingerprint), as `key_inputs` writes them, and the `kms_key_id`.
+        keys: The keys that are to be deleted.
     """
     warnings = (
         f"{key.identity} was imported into KMS key {record.get('kms_key_id')}; without it, that key cannot be renewed"

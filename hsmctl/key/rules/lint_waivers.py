@@ -41,7 +41,13 @@ def apply_waivers(result: LintResult, waivers: Sequence[Waiver], place_names: Se
     expired: dict[Waiver, None] = {}
 
     def waive(rule_id: str, says: str, name: str, kind: str = "") -> bool:
-        """Return whether an unexpired waiver accepts this finding, and record the finding or the expired waiver."""
+        """Return whether an unexpired waiver accepts this finding, and record the finding or the expired waiver.
+
+        Args:
+            says: The text of the finding, by which the accepted names are grouped.
+            name: The name of the key or of the unlisted user; empty if there is none.
+            kind: `UNKNOWN_AGE` as a second name that a waiver can match, or empty.
+        """
         waiver = longest_waiver(waivers, rule_id, (name, kind), place_names)
         if waiver is None:
             return False
@@ -80,7 +86,10 @@ def apply_waivers(result: LintResult, waivers: Sequence[Waiver], place_names: Se
 def _unmatched_waiver_warnings(result: LintResult, waivers: Sequence[Waiver], place_names: Sequence[str]) -> list[str]:
     """Return warnings about waivers that name an unknown rule or match nothing.
 
-    A waiver of a rule that passes here gets no warning, because it may be meant for another cluster.
+    A rule is *open* if, after the waivers, it still has violations (`broken`), keys that could not be checked
+    (`unjudged`) or keys that were not listed (`gap`). A waiver of an open rule gets a warning unless it covers a waived
+    name, `UNKNOWN_AGE`, or the whole cluster or token. A waiver of a rule that passes here gets no warning, because it
+    may be meant for another cluster.
     """
     warnings = unknown_rule_warnings((waiver for waiver in waivers if waiver.is_for_keys), RULES)
     open_rules = [

@@ -3,6 +3,9 @@
 *Rights* are the boolean attributes that permit something: uses such as sign, and values such as extractable=true or
 sensitive=false. Some tokens ignore parts of a template, so `new_keys.py` removes the `excess_rights` from every new
 key. Copies and rotations use `restrictions_of` to pass an original's restrictions on.
+
+`key.attributes` names the boolean attributes that are true, and `key.unknown` those that the token does not report.
+`HALVES` maps the three classes of keys to the words "secret", "private" and "public"; certificates are not in it.
 """
 
 from __future__ import annotations
@@ -54,7 +57,12 @@ def excess_rights(key: Key, wanted: Mapping[str, object]) -> dict[str, bool]:
 
 
 def rights_of_spec(spec: KeySpec, object_class: ObjectClass) -> dict[str, bool]:
-    """Return the attributes that the object of this class should have when `spec` is generated."""
+    """Return the attributes that the object of this class should have when `spec` is generated.
+
+    `spec` describes the key to generate. Its `attributes` has the wanted values under "secret", "private" and "public",
+    and any use that it does not list is off. If it is None, the token chooses the uses, and only the protections of a
+    secret or private key are returned.
+    """
     protections = {"private": True, "sensitive": True, "extractable": spec.extractable}
     rights = {} if object_class is ObjectClass.PUBLIC else protections
     if spec.attributes is None:

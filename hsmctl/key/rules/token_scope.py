@@ -24,7 +24,12 @@ def token_scope(
 ) -> KeyScope:
     """Return the scope of a token's inventory, together with any keys that other users have listed.
 
+    If the token counts more keys than were listed, and no other user is known who could own them, the cluster's users
+    are treated as unknown. The scope then does not claim to be complete.
+
     Args:
+        inventory: The PKCS#11 listing of one crypto user, `inventory.user`. Its `total_keys` is the token's own count
+            of the keys of all users, or None. Its `gap` says how many objects could not be read, or is empty.
         unlisted: The users whose keys were not listed; None if the cluster's users are unknown.
         counted_keys: AWS's count of all keys. The token's own total is more recent and replaces it.
         listed_by: The users as whom cloudhsm-cli has listed keys.

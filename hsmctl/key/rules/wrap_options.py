@@ -39,11 +39,14 @@ class WrapOptions:
     algorithm: str | None = None
     """A name in `WRAPS`; None to choose by the keys."""
     digest: str = "sha256"
+    """The hash of RSA-OAEP."""
     mgf: str = ""
     label: bytes = b""
     """The label of RSA-OAEP."""
     aad: bytes = b""
+    """The additional authenticated data of AES-GCM."""
     tag_bits: int = 0
+    """The length of AES-GCM's tag; 0 for the default, `GCM_TAG_BYTES`."""
     iv: bytes = b""
     """For unwrapping: the IV that cloudhsm-cli prints for aes-gcm; without it, the file begins with the IV."""
 
