@@ -34,8 +34,13 @@ def inventory(
 ) -> Iterator[list[dict[str, Any]]]:
     """Yield every token object, as `Module.batches` does. No session reads while a batch is being sent.
 
+    A batch is a list with one dictionary for each object, ready to be sent to hsmctl as JSON.
+
     Args:
-        args: With `skip_unreadable`, an object that cannot be read is reported as such instead of ending the listing.
+        module: The loaded PKCS#11 library.
+        session: An open session of the token.
+        args: The arguments of the request. With `skip_unreadable`, an object that cannot be read is reported as such
+            instead of ending the listing.
         few: The number of objects up to which no further sessions are opened.
     """
     read_page = ObjectReader.readable_page if args.get("skip_unreadable") else ObjectReader.page

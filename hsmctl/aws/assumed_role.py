@@ -1,7 +1,7 @@
 """Provides botocore with the credentials of an IAM role in another account.
 
 The network checks need them when the path from a client to the HSMs crosses accounts. `Aws.with_role` assumes the role
-with the context's own credentials.
+with the credentials that hsmctl uses for its own account.
 """
 
 from __future__ import annotations

@@ -27,6 +27,9 @@ def run_limited(
 
     Raises subprocess.TimeoutExpired if it did not end within `seconds`, and OSError if it cannot be started or printed
     more than `LARGEST_OUTPUT` bytes.
+
+    Args:
+        process_group: As for `subprocess.Popen`: 0 starts a new process group, and None keeps hsmctl's.
     """
     pipe = subprocess.PIPE
     deadline = time.monotonic() + seconds

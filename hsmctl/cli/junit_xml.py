@@ -23,6 +23,9 @@ def junit_xml(name: str, check: MonitoringResult, origin: AnswerOrigin, now: dat
 
     Args:
         name: The name of the check, such as `sync.check`.
+        check: The result: its `level` (a Nagios state), the verdict in `says`, counts by name in `figures`, and in
+            `cases` a labelled result for each thing that was checked.
+        origin: The environment (AWS or hsmctl's emulation), account and region that were checked.
     """
     cases = (Case(labels={"": "verdict"}, level=check.level, says=check.says), *check.cases)
     root = Element("testsuites", {"name": "hsmctl", **_counts(cases)})

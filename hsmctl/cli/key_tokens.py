@@ -1,8 +1,12 @@
 """Chooses the PKCS#11 tokens that a key command works on, from its options and the context.
 
 A replica is one place where keys can be read separately: a token, or a single HSM in the lab (hsmctl's emulation). A
-real cluster is one token, reached through CloudHSM's library on a client host. The commands pass the chosen replicas to
-their services.
+real cluster is one token, reached through CloudHSM's library on a client host, a machine that can connect to the HSMs.
+The commands pass the chosen replicas to their services.
+
+The *context* is the selected set of hsmctl's settings. `context.tokens` has an *entry* for each configured token, and
+`context.cluster` has *sections*, each of which overrides settings, such as the crypto user, for one cluster.
+`session.reads_once` is true for a command that ends after one answer, so that AWS's answers are cached.
 """
 
 from __future__ import annotations
@@ -58,6 +62,7 @@ def use_only_host(session: Session, host: str, replicas: Sequence[Replica], user
     entry_names = {entry.name for entry in connection.context.tokens if entry.is_on(host)}
     usable_replicas = tuple(replica for replica in replicas if replica.name in entry_names or replica.is_cli_only)
     cluster_ids = {replica.known_cluster_id for replica in usable_replicas or replicas} - {""}
+    # From now on, the connection reaches these clusters only through this host.
     connection.named_hosts.update(dict.fromkeys(cluster_ids, host))
     if usable_replicas:
         return usable_replicas

@@ -24,8 +24,11 @@ _Samples = Mapping[tuple[tuple[str, str], ...], float]
 def exposition(name: str, check: MonitoringResult, origin: AnswerOrigin, now: datetime) -> Iterator[str]:
     """Yield the metrics of a check: its level, its figures, each case's level and durations, and the time.
 
+    A case's `seconds` has its measured durations by name; each name becomes a metric.
+
     Args:
         name: The name of the check, such as `sync.check`.
+        origin: The environment (AWS or hsmctl's emulation), account and region that were checked; they become labels.
     """
     prefix = f"hsmctl_{name.replace('.', '_')}"
     origin_labels = {"environment": origin.environment, "account": origin.account or "", "region": origin.region or ""}

@@ -34,7 +34,7 @@ def time_limited() -> Callable[[Callable[Concatenate[Session, P], int]], Callabl
 
 
 def interrupt_after(seconds: float) -> AbstractContextManager[None]:
-    """Return a context manager that interrupts its block after this time; only on the main thread.
+    """Return a context manager that interrupts its block after `seconds`; only on the main thread.
 
     Raises Unreachable when the time is over. A service that reads several sources treats that as a failure of the
     current source.

@@ -56,19 +56,22 @@ class AdminAccess(Inputs):
     admin: str = ADMIN_NAME
     """The admin who logs in."""
     admin_sink: str | None = None
-    """Where the admin's password is stored; None uses the place that the context configures."""
+    """Where the admin's password is stored; None for the location that hsmctl's settings give."""
     admin_key: str = ""
     """The admin's MFA key; empty without MFA."""
     bundle: str = ""
     """The file in which quorum approvals are collected; empty if none are needed."""
 
     def step(self, action: str, says: str, effect: Effect = Effect.CHANGE, *step_inputs: Inputs, **texts: str) -> Step:
-        """Build a plan step that the admin runs through the client host.
+        """Build a plan step that the admin runs through the client host, a machine that can reach the HSMs.
 
-        Its stored inputs are this object's fields, `step_inputs` and `texts`.
+        A plan is the stored list of steps of a change. This step's inputs are this object's fields, those of
+        `step_inputs`, and `texts`, all stored as strings.
 
         Args:
+            action: The name by which the function that performs the step is looked up.
             says: The description of the step that the operator sees.
+            effect: Whether the step only reads or waits, changes something, or cannot be undone.
         """
         inputs = {name: text for group in (self, *step_inputs) for name, text in group.stored().items()}
         return Step(action=action, says=says, effect=effect, inputs={**inputs, **texts})

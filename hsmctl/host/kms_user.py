@@ -15,8 +15,9 @@ from hsmctl.host.rules.user import KMS_USER, check_may_touch
 def check_unused_by_kms(key_stores: AwsKeyStores, cluster_id: str) -> None:
     """Refuse work with kmsuser unless the cluster's key store, if it has one, is disconnected.
 
-    Raises:
-        Denied: a key store uses the user, or the key stores are unknown.
+    `check_may_touch` builds and raises the error; for kmsuser it always does so when it is given a `key_store`.
+
+    Raises Denied if a key store uses the user, or the key stores are unknown.
     """
     try:
         stores = key_stores.all()

@@ -33,6 +33,12 @@ class LockedUserCheck:
     """A login gate that checks the user's state, and then passes the login on to another gate."""
 
     def __init__(self, console: Callable[[], ConsoleChooser], gate: LoginGate, clock: Clock) -> None:
+        """Prepare the check.
+
+        Args:
+            console: Returns the object that opens cloudhsm-cli on a client host, a machine that can reach the cluster.
+            gate: The next gate, which every login that passes this check goes through.
+        """
         self._console = console
         self._gate = gate
         self._clock = clock
@@ -50,11 +56,14 @@ class LockedUserCheck:
 
     @contextmanager
     def gate(self, replica: Replica, login: Login, deadline: float) -> Iterator[None]:
-        """Allow one login, made inside the context.
+        """Allow one login, made inside the `with` block.
 
-        Raises:
-            Denied: the user is locked or differs between HSMs, or the next gate refuses. Nothing was sent.
-            Conflict: there is no such user, or it is not a crypto user.
+        The user is checked only if `replica` is a whole cluster, and not a single HSM or a token without a cluster. The
+        check may take half of the time until `deadline`, a time on the monotonic clock.
+
+        Raises Denied if the user is locked or differs between HSMs, or the next gate refuses. Nothing was sent then.
+
+        Raises Conflict if there is no such user, or it is not a crypto user.
         """
         # A single HSM reports a locked user itself, and must be readable whatever the user's state is on the others.
         is_whole_cluster = bool(replica.cluster_id) and not replica.is_single_hsm

@@ -1,7 +1,8 @@
 """Queues the notices about client hosts that were skipped, until a command or a screen shows them.
 
-`HostChoice` adds one whenever it uses another host in place of a broken one. A broken host is reported once, and again
-only after it has worked in between.
+A client host is a machine through which hsmctl reaches a cluster's HSMs. `HostChoice` adds a notice whenever it uses
+another host in place of a broken one. A broken host is reported once, and again only after it has worked in between. A
+host that was skipped without having a fault, such as one that lacks cloudhsm-cli, gets no notice.
 """
 
 from __future__ import annotations
@@ -29,6 +30,7 @@ class SkipNotices:
             are_shown: The caller shows these hosts itself, so they are only marked as reported.
         """
         with self._lock:
+            # `used_host` works again, so forget that it was reported; a new fault then gets a new notice.
             if self._sentences.get((cluster_id, used_host)) == "":
                 del self._sentences[cluster_id, used_host]
             for host in skipped:

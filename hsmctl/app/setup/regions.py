@@ -55,6 +55,7 @@ def search_regions(connection: Connection) -> RegionSearch:
     if not any(clusters.values()):
         aws = connection.aws
         other_regions = [region for region in aws.regions() if region != own_region]
+        # All regions are asked in parallel. `plane_in(region, 1)` is a region's CloudHSM API, with one attempt.
         outcomes = fan_out(other_regions, lambda region: aws.plane_in(region, 1).clusters(()), clock=connection.clock)
         for region, outcome in sorted(dict(outcomes).items()):
             if isinstance(outcome, Failed):

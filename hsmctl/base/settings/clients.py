@@ -1,7 +1,8 @@
 """Says which client hosts a context has, from its settings alone, and suggests how to add one.
 
-A *client* is a machine that uses the HSMs. hsmctl can run programs on it if it has a `host` (SSH) or an `exec` command,
-or is `local`. One with only a `source`, its identity in AWS, serves for network checks alone.
+A *context* is a named set of hsmctl's settings, and a *client* in it is a machine that uses the HSMs. hsmctl can run
+programs on a client that is `remote`, which means that it has a `host` (SSH) or an `exec` command, or that is named
+`local`. One with only a `source`, its identity in AWS, serves for network checks alone.
 """
 
 from __future__ import annotations
@@ -23,7 +24,12 @@ def has_client_host(context: Context) -> bool:
 
 
 def client_hint(context: Context, key: str) -> str:
-    """Return the hint for a context in which no client has the setting `key`: `host` or `source`."""
+    """Return the hint for a context in which no client has the setting `key`: `host` or `source`.
+
+    For a missing host on AWS, the hint is the guided `config setup`, unless the context has only PKCS#11 tokens and
+    nothing of AWS. Otherwise it is the command that gives the setting to the first client, or to a new one. `HOST`,
+    `INSTANCE` and `NAME` are placeholders for the operator to fill in.
+    """
     if key == "host" and context.kind is ContextKind.AWS and not has_only_tokens(context):
         return "add a client host: " + Command("config setup", cluster=None)
     setting = {key: HOST if key == "host" else INSTANCE}

@@ -1,7 +1,8 @@
 """Classifies a context's PKCS#11 tokens from the settings alone, without loading a library.
 
-A token is either a CloudHSM cluster, reached through Client SDK 5, or another device such as SoftHSM. A context that
-has only other devices works without AWS, so commands skip their AWS calls for it.
+A *context* is a named set of hsmctl's settings. It has an *entry* for each token, whose `module` is the path of its
+library. A token is either a CloudHSM cluster, reached through Client SDK 5, or another device such as SoftHSM. A
+context that has only other devices works without AWS, so commands skip their AWS calls for it.
 """
 
 from __future__ import annotations
@@ -29,7 +30,11 @@ def names_aws(context: Context) -> bool:
 
 
 def has_only_tokens(context: Context) -> bool:
-    """Return whether the context has tokens, and no setting that refers to AWS or to a cluster."""
+    """Return whether the context has tokens, and no setting that refers to AWS or to a cluster.
+
+    Such settings include a crypto user (`user`), settings for single clusters (`cluster`), and the subnets and CA for
+    new clusters.
+    """
     if not context.tokens or any(map(is_cluster_token, context.tokens)):
         return False
     return not (names_aws(context) or context.user or context.cluster or context.subnets or context.customer_ca)

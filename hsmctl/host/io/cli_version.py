@@ -22,7 +22,8 @@ _MAX_OUTPUT_BYTES = 64 * 1024
 def read_version(terminal: Terminal, deadline: float, client: str = NAME) -> str:
     """Read a terminal until the program ends, and return the release that it printed.
 
-    Raises Conflict if it printed none, and Unreachable if it printed nothing in time.
+    Raises Conflict if it printed none, and Unreachable if it printed nothing before `deadline`, a value of
+    `time.monotonic()`.
     """
     printed = b""
     while len(printed) < _MAX_OUTPUT_BYTES and (chunk := terminal.receive(deadline)):

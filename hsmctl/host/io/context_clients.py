@@ -37,7 +37,11 @@ class ConnectedClient(NamedTuple):
 
 
 class ContextClients:
-    """The clients with `host` or `exec`, and this machine if the context lists it."""
+    """The clients on which hsmctl can run commands.
+
+    These are the `remote` entries, which have an SSH `host` or an `exec` command that leads to the machine, and this
+    machine itself if the context lists it under the name `LOCAL`.
+    """
 
     def __init__(self, hosts: HostConnections, entries: Sequence[ClientEntry], clock: Clock) -> None:
         self._hosts = hosts
@@ -53,6 +57,7 @@ class ContextClients:
         """Connect to a client for the duration of the `with` block. Raises Conflict for an unknown name."""
         if name not in self._entries:
             raise unknown_client(name, self._entries)
+        # Closing `host` only ends this use of the shared connection, which stays open for others.
         with (
             closing(self._hosts.shared(name, deadline_for_answer(), extendable=True)) as host,
             closing(HostFiles(host, self._clock)) as files,

@@ -28,9 +28,22 @@ class Overtaken(TimedOut):
 def skipped_host(
     name: str, cluster_id: str, error: HsmctlError, *, serves: bool, has_other_hosts: bool
 ) -> SkippedHost | None:
-    """Describe why a host was skipped; None if it belongs to another cluster.
+    """Describe why a host was skipped; None if it is not a host of this cluster.
+
+    NotServing means that the host's client configuration was read and is not for the cluster. The result is None if the
+    error has no `verdict`, or if the configuration is for other clusters. Otherwise the host is broken if it is
+    *stranded* (meant for the cluster, but none of its addresses is an HSM any more) or has no address yet.
+
+    An overtaken host is broken. It may only be stopped, unless it had answered before (`serves`).
+
+    A host that has the cluster's addresses and then gets no connection or a device error is *cut off* from the HSMs.
+
+    After any other error the host is broken if it serves the cluster, or if the error is about its connection, access
+    or settings. `Unprepared` never makes a host broken or cut off: it only lacks something that hsmctl's key operations
+    need, such as Python.
 
     Args:
+        name: The name of the client host, a machine through which hsmctl reaches the HSMs.
         serves: Whether the host had been found to be configured for the cluster before it failed.
         has_other_hosts: Whether the cluster has more client hosts, which a fix may then cover too.
     """
