@@ -44,7 +44,11 @@ def _named_host(step: Step) -> str:
 
 
 class PlannedTokens(Service):
-    """Records and reopens the tokens of steps. `end` says which token of a step: `on`, `from` or `to`."""
+    """Records and reopens the tokens of steps. `end` says which token of a step: `on`, `from` or `to`.
+
+    A `replica` is an HSM or token on which keys can be reached, and `seconds` is the time limit for the login and the
+    work there.
+    """
 
     def inputs(self, replica: Replica, token: Token, end: str = "on") -> dict[str, str]:
         """Return the inputs by which a step recognizes this token and its user."""
