@@ -169,7 +169,7 @@ class TokenSpeed:
         self._handle = self._ask("bench-key", {"kind": bench.kind, "size": bench.size})["handle"]
 
     def measure(self, bench: Bench, seconds: float, threads: int) -> Speed:
-        """Use the session key repeatedly, in several parallel sessions. Other keys cannot be used.
+        """Use the session key repeatedly for `seconds`, in `threads` parallel sessions. Other keys cannot be used.
 
         Each operation signs or encrypts, as `bench.how` says, `bench.bytes` bytes of zeros.
         """
