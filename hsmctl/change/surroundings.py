@@ -57,8 +57,12 @@ class NameMeanings:
     def check(self, operation: Operation, uses: list[Uses]) -> None:
         """Refuse to resume an operation whose unfinished steps would use something else than was planned.
 
-        Raises:
-            Conflict: a path is relative, a name has another meaning, or they belong to another machine.
+        Raises Conflict if a path is relative or means another file in each process (such as /dev/stdin), if a name has
+        another meaning, or if the steps use something of another machine.
+
+        Args:
+            operation: The interrupted run of a plan; its `machine` started or last resumed it.
+            uses: For each unfinished step, the files, keyring entries, hosts, tokens and settings that it names.
         """
         what = f"operation {operation.operation_id} cannot be resumed here"
         start_again = (

@@ -88,7 +88,11 @@ class EntryCopy:
         return problems
 
     def extend_back(self, first: int, objects: Mapping[str, BucketObject]) -> None:
-        """Add older entries, after which the copy begins with the entry `first`."""
+        """Add older entries, after which the copy begins with the entry `first`.
+
+        Args:
+            objects: The downloaded entries, by their object keys in the bucket.
+        """
         self._copy.keep(objects, notes={_FIRST_ENTRY_NOTE: str(first)})
 
     def complete(self, objects: Mapping[str, BucketObject]) -> None:

@@ -3,8 +3,9 @@
 A host's *targets* are the addresses and cluster ids in its Client SDK configurations. With them,
 `net/expected_clients.py` can tell which hosts use a cluster without contacting each host again.
 
-They are stored as observations in the history, under the context's name instead of a cluster id. They are not shared
-with a team, because each operator's settings can name the hosts differently.
+The *history* is the database of what earlier commands saw, as records called *observations* under a cluster id. Targets
+are stored there under the name of the *context*, the named set of settings in use. They are not shared with a team
+(`is_private`), because each operator's settings can name the hosts differently.
 """
 
 from __future__ import annotations

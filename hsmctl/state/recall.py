@@ -1,8 +1,9 @@
 """Reads a cluster's stored observations from the history; `remember.py` writes them.
 
-An *observation* is what one command could see of a cluster and what was wrong there, and a `Memory` is all of them for
-one cluster. `status` and the safety checks derive the unresolved problems from it. Earlier releases stored their
-results in other tables; those are converted here, so that no known problem is lost in an upgrade.
+The *history* is the database of what earlier commands saw. An *observation* is what one command could see of a cluster
+and what was wrong there, and a `Memory` is all of them for one cluster. `status` and the safety checks derive the
+unresolved problems from it. Earlier releases stored their results in other tables, as `checks` and `problem_rows`;
+those are converted here, so that no known problem is lost in an upgrade.
 """
 
 from __future__ import annotations
@@ -25,6 +26,9 @@ _logger = logging.getLogger(__name__)
 
 def recall(history: History, cluster_id: str, now: datetime) -> Memory:
     """Return the observations of a cluster, including the converted results of earlier releases.
+
+    Old checks are converted only if they are from the 24 hours before `now`. If the conversion adds observations, they
+    are written back to the history.
 
     Raises Unreachable if the history cannot be read now.
 

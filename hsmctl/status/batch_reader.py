@@ -25,13 +25,18 @@ SLOW_SECONDS = 600.0
 
 class _CachedBackups(NamedTuple):
     until: float
+    """The monotonic time at which the entry expires."""
     cluster: Cluster
     """The cluster when its backups were listed. Activating it, or adding or removing an HSM, makes a backup."""
     backups: Sequence[Backup]
 
 
 class BatchReader:
-    """Reads the clusters of one region of a context."""
+    """Reads the clusters of one region of a context, which is a named set of settings with its AWS credentials.
+
+    `options` says what to check. Its `seconds` is the time limit for describing the clusters, and again for reading
+    their status. If the context's settings list clusters, all others are ignored.
+    """
 
     def __init__(self, connection: Connection, options: StatusOptions) -> None:
         self._connection = connection
@@ -71,7 +76,10 @@ class BatchReader:
         return clusters
 
     def _backups_of(self, cluster: Cluster) -> Sequence[Backup]:
-        """Return a cluster's backups, from the cache unless the cluster's description has changed."""
+        """Return a cluster's backups, from the cache unless the cluster's description has changed.
+
+        `plane` is the control plane, that is, the cloudhsmv2 API of the region.
+        """
         cluster_id = cluster.cluster_id
         cached = self._backups.get(cluster_id)
         if cached is None or cached.cluster != cluster:

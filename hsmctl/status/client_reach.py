@@ -38,6 +38,7 @@ def read_client_reach(connection: Connection, cluster: Cluster) -> ClientReach:
         return ClientReach(verdicts={})
     endpoints = Endpoints(cluster=present_cluster, clients=clients, families=families_of(clients))
     inquiry = load(connection.use(NetCollector).collect(endpoints).document)
+    # `asked` would select one HSM; None has all of them checked.
     pairs = explain(replace(inquiry, families=endpoints.families, asked=None)).pairs
     return reach_by_paths(connection, present_cluster, entries, pairs, client_links(inquiry, pairs))
 
@@ -56,7 +57,11 @@ def reach_by_paths(
 ) -> ClientReach:
     """Reduce the results of a network analysis to the worst verdict of each client in `entries`.
 
+    An HSM counts as reached unless a path to it is blocked or unknown. A client host is `unassigned` if it reaches no
+    HSM, a path is blocked, and nothing says which of several clusters it serves; it may then be meant for another.
+
     Args:
+        entries: The clients as the settings describe them; those without a source are ignored.
         pairs: The result for each client and HSM; those of other clients are ignored.
         links: The peerings, VPN tunnels and Direct Connect interfaces of each client.
     """

@@ -32,8 +32,9 @@ class MetricsCollector:
 
     clock: Clock
     regions: Sequence[RegionReader]
+    """A reader for each region of each selected context, a named set of settings with its own AWS credentials."""
     environment: str
-    """aws or lab."""
+    """The value of the label `environment`: `aws`, or `lab` for hsmctl's emulator."""
     context: str = ""
     """The name of the current context, for the readers in `regions` that name none."""
     seconds: float
@@ -43,7 +44,11 @@ class MetricsCollector:
     _last: MetricsCollection = field(default_factory=MetricsCollection)
 
     def collect(self) -> MetricsCollection:
-        """Read every region now; one that does not answer is marked as not read."""
+        """Read every region now; one that does not answer is marked as not read.
+
+        The result has each region's statuses and labels in `places`. Its `failures` counts the collections in which no
+        region could be read.
+        """
         began = self.clock.monotonic()
         results = read_regions(self.regions, self.clock, self.seconds)
         all_failed = all(result.error for result in results)

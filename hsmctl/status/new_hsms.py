@@ -18,7 +18,10 @@ from hsmctl.sync.rules.situation import FIRST_METRICS
 
 
 def new_hsms(connection: Connection, hsm_ids: frozenset[str]) -> frozenset[str]:
-    """Return those of the HSMs that are known to be new. A source that cannot be read is skipped."""
+    """Return those of the HSMs that were requested in the last 30 minutes (`FIRST_METRICS`).
+
+    A source that cannot be read is skipped.
+    """
     new_ids: set[str] = set()
     for read in (_ids_in_journal, _ids_in_cloudtrail):
         if not hsm_ids <= new_ids:
@@ -28,6 +31,7 @@ def new_hsms(connection: Connection, hsm_ids: frozenset[str]) -> frozenset[str]:
 
 
 def _ids_in_journal(connection: Connection) -> Iterator[str]:
+    """Yield the results (`found`) of the steps that created an HSM in recent operations; they include its id."""
     since = connection.clock.now() - FIRST_METRICS
     for operation in connection.operations.current():
         if operation.started_at and operation.started_at >= since:
@@ -37,6 +41,7 @@ def _ids_in_journal(connection: Connection) -> Iterator[str]:
 
 
 def _ids_in_cloudtrail(connection: Connection) -> Iterator[str]:
+    """Yield the resource ids that recent successful CreateHsm calls mention."""
     now = connection.clock.now()
     for event in connection.use(AwsCloudTrail).operation_events("CreateHsm", now - FIRST_METRICS, now).events:
         if not event.error:

@@ -1,8 +1,8 @@
 """Runs the sync check of every cluster of the context in parallel, for `sync check --all-clusters`.
 
-A sync check finds out whether all HSMs of a cluster hold the same keys. Each cluster gets an outcome of its own: a
-result, an error, or the reason why it was skipped. So a cluster that fails or hangs does not affect the others.
-`commands/clusters_report.py` prints the outcomes.
+A sync check finds out whether all HSMs of a cluster hold the same keys. The *context* is the named set of settings in
+use, which can list its clusters. Each cluster gets an outcome of its own: a result, an error, or the reason why it was
+skipped. So a cluster that fails or hangs does not affect the others. `commands/clusters_report.py` prints the outcomes.
 """
 
 from __future__ import annotations
@@ -43,8 +43,12 @@ class AllClusterChecks(Service):
     def check(self, request: SyncRequest) -> dict[str, ClusterOutcome]:
         """Check the clusters, and return their outcomes by id.
 
-        Raises:
-            Conflict: there is no cluster to check, so that a job in the wrong region does not pass.
+        Raises Conflict if there is no cluster to check, so that a job in the wrong region does not pass.
+
+        Args:
+            request: The options of every check. Its `via` says how much to read: `control` asks only AWS, `host` also a
+                client host without a login, and the other values log in to list keys. Its `seconds` is replaced by most
+                of what is left of the command's time limit.
         """
         request = replace(request, via=request.via or self._default_level(request))
         choose_sources(self.context, request, None)  # refuses wrong options once, and not in every row

@@ -64,9 +64,10 @@ class ClusterHolds(Service):
         return hold
 
     def _keys_differ(self, cluster_id: str) -> bool:
-        """Return whether the last check found differences, or a key that is not new has an open problem.
+        """Return whether the last sync check found differences, or a key has a stored problem that is still open.
 
-        This is journaled with a hold, so that the next steps suggest its release only after a check has passed.
+        A key that was probably just being copied to the other HSMs (`is_new`) does not count. The answer is journaled
+        with a hold as `for_keys`, so that the release of such a hold is suggested only after a check has passed.
         """
         now = self.clock.now()
         memory = recall_if_readable(self.connection.history, cluster_id, now)

@@ -24,7 +24,10 @@ class KeyLabelCache(Service):
     """Stores and loads the labels that key listings on this machine have shown."""
 
     def remember(self, cluster_id: str, listing: ClusterKeyListing) -> None:
-        """Record the labels of a listing. It must be unfiltered, because keys that it lacks count as gone."""
+        """Record the labels of a listing. It must be unfiltered, because keys that it lacks count as gone.
+
+        Nothing is recorded if no crypto user could list keys, that is, if `listed_by` is empty.
+        """
         if not listing.listed_by:
             return
         labels = with_listing(self.recall(cluster_id), listing, self.clock.now())

@@ -14,10 +14,13 @@ from hsmctl.password.places import PasswordPlaces
 
 
 def password_command(connection: Connection, cluster_id: str, owners: Collection[str]) -> str:
-    """Return the command that says where the passwords of these users are stored.
+    """Return the command that adds to the settings where the passwords of these users are stored.
 
-    It is empty if that would not help: for the user of KMS, for passwords that are stored already, and while the
-    context has no first crypto user.
+    It is empty if that would not help: for `kmsuser`, whose password KMS manages; for passwords that can already be
+    read without a prompt; and while the cluster's settings lack `user`, the first crypto user that checks log in as.
+
+    Args:
+        owners: The crypto users whose keys could not be listed.
     """
     users = [
         user for user in sorted({*owners} - {KMS_USER}) if not is_stored(connection.checking_source(cluster_id, user))

@@ -1,8 +1,9 @@
 """The names of the safety checks on a cluster's changes, and of the options that override two of them.
 
-A safety check is a precondition of a plan, such as "no last copy of a key is lost". The checks are implemented in
-several areas that may not import each other, so their names are here. The names are stored with each plan in the
-journal, and must not change.
+A safety check is a precondition of a plan, such as "no last copy of a key is lost". It is repeated before the steps
+that depend on it, from the named strings that it has stored, its *inputs*. The checks are implemented in several areas
+that may not import each other, so their names are here. The names are stored with each plan in the journal, and must
+not change.
 """
 
 from __future__ import annotations
@@ -25,16 +26,30 @@ class SafetyCheck(StrEnum):
     """The safety checks. Each value is a `Precondition.key`, which selects the function that repeats the check."""
 
     SETTLED = "settled"
+    """No HSM is being added or removed."""
     HOLD = "hold"
+    """The cluster has no hold, the mark with which an operator blocks deletions."""
     KEY_STORE = "key-store"
+    """No KMS key store depends on the HSMs."""
     COUNTS = "counts"
+    """All ACTIVE HSMs hold the same number of token keys."""
     MOST_KEYS = "richest"
+    """The remaining HSMs hold at least as many token keys as those to be removed."""
     LAST_COPY = "last-copy"
+    """No key or user is known to be only on the HSMs to be removed."""
     REACH = "reach"
+    """No client is known to need the HSMs to be removed in order to reach the cluster."""
     SIZE = "size"
+    """At least two HSMs remain."""
     ZONES = "zones"
+    """The cluster spans at least two Availability Zones."""
     BACKUP = "backup"
+    """There is a recent READY backup."""
     CUSTOMER_CA = "customer-ca"
+    """The customer CA's certificate is available, which clients of a restored cluster need."""
     HEALTHY = "healthy"
+    """No HSM is degraded or unhealthy."""
     RESTORABLE = "restorable"
+    """There is a READY backup, however old."""
     CLIENT_VERSIONS = "client-versions"
+    """The clients' SDK versions suit the HSM type to which the cluster migrates."""

@@ -48,12 +48,17 @@ def plan_rows(steps: Sequence[Step]) -> list[PlanRow]:
             rows.append(PlanRow(len(rows) + 1, step, (number,)))
         else:
             rows[index] = _with_wait(rows[index], number, step)
+        # A row that only reads or waits has the effect WAIT, and no wait is merged into it.
         follows_change = rows[-1].step.effect is not Effect.WAIT
     return rows
 
 
 def row_state(states: Sequence[StepState]) -> StepState:
-    """Return a row's state from those of its steps. It is uncertain if the request is done, but not its wait."""
+    """Return a row's state from those of its steps, of which the request is the first.
+
+    It is the state of the first step that is not DONE. But if the request is done and its wait is only PLANNED, the row
+    is UNCERTAIN, which means started with an unknown result.
+    """
     if states[0] is not StepState.DONE:
         return states[0]
     open_state = next((state for state in states if state is not StepState.DONE), StepState.DONE)

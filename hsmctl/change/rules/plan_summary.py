@@ -52,7 +52,12 @@ def _merge_steps(steps: Sequence[Step]) -> Step:
 
 
 def _merge_checks(checks: Sequence[Precondition]) -> Precondition:
-    """Merge checks with the same result. If their fixes differ, that of the first is shown with its key's label."""
+    """Merge checks with the same result. If their fixes differ, that of the first is shown with its key's label.
+
+    The result is the same if the checks agree in whether they pass (`holds`), whether they pass without having been
+    fully made (`is_partial`), and the operator's reason for overriding them (`waived`). The merged check has the
+    group's text as its requirement (`what`) and its error (`problem`), and the keys' labels as its details (`why`).
+    """
     first = checks[0]
     if len(checks) == 1:
         return first

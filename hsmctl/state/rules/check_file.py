@@ -51,7 +51,12 @@ def decompress_lines(body: bytes) -> list[bytes]:
 
 
 def check_line(check: PastCheck) -> bytes:
-    """Serialize a check as one line of JSON."""
+    """Serialize a check as one line of JSON.
+
+    `says` is the result as a sentence, `exit` the exit code, and `keys` the number of keys compared. `replicas` are the
+    HSMs or tokens that were read separately, each with its number of keys and of `wrong` ones. Each of the `troubles`
+    is a list: a key's class, id and label, a replica's name, and the key's state there (`cell`), such as "missing".
+    """
     fields = {name: getattr(check, name) for name in ("at", "scope", "verdict", "says", "exit", "keys", "replicas")}
     troubles = [
         (

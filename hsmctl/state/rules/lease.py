@@ -24,7 +24,11 @@ RENEWAL = timedelta(seconds=15)
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Lease:
-    """The right of one process to change one target."""
+    """The right of one process to change one target.
+
+    `owner` is the user who runs the process, and `since` is when it took the lease. `pid` and `since` are None if they
+    are unknown, as for a damaged lease.
+    """
 
     lease_id: str
     owner: str

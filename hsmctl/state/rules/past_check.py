@@ -20,15 +20,20 @@ class Cell(Scale):
 
     MISSING = "missing", Mark.BAD
     DIFFERENT = "different", Mark.DIFFERENT
+    """Its key value differs from that on other replicas."""
     ATTRIBUTES = "attributes", Mark.ATTRIBUTES
+    """Only its attributes differ."""
     CHANGING = "changing", Mark.PENDING
     """It differed in one of two readings only: it was created, deleted or changed in between."""
     HEALING = "healing", Mark.PARTIAL
     """It is missing, but so new that the service may still be copying it."""
     UNREADABLE = "unreadable", Mark.UNREADABLE
     UNPROVEN = "unproven", Mark.UNPROVEN
+    """Its name, type and attributes agree, but its value could not be compared."""
     REPORTED = "reported", Mark.REPORTED
+    """What the replicas report about its value agrees."""
     PROVED = "proved", Mark.PROVED
+    """It was shown cryptographically to be the same key."""
 
 
 PASSING_VERDICTS = ("no difference seen", "in sync")

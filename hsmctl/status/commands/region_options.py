@@ -1,8 +1,9 @@
 """Turns the options that `status` and `metrics` share into a reader for each region.
 
-`--contexts` and `--regions` can select several accounts and regions. Each combination gets a `RegionReader` with two
-functions: one returns the status of its clusters, and one its *unfinished work* (interrupted operations, and what
-restore tests left behind). `read_regions` then calls them all in parallel.
+A *context* is a named set of settings with its own AWS credentials, so `--contexts` and `--regions` can select several
+accounts and regions. Each combination gets a `RegionReader` with two functions: one returns the status of its clusters,
+and one its *unfinished work* (interrupted operations, and what restore tests left behind). `read_regions` then calls
+them all in parallel.
 """
 
 from __future__ import annotations
@@ -39,6 +40,8 @@ def region_readers(
     Args:
         regions: The value of --regions: names separated by commas, or `all`; None for each context's own region.
         contexts: The value of --contexts; None for the current context.
+        options: What to check. `seconds` is the time limit, and `reach` says whether to analyse the clients' network
+            paths.
         clusters: False for `--probe-only`, where Prometheus probes each cluster separately. Then only the unfinished
             work is read that belongs to no probed cluster.
         every_check: Whether to check keys and client hosts too (`--all`). Passwords are prompted for now, and only if
@@ -52,6 +55,7 @@ def region_readers(
             if region:
                 regional_connection = session.connection_in_region(connection, region)
             account = regional_connection.account  # made here, not in the worker threads
+            # A command that ends after one result may cache AWS's responses; one that keeps running may not.
             if session.reads_once:
                 account.keep_answers()
             finder = regional_connection.use(UnfinishedWorkFinder)
@@ -66,6 +70,7 @@ def region_readers(
             else:
                 read_statuses = tuple
                 read_unfinished = partial(finder.read_unprobed, options.seconds)
+            # The options that a suggested command needs in order to address this context and region.
             flags = replace(session.shell_flags, region=region or session.flags.region)
             if context:
                 flags = replace(flags, context=context, lab=False)

@@ -39,7 +39,11 @@ class _Alarm:
 
 
 def metric_data(status: ClusterStatus) -> Iterator[dict[str, Any]]:
-    """Yield a cluster's values as PutMetricData takes them. An unknown age is left out, which raises its alarm."""
+    """Yield a cluster's values as PutMetricData takes them. An unknown age is left out, which raises its alarm.
+
+    `status.problems` are sorted worst first. A cluster needs no key check if it has no keys, has fewer than two ACTIVE
+    HSMs, or is the temporary one of a restore test. That its keys or users could not be checked then does not count.
+    """
     problems = status.problems
     if not needs_key_check(status.cluster):
         problems = tuple(problem for problem in problems if not is_unchecked(problem))

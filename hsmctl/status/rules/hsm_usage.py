@@ -29,14 +29,23 @@ class HsmUsage:
 
 
 def key_usage(cluster: Cluster, evidence: ClusterEvidence) -> list[HsmUsage]:
-    """Return the number of token keys on each active HSM; one with fewer than another gets a warning."""
+    """Return the number of token keys on each active HSM; one with fewer than another gets a warning.
+
+    Args:
+        evidence: What a sync check has read. Only its `counts` are used: CloudWatch's latest values by metric and HSM
+            id.
+    """
     counts = evidence.counts.get(KEY_METRIC, {})
     with_fewer = {hsm_id for hsm_id, count in counts.items() if count < max(counts.values())}
     return _usage_by_hsm(cluster, counts, limits(cluster.hsm_type).keys, with_fewer)
 
 
 def session_peaks(cluster: Cluster, samples: Samples) -> list[HsmUsage]:
-    """Return the highest session count of each active HSM in the samples; one near the limit gets a warning."""
+    """Return the highest session count of each active HSM in the samples; one near the limit gets a warning.
+
+    Args:
+        samples: CloudWatch's time series of open sessions, by HSM id.
+    """
     peaks = {hsm_id: int(max(sample.value for sample in series)) for hsm_id, series in samples.items() if series}
     nearly_full = {hsm_id for hsm_id, peak in peaks.items() if is_nearly_full(peak, SESSIONS)}
     return _usage_by_hsm(cluster, peaks, SESSIONS, nearly_full)

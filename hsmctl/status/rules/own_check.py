@@ -1,11 +1,13 @@
 """Updates a cluster's facts with what the terminal UI has learnt since it read them.
 
-The UI refreshes its sources at different rates. Before it judges a cluster, it merges a newer description of the
-cluster, or the report of its own sync check, into the older `Facts`. The result should be what a new `hsmctl status`
-would find.
+`Facts` is all that `status` reads about a cluster in order to find its problems. A fact is `Ok` with a value, `Failed`,
+or None if it was not read. The UI refreshes its sources at different rates. Before it judges a cluster, it merges a
+newer description of the cluster, or the report of its own sync check (the comparison of the HSMs' keys and users), into
+the older facts. The result should be what a new `hsmctl status` would find.
 
-Other processes store results too. A `Memory` is the stored *observations* of a cluster, and its `position` grows with
-each new one. The last two functions compare two memories to tell whether what the UI shows is out of date.
+Other processes store results too. An *observation* is what one command saw of a cluster. A `Memory` is the cluster's
+stored observations, and its `position` grows with each new one. `is_overtaken` and `has_other_problems` compare two
+memories to tell whether what the UI shows is out of date.
 """
 
 from __future__ import annotations
@@ -25,7 +27,8 @@ from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport, judge
 def with_cluster(facts: Facts, cluster: Cluster) -> Facts:
     """Return the facts with a newer description of the cluster.
 
-    An HSM that has joined since is marked as new, because the facts cannot have metrics for it.
+    An HSM that has joined since is marked as new, because the facts cannot have metrics for it. `reach`, the analysis
+    of the clients' network paths, is dropped if it has a blocked path to an HSM that is now gone.
     """
     joined_ids = {hsm.hsm_id for hsm in cluster.active_hsms} - {hsm.hsm_id for hsm in facts.cluster.active_hsms}
     gone_ids = {hsm.hsm_id for hsm in facts.cluster.hsms} - {hsm.hsm_id for hsm in cluster.hsms}

@@ -4,6 +4,9 @@ A new HSM has no CloudWatch metrics for some minutes, a cluster that was just re
 first backup takes a while. `cluster_status` passes all its problems through `allow_time_to_start`, which gives these
 the severity *pending*. Each allowance needs evidence that the thing is new, and expires, so an old HSM without metrics
 is still reported.
+
+`Facts` is all that `status` has read about the cluster. Its `coverage` is the result of comparing the HSMs' keys and
+users (the sync check), whose `evidence.counts` has CloudWatch's latest values by metric and HSM id.
 """
 
 from __future__ import annotations

@@ -76,7 +76,11 @@ def save_baseline(path: Path, baseline: Baseline) -> None:
 
 
 def _key_entries(keys: KeyValues) -> Iterator[Mapping[str, object]]:
-    """Yield the JSON object of each key, with its id, label and digests in hex."""
+    """Yield the JSON object of each key, with its id, label and digests in hex.
+
+    A fingerprint's `kind` says what it was computed from. `by` names the vendor, because vendors compute check values
+    differently; it is empty for a kind that has only one definition.
+    """
     for identity, materials in keys.items():
         fingerprints = [
             {"kind": material.kind.value, "by": material.by, "digest": material.digest.hex()}

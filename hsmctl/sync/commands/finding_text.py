@@ -19,7 +19,7 @@ from hsmctl.sync.rules.next_steps import ATTACH_EVIDENCE
 _MOST_NAMED = 10
 """How many further missing keys one problem names."""
 _HARMLESS_ACTIONS = (StepAction.HOLD, StepAction.CHECK, StepAction.WAIT)
-"""The steps that have no condition, cost or risk."""
+"""The steps that have no condition, cost or risk: blocking deletions (a hold), checking again, and waiting."""
 
 
 def current_steps(steps: Sequence[NextStep], *, wide: bool) -> tuple[Fix, ...]:
@@ -38,7 +38,11 @@ def current_steps(steps: Sequence[NextStep], *, wide: bool) -> tuple[Fix, ...]:
 
 
 def _short_sentence(step: NextStep) -> str:
-    """Return what to do, with its condition, cost or risk, but without explanations."""
+    """Return what to do, with its condition, cost or risk, but without explanations.
+
+    A step's `title` says what to do, and its `sentence` is the title followed by the condition, cost or risk. The step
+    that asks AWS Support (EVIDENCE) loses its closing sentence about what to attach.
+    """
     if step.action in _HARMLESS_ACTIONS and step.title and step.command:
         return step.title
     if step.action is StepAction.EVIDENCE:

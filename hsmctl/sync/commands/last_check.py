@@ -1,7 +1,9 @@
 """Builds the line about the last sync check that `user list` and `client check` add to their output.
 
-These commands read only a part of a cluster, so a clean result could be mistaken for a healthy cluster. The line says
-when the last full check ran, and which stored problems are still open. Nothing is read from the HSMs.
+A sync check finds out whether all HSMs of a cluster hold the same keys and users. These two commands read only a part
+of a cluster, so a clean result could be mistaken for a healthy cluster. The line says when the last sync check ran, and
+which problems are *open*: found by an earlier command, and not seen fixed since. It is built from the stored results of
+those commands (`memory.observations`); nothing is read from the HSMs.
 """
 
 from __future__ import annotations
@@ -42,6 +44,7 @@ def other_findings(session: Session, cluster: Cluster, shown_subjects: Collectio
     unresolved = {}
     for problem in open_problems(memory.observations, cluster, now):
         if problem.finding.subject not in shown_subjects:
+            # The problem is worded anew for the present, unless only its sentence was stored.
             finding = current_finding(problem, cluster)
             says = finding.sentence if finding else problem.finding.says
             unresolved[says] = f"unresolved, last seen {age(now, problem.found_in.at)} ago: {says}"

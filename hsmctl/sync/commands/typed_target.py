@@ -49,7 +49,15 @@ class TypedTarget:
         return account.clusters(list(dict.fromkeys(token.cluster for token in context.tokens if token.cluster)))
 
     def replicas(self, names: Sequence[str], *, all_tokens: bool) -> tuple[Replica, ...]:
-        """Return all tokens of the context if `all_tokens`; else the named replicas; else the cluster's."""
+        """Return the HSMs or tokens whose keys are to be compared.
+
+        Without `all_tokens` and `names`, they are those of the named cluster; if none was named, the context's tokens
+        or those of its only cluster.
+
+        Args:
+            names: The names that the operator typed; empty if there are none.
+            all_tokens: Whether to return every token of the context, whatever `names` says.
+        """
         self.session.check_account(self.cluster_id)
         if all_tokens:
             return self.session.connection.token_replicas()

@@ -36,7 +36,12 @@ def tokens_to_count(replicas: Sequence[Replica], min_copies: int) -> list[Replic
 def find_scarce_keys(report: Report, min_copies: int, clusters: Sequence[CoverageReport] = ()) -> tuple[ScarceKey, ...]:
     """Return the keys with fewer than `min_copies` copies; none if that is 0.
 
-    The token of one of the `clusters` counts once for each HSM that has the key.
+    The token of one of the `clusters` counts once for each HSM that has the key: the cluster's ACTIVE and DEGRADED HSMs
+    (`members`) less those that lack it, and at least one.
+
+    Args:
+        report: The comparison of the replicas.
+        clusters: The results of checking the clusters behind the `tokens_to_count`.
     """
     if not min_copies:
         return ()
@@ -61,7 +66,8 @@ def find_scarce_keys(report: Report, min_copies: int, clusters: Sequence[Coverag
 def _has_copy(row: ComparedKey, index: int) -> bool:
     """Return whether the replica at `index` has the key with the majority's value.
 
-    A row without a difference keeps no `holdings`, and every readable replica has its key.
+    `cells` has the key's state on each replica, and `holdings` the keys that each replica has under this name. A row
+    without a difference keeps no `holdings`, and every readable replica has its key.
     """
     if row.cells[index] in (Cell.DIFFERENT, Cell.UNREADABLE):
         return False

@@ -34,7 +34,11 @@ class HighestKeyCount:
 
 
 def keeps_changing(series: Iterable[Sequence[Sample]]) -> bool:
-    """Return whether the count of an HSM has changed more than once in its last 15 minutes."""
+    """Return whether the count of an HSM has changed more than once in its last 15 minutes (`SETTLED`).
+
+    Args:
+        series: For each HSM, CloudWatch's values of its key count, oldest first.
+    """
     for samples in series:
         values = [sample.value for sample in samples if samples[-1].at - sample.at <= SETTLED]
         changes = sum(earlier != later for earlier, later in pairwise(values))

@@ -42,7 +42,12 @@ class ListedLabel:
 def with_listing(earlier_labels: Iterable[ListedLabel], listing: ClusterKeyListing, now: datetime) -> list[ListedLabel]:
     """Return the history of labels, updated with one more listing and without entries that are too old.
 
-    A key counts as gone only if the user who had listed it has now listed all its keys without it.
+    A key counts as gone only if the user who had listed it has now listed all its keys without it. Session keys, keys
+    without a label and keys whose label differs between HSMs are not recorded.
+
+    Args:
+        listing: The merged keys of the crypto users in its `listed_by`. `lister` has the first user who listed each
+            key, and `unlisted` the users whose keys are missing from it wholly or in part.
     """
     listers = {
         (handle_of(key.reference), key.label): listing.lister.get(key.reference, key.owner)

@@ -40,7 +40,7 @@ class ClusterKeyListing:
 
     @property
     def scope(self) -> KeyScope:
-        """Return what the listing covers."""
+        """Whose keys were listed and whose were not, and whether CloudWatch counts more token keys than were listed."""
         listed_keys = sum(key.token for key in self.keys)
         return KeyScope.of(listed_keys, self.listed_by, self.unlisted, self.count.comparable_count(listed_keys))
 

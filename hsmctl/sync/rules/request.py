@@ -39,7 +39,8 @@ class SyncRequest:
     """The options of one check; the defaults are those of a plain `sync check`."""
 
     via: str | None = None
-    """What to read: evidence up to `control`, `host` or `login`, or `lab-node` or `each-hsm`. None for the default."""
+    """What to read; None for the default. `control` asks only AWS, `host` also a client host without a login, and
+    `login` also lists keys there as a crypto user. `LAB_NODE` and `EACH_HSM` read each HSM separately."""
     client: str | None = None
     """The client host to use; None for the first that serves the cluster."""
     names: tuple[str, ...] = ()
@@ -54,6 +55,6 @@ class SyncRequest:
     """The command that runs the check, for error messages."""
     requirements: Requirements = Requirements()
     seconds: float | None = None
-    """The check's share of the command's time limit; None for all that is left."""
+    """The time limit of this check, a share of the command's; None for all that is left of that."""
     in_background: bool = False
     """Whether the program goes on after the check, so that no alarm signal may be used to end it."""

@@ -20,10 +20,14 @@ UNLISTED_OWNERS = "unlisted_owners"
 
 
 def last_unlisted_owners(observations: Sequence[Observation], now: datetime) -> tuple[str, ...] | None:
-    """Return the crypto users whose keys the last check did not list; None if no recent check looked at keys.
+    """Return the crypto users whose keys the last check did not list; None if no check of the last day looked at keys.
 
-    A check that read each HSM separately does not store all unlisted users. So it only removes the users whom it listed
-    from those of the check before, and adds its own.
+    The checks are the observations with a `verdict`. A check that read each HSM separately (`Method.READING`) does not
+    store all unlisted users. So it only removes the users whom it listed (those in its `scope.subjects`) from those of
+    the check before, and adds its own. Any other check replaces the earlier result.
+
+    Args:
+        observations: A cluster's stored results, oldest first.
     """
     checks = [observation for observation in observations if observation.verdict and observation.has_checked_keys]
     checks = [check for check in checks if now - check.at <= RECENT]
@@ -42,9 +46,12 @@ def last_unlisted_owners(observations: Sequence[Observation], now: datetime) -> 
 
 
 def hsms_that_missed_keys(problems: Sequence[OpenProblem]) -> set[str]:
-    """Return the HSMs that lack a key which is not new.
+    """Return the HSMs that lack a key, according to the stored problems that are still open.
 
-    An HSM that was only inferred from counts or logs is left out if it was also read separately, and had the key.
+    A problem counts if its key is not on every HSM (`is_partial`), and was not just being copied (`is_new`). The HSMs
+    that its latest `finding` names may be only inferred from counts or logs. If the HSMs were also read separately,
+    `reading` is the finding of that time and `read_in` its observation. For the HSMs that existed then, the reading
+    decides.
     """
     hsm_ids: set[str] = set()
     for problem in problems:

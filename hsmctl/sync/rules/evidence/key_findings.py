@@ -4,8 +4,16 @@ cloudhsm-cli marks a key's coverage, an attribute or a sharing as `inconsistent`
 missing key, the `KeyLocator` infers the HSM from CloudWatch's counts and the audit logs. This file words the result
 with no more certainty than it has, and adds the evidence (`Clue`s) and the possible repairs.
 
-A missing key that is younger than 15 minutes is only a NOTE, because AWS is probably still copying it. Otherwise it is
-DRIFT, which fails the check. A key is half deleted if some HSMs logged its deletion and others still have it.
+A key's `location` has the HSMs that lack it (`hsms`), that may lack it (`candidates`) and that have it (`holders`). Its
+`cause` is *half deleted* if some HSMs logged the key's deletion and others still have it, *lost* if the HSMs that lack
+it once had it and logged no deletion, and otherwise MISSING.
+
+AWS gets 15 minutes to copy a key. A key is *young* (`is_young`) if it is known to have been made less than 15 minutes
+ago, and no check has yet seen it on every HSM. It is *new* (`is_new`) if it is young and has no open problem from an
+earlier check, other than being copied. Its `age` holds what audit logs and earlier checks know about its past.
+
+The severities are DRIFT (the HSMs differ) and ATTRIBUTES (only attributes do), which fail the check; UNSEEN (it cannot
+be told), which makes the check incomplete; and NOTE (not known to be wrong).
 """
 
 from __future__ import annotations
@@ -49,7 +57,13 @@ _KEEP_KEY_CAUTION = "Do not delete or recreate the key. A new key has a differen
 
 
 def key_findings(evidence: ClusterEvidence, locator: KeyLocator) -> Iterator[SyncFinding]:
-    """Yield the findings about keys. The halves of a key pair that have the same problem are one finding."""
+    """Yield the findings about keys. The halves of a key pair that have the same problem are one finding.
+
+    Args:
+        evidence: All that the check has read. Its `known_keys` are the keys that were listed or that made a listing
+            fail, and its `missing_keys` are the token keys among them that are not on every connected HSM.
+        locator: Infers from the same evidence where each missing key is missing.
+    """
     missing_references = {key.reference for key in evidence.missing_keys}
     groups: dict[tuple[str, str], list[tuple[ReportedKey, SyncFinding]]] = {}
     for key in evidence.known_keys:
@@ -104,12 +118,15 @@ def _base_finding(key: ReportedKey, evidence: ClusterEvidence, says: str, severi
 def _missing_key_finding(key: ReportedKey, location: KeyLocation, evidence: ClusterEvidence) -> SyncFinding:
     """Return the finding about a key that is not on every HSM, worded by its age and by how well it is located.
 
-    The severity is DRIFT, with two exceptions. Both need a key that is simply missing, so neither lost, half deleted
-    nor different in its value, and that is known to be younger than 15 minutes (`is_young`). If no earlier check
-    reported it as a problem (`is_new`), it is a NOTE. If one did, it is UNSEEN, which makes the check incomplete.
+    The severity is DRIFT, with two exceptions for a key whose cause is MISSING and whose value does not differ. A new
+    key is only a NOTE. A key that is young but not new is UNSEEN: an earlier check reported it before its age was
+    known.
 
-    The sentence adds that AWS may still be copying the key if nothing rules that out: no check saw it on every HSM, no
-    log shows its creation, and neither its problem (`is_overdue`) nor its absence (`settled`) has lasted 15 minutes.
+    A DRIFT finding adds that AWS may still be copying the key if nothing rules that out (`may_be_new`). These rule it
+    out: another cause than MISSING; a check that saw the key on every HSM (`was_everywhere`); a logged creation
+    (`made_at`), since a young key would not be DRIFT; and an open problem that has lasted 15 minutes (`is_overdue`). So
+    does `location.settled`, which means that the counts or earlier listings show the key missing for 15 minutes or
+    more.
     """
     age = evidence.ages.get(key.reference, KeyPast())
     if evidence.is_new(key) and location.cause == MISSING and not _differing_value_attributes(key):
@@ -204,7 +221,11 @@ def _where_missing(location: KeyLocation) -> str:
 
 
 def _conclusion_clue(location: KeyLocation, evidence: ClusterEvidence) -> Clue:
-    """Return the last piece of evidence: which HSM lacks the key, or why that is not certain."""
+    """Return the last piece of evidence: which HSM lacks the key, or why that is not certain.
+
+    Counts can be matched with a listing only if both cover the same HSMs (`sees_every_hsm`), and if the keys of all
+    crypto users were listed (`sees_every_key`). The first of these that is not so is given as the reason.
+    """
     source = "inferred"
     candidates_note = ""
     if location.candidates:
@@ -278,6 +299,7 @@ def _repairable_key_finding(key: ReportedKey, users: Sequence[str], evidence: Cl
     repairs = []
     says = "On every HSM, if that is the intended value; it sets a hold first."
     owner_option = {}
+    # Only the owner can repair a key. It goes unnamed only if it was the first to log in and no login failed.
     if key.owner and (key.owner != evidence.as_user or evidence.failed_logins):
         owner_option = {"--crypto-user": key.owner}
     for title, option in _repair_choices(key, users):
@@ -289,7 +311,11 @@ def _repairable_key_finding(key: ReportedKey, users: Sequence[str], evidence: Cl
 
 
 def _repair_choices(key: ReportedKey, users: Sequence[str]) -> Iterator[tuple[str, dict[str, str]]]:
-    """Yield each value that the operator can choose as the right one: its title and its option of `sync repair`."""
+    """Yield each value that the operator can choose as the right one: its title and its option of `sync repair`.
+
+    `key.differing` names the attributes that are `inconsistent`. `REPAIRABLE` has, for those that can be set, the
+    values that every HSM still accepts. An owner's access cannot be changed by sharing.
+    """
     for name in key.differing:
         for value in REPAIRABLE.get(name, ()):
             yield f"Set {name} to {value}", {"--set": f"{name}={value}"}

@@ -20,12 +20,15 @@ from hsmctl.token.rules.key_availability import NEEDED_HSMS
 
 
 def with_unavailable_keys(evidence: ClusterEvidence, memory: Memory) -> ClusterEvidence:
-    """Return the evidence with the keys that caused its refused listings.
+    """Return the evidence with the keys that caused its refused listings, as its `unavailable_keys`.
 
-    Add nothing while an HSM is joining, leaving, degraded or unhealthy, because that can cause refusals too.
+    Add nothing while an HSM is joining or leaving (`moving`), degraded or unhealthy, because that can cause refusals
+    too.
 
     Args:
-        memory: The cluster's stored observations, which may know the keys.
+        evidence: What this check has read. `refused_listings` has the refusals by crypto user, and `listed_by` has, by
+            key reference, the first user who listed each key.
+        memory: The stored results of earlier checks of the cluster, which may know the keys.
     """
     if (evidence.connected or 0) < NEEDED_HSMS or evidence.moving or evidence.degraded or evidence.unhealthy:
         return evidence
@@ -44,6 +47,10 @@ def _keys_behind_refusal(user: str, reference: str, memory: Memory) -> list[Seen
 
     These are the user's keys that an earlier `--via each-hsm` found on one HSM only, unless the error names another
     key. Otherwise it is the key that the error names, or one without a name.
+
+    The earlier results are the problems that are still open. A problem's `reading` is its finding from when each HSM
+    was last read separately, and `holders` are the HSMs that had the key then. A problem with `vanished_in` is skipped,
+    because a later check no longer listed its key at all.
 
     Args:
         reference: The key reference in the error; empty if it has none.

@@ -1,9 +1,12 @@
 """Compares the keys of two sides for `sync diff`. A side is one HSM or token, or a whole cluster.
 
-Each side comes as the readings of its replicas, the HSMs or tokens that were read separately. They are merged into one
-reading with all their keys, and the two merged readings are compared as in a sync check. So each row of the report has
-two cells: the key's state on the first and on the second side. If a side's own replicas disagree, that is reported
-separately.
+A *replica* is an HSM or token that was read separately, and its *reading* has its keys (an inventory) or an error. The
+readings of each side are merged into one with all their keys, and the two merged readings are compared as in a sync
+check. If a side's own replicas disagree, that is reported separately.
+
+Each row of the report is one key, with two *cells*: its state on the first and on the second side. Equal keys are
+PROVED if that was shown cryptographically, REPORTED if only reported values agree, and UNPROVEN if no value could be
+compared. A row's `holdings` are the keys that each side has under that name.
 """
 
 from __future__ import annotations
@@ -63,7 +66,11 @@ def compare_sides(names: tuple[str, str], sides: tuple[Sequence[Reading], Sequen
 
 
 def grade_of_difference(row: ComparedKey) -> Grade:
-    """Return how a difference is known: proved by public key bytes or by using the keys, otherwise reported."""
+    """Return how a difference is known: PROVED or REPORTED.
+
+    Only a different key value can be proved. That needs a fingerprint (`material`) of a public value on one of the
+    keys, or that every key was used on a challenge and gave a digest of its output (`proof`).
+    """
     keys = [key for holding in row.holdings for key in holding]
     has_public_bytes = any(key.material and key.material.kind is MaterialKind.PUBLIC for key in keys)
     all_used = all(key.proof and key.proof.kind is ProofKind.DIGEST for key in keys)

@@ -27,7 +27,10 @@ def merge_user_keys(inventory: Inventory, keys_by_user: Mapping[str, tuple[Key, 
 
 
 def added_keys_by_user(keys_by_user: Mapping[str, tuple[Key, ...]]) -> Iterator[tuple[str, list[Key]]]:
-    """Yield each user with the keys that no user before it sees. Keys are compared without their proofs."""
+    """Yield each user with the keys that no user before it sees.
+
+    Keys are compared without their `proof`, the result of using a key on a challenge to verify its value.
+    """
     earlier_counts: Counter[Key] = Counter()
     for user, keys in keys_by_user.items():
         user_counts: Counter[Key] = Counter()
@@ -42,7 +45,10 @@ def added_keys_by_user(keys_by_user: Mapping[str, tuple[Key, ...]]) -> Iterator[
 
 
 def without_users(reading: Reading, users: Collection[str]) -> Reading:
-    """Return the reading without the keys that only these users see. The replica's own user always stays."""
+    """Return a replica's result without the keys that only these users see. Its own user always stays.
+
+    A `Reading` is a replica with its inventory or its error; one with an error is returned unchanged.
+    """
     if not isinstance(reading.outcome, Ok):
         return reading
     inventory = reading.outcome.value
