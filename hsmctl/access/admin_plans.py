@@ -47,8 +47,9 @@ class AdminPlans(Service):
     ) -> Plan:
         """Return a plan with the preconditions that its effects need.
 
-        It is also refused if the login is known to fail, or if the host lacks the interactive mode of cloudhsm-cli that
-        the change needs; that refusal lists the commands to type by hand.
+        An *obstacle* is a failed precondition, which stops the plan. There is one if the login is known to fail, or if
+        the host lacks the interactive mode of cloudhsm-cli that the change needs; that refusal lists the commands to
+        type by hand. The plan warns if it leaves only as many approvers as the quorum needs (`spare_warnings`).
 
         Args:
             effects: What the change affects: the changed user, the user who may stop being an approver (`loses`), and

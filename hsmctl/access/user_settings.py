@@ -1,8 +1,11 @@
 """Works out how the settings should change when a crypto user is created or deleted.
 
 A crypto user sees only the keys that it owns or that are shared with it. To cover all keys, checks must therefore know
-every crypto user and where its password is stored (its *place*). `user create` and `user delete` attach these changes
-of the context, the active configuration, to their plans. Nothing is written here.
+every crypto user and where its password is stored (its *place*, such as `file:PATH`). `user create` and `user delete`
+attach these changes of the *context*, the active configuration, to their plans. Nothing is written here.
+
+A *section* is the part of the context that applies to one cluster. `section_if_needed` returns None, so that the
+context's own settings change, if there is only this cluster and it has no section.
 """
 
 from __future__ import annotations
@@ -23,9 +26,14 @@ class UserSettings(Service):
     def settings_after_creation(self, cluster: Cluster, name: str, place: str) -> NewSettings | None:
         """Return the settings that let checks log in as a new user; None if no change is needed.
 
+        None is needed if checks already read the password from this place.
+
         Args:
-            place: Where the user's password is stored. If it is empty, the password is typed, and the user is added to
-                `crypto_users` so that checks prompt for it.
+            name: The new user's name.
+            place: Where the user's password is stored. `FROM_CONTEXT` means that the settings already name a source
+                that cannot be written to, such as a command. If it is empty, the password is typed, and the user is
+                added to `crypto_users` so that checks prompt for it, unless it is named there already or is the user of
+                KMS.
         """
         source = self.connection.checking_source(cluster.cluster_id, name)
         if place in (FROM_CONTEXT, ""):

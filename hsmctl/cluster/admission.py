@@ -31,8 +31,11 @@ class Admissions(Service):
     def missing_peers(self, cluster: Cluster, host: str) -> tuple[str, ...] | None:
         """Return the narrowest peers that must still be allowed for a host to reach the cluster.
 
-        The result is empty if existing rules already admit the host, and None if the host's origin is unknown. The
-        cluster may be a planned one that does not exist yet.
+        The result is empty if existing rules already admit the host, and None if the host's origin is unknown.
+
+        Args:
+            cluster: The cluster, which may be a planned one that does not exist yet.
+            host: The client host's name in the settings.
         """
         origins = self.origins(host)
         if not origins:

@@ -24,10 +24,13 @@ class HsmQuota(Service):
         self.account.prefetch("clusters of the region", self.account.describe_clusters)
 
     def check(self, added_hsms: int, alternative: str = "") -> tuple[tuple[Precondition, ...], tuple[str, ...]]:
-        """Return the preconditions and the warnings of a plan that needs room for so many more HSMs.
+        """Return the preconditions and the warnings of a plan that needs room for `added_hsms` more HSMs.
 
-        If Service Quotas cannot be read, the documented default only warns, because the account can have a higher
-        quota. `alternative` says what the operator can do instead of requesting a higher quota.
+        A precondition that does not hold stops the plan. If Service Quotas cannot be read, the quota is the default
+        from the user guide (`documented`). Exceeding that only warns, because the account can have a higher quota.
+
+        Args:
+            alternative: What the operator can do instead of requesting a higher quota.
         """
         if added_hsms <= 0:
             return (), ()

@@ -35,7 +35,14 @@ class KeyAvailability(Service):
             self.remember(cluster, [outcome.value for _, outcome in outcomes if isinstance(outcome, Ok)])
 
     def remember(self, cluster: Cluster, states: Iterable[ClientState]) -> None:
-        """Store for each of these hosts whether it refuses keys; a good result clears an earlier problem."""
+        """Store for each of these hosts whether it refuses keys; a good result clears an earlier problem.
+
+        Results are stored as sentences by `Subject`, here a host's key availability. No sentence means no problem.
+
+        Args:
+            states: What was read on each host: its SDK components, such as the PKCS#11 library, with their
+                configurations.
+        """
         sentences: dict[Subject, list[str]] = {}
         for state in states:
             subject = Subject(Topic.AVAILABILITY, state.host)
@@ -55,7 +62,10 @@ def has_single_hsm(cluster: Cluster) -> bool:
 
 
 def _components_with_availability_check(state: ClientState, cluster: Cluster) -> list[str]:
-    """Return the names of the host's SDK components that use this cluster with the check enabled."""
+    """Return the names of the host's SDK components that use this cluster with the check enabled.
+
+    An entry of a configuration that names no cluster id counts only if it has the address of one of the cluster's HSMs.
+    """
     names = []
     for component in state.components:
         entry = component.configuration.entry_for(cluster.cluster_id) if component.configuration else None

@@ -30,7 +30,9 @@ class ParkedClusters(Service):
     def parking(self, cluster: Cluster) -> Parking | None:
         """Return the backup and the risks of a parked cluster; None unless it is known to be parked.
 
-        For a cluster with an ACTIVE HSM, no request is made.
+        The journal's operations, the changes that hsmctl has made, are read only if `min_hsms` is not set and so does
+        not state the intent. The backups come from `plane`, the region's cloudhsmv2 API. For a cluster with an ACTIVE
+        HSM, no request is made.
         """
         if cluster.active_hsms:
             return None

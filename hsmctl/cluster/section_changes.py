@@ -72,7 +72,10 @@ class SectionChanges(Service):
         return name in self.context.cluster and not name.startswith(ID_PREFIX)
 
     def _placeholder_changes(self, cluster: Cluster, renamed: Cluster) -> bool:
-        """Return whether the new name changes any setting that contains the placeholder for the cluster."""
+        """Return whether the new name changes any setting that contains the placeholder `{cluster}`.
+
+        `for_cluster` returns the settings as they apply to one cluster, with the placeholder filled in.
+        """
         entry = self.context.cluster.get(cluster.cluster_id) or self.context.cluster.get(cluster.name)
         context = replace(self.context, cluster={cluster.cluster_id: entry} if entry else {})
         before = for_cluster(context, cluster.cluster_id, cluster.name)

@@ -44,13 +44,17 @@ class HsmZones(Service):
     def check_refusal(self, error: HsmctlError, before: Cluster, zone: str) -> None:
         """End the operation if the zone may be the reason why CreateHsm was refused.
 
-        Resuming the operation would only ask for the same zone again.
+        Resuming the operation, the plan that is running, would only ask for the same zone again. The zone is suspected
+        if AWS found the request itself invalid (`is_refused_as_sent`: no missing permission, quota or temporary
+        failure), and the cluster's state allowed a new HSM both before and after. A zone that already has an HSM is
+        suspected only if the error names it.
 
-        Raises OperationFailed if the zone may be the reason and the cluster has another zone; otherwise it does
-        nothing.
+        Raises OperationFailed if the zone is suspected and the cluster has another zone; otherwise it does nothing.
 
         Args:
+            error: The refusal of CreateHsm.
             before: The cluster as it was read before the request.
+            zone: The zone in which the HSM was requested.
         """
         if not is_refused_as_sent(error) or not _accepts_hsm(before):
             return

@@ -1,6 +1,7 @@
 """Finds crypto users that the settings name but a cluster does not have, and warns about them.
 
-The setting `crypto_users` lists further users whose keys a sync check must see. `cluster up` does not create them, so
+A sync check compares the keys on a cluster's HSMs. It logs in as the `user` of the *context*, the named set of settings
+in use, and the setting `crypto_users` lists further users whose keys it must see. `cluster up` does not create them, so
 without this warning the later sync checks of a new cluster would be incomplete for no evident reason.
 """
 
@@ -26,7 +27,10 @@ def absent_users(context: Context, cluster_users: Collection[str]) -> list[str]:
 
 
 def absent_users_warning(context: Context, cluster: Cluster, absent: Sequence[str]) -> str:
-    """Return a warning about the absent users, with two fixes: change the setting, or create them."""
+    """Return a warning about the absent users, with two fixes: change the setting, or create them.
+
+    The first fix sets `crypto_users` for this cluster alone, in a section of the settings that applies only to it.
+    """
     cluster_id_or_name = cluster.cluster_id or cluster.name
     remaining = [name for name in further_users(context) if name not in absent]
     commands = [

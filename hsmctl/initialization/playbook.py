@@ -40,7 +40,12 @@ class AllClusterSteps(Service):
     """Provides the playbook for all steps that change a cluster."""
 
     def playbook(self) -> Playbook:
-        """Return the combined playbook."""
+        """Return the combined playbook.
+
+        `RemovalCheck` and `ReachCheck` add the checks that deleting an HSM loses no last copy of a key and cuts off no
+        client. The playbook's `risk` gives the warning about an operation that stops halfway, and `starting` adjusts a
+        plan once it is confirmed.
+        """
         cluster_playbook = self.use(RemovalCheck).added_to(self.use(ClusterSteps).playbook())
         cluster_playbook = self.use(ReachCheck).added_to(cluster_playbook)
         cluster_playbook = self.use(ClientUpdates).extend_playbook(cluster_playbook)
@@ -58,7 +63,8 @@ class AllClusterSteps(Service):
 def _copy_waiver_reasons_to_steps(plan: Plan) -> Plan:
     """Return the plan with the reasons for waived checks copied into the steps' inputs.
 
-    Some steps repeat one of two checks of the plan when they run, and must know that it was waived.
+    A check's `waiver` is the option that overrides it, and `waived` is the reason that the operator gave with that
+    option. Some steps repeat one of two checks of the plan when they run, and must know that it was waived.
     """
     reasons = {check.waiver: check.waived for check in plan.preconditions if check.waived}
     steps = []

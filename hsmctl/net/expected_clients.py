@@ -1,8 +1,9 @@
 """Decides which of a context's registered clients are expected to reach a given cluster.
 
-A context can have several clusters, and a host that is known to serve another cluster is not expected to reach this
-one. The network checks use this to avoid false alarms. A host's "targets" are the cluster ids and HSM addresses that
-its Client SDK was configured with when hsmctl last read the host.
+A *context* is a named set of settings; it can have a table, or *section*, for each cluster, whose `clients` lists that
+cluster's hosts. A host that is known to serve another cluster is not expected to reach this one. The network checks use
+this to avoid false alarms. A host's "targets" are the cluster ids and HSM addresses that its Client SDK was configured
+with when hsmctl last read the host.
 """
 
 from __future__ import annotations
@@ -27,7 +28,11 @@ class ExpectedClients(Service):
         return [entry for entry in entries if entry.name not in foreign]
 
     def hosts_of_other_clusters(self, cluster: Cluster) -> dict[str, str]:
-        """Return the hosts that serve another cluster instead of this one, each with that cluster's id."""
+        """Return the hosts that serve another cluster instead of this one, each with that cluster's id.
+
+        Such a host has an HSM of the other cluster among its targets, has no target in this cluster, and is not listed
+        in this cluster's section.
+        """
         served_ids = {}
         for host, targets in self._targets_by_host().items():
             if not self._is_known_client(cluster, host, targets):

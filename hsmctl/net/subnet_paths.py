@@ -46,10 +46,13 @@ class SubnetPaths(Service):
     def check_client(self, source: str, cluster: Cluster, new_zones: Collection[str]) -> SubnetPath:
         """Check the paths to the cluster's HSMs, and to its subnets in `new_zones`, which are to get an HSM.
 
-        Raises UsageError if `source` is none of these.
+        A zone without an HSM gets a stand-in (`planned_hsm`). `NetCollector` reads the network configuration from AWS,
+        `load` parses it, and `explain` follows the path to every HSM; no packet is sent.
+
+        Raises UsageError if `source` is not an AWS id, an address or an address range.
 
         Args:
-            source: The client's AWS id, address or address range.
+            source: Where the client connects from, in one of these forms.
         """
         client = parse_client_source(source)
         hsms = _present_and_planned_hsms(cluster, new_zones)

@@ -1,7 +1,8 @@
 """Reads and writes approval bundles, the files that carry a quorum token to its approvers.
 
-The command that needs approval writes a bundle and polls it with `collect`. Approvers add their signatures with `quorum
-sign`, either to the file itself or to copies in the same folder.
+A *quorum token* is CloudHSM's request for approval of a change, which several users must sign. The command that needs
+approval writes a bundle and polls it with `collect`. Approvers add their signatures with `quorum sign`, either to the
+file itself or to copies in the same folder.
 """
 
 from __future__ import annotations
@@ -21,10 +22,12 @@ class FileBundles:
     """Reads and writes bundle files."""
 
     def write(self, path: str, bundle: ApprovalBundle) -> None:
-        """Write the bundle. An earlier file is replaced.
+        """Write the bundle. An earlier bundle is replaced.
 
-        Raises:
-            UsageError: the file cannot be written.
+        `write_output` replaces a file only if its start matches the pattern `earlier`. So if the file parses as a
+        bundle, the empty pattern is used, which matches anything.
+
+        Raises UsageError if the file cannot be written.
         """
         kind = BUNDLE
         with suppress(UsageError, Conflict, OSError):

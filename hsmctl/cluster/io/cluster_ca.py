@@ -53,10 +53,9 @@ class CustomerCas:
         ).not_valid_after_utc
 
     def read_local_ca(self, path: str = "") -> str:
-        """Return the customer CA from a file on this machine, or from the context, in PEM.
+        """Return in PEM the customer CA from the file `path` or, if that is empty, from the one that the settings name.
 
-        Raises:
-            Conflict: no file is given or configured, or it cannot be read.
+        Raises Conflict if no file is given or configured, or it cannot be read.
         """
         ca_file = self._path
         if path:
@@ -78,8 +77,13 @@ class CustomerCas:
 def issuing_ca(certificate: str, cluster: Cluster, hint: str) -> x509.Certificate:
     """Return the CA certificate, which must have issued the cluster's certificate.
 
-    Raises:
-        Conflict: the text is not a certificate, or did not issue the cluster's; the error gives the hint.
+    A cluster that has no certificate yet accepts any CA.
+
+    Raises Conflict if the text is not a certificate, or did not issue the cluster's.
+
+    Args:
+        certificate: The CA's certificate in PEM, alone or with its chain.
+        hint: The next step that the error suggests.
     """
     issued = cluster.certificates.cluster
     with suppress(ValueError, IndexError):

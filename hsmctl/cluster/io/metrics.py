@@ -43,6 +43,7 @@ class AwsMetrics(Service):
         return {hsm_id: values for batch in batches for hsm_id, values in self._read(batch, metric, span).items()}
 
     def _read(self, hsms: Mapping[str, str], metric: str, span: timedelta) -> Samples:
+        """Read a metric of at most `_MAX_QUERIES` HSMs, with one query for each."""
         hsm_ids_by_query = {f"m{index}": hsm_id for index, hsm_id in enumerate(hsms)}
         now = self.clock.now()
         period = _DAY if span.total_seconds() > _DAY else _MINUTE

@@ -49,7 +49,10 @@ class AwsClusterPlacement(Service):
         return frozenset(zone for service in services for zone in service.get("AvailabilityZones", ()))
 
     def quota(self, region: str | None = None) -> Quota:
-        """Return the quota of clusters in this region; the documented default if Service Quotas gives none."""
+        """Return the account's quota of clusters in a region, by default the one that hsmctl works in.
+
+        If Service Quotas gives none, the result is the user guide's default, marked as `documented`.
+        """
         return self._quota(_CLUSTER_QUOTA_CODE, "clusters", DOCUMENTED_CLUSTERS, region)
 
     def hsm_quota(self, region: str | None = None) -> Quota:

@@ -13,7 +13,12 @@ from hsmctl.aws.cluster import Hsm
 
 
 def address_mismatch(hsms: Sequence[Hsm], configured: Collection[str]) -> str:
-    """Describe the stale addresses and the missing HSMs of a configuration; empty if it has neither."""
+    """Describe the stale addresses and the missing HSMs of a configuration; empty if it has neither.
+
+    Args:
+        hsms: The cluster's HSMs. Each may be named by its IPv4 or its IPv6 address.
+        configured: The addresses in the host's Client SDK configuration.
+    """
     hsm_addresses = {address for hsm in hsms for address in (hsm.address, hsm.address6)}
     stale_addresses = sorted({address for address in configured if address not in hsm_addresses})
     missing_hsms = [hsm.hsm_id for hsm in hsms if hsm.address not in configured and hsm.address6 not in configured]

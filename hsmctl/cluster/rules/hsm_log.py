@@ -1,8 +1,14 @@
 """Holds what was read of one HSM's audit log, and says how complete that is.
 
-`AuditLogs` in `cluster/audit_logs.py` returns an `HsmLog` for each log stream. It reads a large log only in part, and
-reading can fail or time out. So before a caller concludes anything from a missing entry, it must consult `doubt` and
-`left_out_opcodes`.
+`AuditLogs` in `cluster/audit_logs.py` returns an `HsmLog` for each log stream in CloudWatch Logs. Each entry records
+one command, which its *opcode* names, such as CN_LOGIN.
+
+A small log is read whole. Of a large one, only the newest entries are. The older part is *filtered*: CloudWatch Logs
+returns only what matches a pattern. The patterns are the caller's *searches*, such as for a key's handle, and one that
+matches every opcode except those that have turned out to be frequent, which are thus *left out*.
+
+Reading can also fail or time out. So before a caller concludes anything from a missing entry, it must consult `doubt`
+and `left_out_opcodes`.
 """
 
 from __future__ import annotations
@@ -25,10 +31,10 @@ class HsmLog:
     unreadable: int = 0
     """Number of events that are not audit entries."""
     filtered_before: datetime | None = None
-    """Before this time only filtered entries were fetched, so lost entries cannot be detected there. None if all
-    entries were read."""
+    """The time before which the log was filtered; None if all entries were read. Before it, a gap in the entries'
+    sequence numbers does not show that entries were lost."""
     left_out: Mapping[str, datetime] = field(default_factory=dict)
-    """For each frequent opcode, the time before which its entries were fetched only if searched for."""
+    """For each frequent opcode, the time before which its entries were fetched only if a search matched them."""
     has_too_many_matches: bool = False
     """Whether a search had more matches than were fetched."""
     error: HsmctlError | None = None
@@ -43,7 +49,10 @@ class HsmLog:
 
     @property
     def format_doubt(self) -> str:
-        """A description of the events or fields that could not be parsed; empty if there are none."""
+        """A description of the events or fields that could not be parsed; empty if there are none.
+
+        An entry's `lacks` names what its opcode should have and could not be read, such as "key handle".
+        """
         if self.unreadable:
             return f"{pluralize(self.unreadable, 'log event')} could not be parsed"
         for entry in self.entries:

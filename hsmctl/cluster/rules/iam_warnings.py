@@ -12,7 +12,13 @@ from hsmctl.aws.iam_policy import DRILL_TAG, PolicyRole, PolicyScope
 
 
 def policy_warnings(role: PolicyRole, scope: PolicyScope) -> Iterator[str]:
-    """Yield the warnings for the policy of this role, limited to this scope."""
+    """Yield the warnings for the policy of this role, limited to this scope.
+
+    Args:
+        role: What the policy is for. SCALER adds and removes HSMs, PROVISIONER also creates clusters, DRILL restores a
+            backup into a temporary cluster, and BREAK_GLASS makes changes that cannot be undone.
+        scope: The values of `--only` (`cluster`), `--in` (`region`) and `--tag`. `*` or an empty tag means no limit.
+    """
     one_cluster = scope.cluster != "*"
     limited = one_cluster or scope.region != "*"
     if role is PolicyRole.BACKUP and scope.tag:

@@ -37,7 +37,14 @@ class LaterOptions(Inputs):
 def continuation_command(cluster: Cluster, operations: Iterable[Operation]) -> Command | None:
     """Return the command that continues after the cluster's last pause; None if it never paused.
 
-    While the cluster is uninitialized, the command has a placeholder for the signed certificate.
+    The options come from the paused plan. Its last step stores the `LaterOptions`. A precondition's `waiver` is the
+    option that overrides it, and `waived` the reason that the operator gave. While the cluster is uninitialized, the
+    command also repeats the options for verifying the hardware, and has a placeholder (`Blank`) for the signed
+    certificate. The cluster is called by its name if that is what confirmed the plan (`confirmed_by`), and else by its
+    id.
+
+    Args:
+        operations: The plans that were started, from the journal, oldest first.
     """
     pauses = [
         operation
@@ -65,4 +72,5 @@ def continuation_command(cluster: Cluster, operations: Iterable[Operation]) -> C
 
 
 def _has_paused_for_signature(operation: Operation) -> bool:
+    """Return whether an operation finished with a CSR file among its steps' results (`found`)."""
     return operation.state is OperationState.FINISHED and "csr_file" in operation.found

@@ -22,7 +22,10 @@ DRILL_RECORD_KIND = "backup-drill"
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PastDrill:
-    """A drill that passed or failed."""
+    """A drill that passed or failed.
+
+    `backup_at` is when the backup was made, `at` is when the drill ran, and `says` is its result as a sentence.
+    """
 
     cluster_id: str
     backup_id: str

@@ -1,8 +1,9 @@
 """Builds the warning for a cluster that is initialized but not yet activated.
 
 In that state anyone who reaches the HSM can set the first admin's password, and so take the cluster over. Commands show
-the warning when they end or are interrupted. It is derived from the cluster's state in AWS, or from an operation in the
-journal.
+the warning when they end or are interrupted. It is derived from the cluster's state in AWS, or from an *operation*: a
+started plan, for which the journal records each step's state. A step is UNCERTAIN if it was started and its result is
+unknown, and has `changed` something if it is done or uncertain.
 """
 
 from __future__ import annotations
@@ -16,7 +17,10 @@ _DANGER = "open to takeover: until it is activated, anyone who reaches its HSM c
 
 
 def takeover_warning(cluster: Cluster) -> str:
-    """Return the warning for a cluster that is open to takeover; empty for any other cluster."""
+    """Return the warning for a cluster that is open to takeover; empty for any other cluster.
+
+    A cluster that is restored from a backup gets no warning, because its users come from the backup.
+    """
     if cluster.state in _OPEN_STATES and not cluster.source_backup_id:
         return f"{cluster.cluster_id} is {_DANGER}"
     return ""

@@ -33,7 +33,14 @@ class CliActivation(Service):
             console.activate(password)
 
     def obstacles(self, cluster: Cluster, admin: str, second_admin: str) -> tuple[Precondition, ...]:
-        """Return a failed precondition if the host cannot set these admins' passwords; otherwise nothing."""
+        """Return a failed precondition if the host cannot set these admins' passwords; otherwise nothing.
+
+        Nothing is changed. The commands are passed on only so that the refusal can list them for typing by hand.
+
+        Args:
+            admin: The name of the first admin.
+            second_admin: The name of the admin whom the first will create.
+        """
         creation = f"user create --username {second_admin} --role {Role.ADMIN}"
         with self._console(cluster) as console:
             return session_obstacles(console, ["cluster activate", login_line(admin, Role.ADMIN), creation])

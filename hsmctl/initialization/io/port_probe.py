@@ -20,8 +20,13 @@ class PortProbe(Service):
     def probe(self, host: str, target: ProbeTarget) -> ProbeResult:
         """Connect from the host: through its sshd, or with a command if that forwards no connections.
 
-        Raises:
-            Unreachable: the host does not answer, or cannot run the probe.
+        The time limit is what is left of the command's.
+
+        Raises Unreachable if the host does not answer, or cannot run the probe.
+
+        Args:
+            host: The client host's name in the settings.
+            target: The HSM to connect to.
         """
         from hsmctl.net.io.probe import TlsProber  # cryptography takes long to load
 

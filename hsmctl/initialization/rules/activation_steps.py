@@ -2,6 +2,8 @@
 
 A step is only data, which the operation's journal stores; `initialization/activation.py` performs it. So a step never
 contains a password. It names the "sink", the place where the password is saved, such as `file:PATH`.
+
+A step's `effect` is DESTROY if it cannot be undone, and WAIT if it changes nothing and can be repeated.
 """
 
 from __future__ import annotations

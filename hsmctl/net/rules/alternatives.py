@@ -15,8 +15,13 @@ from hsmctl.net.rules.finding import NetFinding, NetPath, NetSeverity, NetVerdic
 def merge_alternatives(results: Sequence[PairResult], if_some_block: NetSeverity) -> PairResult:
     """Return the result of the worst alternative, with the findings of all.
 
+    The connection is blocked only if every alternative is. Otherwise the blocking findings get a lower severity, the
+    verdict is derived anew from all findings, and it replaces BLOCKED on the hops of the request and the reply.
+
     Args:
-        if_some_block: The severity that blocking findings get if only some of the alternatives are blocked.
+        results: For each alternative, its verdict, findings and paths.
+        if_some_block: The severity that blocking findings get if only some of the alternatives are blocked: DEGRADED if
+            AWS uses all of them, and UNKNOWN if only one applies and it is not known which.
     """
     worst = max(results, key=lambda result: result.verdict.rank)
     findings = tuple(dict.fromkeys(finding for result in (worst, *results) for finding in result.findings))

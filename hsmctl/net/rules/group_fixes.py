@@ -28,6 +28,9 @@ class GroupFix(NamedTuple):
 def inbound_rule_fix(hsm: Endpoint, client: Endpoint, port: int, *, by_group: bool) -> GroupFix:
     """Return the fix that allows the client in the HSM's security group.
 
+    No rule is offered for a client range of length 0, which is every address. If a rule by address admits other hosts
+    too, `client.shared_with` describes them for the remark.
+
     Args:
         by_group: Whether the rule may name the client's security group instead of its addresses.
     """

@@ -1,8 +1,13 @@
 """Adds to a finding why part of the network was not read: AWS's error, or the account that owns it.
 
-The rules that follow a path only notice that something is missing in the snapshot, and `add_reason` completes their
-findings. If another account owns the resource, the fix is the setting that gives hsmctl access to that account. It must
-not be an IAM permission, because no policy in the caller's account shows another account's resources.
+The network analysis works on a *snapshot*, which has one *section* of AWS's responses for each kind of resource. The
+rules that follow a path only notice that something is missing there, and `add_reason` completes their findings. A
+finding's `evidence` is a tuple of the ids that it is about: those of resources, and of their account if it names one.
+
+`Accounts` knows who owns each resource and which accounts were read. A resource's *hidden owner* is its account if that
+is known and was not read; otherwise it is empty. For such a resource, the fix is the setting that gives hsmctl access
+to that account. It must not be an IAM permission, because no policy in the caller's account shows another account's
+resources.
 """
 
 from __future__ import annotations
@@ -16,18 +21,23 @@ from hsmctl.net.rules.accounts import Accounts
 from hsmctl.net.rules.finding import Direction, FindingCode, NetFinding, make_finding
 
 _UNREAD = (FindingCode.PERMISSION_GAP, FindingCode.CROSS_ACCOUNT_OPAQUE)
+"""The codes of findings about missing data: it was not read, or it is in another account or region."""
 
 
 def add_reason(accounts: Accounts, finding: NetFinding, client_place: str = "") -> NetFinding:
     """Return a finding about missing data with the reason added; return other findings unchanged.
 
     A finding that names an IAM `action` gets the reason why that action returned no data. If AWS denied the action,
-    that is all. Otherwise, if a resource that the finding concerns has a `hidden_owner`, a known account that was not
-    read, the finding is replaced by one about that account. The resources are its `evidence` and those because of which
-    the action's whole section was dropped (`hidden_ids`).
+    that is all.
+
+    Otherwise the resources that it concerns are tried in order: its `evidence`, and then those because of which the
+    action's whole section was dropped (`hidden_ids`). The first that has a hidden owner decides. If that account's id
+    is in the `evidence`, the finding already names it and stays. If not, the finding is replaced by one about that
+    account, with the same severity.
 
     Args:
-        client_place: The id of the client's VPC, or of the gateway that the client is behind.
+        client_place: The id of the client's VPC, or of the gateway that the client is behind. It is tried last, and
+            only if the client's security groups are what is unknown.
     """
     if finding.code is FindingCode.CLIENT_NOT_FOUND:
         return _add_possible_accounts(accounts, finding)
@@ -55,7 +65,9 @@ def unread_owner_finding(accounts: Accounts, identifier: str, consequence: str, 
     """Return a finding that a resource belongs to an account that was not read.
 
     Args:
+        identifier: The id of the resource, which must have a hidden owner.
         consequence: A clause that says what was therefore not checked.
+        direction: Whether the finding is about the request's path or the reply's.
     """
     owner = accounts.hidden_owner(identifier)
     return make_finding(

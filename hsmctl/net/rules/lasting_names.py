@@ -1,8 +1,10 @@
 """Chooses the security group and prefixes by which a suggested fix refers to a client or an HSM.
 
 A rule or route for a single address stops working when the HSM, container or instance is replaced. So before
-`explain.py` follows a path, it uses these functions to set `ranges` and `own_group` on each `Endpoint`. The path is
-still checked for the single address; only the fixes use the wider names.
+`explain.py` follows a path, it uses these functions to *widen* each `Endpoint`, one end of the connection. That sets
+`ranges`, the prefixes that a fix names instead of the address; `own_group`, a security group that means only this
+client or cluster; and `shared_with`, a phrase for the other hosts that the prefixes include. The path is still checked
+for the single address. A `Snapshot` is the network configuration as it was read from AWS.
 """
 
 from __future__ import annotations
@@ -18,6 +20,11 @@ def widen_to_cluster(snapshot: Snapshot, hsm: Endpoint, group_id: str, subnet_id
     """Return the HSM's endpoint with its cluster's security group and subnet prefixes.
 
     The next HSM can have any address in those subnets.
+
+    Args:
+        group_id: The cluster's security group. If it is empty, the HSM's only group is taken. It is used only if the
+            HSM is a member.
+        subnet_ids: The cluster's subnets, including those without an HSM.
     """
     own_prefix = hsm.subnet_prefix or snapshot.vpc_cidr_at(hsm.vpc_id, hsm.address) or hsm.address.host
     subnets = [snapshot.subnets[subnet_id] for subnet_id in subnet_ids if subnet_id in snapshot.subnets]

@@ -1,7 +1,8 @@
 """Lists the hosts of a client that is a security group, a subnet or an address range.
 
-`explain.py` checks the path of each such member separately. The members are the network interfaces in the snapshot,
-without those of the HSMs. A `family` is the IP version, 4 or 6.
+`explain.py` checks the path of each such member separately. The members are the network interfaces in the *snapshot*,
+the network configuration as it was read from AWS, without those of the HSMs (`hsm_interface_ids`). A `family` is the IP
+version, 4 or 6.
 """
 
 from __future__ import annotations
@@ -39,7 +40,8 @@ def members_of_range(
 ) -> list[Endpoint]:
     """Return the interfaces with an address in `part`, a part of the client's range.
 
-    Only subnets whose interfaces were all read are searched.
+    Only subnets whose interfaces were all read (`snapshot.listed`) are searched, and only in the client's VPC if it
+    names one.
     """
     interfaces = [
         interface

@@ -68,7 +68,11 @@ class FirewallEndpoint:
 
 
 def source_rewritten_finding(gateway: NatGateway, sender: Endpoint) -> NetFinding:
-    """Return a remark that gives the source addresses which rules and routes after the gateway must allow."""
+    """Return a remark that gives the source addresses which rules and routes after the gateway must allow.
+
+    Args:
+        sender: The host whose packets the gateway forwards.
+    """
     addresses = " or ".join(map(str, gateway.addresses))
     return make_finding(
         FindingCode.NAT_REWRITES_SOURCE,
@@ -83,6 +87,9 @@ def unknown_regional_source_finding(gateway: NatGateway, target: str) -> NetFind
     """Return a finding that the path after a regional NAT gateway was not checked.
 
     Such a gateway has no subnet, and so no known address with which to check rules and the reply's routes.
+
+    Args:
+        target: The id of the next hop in the gateway's route table.
     """
     return make_finding(
         FindingCode.RT_MIDDLEBOX,

@@ -43,8 +43,10 @@ def not_read_finding(section: str, what: str, direction: Direction) -> NetFindin
     """Return a finding that something was not checked, with the IAM action that reads its section.
 
     Args:
-        what: A noun phrase for the missing data. Its last word becomes the finding's evidence, and so should be the
-            resource's id.
+        section: The section that lacks the data, as a key of `ACTIONS`.
+        what: A noun phrase for the missing data. Its last word becomes the finding's `evidence`, the ids that it is
+            about, and so should be the resource's id.
+        direction: Whether the request's path or the reply's needs the data.
     """
     action = ACTIONS[section]
     finding = make_finding(

@@ -19,7 +19,7 @@ from hsmctl.net.rules.snapshot import Snapshot
 
 
 class OpenPaths:
-    """The open paths found in one snapshot so far."""
+    """The paths without findings (open paths) found so far in one snapshot of the network configuration."""
 
     def __init__(self, snapshot: Snapshot) -> None:
         prefixes = PrefixMap((cidr, None) for cidr in set(snapshot.prefixes()))
@@ -27,7 +27,13 @@ class OpenPaths:
         self._pairs_by_signature: dict[Hashable, Sequence[PairResult]] = {}
 
     def add(self, client: Endpoint, hsm: Endpoint, ports: Hashable, pairs: Sequence[PairResult]) -> None:
-        """Remember the results for these ends, if they can be reused; `ports` are those of both directions."""
+        """Remember the results for these ends, if the client has a subnet and no hop has a finding (`codes`).
+
+        Args:
+            ports: The ports of the request and of the reply; they only become part of the cache key.
+            pairs: The results for this client and HSM, one for each port, with the hops of the request and of the
+                reply.
+        """
         if client.subnet and not any(hop.codes for pair in pairs for hop in (*pair.forward.hops, *pair.reply.hops)):
             self._pairs_by_signature[self._signature(client), self._signature(hsm), ports] = pairs
 

@@ -17,7 +17,14 @@ _SETTING = "AWS_VPC_K8S_CNI_EXTERNALSNAT"
 
 
 def may_use_node_address(snapshot: Snapshot, client: Endpoint, hsm: Endpoint) -> bool:
-    """Return whether the client is a pod whose packets to this HSM may get the address of its node."""
+    """Return whether the client is a pod whose packets to this HSM may get the address of its node.
+
+    That needs IPv4 and an HSM in another VPC. The client is a pod if the VPC CNI made its interface (`of_pods`), or if
+    it has a secondary address of an instance that has such an interface.
+
+    Args:
+        snapshot: The network configuration as it was read from AWS.
+    """
     interface = client.interface
     if interface is None or client.address.family != 4 or client.vpc_id == hsm.vpc_id:
         return False

@@ -1,6 +1,7 @@
 """Works out the AWS account and region (the "place") of each resource in a network snapshot.
 
-`runnable_fixes.py` uses this to say where the AWS CLI command of a fix must be run.
+A *snapshot* is the network configuration as it was read from AWS; a kind of resource that was not read is None in it.
+`runnable_fixes.py` uses the places to say where the AWS CLI command of a fix must be run.
 """
 
 from __future__ import annotations
