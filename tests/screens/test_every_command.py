@@ -169,7 +169,10 @@ OWN: dict[str, dict[str, tuple[str, Seen]]] = {
         "sessions": ("", "crypto_user"),
         "alarms": ("", "Alarms from"),
     },
-    "kms": {each.name: ("", f"$ hsmctl --lab {' '.join(each.form)}") for each in KMS_FORMS},
+    "kms": {
+        "check": ("", _checked),
+        **{each.name: ("", f"$ hsmctl --lab {' '.join(each.form)}") for each in KMS_FORMS},
+    },
     "token": {
         "check": ("", _shows("sync")),
         "diff": ("", "sync diff"),
