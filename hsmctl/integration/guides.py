@@ -80,7 +80,12 @@ class IntegrationGuides(Service):
         return ok("crypto user", f"{name} exists and is not locked")
 
     def _check_keys(self, cluster: Cluster, user: str, password_file: str, labels: Sequence[str]) -> Iterator[Finding]:
-        """Log in as the user, and check that every HSM has a secret or private key with each label."""
+        """Log in as the user, and check that every HSM has a secret or private key with each label.
+
+        A *replica* is an HSM or token that should hold the keys, and can be opened over PKCS#11. A label without any
+        key is only a warning, because the guide may not have been followed yet. `unread` turns an error into an unknown
+        finding.
+        """
         try:
             replicas = find_replicas(self.connection, cluster.cluster_id, "")
             login = login_of(self.connection, replicas[0], user, password_file)

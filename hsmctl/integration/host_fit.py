@@ -34,7 +34,16 @@ def add_product_settings(integration: Integration, host: ServiceHost) -> Integra
 
 
 def add_library_settings(integration: Integration, library: HsmLibrary, software: HostSoftware) -> Integration:
-    """Return the integration with the library, the path of its module, and the host's OpenSSL and Java settings."""
+    """Return the integration with the library, the path of its module, and the host's OpenSSL and Java settings.
+
+    A library of AWS that talks to CloudHSM without a PKCS#11 module (`from_aws`) is itself the module. Any other uses
+    the module that the integration names, or by default CloudHSM's PKCS#11 library. For a cluster of the lab, the local
+    emulator, the integration has no `token`, and the default is SoftHSM.
+
+    Args:
+        library: The way in which the product reaches the HSM, such as an OpenSSL engine or a Java provider.
+        software: What was found on the host; `find` returns the installed library that matches a pattern.
+    """
     default_module = (
         f"{software.sdk}/lib/libcloudhsm_pkcs11.so" if integration.token else software.find("*/libsofthsm2.so")
     )
@@ -52,7 +61,9 @@ def add_library_settings(integration: Integration, library: HsmLibrary, software
 def _add_server_settings(integration: Integration, host: ServiceHost) -> Integration:
     """Find the server's main configuration file, and add its folder, its service and the user of its workers.
 
-    A user that the configuration names takes precedence over the integration's user and the package's default.
+    A *layout* describes one way in which packages install the server: its configuration folder (`home`), its service
+    (`unit`), its user, and the file that its init script reads (`defaults`). The first layout whose main file exists is
+    taken. A user that the configuration names takes precedence over the integration's user and the package's default.
     """
     homes = [integration.home] if integration.home else [layout.home for layout in LAYOUTS[integration.product]]
     candidates = {main_file(candidate): candidate for candidate in (replace(integration, home=home) for home in homes)}

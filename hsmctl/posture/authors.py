@@ -1,7 +1,9 @@
 """Finds out who made the changes that `posture diff` has found between two snapshots.
 
-It searches each cluster's timeline, which merges CloudTrail and the audit logs, and CloudTrail's events of IAM.
-Somebody counts as an author only if their event names the changed object.
+A *snapshot* lists the security-relevant objects of an account at one time, such as clusters, users and network rules. A
+change's `scope` is the id of the cluster or account that has the object. This module searches each cluster's timeline,
+which merges CloudTrail and the audit logs, and CloudTrail's events of IAM. Somebody counts as an author only if their
+event names the changed object.
 """
 
 from __future__ import annotations
@@ -28,7 +30,11 @@ class ChangeAuthors(Service):
     def find(
         self, changes: Sequence[SnapshotChange], before: PostureSnapshot, after: PostureSnapshot
     ) -> tuple[Mapping[str, str], tuple[str, ...]]:
-        """Return the authors by the name of each changed object, and a line for each source that could not be read."""
+        """Return the authors by the name of each changed object, and a line for each source that could not be read.
+
+        The search covers the time between the snapshots `before` and `after`, but at most the 90 days of CloudTrail's
+        history. An author that was not found is an empty text.
+        """
         since = max(before.at, after.at - HISTORY)
         clusters = dict.fromkeys(change.scope for change in changes if change.scope != after.account)
         events, unread = self._read_events(clusters, since, after.at)

@@ -20,6 +20,7 @@ class TimedReads:
     """Starts reads in the background. Each start returns a function, to be called once, that waits for them."""
 
     def __init__(self, clock: Clock, seconds: float) -> None:
+        """Set the shared deadline. `seconds` is the time from now within which all reads must end."""
         self._clock = clock
         self.deadline = clock.monotonic() + seconds
 

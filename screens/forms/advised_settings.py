@@ -44,7 +44,13 @@ def settings_form(commands: Sequence[Command]) -> Form:
 def set_advised(commands: Sequence[Command], values: FieldValues, file: ConfigFile, context: str) -> None:
     """Set in `file`, in the context named `context`, the values of the commands whose fields are filled in.
 
+    A context is a named set of settings in the configuration file. A command's option `--add` adds to a list instead of
+    replacing it, and `--like` names the cluster whose settings a new cluster's settings start from.
+
     Raises UsageError if no command is filled in, one only in part, or a value is invalid.
+
+    Args:
+        values: The texts of the form that `settings_form` made for these commands, by field name.
     """
     filled_commands = [
         command for command in commands if any(first(values, field.name) for field in _command_fields(command))
@@ -65,6 +71,12 @@ def set_advised(commands: Sequence[Command], values: FieldValues, file: ConfigFi
 
 
 def _command_fields(command: Command) -> Iterator[Field]:
+    """Yield the fields that one `config set` needs: first for blank names in its keys, then for blank values.
+
+    A *section* here is the start of a dotted key up to its blank name. So `tokens.NAME.password` with a blank value
+    gives two fields: `tokens.NAME`, labelled "Token", and the password. A command without any blank gives one check
+    box.
+    """
     settings = settings_in(command)
     open_sections = dict.fromkeys(filter(None, map(_prefix_up_to_blank, settings)))
     for section in open_sections:

@@ -14,7 +14,11 @@ from hsmctl.app.form_fields import FieldValues, Form, Layout, Pick
 
 
 def compare(situation: FormSituation) -> Layout:
-    """Offer the context's clusters and tokens. If the screen shows one, it is the first side."""
+    """Offer the clusters and tokens of the current settings as the fields `first` and `second`.
+
+    If the screen has `filled` in the first side, that field is hidden and its value is not offered as the second. If
+    only one choice remains for the second side, it is entered in advance. A `Pick` is one value that a field offers.
+    """
     form = situation.form
     sides = [Pick(cluster.cluster_id, meaning=cluster.name) for cluster in situation.clusters]
     sides += [Pick(token.name, meaning="token") for token in situation.context.tokens]

@@ -47,7 +47,14 @@ NEEDS: Mapping[str, Mapping[str, str]] = {
 
 
 def hide_if_irrelevant(situation: FormSituation, field: Field, values: FieldValues) -> Field:
-    """Return the field, hidden if it would have no effect. What was typed after `:` is always shown."""
+    """Return the field, hidden if it would have no effect. What was typed after `:` is always shown.
+
+    A `rare` field is folded under "Advanced".
+
+    Args:
+        situation: The command's whole form, the settings, and the values that were typed after `:`.
+        values: The current texts of all fields, by field name.
+    """
     if field.name in situation.typed:
         return field
     if field.name == "yes":  # it confirms --deep, so it must be in sight
@@ -56,6 +63,13 @@ def hide_if_irrelevant(situation: FormSituation, field: Field, values: FieldValu
 
 
 def _is_needless(situation: FormSituation, field: Field, values: FieldValues) -> bool:
+    """Return whether the field has no effect. A field counts as set if it is neither empty nor at its default.
+
+    Once a group of `ALTERNATIVES` has a set field, the fields of the unused groups are needless. `--yes` of the sync
+    commands is needless in the lab, the local emulator, whose keys are samples that may be used without permission
+    (`sample_keys`). `--assumptions` of `doctor` is needless on real AWS, and once a cluster is named. A field in
+    `NEEDS` is needless until the field that it needs is set.
+    """
     form = situation.form
     command = " ".join(form.path)
     context = situation.connection.context

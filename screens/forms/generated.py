@@ -21,7 +21,12 @@ _NEW_LABELS = frozenset(("key", verb) for verb in ("generate", "import", "unwrap
 
 
 def generated_layout(situation: FormSituation) -> Layout:
-    """Return the function that builds the default form from the current values."""
+    """Return the function that builds the default form from the current values, by field name.
+
+    `situation` holds the command's whole form, the cluster, the fields that the screen has `filled` in, and the names
+    that it has `listed`. `hsms_are_tokens` is true only in the lab, the local emulator; here it says that the cluster
+    is emulated.
+    """
     context = situation.connection.context
 
     def layout(values: FieldValues) -> Form:
@@ -40,7 +45,10 @@ def generated_layout(situation: FormSituation) -> Layout:
 
 
 def _with_label_remark(situation: FormSituation, field: Field, values: FieldValues) -> Field:
-    """Add a remark below a new label that says whether a listed key already has it."""
+    """Add a remark below a new label that says whether a listed key already has it.
+
+    The `Mark` is the remark's symbol: ATTENTION is a warning sign, and REPORTED a tick. Neither blocks the form.
+    """
     taken_labels = situation.listed.get(ArgumentKind.KEY)
     label = first(values, "label")
     if field.name != "label" or situation.form.path not in _NEW_LABELS or not (label and taken_labels):

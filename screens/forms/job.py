@@ -63,7 +63,10 @@ Job = Callable[[FormSituation], Layout]
 
 
 def with_typed_fields(layout: Layout, situation: FormSituation) -> Layout:
-    """Add the fields that were typed after `:` although the job does not ask for them, so that nothing is dropped."""
+    """Add the fields that were typed after `:` although the job does not ask for them, so that nothing is dropped.
+
+    A name in `form.fixed` is not added, because the job derives that value from other fields.
+    """
 
     def layout_with_typed(values: FieldValues) -> Form:
         form = layout(values)
@@ -74,7 +77,10 @@ def with_typed_fields(layout: Layout, situation: FormSituation) -> Layout:
 
 
 def with_advised_fields(layout: Layout, advised: Sequence[Field]) -> Layout:
-    """Add the fields that an error or a plan advises, and unfold those that the form has."""
+    """Add the fields that an error or a plan advises, and unfold those that the form has.
+
+    A field is folded under "Advanced" while it is `rare`.
+    """
     advised_names = {form_field.name for form_field in advised}
 
     def unfold_if_advised(form_field: Field) -> Field:

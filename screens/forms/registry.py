@@ -58,9 +58,12 @@ JOBS: Mapping[tuple[str, ...], Job] = {
 
 
 def layout_for(situation: FormSituation, *, at_once: bool = False) -> Layout:
-    """Return the layout of a command's form; runs on a thread.
+    """Return the layout of a command's form, a function from the current values to the form; runs on a thread.
 
-    A command that runs `at_once` gets the generated form, so that no suggestion is added to what was typed.
+    Args:
+        situation: The command's fields, and what the screen knows, such as its cluster and selected rows.
+        at_once: Whether the form is submitted without waiting for the user. It is then the generated form, so that no
+            suggestion is added to what was typed.
     """
     situation = replace(situation, form=with_picks(situation))
     job = JOBS.get(situation.form.path)

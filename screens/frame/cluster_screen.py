@@ -1,8 +1,13 @@
 """The base classes of the screens that show one cluster or one PKCS#11 token.
 
-The Keys and Sync screens can show either, and derive from `ClusterOrTokenScreen`. Screens that always have a cluster
-derive from `ClusterBaseScreen`. Both look their cluster up in the session's latest data, so its state and HSMs stay
+The Keys and Sync screens can show either, and derive from `ClusterOrTokenScreen`; its `subject` is that cluster or
+token. Screens that always have a cluster derive from `ClusterBaseScreen`. Both look their cluster up in
+`session.fleet`, the latest data about all clusters of the context (the settings in use), so its state and HSMs stay
 current.
+
+A *verdict* is the overall result in the screen's banner. A *sync check* compares the keys of all HSMs or tokens. A
+*repair* is the checklist that resolves a missing key or a failed HSM. A *hold* is a marker with a reason; while a
+cluster has one, hsmctl refuses deletions in it.
 """
 
 from __future__ import annotations
@@ -60,7 +65,11 @@ class ClusterOrTokenScreen(BaseScreen):
 
     @property
     def crumbs(self) -> Sequence[tuple[str, UiCommand]]:
-        """The header's breadcrumbs: the cluster or token, then the screen's title unless a tab shows it."""
+        """The header's breadcrumbs: the cluster or token, then the screen's title unless a tab shows it.
+
+        Each is a text and the command that opens its screen. `opened_by` is that command for this screen. A narrow
+        terminal shows only the tabs before Backups.
+        """
         crumbs = []
         if self.cluster:
             crumbs.append((cluster_name(self.cluster), OVERVIEW))

@@ -1,11 +1,17 @@
 """Runs one of hsmctl's shell commands from a screen: shows its form, confirms its plan, shows its output.
 
-A `Form` has a field for each parameter of the command. Its values come from three sources: arguments `typed` after `:`,
-values `filled` in by the screen (such as the cluster and the selected row), and the user's input in the form's window.
-The window is skipped if nothing needs asking. The command then runs on a thread and returns either its output or a
-*plan*, a description of a change that `plan_change.py` confirms and applies.
+A `Form` has a field for each parameter of the shell command, and `FieldValues` maps field names to lists of texts. The
+values come from three sources: arguments `typed` after `:`, values `filled` in by the screen (such as the cluster and
+the selected row), and the user's input in the form's window. The window is skipped if nothing needs asking. The command
+then runs on a thread and returns a `FormAnswer`. That holds either its output or, if `form.plans` is true, a *plan*: a
+description of a change, which `plan_change.py` confirms and applies.
 
-The app calls `open_form`. A `WaitWindow` covers the screen from start to end, so that keys typed early reach the form.
+A `UiCommand` arrives here in one of three ways. It is the screen's *own* if the current screen lists it in `commands`,
+as the Keys screen lists `delete`. It may instead be declared by another screen. Or it is *undeclared*: no screen lists
+it, and it was made up on the spot for a shell command that the user typed in full.
+
+The app calls `open_form`. A `WaitWindow` covers the screen from start to end, so that keys typed early reach the form;
+they wait in the app's `key_queue`. `window.wait` awaits a result, and gives None if the user cancels.
 """
 
 from __future__ import annotations
@@ -52,8 +58,9 @@ _PLACEHOLDERS = frozenset(("CLUSTER", "FILE", "HOST", "ID", "KEY", "NAME", "NUMB
 
 
 def typed_values(form: Form, text: str, shorthand: Callable[[str], str] | None = None) -> FieldValues:
-    """Parse the arguments that were typed after a command's name into values by field name.
+    """Parse `text`, the arguments that were typed after a command's name, into values by field name.
 
+    Each bare word goes to the next positional field without a value; one that takes `several` values gets all the rest.
     Raises UsageError if the command does not take these arguments.
 
     Args:
@@ -207,61 +214,73 @@ async def _run_form(
 ) -> None:
     """Collect the typed and the screen's values, then go straight to the plan or open the form.
 
-    Typed values win over the screen's. A command that the screen declares gets all that the screen can supply, such as
-    its selected rows; any other gets only the cluster, HSM and token. An *undeclared* command, a shell command that no
-    screen declares, does not get the HSM. On a screen that lists several clusters, the cluster that the user works on
-    replaces that of the selected row, unless the command is about that row.
+    First, the screen fills in the fields that were not typed. An own command gets all that the screen can supply, such
+    as its selected rows. Any other command was not written for these rows, so it gets only the cluster, the selected
+    HSM and the token. An undeclared one does not even get the HSM, because the user may mean another.
 
-    The command runs without asking if all required values are known, and either arguments were typed or it is declared
-    `at_once`. There are two exceptions for commands that show no plan: a suggested one always waits in its form, and an
-    undeclared one does unless it has no fields.
+    Second, the cluster may be replaced. On a screen whose rows belong to several clusters (`spans_clusters`), the
+    screen supplies the cluster of the row under the cursor, which the user may never have chosen. So `chosen_cluster`,
+    the one that the tabs lead to, replaces it. The row's cluster stays if the command acts on that row: it was
+    suggested as a fix, the row is an HSM, or the row has supplied a client `host`. It also stays if the chosen cluster
+    is not in this context.
+
+    Third, it is decided whether the command runs without waiting in its form. It does if no value is missing, and
+    either arguments were typed or the command is declared `at_once`. A command that makes a plan is then still
+    confirmed in the plan's window. One that makes no plan has no such confirmation, so two exceptions apply to it: if
+    suggested, it always waits in its form; if undeclared, it waits unless it has no fields.
     """
     form = await call(partial(_read_form, command.form))
     typed = typed_values(form, _strip_context_options(screen.session, form, arguments), command.shorthand)
     typed_names = set(typed)
-    if "terms" in typed:  # they choose the keys, in place of the selected ones
+    if "terms" in typed:  # the terms of --filter choose the keys, in place of the selected rows
         typed_names.add("keys")
-    untyped_form = replace(form, fields=tuple(field for field in form.fields if field.name not in typed_names))
+    form_without_typed_fields = replace(
+        form, fields=tuple(field for field in form.fields if field.name not in typed_names)
+    )
     is_own_command = command in screen.commands
     if is_own_command:
-        filled = screen.form_values(untyped_form)
+        filled = screen.form_values(form_without_typed_fields)
     else:
-        filled = screen.cluster_values(untyped_form)
+        filled = screen.cluster_values(form_without_typed_fields)
+    # None means that the screen cannot open the form, and has told the user why.
     if filled is None:
         return
-    not_filled = typed_names
+    names_to_discard = typed_names
     if is_undeclared(command):  # its HSM need not be the selected one
-        not_filled = typed_names | {"hsm", "hsms"}
-    filled = {name: values for name, values in filled.items() if name not in not_filled}
-    is_about_row = not screen.spans_clusters or suggested or screen.hsm_id or "host" in filled
+        names_to_discard = typed_names | {"hsm", "hsms"}
+    filled = {name: values for name, values in filled.items() if name not in names_to_discard}
+    keeps_row_cluster = not screen.spans_clusters or suggested or screen.hsm_id or "host" in filled
     chosen_cluster = screen.chosen_cluster
     if (
         filled.get("cluster")
         and chosen_cluster
         and screen.session.fleet.cluster(chosen_cluster.cluster_id)
-        and not is_about_row
+        and not keeps_row_cluster
     ):
         filled["cluster"] = (chosen_cluster.cluster_id,)
-    subject_lines: Sequence[Spans] = ()
+    # The lines at the top of the form that name the rows which the command will change.
+    target_lines: Sequence[Spans] = ()
     if is_own_command:
-        subject_lines = screen.form_subject(untyped_form)
-    # In a list whose rows can be deleted, the selection must still be the one of the key press.
-    if subject_lines and screen.table.lists_targets and screen.target_name != screen.runner.form_target:
+        target_lines = screen.form_subject(form_without_typed_fields)
+    # A refresh may have moved the selection since the key press, when it was noted in `form_target`.
+    # If the rows can be deleted (`lists_targets`), the command must not go on with another row.
+    if target_lines and screen.table.lists_targets and screen.target_name != screen.runner.form_target:
         screen.warn("the list has changed since that key was pressed; select again")
         return
     settings = TypedSettings(screen.session.connection, screen.hsmctl_app.config_file)
-    run = _FormRun(screen, screen.session, window, form, filled, subject_lines, settings, screen.table.rows.items)
+    run = _FormRun(screen, screen.session, window, form, filled, target_lines, settings, screen.table.rows.items)
+    # A typed field is empty if it held only a placeholder such as FILE; the form must then ask for it.
     has_all_values = is_complete(form, {**typed, **filled}) and all(typed.values())
-    at_once = has_all_values and (bool(arguments) or command.at_once)
+    runs_without_asking = has_all_values and (bool(arguments) or command.at_once)
     if is_undeclared(command) and not form.plans:  # nothing else would show what it is going to do
-        at_once = not form.fields
+        runs_without_asking = not form.fields
     if suggested and not form.plans:
-        at_once = False
+        runs_without_asking = False
     typed = {**_approval_file(screen, form), **typed}  # a file that is only guessed is shown before it is signed
-    if at_once and form.plans:
+    if runs_without_asking and form.plans:
         await run.plan(typed)
     else:
-        await run.ask(typed, at_once=at_once)
+        await run.ask(typed, at_once=runs_without_asking)
 
 
 @dataclass(frozen=True, slots=True)
@@ -323,9 +342,18 @@ class _FormRun:
 
         Any field that `advice`, an error or a plan names is added to the form.
 
+        The form is skipped, and the plan shown directly, if it would have only optional fields under "Advanced", and
+        nothing was typed, refused or advised. While that plan is open, `key_queue.skipped_form` is true. Scripted key
+        presses read that flag, so that an Enter which was meant to submit the empty form does not apply the plan.
+
+        The form's window runs the command itself. It ends with an error (the form opens again and shows it), with a
+        `FormAnswer`, with a future if it was closed while the command ran, or with None if it was cancelled.
+
         Args:
+            typed: The initial values of the fields.
             at_once: Whether the form is submitted without waiting for the user.
             refused: The error of an earlier attempt, to show in the form.
+            advice: The hints of a cancelled plan, which may name further options of the command.
         """
         layout = await self.window.wait(call(partial(layout_for, self._situation(typed), at_once=at_once)))
         if layout is None:

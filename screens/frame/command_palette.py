@@ -59,6 +59,11 @@ class CommandProvider(Provider):
 
 
 def _palette_order(command: UiCommand) -> tuple[bool, bool, bool]:
+    """Return a sort key: the screen's own commands, then those that all screens have (`COMMON`).
+
+    The everyday ones among those (`BASIC`), such as open and back, come last. Within each group, a command that opens a
+    screen (`noun`) comes first.
+    """
     return command in BASIC, command in COMMON, not command.noun
 
 

@@ -25,7 +25,10 @@ class CommandPrompt:
         self._runner = runner
 
     async def open(self, beginning: str = "") -> None:
-        """Open the command line with this text. It has the focus when this returns."""
+        """Open the command line with the text `beginning`. It has the focus when this returns.
+
+        The table stops waiting for a row to select, so that the selection does not move while the user types.
+        """
         screen = self._screen
         if screen.query(CommandLine):
             return
@@ -35,7 +38,11 @@ class CommandPrompt:
         line.take_keyboard()
 
     async def submit(self, event: CommandLine.Entered) -> None:
-        """Close the line and run its command; if that cannot be run, keep the line open and say why."""
+        """Close the line and run its command; if that cannot be run, keep the line open and say why.
+
+        `event.asked` is the `CommandLine` widget, and `event.line` its text, which is empty after Escape. A command
+        that is `at_once` skips its form if no required value is missing.
+        """
         screen = self._screen
         command, arguments = read_line(event.line, screen.commands, screen)
         if refusal := self._refusal(event.line, command, arguments):
@@ -53,7 +60,11 @@ class CommandPrompt:
             await self._runner.perform(command, arguments)
 
     def _refusal(self, line: str, command: UiCommand | None, arguments: str) -> str:
-        """Return why a line cannot be run; empty if it can, or if nothing was typed."""
+        """Return why a line cannot be run; empty if it can, or if nothing was typed.
+
+        A command accepts arguments if it declares what it `takes`, opens the `form` of a shell command, or opens a
+        screen (`noun`).
+        """
         if command is None:
             if line:
                 return f"unknown command {line.split()[0]}; esc, then ? lists all commands"

@@ -26,7 +26,12 @@ class Handover:
         self.waiting: HandedOver | None = None
 
     async def run_when_ready(self) -> None:
-        """Run the waiting command, unless the screen is still reading."""
+        """Run the waiting command, unless the screen is still reading.
+
+        The user is warned instead if the command is not available, or if the screen is no longer on top. `abandon`,
+        which gives up the selected unfinished operation, is only entered in the `:` line, so that the user sees the row
+        before pressing Enter.
+        """
         request = self.waiting
         if request is None or self._screen.busy:
             return

@@ -1,7 +1,8 @@
 """Finds the fixes that can be run from a plan's confirmation window.
 
-A failed safety check of a plan has a hint, which may contain a shell command. If the UI can run that command on top of
-the window, through a form or by resuming an operation, it becomes a `PlanFix`.
+A *plan* describes a change as steps and safety checks; `unmet` are the checks that failed. Each has a hint (`fix`), a
+text in which shell commands may be embedded as `Command` objects. If the UI can run that command on top of the window,
+through a form or by resuming an operation, it becomes a `PlanFix`.
 """
 
 from __future__ import annotations
@@ -37,7 +38,12 @@ def plan_fixes(plans: Iterable[Plan], screen: DataScreen, verb: str) -> dict[str
 
 
 def fix_command(hint: str, plan: Plan) -> Command | None:
-    """Return the command for the hint of a plan's failed check; None if there is none."""
+    """Return the command for the hint of a plan's failed check; None if there is none.
+
+    Usually that is the first command in the hint. The hint `DISABLE_INSTEAD`, which advises disabling keys instead of
+    deleting them, has none. So `key disable` is built for the keys that the plan deletes. If the plan has no cluster,
+    its `subject` is the token that holds them.
+    """
     if DISABLE_INSTEAD not in parts_of(hint):
         return next(iter(commands_in(hint)), None)
     keys = [key_of_inputs(step.inputs) for step in plan.steps if step.action == KeyAction.DELETE_KEY]
@@ -46,7 +52,11 @@ def fix_command(hint: str, plan: Plan) -> Command | None:
 
 
 def _runnable_fix(suggested: Command | None, screen: DataScreen, verb: str) -> PlanFix | None:
-    """Return a suggested shell command as a `PlanFix`; None if it cannot run on top of the plan."""
+    """Return a suggested shell command as a `PlanFix`; None if it cannot run on top of the plan.
+
+    A command that `repeats` means "run the same command again with these further options", and lacks the original
+    arguments. Any other is read as if it had been typed after `:`.
+    """
     if suggested is None:
         return None
     if suggested.repeats and suggested.verb == verb:  # by itself it is another change: it lacks what was typed

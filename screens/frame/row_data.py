@@ -21,7 +21,10 @@ Data = TypeVar("Data")
 
 
 class RowData(Generic[Data]):
-    """The last result or error for each row, by the row's identity; it stays until the next one arrives."""
+    """The last result or error for each row, by the row's identity; it stays until the next one arrives.
+
+    `outcomes` has an `Ok` with the data or a `Failed` with the error. `awaited` has the rows that are being read.
+    """
 
     def __init__(self, screen: DataScreen) -> None:
         self._screen = screen

@@ -42,6 +42,10 @@ def grouped_actions(
 ) -> dict[str, list[Offer]]:
     """Return the menu's entries by heading. Within a group, the commands that can run come first.
 
+    A command that does not apply to the row goes under "Not for …", and one that acts on the selected row under "For
+    …". The screen's other commands go under its title. Those that every screen has (`COMMON`) go under "Go to" if they
+    open a screen (`noun`), under "Session" if they are in `SESSION`, such as quit, and else under "View".
+
     Args:
         screen: The command that opens the current screen; it has the screen's name and title.
         selection: The name of the selected row, if any.

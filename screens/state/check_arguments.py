@@ -26,8 +26,14 @@ the screen does not show."""
 def check_options(line: str, connection: Connection) -> tuple[str, CheckOptions]:
     """Return the cluster that the arguments name, if any, and the options.
 
-    Raises:
-        HsmctlError: the arguments are wrong, or do not fit the context.
+    `--via` chooses how the HSMs are read, `--client` the host that runs cloudhsm-cli, and `--timeout` (the parameter
+    `deadline`) the time limit. `--deep` uses each key once to verify it, which needs PKCS#11 access (`reads_tokens`)
+    and the consent `--yes`.
+
+    Raises HsmctlError if the arguments are wrong, or do not fit the context, the settings in use.
+
+    Args:
+        line: The text after `:check`.
     """
     parsed = _parse_arguments(line)
     via = parsed.params["via"]
@@ -42,6 +48,7 @@ def check_options(line: str, connection: Connection) -> tuple[str, CheckOptions]
     options = CheckOptions(
         via=via, client=client, reads_tokens=deep, deep=deep, confirmed=parsed.params["yes"], seconds=seconds
     )
+    # Both calls are made only for their errors: options that cannot be combined, and a --deep that is not allowed.
     choose_sources(connection.context, options, None)
     connection.use(SyncChecks).nonce(options)
     return parsed.params["cluster"] or "", options

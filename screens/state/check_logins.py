@@ -19,7 +19,10 @@ _MAY_OPEN_A_DIALOG = frozenset({SourceKind.COMMAND, SourceKind.KEYRING})
 
 
 def needs_typed_password(connection: Connection, cluster: Cluster) -> bool:
-    """Return whether a check of the cluster would ask for a password, or for the PIN of a token that it compares."""
+    """Return whether a check of the cluster would ask for a password, or for the PIN of a token that it compares.
+
+    A *source* is the setting that says where a password comes from. It `is_stored` if it exists and is not a prompt.
+    """
     cluster_id = cluster.cluster_id
     sources = [connection.checking_source(cluster_id, user) for user in connection.named_crypto_users(cluster_id)]
     sources += [token.password for token in connection.context_of(cluster).tokens]
@@ -29,8 +32,9 @@ def needs_typed_password(connection: Connection, cluster: Cluster) -> bool:
 def may_check_unasked(connection: Connection, cluster: Cluster) -> bool:
     """Return whether the UI may start a cluster's first sync check without the user's request.
 
-    It may not if a password comes from a keyring or a command, which can open a dialog of its own, or if the context is
-    protected and so logs in only on request.
+    It may not if a password comes from a keyring or a command, which can open a dialog of its own, or if the context
+    (the settings in use) has `protect` and so logs in only on request. It also needs a client host on which to run
+    cloudhsm-cli, and an active HSM. The temporary cluster of a restore test is never checked unasked.
     """
     context = connection.context_of(cluster)
     if context.protect or not has_client_host(context):

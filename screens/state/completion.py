@@ -49,7 +49,10 @@ class Completion:
 
 
 def paths(typed: str) -> Sequence[str]:
-    """Return files and folders that begin with this text. Folders end with a slash; hidden files need a leading dot."""
+    """Return files and folders that begin with this text. Folders end with a slash; hidden files need a leading dot.
+
+    The result is empty if the folder does not answer in time, as a hung network folder would.
+    """
     return FILES.ask(typed, _list_matching_paths, unknown=())
 
 

@@ -19,12 +19,19 @@ class FileLookups:
     """Runs file lookups with a time limit, and skips a folder for as long as a lookup in it hangs."""
 
     def __init__(self, seconds: float) -> None:
+        """Set the time limit. `seconds` is how long `ask` waits for one lookup."""
         self._seconds = seconds
         self._pool = Pool(8)
         self._unanswered: dict[str, Future[Any]] = {}
 
     def ask(self, name: str, look: Callable[[str], T], unknown: T) -> T:
-        """Return `look(name)` for the path `name`, or `unknown` if its folder does not answer in time."""
+        """Return `look(name)` for the path `name`, or `unknown` if its folder does not answer in time.
+
+        While an earlier lookup in that folder or one of its parents still hangs, `unknown` is returned at once.
+
+        Args:
+            look: The function that accesses the file system; it runs on a thread.
+        """
         folder = _folder(name)
         self._unanswered = {
             hung_folder: answer for hung_folder, answer in self._unanswered.items() if not answer.done()

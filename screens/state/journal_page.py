@@ -1,7 +1,9 @@
 """Reads the part of the journal that the Journal and Operations screens list.
 
-The journal records every change that hsmctl makes. A short one is read whole; of a long one only the last days are
-read, and its summary supplies the older operations that still matter.
+The journal records every change that hsmctl makes. An *operation* is one such change, and a *record* one event of it,
+such as a finished step. A short journal is read whole. Of a long one only the last days are read, and its
+`JournalSummary` supplies the older operations that still matter. The summary also has the number of records, and the
+`days` that have any, oldest first.
 """
 
 from __future__ import annotations

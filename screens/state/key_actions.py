@@ -29,7 +29,15 @@ _NEEDED_KINDS = {
 
 
 def why_unfit_for(row: KeyGroupRow, command: str) -> str:
-    """Return why the command of this name does not apply to the key, or an empty string if it does."""
+    """Return why the command of this name does not apply to the key, or an empty string if it does.
+
+    `row.key` is the object, or the private key of a pair, and `row.kind` its class in one word, or "pair". `row.uses`
+    are the operations that any half allows. A key's `attributes` are those that are true, and `unknown` those that its
+    token does not report.
+
+    Exporting a secret key wraps it, so it must be extractable as for `wrap`. A key is disabled if all its uses are off.
+    `enable` applies as long as any half has no use.
+    """
     key = row.key
     kinds, kinds_in_words = _NEEDED_KINDS.get(command, ((row.kind,), ""))
     if row.kind not in kinds:

@@ -1,5 +1,6 @@
 """The `ContextSession` for the lab, hsmctl's local emulation of AWS and HSMs.
 
+A session reads the data for the screens, and calls `publish` with each new `FleetState`, the snapshot of all clusters.
 The lab can be stopped while the UI is open. This session then sends no requests and publishes the single problem "the
 lab is stopped". It also supplies the passwords of the lab's users.
 """
@@ -34,7 +35,7 @@ class LabSession(ContextSession):
         return self.connection.use(LabPasswords).source(cluster_id, user)
 
     async def look(self) -> None:
-        """Read the clusters, or report that the lab is stopped."""
+        """Do the periodic refresh: read the clusters, or report that the lab is stopped."""
         if is_lab_stopped(self.connection):
             self._set_fleet(self.fleet)
         else:
@@ -46,18 +47,23 @@ class LabSession(ContextSession):
             await super().refresh_status(afresh=afresh)
 
     async def read_unfinished(self) -> None:
-        """Read the unfinished work of a running lab."""
+        """Read the interrupted operations and the leftovers of restore tests, if the lab is running."""
         if not is_lab_stopped(self.connection):
             await super().read_unfinished()
 
     async def check(self, cluster: Cluster, options: CheckOptions | None = None) -> None:
-        """Check a cluster of a running lab."""
+        """Compare the keys of a cluster's HSMs, or report that the lab is stopped."""
         if is_lab_stopped(self.connection):
             self._set_fleet(self.fleet)
         else:
             await super().check(cluster, options)
 
     def _set_fleet(self, fleet: FleetState) -> None:
+        """Publish a snapshot.
+
+        While the lab is stopped, the facts read so far are dropped and the snapshot shows only that error. In the first
+        snapshot after a restart, the error is removed and all data are marked as outdated.
+        """
         if is_lab_stopped(self.connection):
             self._facts.forget()
             self.fleet = with_lab_stopped(fleet)

@@ -27,7 +27,8 @@ class Circumstances(NamedTuple):
     probes: frozenset[Hashable]
     """The results of the last connection tests, which a shell may have run."""
     looks: Mapping[str, set[datetime]]
-    """By cluster id: the timestamps that identify its stored observations (results of checks)."""
+    """By cluster id: the timestamps that identify the stored results of its checks. A new one means that somebody has
+    run a check. `invalidate` does not compare them."""
 
     def invalidate(self, before: Circumstances) -> bool:
         """Return whether results that were read under the circumstances `before` may be wrong now.
@@ -41,7 +42,11 @@ class Circumstances(NamedTuple):
 def read_circumstances(connection: Connection, clusters: Sequence[Cluster], *, lab: bool) -> Circumstances:
     """Read the current indicators. This blocks, so call it on a thread.
 
-    Raises HsmctlError if the refused logins or the lab's faults cannot be read.
+    `connection.breaker` is the failed-login guard, and `connection.history` holds the results of earlier checks, called
+    observations. Raises HsmctlError if the refused logins or the lab's faults cannot be read.
+
+    Args:
+        lab: Whether the clusters are those of the lab, the local emulator, whose injected faults are then read too.
     """
     from hsmctl.lab_client.io.lab_program import LabProgram
     from hsmctl.net.rules.past_probe import past_probes

@@ -27,8 +27,12 @@ _BY_TOPIC = {
 def screen_of(problem: Problem) -> str:
     """Return the name of the screen that shows the problem's details.
 
-    A problem with a `location` is from a further context or region. It goes to the cluster screen, because the
-    Operations screen shows only the first context.
+    A problem's `topic` is the area, such as keys or backups, and its `cause` the kind of fault. The cause decides
+    before the topic, except that a problem with particular HSMs goes to the HSM screen. LEFT_BEHIND means the leftovers
+    of a restore test, and REACH the clients' network paths.
+
+    A problem with a `location` is from a further context (a named set of settings) or region. It goes to the cluster
+    screen, because the Operations screen shows only the first context.
     """
     if problem.location:
         return "cluster"
@@ -38,7 +42,11 @@ def screen_of(problem: Problem) -> str:
 
 
 def is_subject_of(noun: str, problem: Problem) -> bool:
-    """Return whether the screen named `noun` covers the problem's topic, and so must not show a pass."""
+    """Return whether the screen named `noun` covers the problem's topic, and so must not show a pass.
+
+    Besides the problem's own screen, the Keys screen covers the problems of the Sync screen, which compares the HSMs.
+    The Sync screen covers those with keys and users, and the Clients screen any that names a client host.
+    """
     own_screen = screen_of(problem)
     if noun == "key":
         return own_screen == "sync"

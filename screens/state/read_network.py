@@ -31,6 +31,9 @@ from hsmctl.status.client_reach import families_of, reach_by_paths
 async def read_paths(session: ContextSession, cluster: Cluster, more: Sequence[str] = ()) -> Reachability:
     """Analyze the paths from the context's clients, and publish that result to all views.
 
+    The session's `epoch` rises whenever its data become outdated; the result is not published if that happened during
+    the read. `reach` is the result in the form that the cluster's status takes.
+
     Raises HsmctlError if a client is invalid or AWS did not answer.
 
     Args:
@@ -44,6 +47,14 @@ async def read_paths(session: ContextSession, cluster: Cluster, more: Sequence[s
 
 
 def _analyze_paths(connection: Connection, cluster: Cluster, extra_clients: Sequence[str]) -> Reachability:
+    """Collect the network from AWS, and judge each *pair*: the path from one client to one HSM.
+
+    A client's `source` is its id or address, and `families` are IPv4 and IPv6. *Links* are the peerings, VPNs and
+    Direct Connect interfaces on the paths. An *admission* is advice for a client that the cluster's security group does
+    not allow: a caution, and the hsmctl command that allows it. *Holes* are data that could not be read; one that is
+    missing because another `account` owns it is no failed request. `for_shell` makes the commands in texts name this
+    context.
+    """
     expected_clients = connection.use(ExpectedClients)
     entries = expected_clients.entries(cluster)
     names = {entry.source: entry.name for entry in entries if entry.source}

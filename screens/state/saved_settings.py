@@ -1,7 +1,7 @@
 """Changes settings of the current context from within the UI, and applies them to the open connection.
 
-`save_settings` also writes them to the configuration file. `use_until_quit` keeps them in memory only, for a context
-that the file does not have.
+A *context* is a named set of settings, and `path` is always that of the configuration file. `save_settings` also writes
+the changes to that file. `use_until_quit` keeps them in memory only, for a context that the file does not have.
 """
 
 from __future__ import annotations
@@ -54,6 +54,7 @@ def use_until_quit(connection: Connection, path: Path, change: Callable[[ConfigF
     before = file.contexts()[_UNSAVED]
     change(file, _UNSAVED)
     values = _changed_values(before, file.contexts()[_UNSAVED])
+    # The context in memory began empty, so a table such as `passwords` is merged with the entries in use.
     for name, value in values.items():
         if isinstance(value, Mapping):
             values[name] = {**getattr(connection.context, name), **value}

@@ -1,7 +1,9 @@
 """Finds the `hsmctl config set` commands in advice, so that the UI can offer to carry them out.
 
 Hints of errors and plans are strings with embedded `Command` objects. If one suggests a setting that the UI may change,
-its window offers ctrl+s, and describes the setting in words instead of showing the command.
+its window offers ctrl+s, and describes the setting in words instead of showing the command. The command's arguments
+alternate between a dotted key and its value. A `Blank` value, or a part of a key that is in `BLANKS`, is a placeholder
+such as FILE or NAME. Settings belong to a *context*, a named table in the configuration file.
 """
 
 from __future__ import annotations
@@ -41,6 +43,11 @@ def offered_settings(advice: Iterable[str], *, is_saved: bool) -> list[Command]:
 
 
 def _can_be_done(command: Command, *, is_saved: bool) -> bool:
+    """Return whether the UI may carry out this `config set`.
+
+    It never does for a new client host, which has its own form, for another context, or for a safety setting. If the
+    file lacks the context, it also cannot add to a list (`--add`) or set a key in a subsection.
+    """
     keys = settings_in(command)
     if adds_client_host(command) or command.options.get("--context") or _SAFETY_SETTINGS.intersection(keys):
         return False

@@ -1,7 +1,11 @@
 """The blocking reads with which `ContextSession` gets the status of its clusters.
 
-They wrap the services behind `hsmctl status`. Each runs on a thread and imports its service only then, so that the UI's
-first frame does not wait for the imports.
+They wrap the services behind `hsmctl status`, which `connection.use` creates. Each runs on a thread and imports its
+service only then, so that the UI's first frame does not wait for the imports.
+
+The *context* is the settings in use. A *client host* is a machine with the CloudHSM client software. An *operation* is
+a change that the journal records step by step. An `Outcome` is a value or a `Failed` with the error, and `seconds_left`
+returns what remains of the current time limit.
 """
 
 from __future__ import annotations
@@ -28,7 +32,10 @@ if TYPE_CHECKING:
 
 
 def read_status(connection: Connection) -> tuple[ClusterStatus, ...]:
-    """Read the status of all clusters. In the lab, a client host is also asked about the users."""
+    """Read the status of all clusters. In the lab, a client host is also asked about the users.
+
+    The lab is the local emulator, the only place where reads cost nothing (`free_reads`).
+    """
     from hsmctl.status.status import StatusChecks, StatusOptions
 
     context = connection.context
@@ -65,7 +72,10 @@ def read_memory(connection: Connection, cluster: Cluster) -> Outcome[Memory]:
 
 
 def running_elsewhere(connection: Connection, account: str, region: str) -> list[Operation]:
-    """Return the operations of other processes in this account and region, from the journal as it was just read."""
+    """Return the operations of other processes in this account and region, from the journal as it was just read.
+
+    The process may be on another machine or on this one. An operation that names no account or region counts for all.
+    """
     from hsmctl.status.unfinished import UnfinishedWorkFinder
 
     return [
@@ -83,7 +93,10 @@ def _runs_in_other_local_process(connection: Connection, operation: Operation) -
 
 
 def read_unfinished_work(connection: Connection) -> tuple[UnfinishedWork, ...]:
-    """Read the interrupted operations, and the resources that restore tests have left behind."""
+    """Read the interrupted operations, and the resources that restore tests have left behind.
+
+    A context that has only PKCS#11 tokens does not use AWS, so it gets only the operations without an AWS account.
+    """
     from hsmctl.status.rules.unfinished import interrupted_work
     from hsmctl.status.unfinished import UnfinishedWorkFinder
 

@@ -1,7 +1,9 @@
 """Numbers the steps of a plan, so that all views show the same "step 3 of 7".
 
-The journal counts every step. The user sees *rows*, each of which may stand for several steps. In a long `cluster up`,
-rows are further grouped into *phases*, the stages of the wizard for a new cluster, and the phases are counted instead.
+A *plan* is a change as a list of steps, and its `noun` is the command that made it. The journal, the record of all
+changes, counts every step. The user sees *rows*, each of which may stand for several steps (`step_numbers`, from 1). In
+a `cluster up` that is long or restores a backup, rows are further grouped into *phases*, the stages of the wizard for a
+new cluster, and the phases are counted instead.
 """
 
 from __future__ import annotations
@@ -51,6 +53,7 @@ def step_count(plan: Plan, done: int) -> tuple[int, int]:
     """Return the finished and the total steps as the user counts them, after `done` steps of the journal."""
     rows = numbered_rows(plan)
     total = max((row.number for row in rows), default=0)
+    # The first row with an unfinished step is the current one; all numbers below its own are finished.
     return next((row.number - 1 for row in rows if row.step_numbers[-1] > done), total), total
 
 

@@ -41,7 +41,8 @@ def with_lab_stopped(fleet: FleetState) -> FleetState:
 def start_lab(connection: Connection) -> None:
     """Start the lab with its previous options. This blocks, so call it on a thread.
 
-    The steps that set up a cluster are skipped, unless the lab runs applications that change keys.
+    The steps that set up a cluster are skipped (`empty`), unless the lab runs applications that change keys. `lab.up`
+    is a generator of progress lines, and does its work as it is consumed.
 
     Raises HsmctlError if the lab did not start.
     """

@@ -29,11 +29,18 @@ class TokenReader:
         """By the source of a PIN, the name of the token that has refused it."""
 
     def needs_typing(self, token: ShownToken) -> bool:
-        """Return whether reading the token would ask for its PIN."""
+        """Return whether reading the token would ask for its PIN.
+
+        It would unless its settings (`entry`) name a source such as a file, or it has already accepted a PIN in this
+        session.
+        """
         return not is_stored(token.entry.password) and token.name not in token.session.opened_tokens
 
     def forget_refusals(self) -> None:
-        """Let the failed-login guard decide again; the PIN may have been corrected."""
+        """Forget which PINs were refused; they may have been corrected.
+
+        hsmctl's failed-login guard, which blocks logins that could lock a user, still applies.
+        """
         self._refused.clear()
 
     async def read(self, token: ShownToken) -> TokenFacts:
@@ -43,6 +50,7 @@ class TokenReader:
             Denied: it refused its PIN, or another token refused the same one.
             HsmctlError: it did not answer.
         """
+        # The source says where the PIN comes from. A token without one shares its PIN with no other.
         source = token.entry.password or token.identity
         async with self._lock_by_pin_source[source]:
             refused_by = self._refused.get(source, token.name)

@@ -1,8 +1,8 @@
 """Suggests the next step on the Sync screen for a key that differs between PKCS#11 tokens.
 
-Such tokens belong to no cluster, so the advice for clusters (place a hold, contact AWS Support) does not apply. A key
-that is only missing is copied, or restored from a backup if it is not extractable. Any other difference is left to the
-operator.
+Such tokens belong to no cluster, so the advice for clusters (block deletions, contact AWS Support) does not apply. A
+key that is only missing is copied, or restored from a backup if it is not extractable. Any other difference is left to
+the operator. A `NextStep` has a title, an explanation and perhaps a command; `due` means that it can be taken now.
 """
 
 from __future__ import annotations
@@ -19,6 +19,14 @@ from hsmctl.token.rules.pkcs11_uri import uri_to_type
 
 def token_steps(row: ComparedKey, names: Sequence[str]) -> tuple[NextStep, ...]:
     """Return the next step for a key that differs between tokens.
+
+    A *cell* is the key's state on one token: MISSING, HEALING (missing, but so new that it may still be being copied),
+    DIFFERENT (another value) or ATTRIBUTES (other attributes). `row.holdings` has the keys that each token holds under
+    this name.
+
+    No copy is advised if a value or attribute differs, if the lacking tokens have the same value under another name
+    (`renamed`), or if one token has several keys of this name (`shared` above 1). Otherwise the first token that has
+    the key is the source, and the first that lacks it the target.
 
     Args:
         row: The comparison of the key, with one cell for each token.

@@ -1,8 +1,9 @@
 """Detects the end of a repair, so that the screens can show its outcome.
 
 A `Repair` is the list of steps that `status` attaches to a problem with keys or HSMs, such as: place a hold, replace
-the HSM, check again, release the hold. Once the repair has worked, the problem and its list vanish from the status.
-`KnownFacts` therefore passes every new status to `WatchedRepairs`, which remembers the last list.
+the HSM, check again, release the hold. A *hold* is a marker that makes hsmctl refuse deletions in the cluster; the
+status lists it as a problem with the cause HELD. Once the repair has worked, the problem and its list vanish from the
+status. `KnownFacts` therefore passes every new status to `WatchedRepairs`, which remembers the last list.
 """
 
 from __future__ import annotations
@@ -43,7 +44,10 @@ class WatchedRepairs:
     def watch(self, status: ClusterStatus, now: datetime) -> None:
         """Update a cluster's repair from a new status.
 
-        None counts as finished while keys differ or an HSM has failed.
+        If a problem with keys or HSMs has a repair that replaces an HSM (only those have a `title`), that repair is
+        remembered as open. Otherwise, no repair counts as finished while such a problem is critical, as when keys
+        differ or an HSM has failed. The open repair can end only once no problem is `about` its key or HSM any more,
+        and the status has the `facts` to judge by.
         """
         cluster_id = status.cluster.cluster_id
         watched = self._open.get(cluster_id)
@@ -64,7 +68,16 @@ class WatchedRepairs:
         self._end_repair(watched, status.facts.situation, hold, now)
 
     def _end_repair(self, watched: _OpenRepair, situation: Situation, hold: Repair | None, now: datetime) -> None:
-        """End a repair whose problem is no longer listed, unless its hold or its last check is left."""
+        """End a repair whose problem is no longer listed, unless its hold or its last check is left.
+
+        `finish_repair` gives a result only if the problem is shown to be solved. The repair then counts as finished,
+        unless its own hold must still be released. Without that proof, it stays open if the faulty HSM is already
+        removed, because the last check may still follow; otherwise it is forgotten.
+
+        Args:
+            situation: The cluster's present state, with its earlier checks and changes.
+            hold: The steps that release the cluster's hold; None if it has none.
+        """
         cluster_id = situation.cluster.cluster_id
         began = watched.repair.began or watched.first_seen
         if finished := finish_repair(watched.repair, situation, began, now):

@@ -1,8 +1,9 @@
 """The screen that lists the problems of all clusters, worst first, each with its next step.
 
-A `Problem` is one line of `hsmctl status`. The screen reads nothing itself: it shows the problems that its
-`SessionGroup` (one session for each context and region) has collected. The base class calls `show` when they change,
-and `_detail` to fill the pane beside the list.
+A `Problem`, also called a finding, is one line of `hsmctl status`. The screen reads nothing itself: it shows the
+problems that its `SessionGroup` (one session for each set of settings and region) has collected in `fleet`. The base
+class calls `show` when they change, and `_detail` to fill the pane beside the list. The *verdict* is the overall result
+in the banner, and a line of `Spans` is a tuple of (text, style role) pairs.
 """
 
 from __future__ import annotations
@@ -89,7 +90,11 @@ class AttentionScreen(OverallScreen):
             self.navigation.open_problem(self.problems.current)
 
     def _detail(self, room: Size) -> list[Spans]:
-        """Return the selected problem in full, the keys that act on it, and a tile for each HSM of its cluster."""
+        """Return the selected problem in full, the keys that act on it, and a tile for each HSM of its cluster.
+
+        The keys are left out if the problem has a repair checklist of several steps (`progress`). The tiles appear only
+        if the problem names an HSM. `room` is the size of the pane.
+        """
         problem = self.problems.current
         if problem is None:
             return []

@@ -19,7 +19,11 @@ SOON = timedelta(minutes=2)
 
 
 def signature_lines(bundle: ApprovalBundle, now: datetime) -> Iterator[Spans]:
-    """Show what is to be approved, who has signed, and the time left."""
+    """Yield what is to be approved, who has signed, and the time left.
+
+    `bundle.says` describes the action, and `bundle.needs` is the number of signatures required. The symbol is a tick
+    (`Mark.REPORTED`) once there are enough.
+    """
     yield (" Asked             ", TextRole.MUTED), (f"{bundle.asked_by}: {bundle.says}", TextRole.STRONG)
     yield (" On                ", TextRole.MUTED), (bundle.cluster_id, TextRole.PLAIN)
     signed = f" {', '.join(bundle.signers) or 'none yet'}   {approval_dots(len(bundle.signers), bundle.needs)}"

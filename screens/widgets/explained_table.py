@@ -24,6 +24,7 @@ class ExplainedTable(Table[Item]):
     def __init__(
         self, identity: Callable[[Item], Hashable], explain: Callable[[Item, int], Sequence[Spans]], *, id: str
     ) -> None:
+        """Create an empty table. `identity` returns what identifies an item across refreshes."""
         super().__init__((), identity, id=id)
         self._explain = explain
         self._explanation: Sequence[Spans] = ()

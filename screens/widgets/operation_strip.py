@@ -38,7 +38,14 @@ class OperationStrip(Detail):
 
 
 def strip_lines(runs: Sequence[RunningChange], commands: Sequence[str], now: datetime, width: int) -> list[Spans]:
-    """Show what is running, in two lines at most."""
+    """Return what is running, in two lines at most.
+
+    Each line is a tuple of (text, style role) pairs.
+
+    Args:
+        runs: The plans that are being executed. A plan is a change as a list of steps.
+        commands: The titles of the commands that run without a window.
+    """
     lines = [progress_line(run, now, width) for run in runs]
     lines += [
         (sign(Mark.PENDING), (f" {capital(title)}", TextRole.STRONG), ("  no answer yet", TextRole.MUTED))
@@ -51,7 +58,12 @@ def strip_lines(runs: Sequence[RunningChange], commands: Sequence[str], now: dat
 
 
 def progress_line(run: RunningChange, now: datetime, width: int) -> Spans:
-    """Return an operation's title, its current step, and that step's elapsed and usual time."""
+    """Return an operation's title, its current step, and that step's elapsed and usual time.
+
+    `run.number` is the current step, `run.done` the number of finished ones, and `run.position` a text such as "step 3
+    of 7". While the step waits for quorum approvals (`approval_request`), its last progress message replaces the
+    position and the step's description.
+    """
     steps = run.plan.steps
     # Steps count from 1. Between two steps, and before the first, the next one is shown.
     number = max(run.number, min(run.done + 1, len(steps)))

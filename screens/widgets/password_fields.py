@@ -67,6 +67,7 @@ class PasswordFields:
 
 
 def _label_lines(question: SecretQuestion) -> Sequence[str]:
+    """Return a question's label. One that names a cluster is wrapped, so that the name is not cut off."""
     if question.prompt.cluster:
         return wrap_text(capital(question.prompt), _LONGEST_LABEL)
     return [shorten(capital(question.prompt), _LONGEST_LABEL)]

@@ -18,7 +18,11 @@ from hsmctl.base.text_format import pluralize
 
 
 def result_lines(run: RunningChange) -> Iterator[Spans]:
-    """Yield any remaining danger, and why and where the plan stopped; nothing if all went as planned."""
+    """Yield any remaining danger, and why and where the plan stopped; nothing if all went as planned.
+
+    A plan is a change as a list of steps, of which `run.done` were finished. The progress is left out if there is no
+    `operation_id`, because the journal has then not recorded the change.
+    """
     if run.risk:
         yield sign(Mark.BAD), (f" {run.risk}", TextRole.PLAIN)
     if run.error is None:

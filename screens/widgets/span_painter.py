@@ -28,7 +28,10 @@ class SpanPainter:
         self._styles.clear()
 
     def style(self, role: TextRole, over: str = "") -> Style:
-        """Return the style of a role. `over` is a component class of the widget whose style is applied on top."""
+        """Return the style of a role. `over` is a component class of the widget whose style is applied on top.
+
+        A table passes the class of its cursor, for example. The roles in `FILLED` keep their own style.
+        """
         style = self._styles.get((role, over))
         if style is None:
             widget = self._widget

@@ -31,7 +31,8 @@ class HostCommand:
 def configuration_tests(integration: Integration) -> Iterator[HostCommand]:
     """Yield the commands that test the configuration in the service's environment.
 
-    They log in and load each key, but do not sign with it.
+    They log in and load each key, but do not sign with it. The first is the server's own test command, such as `nginx
+    -t`, if `layout_of` knows one for the product. For Apache and Java, a further command loads each key.
     """
     if test := layout_of(integration).test:
         yield HostCommand(" ".join(test[:2]), (integration.path("run"), *test))

@@ -1,6 +1,8 @@
-"""TagResource, UntagResource and ListTags of the lab's emulated CloudHSM API, for clusters and backups.
+"""TagResource, UntagResource and ListTags of the CloudHSM API in the lab, hsmctl's local emulator of AWS.
 
-Each operation takes the members of the request and returns those of the answer; `cloudhsm.py` dispatches to it.
+Clusters and backups can have tags. Each operation takes the `Members` of the request (its JSON object as a dict) and
+returns those of the answer; `cloudhsm.py` dispatches to it. `context` holds the records of the region, which are
+changed in place.
 """
 
 from __future__ import annotations

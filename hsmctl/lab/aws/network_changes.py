@@ -1,8 +1,9 @@
 """Stores users' changes to the lab's routes, network ACLs and links, so that a suggested fix can be tried out.
 
-The lab's network is a "document" of describe results, which is rebuilt for each request. So a change is stored as its
-API request and replayed on each new document, with the functions of `network_edits.py`. A change that was made during
-an injected network fault ends with that fault; otherwise the fault could not be injected a second time.
+The lab is hsmctl's local emulator of AWS; it uses the library moto for all that it does not emulate itself. Its network
+is a "document" of describe results, which is rebuilt for each request. So a change is stored as its API request and
+replayed on each new document, with the functions of `network_edits.py`. A change that was made during an injected
+network fault ends with that fault; otherwise the fault could not be injected a second time.
 """
 
 from __future__ import annotations
@@ -57,6 +58,11 @@ class NetworkChanges:
                 _EDITS[change["operation"]](document, change["parameters"])
 
     def _change_ec2(self, operation: str, call: AwsRequest) -> AwsResponse:
+        """Answer an EC2 request that changes the network; moto gets it if it is about other objects.
+
+        `EC2_EDITS` has, for each operation, the space-separated names of its id parameters. The request is the lab's
+        only if it is for the lab's region and all those ids are in the document.
+        """
         form = parse_form(call.body)
         id_parameters, _ = EC2_EDITS[operation]
         named_ids = {form.get(name) for name in id_parameters.split()}

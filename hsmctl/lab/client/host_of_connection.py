@@ -18,9 +18,13 @@ PID_FILE = "sshd.pid"
 
 
 def host_of_connection(lab: LabFolder, client_port: int, hsm_port: int) -> str:
-    """Return the name of the host whose process connected from `client_port`.
+    """Return the name of the host whose process connected from `client_port` to `hsm_port`.
 
     The name is empty for the emulated KMS, which runs in the supervisor, the lab's main process.
+
+    Args:
+        lab: The emulator's folder. `further_clients` has a subfolder for each host after the first, and the file `lock`
+            begins with the supervisor's process id.
     """
     sockets = _sockets(client_port, hsm_port)
     for pid_file in lab.further_clients.glob(f"*/{PID_FILE}"):

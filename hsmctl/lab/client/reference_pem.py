@@ -28,6 +28,7 @@ def reference_pem(public: bytes, reference: str) -> bytes:
     number = int(reference, 16)
     if isinstance(key, RSAPublicKey):
         numbers = key.public_numbers()
+        # The fields of PKCS#1: version, modulus, public exponent, private exponent, and 1 for the five CRT values.
         parts = (0, numbers.n, numbers.e, number, *[1] * 5)
         return _pem("RSA PRIVATE KEY", _der(_SEQUENCE, b"".join(map(_integer, parts))))
     if isinstance(key, EllipticCurvePublicKey):

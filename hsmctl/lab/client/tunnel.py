@@ -50,7 +50,12 @@ def main(host: str, port: str, factor: str) -> int:
 
 
 def carry(read: Callable[[int], bytes], write: Callable[[bytes], None], profile: SlowProfile) -> None:
-    """Pass data in one direction until either side ends."""
+    """Pass data in one direction until either side ends.
+
+    Args:
+        read: Returns at most the given number of bytes; empty at the end.
+        profile: Holds the `factor` that multiplies the latency and the transfer time.
+    """
     in_transit: _InTransit = SimpleQueue()
     threading.Thread(target=_send, args=(read, in_transit, profile), daemon=True).start()
     with suppress(OSError):

@@ -1,7 +1,9 @@
 """The lab's injectable backup faults: `backup-key-missing`, `backup-damaged` and the one-time event `backup-taken`.
 
-The fault injector calls `prepare` once, and `apply` whenever the fault is injected or cleared, or the lab restarts. A
-backup's "content" is the id of the folder that holds its keys, as SoftHSM object files.
+The lab is hsmctl's local emulator of CloudHSM, and a fault is a failure that it imitates until that is cleared. A
+one-time event is a fault whose `kind.lasts` is false. The fault injector calls `prepare` once, and `apply` whenever the
+fault is injected or cleared, or the lab restarts; `active` tells which faults are in force. A backup's "content" is the
+id of the folder that holds its keys, as SoftHSM object files, and `lab.node` returns that folder.
 
 AWS lists a damaged backup as READY. What restoring it does is not documented; here the HSM cannot be created (see
 `effect.py`).
@@ -37,7 +39,8 @@ class BackupFaults:
     def prepare(self, fault: Fault) -> Fault:
         """Note the newest backup in the fault's `detail`, and the object files of the fault's key, if any.
 
-        Raises Conflict if there is no READY backup, or it does not have the key.
+        `fault.key` is a key's label, and None for `backup-damaged`. Raises Conflict if there is no READY backup, or it
+        does not have the key.
         """
         if not fault.kind.lasts:
             return fault

@@ -32,6 +32,7 @@ class ManyInterfaces:
     """Passes requests on to `describe`, unless the fault `interfaces-many` is active."""
 
     def __init__(self, describe: Gap, active: ActiveFaults) -> None:
+        """Wrap `describe`, the handler of DescribeNetworkInterfaces. `active` has the faults that are injected now."""
         self._describe = describe
         self._active = active
         self._model = Ec2Model()

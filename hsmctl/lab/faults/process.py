@@ -1,8 +1,9 @@
 """The handlers of the lab's injectable faults of HSM processes, of replication, and of AWS services.
 
-The fault injector calls `prepare` once, and `apply` whenever a fault is injected or cleared, or the lab restarts. These
-handlers do only what must happen at that moment, such as killing a process. The lasting effects are looked up where
-they matter (see `effect.py` and `control_plane.py`).
+The lab is hsmctl's local emulator of CloudHSM, in which each HSM (a "node") is a process. The fault injector calls
+`prepare` once, and `apply` whenever a fault is injected or cleared, or the lab restarts. These handlers do only what
+must happen at that moment, such as killing a process. The lasting effects are looked up where they matter (see
+`effect.py` and `control_plane.py`).
 """
 
 from __future__ import annotations
@@ -32,7 +33,13 @@ class ProcessFaults:
         return fault
 
     def apply(self, fault: Fault) -> None:
-        """Stop, start, freeze, resume or slow down the HSM's process."""
+        """Bring the process of the fault's HSM into the state that the active faults call for.
+
+        While `node-down` or `node-killed` is active (`keeps_stopped`), the process is stopped; the latter kills it
+        first. Once such a fault is cleared, the dead process is started again. In every other case, the process is
+        given the delay of `node-slow` and the freeze of `node-frozen`, or neither. `hsm.place` holds the HSM's id,
+        cluster and address.
+        """
         hsm = self.fleet.hsm(str(fault.hsm))
         if self.effects.keeps_stopped(hsm.place.hsm_id):
             with hsm.lock:

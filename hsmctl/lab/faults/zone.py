@@ -20,6 +20,12 @@ class ZonedService:
     """Offers CloudHSM in every zone, except in the second while `zone-unsupported` is active."""
 
     def __init__(self, service: AwsService, active: ActiveFaults, moto: AwsService) -> None:
+        """Wrap `service`, the emulated CloudHSM API.
+
+        Args:
+            active: The faults that are injected now.
+            moto: The library that emulates the rest of EC2.
+        """
         self._service = service
         self._active = active
         self._moto = moto

@@ -1,8 +1,10 @@
 """Copies the contents of an emulated HSM to a new HSM or into a backup.
 
-The contents are its SoftHSM tokens, users, policies and certificate. `Fleet` uses this for CreateHsm and for backups. A
-running HSM is asked to make the copy itself; the folder of a stopped one is read directly. Key faults, which are damage
-that the lab injects into keys on request, are undone in the copy.
+The contents are its SoftHSM tokens, users, policies and certificate. Each HSM (a "node") and each backup keeps them in
+a `NodeFolder`, with a `NodeRecord` that holds the HSM's id, cluster and PINs. `Fleet`, the manager of the HSM
+processes, uses this for CreateHsm and for backups. A running HSM is asked to make the copy itself; the folder of a
+stopped one is read directly. Key faults, which are damage that the lab injects into keys on request, are undone in the
+copy.
 """
 
 from __future__ import annotations
@@ -61,9 +63,11 @@ class Contents:
     def clone(self, folder: NodeFolder, record: NodeRecord, origin: str) -> None:
         """Fill the folder of a new HSM with the contents of another HSM or a backup.
 
-        Raises:
-            Unreachable: the other HSM is running but does not answer.
-            OSError: it cannot be copied.
+        Raises Unreachable if the other HSM is running but does not answer, and OSError if it cannot be copied.
+
+        Args:
+            record: The record of the new HSM.
+            origin: The id of the HSM or backup to copy.
         """
         snapshot = NodeFolder(folder.path / "snapshot")
         shutil.rmtree(snapshot.path, ignore_errors=True)

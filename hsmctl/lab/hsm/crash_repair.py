@@ -48,7 +48,13 @@ def repair_tokens(tokens: Path, backups: Path, quarantine: Path) -> tuple[str, .
 
 
 def quarantine_incomplete_pairs(token: Path, names: Iterable[str], token_key: bytes, quarantine: Path) -> Iterator[str]:
-    """Move public keys without their private keys to quarantine, after an interrupted call; yields log lines."""
+    """Move public keys without their private keys to quarantine, after an interrupted call; yields log lines.
+
+    Args:
+        token: The folder of one token.
+        names: The object files in it to examine.
+        token_key: The key with which SoftHSM encrypts the attributes of private objects.
+    """
     objects = {name: read_object(token, name) for name in names}
     for name in find_orphaned_public_keys(objects, token_key):
         _quarantine(token, name, quarantine)
@@ -61,6 +67,7 @@ def _repair_counter(token: Path, counter: FileIO) -> Iterator[str]:
     This uses the descriptor that holds the lock, because closing a second descriptor of the file would release the
     lock.
     """
+    # An intact counter has exactly 8 bytes; asking for 9 also detects a longer file.
     if len(counter.read(9)) != 8:
         counter.truncate(0)
         increase_counter(counter)

@@ -15,13 +15,21 @@ STRICT_HASH_FILE = "strict-hash"
 
 
 def checks_hash_strength(folder: NodeFolder, record: NodeRecord) -> bool:
-    """Return whether the check applies to the keys of this HSM."""
+    """Return whether the check applies to the keys of this HSM: it is in FIPS mode, and the fault is active.
+
+    Args:
+        folder: The HSM's folder, which lies two levels below that of the lab, the local emulator.
+        record: The HSM's stored description; its `place` has the cluster, the address and the mode.
+    """
     fault_file = Installation.in_host_folder(LabFolder(folder.path.parent.parent).client).etc / STRICT_HASH_FILE
     return record.place.mode == "FIPS" and fault_file.exists() and bool(fault_file.read_text())
 
 
 def why_too_weak(digest_bytes: int, curve_bits: int) -> str:
-    """Return the SDK's error message if the digest is too short for the curve, or else an empty string."""
+    """Return the SDK's error message if the digest is too short for the curve, or else an empty string.
+
+    The strength of each is half its length in bits, and that of a curve at most 256.
+    """
     digest_strength = digest_bytes * 4
     key_strength = min(curve_bits // 2, 256)
     if digest_strength >= key_strength:

@@ -19,6 +19,12 @@ class HsmKeyIndex:
     """Lists the keys of one HSM."""
 
     def __init__(self, tokens: Path, keyring: Keyring) -> None:
+        """Start with an empty cache.
+
+        Args:
+            tokens: The folder that has a SoftHSM token folder for each crypto user, named after the user.
+            keyring: Reads the keys from the object files in those folders.
+        """
         self._tokens = tokens
         self._keyring = keyring
         self._files: dict[str, tuple[int, bytes]] = {}

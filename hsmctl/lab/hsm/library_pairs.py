@@ -42,7 +42,14 @@ class PairValues:
         self._secrets = {}
 
     def added_attributes(self, softhsm: SoftHsm, session: int, handle: int, form: ClassAndKeyType) -> dict[int, bytes]:
-        """Return a key's added attributes; empty for a private EC session key, which has no object file."""
+        """Return a key's added attributes; empty for a private EC session key, which has no object file.
+
+        The check value is computed from the public part, the modulus or the EC point. The result has that part as
+        EC_POINT even for an RSA key; `ADDED` says which of the attributes apply.
+
+        Args:
+            form: The object class and key type of the key with this PKCS#11 `handle`.
+        """
         if form == ClassAndKeyType(PRIVATE, EC):
             public = self._point(softhsm, session, handle)
         else:

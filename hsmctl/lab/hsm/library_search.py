@@ -40,7 +40,12 @@ class LibrarySearch:
     def find(
         self, slot: int, session: int, template: dict[int, bytes], check_value_of: Callable[[int], bytes | None]
     ) -> list[int]:
-        """Return the handles of the objects with these attributes.
+        """Return the handles of the objects with the attributes in `template`.
+
+        The index serves only a search in a crypto user's slot for token objects, with at least one further attribute
+        and none outside `_INDEXED`. Any other goes straight to SoftHSM. SoftHSM cannot match the check value of a key
+        pair. So a search by check value takes the class, id and label of each matching file, searches for those, and
+        keeps the handles with that check value.
 
         UNCONFIRMED: that the real library searches by check value, as cloudhsm-cli does.
 

@@ -3,6 +3,9 @@
 An emulated HSM runs these checks before it creates a key or user. The numbers are from the user guide (AWS CloudHSM
 quotas). They apply to a cluster, and so to each of its HSMs, which have the same contents. Both keys of a pair count,
 because each has a handle; AWS does not document this.
+
+A `key_request` describes the new key by its `kind`, such as RSA, and its `size`; the kinds in `PAIRED` are key pairs.
+`Refused` carries the name of a PKCS#11 return value and a message.
 """
 
 from __future__ import annotations
@@ -41,6 +44,10 @@ class KeyLimits:
     """Checks the number of keys on one HSM."""
 
     def __init__(self, tokens: Path, most: Limits) -> None:
+        """Check against the limits `most`.
+
+        `tokens` is the folder of the HSM's SoftHSM tokens, with a file for each key.
+        """
         self._tokens = tokens
         self.most = most
         """The limits of the HSM."""

@@ -24,6 +24,7 @@ class ModuleLock:
     """
 
     def __init__(self, tokens: Path) -> None:
+        """Create the lock. `tokens` is the folder that holds the folders of SoftHSM's tokens."""
         self._tokens = tokens
         self._lock = threading.Lock()
         self._notified_times: dict[Path, int] = {}
@@ -81,7 +82,7 @@ class RestartLock:
 
     @contextmanager
     def exclusive(self, seconds: float) -> Iterator[None]:
-        """Hold the lock alone; waits at most `seconds` for the others."""
+        """Hold the lock alone. Raises TimeoutError if the shared holders have not finished within `seconds`."""
         with self._change:
             self._change.wait_for(lambda: not self._exclusive)
             self._exclusive = True

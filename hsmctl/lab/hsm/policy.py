@@ -43,7 +43,7 @@ class Enforcement(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class PolicyAnchor:
-    """One trust anchor."""
+    """One trust anchor: a CA certificate for clients' mutual TLS, and the number that names it."""
 
     reference: int
     certificate: str
@@ -91,7 +91,7 @@ class Policies:
         return replace(self, anchors=(*self.anchors, anchor))
 
     def without_anchor(self, reference: int) -> Self:
-        """The policies without this trust anchor; an unknown reference is ignored."""
+        """Return a copy without the trust anchor whose number is `reference`; an unknown number is ignored."""
         return replace(self, anchors=tuple(anchor for anchor in self.anchors if anchor.reference != reference))
 
 

@@ -1,8 +1,9 @@
 """Handles the events that the emulated HSMs' processes send to the supervisor, the lab's main process.
 
 An event is a JSON object whose field `event` gives its kind. `said` is a line for the lab's log, and all others go to
-the audit log. `created` and `destroyed` also start replication, and `token` announces the new SoftHSM token of a crypto
-user.
+the audit log. `created` and `destroyed` also start replication, the copying of the change to the cluster's other HSMs.
+They have the `user`, the `names` of the object files, and a `number` by which the HSM is told the result. `token`
+announces the new SoftHSM token of a crypto user. A `place` holds an HSM's id, cluster and address.
 """
 
 from __future__ import annotations
@@ -36,7 +37,10 @@ class ProcessEvents:
     """Called after an HSM is activated; must return at once."""
 
     def handle(self, place: HsmPlace, process: NodeProcess, event: Event) -> None:
-        """Handle one event of an HSM."""
+        """Handle one event of the HSM with this place and process.
+
+        If the cluster has other HSMs, a new key is also logged as exported, because replication takes it to them.
+        """
         if event["event"] == "said":
             _log.warning("%s: %s", place.hsm_id, event["text"])
             return
@@ -73,6 +77,7 @@ class ProcessEvents:
             token = self.folder(sibling).tokens / user
             names = tuple(object_files(token)) if token.exists() else ()
             if names:
+                # With `complete`, the objects that the sibling itself got by replication are copied too.
                 change = ObjectChange(
                     hsm_id=sibling, kind=ObjectChangeKind.CREATED, user=user, names=names, complete=True
                 )

@@ -35,7 +35,12 @@ _STATUS_RESOLVED = 4
 
 
 def ocsf(shown: PostureShown) -> str:
-    """Return an event for each rule that applies, as JSON Lines."""
+    """Return an event for each rule that applies, as JSON Lines.
+
+    `shown` is the result of the audit, with a row for each rule and `scope`, the id of a cluster or of the account. A
+    row's `says` is the requirement, and its `observations` are the single findings. WAIVED means that the configuration
+    accepts a failure.
+    """
     rows = (row for row in shown.rules if row.outcome != PostureOutcome.NOT_APPLICABLE)
     return "".join(f"{json.dumps(_event(row, shown), ensure_ascii=False)}\n" for row in rows)
 

@@ -25,6 +25,7 @@ def read_in_batches(connection: Connection, targets: Sequence[Target], read: Cal
     values = list[Value]()
     for start in range(0, len(targets), _BATCH_SIZE):
         batch = targets[start : start + _BATCH_SIZE]
+        # The reads of a batch run in parallel. Those that end in time give a value or a `Failed`, by their index.
         outcomes = dict(FanOut(batch, read, clock).outcomes(end_of_limit(clock)))
         for index in range(len(batch)):
             outcome = outcomes.get(index) or timeout_outcome("AWS")

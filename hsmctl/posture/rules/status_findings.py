@@ -1,4 +1,9 @@
-"""Converts the problems that `hsmctl status` reports to findings of posture rules, so that both commands agree."""
+"""Converts the problems that `hsmctl status` reports to findings of posture rules, so that both commands agree.
+
+A posture rule is one requirement of the audit `posture check`. Its findings are BROKEN (failed), KEPT (passed), UNKNOWN
+or NOT_APPLICABLE. A `Problem` is any line of the status, even a good one; its `topic` is the area, such as backups, and
+its `cause` the kind of fault.
+"""
 
 from __future__ import annotations
 
@@ -20,7 +25,11 @@ _OUTCOMES = {
 def findings_from_status(
     status: ClusterStatus, *topics: StatusTopic, default: PostureFinding
 ) -> Iterator[PostureFinding]:
-    """Yield a finding for each line of the status about these topics, or `default` if there is no such line."""
+    """Yield a finding for each line of the status about these topics, or `default` if there is no such line.
+
+    `grade` says whether the statement is proved, reported or inferred. A warning fails the rule, but is `mild`: less
+    severe than the rule itself.
+    """
     problems = [problem for problem in status.findings if problem.topic in topics]
     if not problems:
         yield default
@@ -37,7 +46,12 @@ def findings_from_status(
 
 
 def _outcome(problem: Problem) -> PostureOutcome:
-    """Return the outcome for a problem. A new HSM stays unknown, or the rule would pass on the other HSMs' word."""
+    """Return the outcome for a line of the status, which usually follows from its severity.
+
+    The rule does not apply to a parked cluster, which has no HSMs on purpose, nor to the missing backup of a cluster
+    that was just restored. Any other pending line, such as that of a new HSM, is unknown; otherwise the rule would pass
+    because of the other HSMs alone.
+    """
     is_just_restored = problem.topic is StatusTopic.BACKUP and problem.severity is StatusSeverity.PENDING
     if problem.cause is Cause.PARKED or (is_just_restored and problem.cause is Cause.MISSING):
         return PostureOutcome.NOT_APPLICABLE

@@ -55,7 +55,14 @@ class SelectedCluster:
             row.display = False
 
     def show(self, cluster: Cluster, fleet: FleetState, now: datetime, room: Size) -> None:
-        """Fill the panels with a cluster. `room` is the size available to the cards of its zones."""
+        """Fill the panels with a cluster.
+
+        If the cluster has no status because reading it failed, the clients and backups say so instead of looking empty.
+
+        Args:
+            fleet: All that the UI has read about the clusters, including each one's status and problems.
+            room: The size available to the cards of its Availability Zones.
+        """
         for row in self.rows:
             row.display = True
         status = fleet.statuses.get(cluster.cluster_id)

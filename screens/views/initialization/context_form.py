@@ -31,7 +31,12 @@ class ContextCompleted(Message):
 
 
 def ask_for_context(screen: DataScreen, other_contexts: OtherContexts) -> None:
-    """Open the form for the missing settings. Once they are saved, the app restarts the wizard."""
+    """Open the form for the missing settings. Once they are saved, the app restarts the wizard.
+
+    Args:
+        other_contexts: Supplies `command`, the run of `hsmctl ui`, whose environment locates the configuration file and
+            which opens the new connection.
+    """
     app = screen.hsmctl_app
     command = other_contexts.command
     settings = screen.session.connection.settings
