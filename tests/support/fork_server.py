@@ -231,7 +231,7 @@ def main(folder: str, *services: str) -> None:
     client = _serve(listener)
     _become(client)
     if program == "supervisor" and LATEST_METRICS_ONLY in os.environ:
-        sys.modules["hsmctl.lab.aws.cloudwatch"]._KEPT = timedelta(0)
+        sys.modules["hsmctl.lab.aws.cloudwatch"]._METRIC_RETENTION = timedelta(0)
     if program != "hsm":
         _end_with(client)
     note = _note_of_fork(int.from_bytes(client.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, 4), sys.byteorder))
