@@ -11,6 +11,8 @@ from dataclasses import dataclass, replace
 from datetime import date
 from fnmatch import fnmatchcase
 
+_KEY_RULE_PREFIX = "KY"
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Waiver:
@@ -27,7 +29,7 @@ class Waiver:
     @property
     def is_for_keys(self) -> bool:
         """Whether the waiver applies only to rules for keys."""
-        return self.rule.upper().startswith("KY")
+        return self.rule.upper().startswith(_KEY_RULE_PREFIX)
 
     @property
     def terms(self) -> str:
@@ -46,17 +48,19 @@ class Waiver:
         """Return whether the waiver applies to this rule."""
         return fnmatchcase(rule_id, self.rule)
 
-    def covers(self, names: Iterable[str], places: Collection[str] = ()) -> bool:
+    def covers(self, names: Iterable[str], places: Collection[str] = (), rule_id: str = "") -> bool:
         """Return whether `about` matches a finding.
 
         Args:
             names: The names of what the finding is about, such as a key's label or a user.
             places: The ids of the cluster, token or account in which it was found. A waiver for keys must name one
                 exactly, because a pattern that was written for labels may match an id by chance.
+            rule_id: The finding's rule. For a rule about keys, that also holds for a waiver of several rules, such
+                as `*`.
         """
         if self.about == "*" or self.about in places:
             return True
-        if not self.is_for_keys:
+        if not (self.is_for_keys or rule_id.startswith(_KEY_RULE_PREFIX)):
             names = (*names, *places)
         return any(fnmatchcase(name, self.about) for name in names if name)
 
@@ -79,7 +83,7 @@ def longest_waiver(
 
     `names` and `places` describe the finding as in `Waiver.covers`.
     """
-    covering = (waiver for waiver in waivers if waiver.is_for(rule_id) and waiver.covers(names, places))
+    covering = (waiver for waiver in waivers if waiver.is_for(rule_id) and waiver.covers(names, places, rule_id))
     return max(covering, key=lambda waiver: waiver.until, default=None)
 
 

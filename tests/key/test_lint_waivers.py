@@ -109,3 +109,8 @@ def test_the_waiver_of_deleted_keys_does_not_pass_to_a_cluster_that_is_named_lik
     ran = audit("KY-01", waiver("KY-01", about))
     assert ran.code == ExitCode.NO
     assert "set about to its id" in " ".join((ran.out + ran.err).split())
+
+
+@pytest.mark.parametrize("rule", ["*", "K*"])
+def test_a_pattern_for_labels_covers_no_cluster_when_the_rule_is_a_pattern_too(audit, rule):
+    assert audit("KY-01", waiver(rule, "cl*")).code == ExitCode.NO
