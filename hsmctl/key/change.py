@@ -231,7 +231,7 @@ class KeyChange(Service):
         steps = []
         uri_for = exact_uris(keys)
         name_for = plan_names(keys)
-        disabling_record = disabled_keys(self.journal.summary().records_of(*DISABLING_RECORDS), token.identity)
+        disabling_record = self._records_for_enabling(token)
         was_disabled = [key for key in selected if disabling_record(key)]
         never_disabled = set(other_halves(was_disabled, keys))
         for key in selected:
@@ -253,6 +253,23 @@ class KeyChange(Service):
             disabled_halves, "not enabled", lambda key: Command("key enable", uri_for(key), cluster=SAME_CLUSTER)
         )
         return self._attribute_plan(f"enable {_count_or_name(was_disabled)}", scope, replica, tuple(steps), warning)
+
+    def _records_for_enabling(self, token: ChangedToken) -> Callable[[Key], Disabled | None]:
+        """Return a function that finds the record with the uses to give back to a key.
+
+        `key-enabled` is written before the change, which the token may then refuse. It is therefore ignored for a key
+        that still has no uses.
+        """
+        summary = self.journal.summary()
+        current_record = disabled_keys(summary.records_of(*DISABLING_RECORDS), token.identity)
+        latest_record = disabled_keys(summary.records_of("key-disabled", "key-renamed"), token.identity)
+
+        def find_record(key: Key) -> Disabled | None:
+            if key.attributes & {*USES}:
+                return current_record(key)
+            return latest_record(key)
+
+        return find_record
 
     def plan_set(
         self, scope: ChangeScope, choose: ChooseKeys, wanted: Mapping[str, bool | bytes], *, seconds: float
@@ -437,6 +454,8 @@ class KeyChange(Service):
         for other in others:
             try:
                 copies = self.connection.token_opener.read([other], seconds / 4, find_copies)
+            except Interrupted:
+                raise
             except HsmctlError as error:
                 _logger.warning("could not check whether %s has a copy: %s", other.name, error)
                 return set()
@@ -565,6 +584,12 @@ class KeyChange(Service):
                 "the token accepted the deletion, but still lists it",
                 "see who owns it: " + Command("key list", cluster=SAME_CLUSTER, options={"--sharing": True}),
             )
+        self._record_deletion(step, replica)
+        return {}
+
+    def _record_deletion(self, step: Step, replica: Replica) -> None:
+        """Write to the journal, and to the history of the replica's cluster, that the step's object is deleted."""
+        key = key_of_inputs(step.inputs)
         self.journal.append("key-deleted", {**key_inputs(key), "on": TokenInputs.at(step.inputs).name})
 
         # Picks the stored findings of sync checks that are about this key, which are marked as deleted by hsmctl.
@@ -575,12 +600,17 @@ class KeyChange(Service):
 
         if cluster_id := replica.known_cluster_id:
             remember_deletion(self.connection.history, cluster_id, self.clock.now(), is_deleted)
-        return {}
 
     def _results_if_deleted(self, step: Step, results: StepResults) -> StepResults | None:
-        """Tell a resumed operation whether its deletion has happened: empty results if so, else None."""
-        if self._find_same(step, results, key_of_inputs(step.inputs)):
+        """Tell a resumed operation whether its deletion has happened: empty results if so, else None.
+
+        A deletion that has happened is recorded, because the interruption may have come before its record.
+        """
+        with self.use(PlannedTokens).open_step_token(step, results) as (replica, token):
+            remaining = _find_same_object(token, key_of_inputs(step.inputs))
+        if remaining:
             return None
+        self._record_deletion(step, replica)
         return {}
 
     def _change(self, step: Step, results: StepResults) -> Wait[StepResults]:

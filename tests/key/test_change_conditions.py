@@ -8,7 +8,7 @@ from support.cluster.plan_world import run
 from support.state.remembered import keep
 from support.world import ACCOUNT, CLUSTER, HSMS, NOW, REGION, World, aes, lab_context, made_keys
 
-from hsmctl.base.errors import Conflict, Unreachable, UsageError
+from hsmctl.base.errors import Conflict, Interrupted, Unreachable, UsageError
 from hsmctl.base.secret import Source, SourceKind
 from hsmctl.base.settings.entries import TokenEntry
 from hsmctl.host.rules.reported import ReportedKey
@@ -249,3 +249,19 @@ def test_a_public_key_is_as_old_as_its_private_key_only_if_they_were_generated_t
         origins[PRIVATE.identity] = KeyOrigin(at=backup.created + timedelta(hours=1), source="", **private_origin)
     (warning,) = backup_warnings([backup], 7, [PUBLIC], origins)
     assert says in warning
+
+
+def test_an_interruption_while_other_copies_are_looked_for_ends_the_plan(tmp_path):
+    world = KeyWorld(tmp_path, DATA)
+    world.tokens.errors[HSMS[1]] = Interrupted("interrupted")
+    with pytest.raises(Interrupted):
+        world.plan_delete(DATA)
+
+
+def test_a_deletion_that_was_interrupted_after_the_key_was_gone_is_recorded_on_resume(tmp_path):
+    world = KeyWorld(tmp_path, DATA)
+    (step,) = world.plan_delete(DATA).steps
+    for hsm_id in HSMS:
+        world.tokens.held[hsm_id] = []
+    world.connection.use(KeyChange).runners[step.action].look(step, {"cluster_id": CLUSTER})
+    assert "key-deleted" in [record["kind"] for record in world.journal.written]

@@ -246,3 +246,27 @@ def test_a_deletion_names_only_a_ready_backup_as_the_way_back(unusable):
     (backup,) = World().plane.backups()
     (warning,) = backup_warnings([replace(backup, **unusable)], 90, [aes("data")], {})
     assert warning.startswith("the key cannot be restored")
+
+
+def test_a_key_can_be_enabled_after_an_attempt_that_was_recorded_but_changed_nothing(tmp_path):
+    world = OneToken(tmp_path, aes("data"))
+    world.change("disable", "data")
+    disabled = list(world.tokens.held["alpha"])
+    world.change("enable", "data")
+    world.tokens.held["alpha"] = disabled
+    world.change("enable", "data")
+    assert world.tokens.held["alpha"][0].attributes == aes("data").attributes
+
+
+def test_an_attribute_for_the_private_key_is_not_set_on_the_public_key(tmp_path):
+    ran = OneToken(tmp_path, *pair()).key("set", "pkcs11:object=tls;type=public", "private.modifiable=false")
+    assert "cannot set private.NAME" in ran.err
+
+
+def test_a_change_without_keys_does_not_suggest_a_deletion(tmp_path):
+    assert "key list" in OneToken(tmp_path).key("disable").err
+
+
+def test_a_key_of_another_token_is_not_replicated(tmp_path):
+    words = ("pkcs11:token=beta;object=data", "--replicate", "--from", "alpha", "--to", CLUSTER)
+    assert "is not on alpha" in OneToken(tmp_path, aes("data")).key("copy", *words).err

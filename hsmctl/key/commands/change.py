@@ -236,6 +236,8 @@ def set_attributes(
             "key set changes only the key that you name",
             "name the public key: 'pkcs11:object=LABEL;type=public'",
         )
+    if any(name.startswith("private.") for name in settings):
+        selection = replace(selection, pick=partial(_pick_no_public_key, selection.pick))
     wanted: dict[str, bool | bytes] = {attribute.rpartition(".")[2]: value for attribute, value in settings.items()}
     if id_words:
         wanted["id"] = _new_id(id_words[-1])
@@ -351,6 +353,8 @@ def copy_keys(
             replicated_keys = None
             if keys or terms:
                 replicated_keys = _choose_keys(choice, keys, terms)
+                # Called only to refuse key URIs that name another token.
+                _apply_uri_token(choice, replicated_keys.names)
             return _replicate(session, options, replicated_keys, (source, target), client, admin, crypto_user)
     if admin != ADMIN_NAME:
         raise UsageError("cannot use --admin", "it works only with --replicate", "add --replicate")
@@ -543,12 +547,11 @@ def _choose_keys(
         key_named: Resolves one name to a key; `_resolve_name` by default.
         pair: Also select the other half of each pair.
     """
-    if bool(names) == bool(terms.strip()):
-        raise UsageError(
-            "cannot choose keys",
-            "give key names or --filter, but not both",
-            "such as: " + Command("key delete", "old-kek", cluster=SAME_CLUSTER),
-        )
+    if names and terms.strip():
+        raise UsageError("cannot choose keys", "give key names or --filter, but not both", "leave one of them out")
+    if not names and not terms.strip():
+        hint = "to see the keys: " + Command("key list", cluster=SAME_CLUSTER)
+        raise UsageError("cannot choose keys", "give key names or --filter", hint)
     key_names = [choice.key_name(name) for name in names]
     warnings: list[str] = []
     pick: ChooseKeys
@@ -600,6 +603,18 @@ def _include_other_halves(pick: ChooseKeys) -> ChooseKeys:
         )
 
     return pick_pairs
+
+
+def _pick_no_public_key(pick: ChooseKeys, keys: Sequence[Key]) -> Sequence[Key]:
+    """Return the keys that `pick` selects for an attribute with the prefix `private.`; refuse a public key."""
+    selected = pick(keys)
+    if any(key.identity.object_class is ObjectClass.PUBLIC for key in selected):
+        raise UsageError(
+            "cannot set private.NAME",
+            "key set changes only the key that you name",
+            "name the private key: 'pkcs11:object=LABEL;type=private'",
+        )
+    return selected
 
 
 def _resolve_name(name: KeyName, keys: Sequence[Key]) -> Key:
