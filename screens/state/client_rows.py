@@ -115,6 +115,11 @@ class ClientRow(NamedTuple):
         return None
 
     @property
+    def is_behind_tunnel(self) -> bool:
+        """Whether the host was read, but checked for no cluster because a tunnel hides which one it uses."""
+        return self.reading is not None and not self.reading.checks and self.reading.state.has_tunnel
+
+    @property
     def clusters(self) -> Sequence[Cluster]:
         """The clusters that the host was checked for.
 
@@ -175,7 +180,7 @@ class ClientRow(NamedTuple):
         if problems := self.problems:
             worst = problems[0][1]
             return worst.level.mark, _BRIEFS.get((worst.what, worst.level)) or finding_words(worst)
-        if not self.reading.checks and self.reading.state.has_tunnel:
+        if self.is_behind_tunnel:
             return Mark.UNPROVEN, "behind a tunnel: cluster unknown"
         if not self.reading.checks:
             return Mark.ATTENTION, "configured for no cluster here"
@@ -307,7 +312,12 @@ def clients_verdict(rows: Sequence[ClientRow]) -> tuple[Mark, str, str]:
         return Mark.PENDING, "checking", f"Waiting for {join_first_names(awaited_names, 3)}"
     if not readable:
         return Mark.UNPROVEN, "not checked", "No client has an SSH host; Network (5) shows their paths"
-    summary = f"No problems found on {pluralize(len(readable), 'client')}"
+    behind_tunnel = sum(row.is_behind_tunnel for row in readable)
+    if behind_tunnel == len(readable):
+        return Mark.UNPROVEN, "not checked", f"{pluralize(behind_tunnel, 'client')} behind a tunnel: cluster unknown"
+    summary = f"No problems found on {pluralize(len(readable) - behind_tunnel, 'client')}"
+    if behind_tunnel:
+        summary += f"; {behind_tunnel} behind a tunnel not checked"
     if unchecked := len(rows) - len(readable):
         summary += f"; {unchecked} without an SSH host not checked"
     return NO_FINDING, "passed", summary

@@ -103,6 +103,15 @@ def test_the_verdict_passes_only_what_was_seen() -> None:
     assert clients_verdict([good, address_only])[2].endswith("; 1 without an SSH host not checked")
 
 
+def test_a_host_behind_a_tunnel_does_not_count_as_passed() -> None:
+    world = with_restored_copy()
+    world.clients.hosts["app2"] = ("127.0.0.1",)
+    tunnelled = row_of(world, APP2)
+    assert clients_verdict([tunnelled])[1] == "not checked"
+    summary = clients_verdict([row_of(world, APP1), tunnelled])[2]
+    assert summary == "No problems found on 1 client; 1 behind a tunnel not checked"
+
+
 def test_a_failed_test_counts_until_its_hsm_is_gone() -> None:
     world = with_restored_copy()
     hsm = three_hsms().hsms[0]
