@@ -493,7 +493,7 @@ class OperationScreen(BaseScreen):
         ]
         self.app.push_screen(ReasonWindow(f"Abandon: {operation.plan.title}", effects, "Abandon"), abandon_if_confirmed)
 
-    @work(group="journal")
+    @work(group="abandon")
     async def abandon(self, operation: Operation, reason: str) -> None:
         """Record in the journal that the operation is abandoned, and show what it leaves behind."""
         connection = self.session.connection

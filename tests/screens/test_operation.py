@@ -128,6 +128,18 @@ async def test_an_operation_on_no_listed_cluster_is_a_problem_and_abandoning_it_
         await stage.misses("interrupted: add 1 HSM to")
 
 
+async def test_a_reload_does_not_cancel_the_abandoning_of_an_operation(tmp_path: Path) -> None:
+    async with staged(with_operation(World()).hsmctl(folder=tmp_path), (80, 24)) as stage:
+        await stage.sees("interrupted: add 1 HSM to")
+        await stage.enter("arm")
+        stage.app.screen.navigation.open_problem(stage.app.sessions.problems[-1])
+        await stage.sees_line("Add 1 HSM to", "open")
+        screen = stage.app.screen
+        screen.abandon(screen.current, "not needed")
+        screen.read()
+        await stage.sees("Left behind:")
+
+
 async def test_what_cannot_be_undone_takes_the_end_of_the_id() -> None:
     async with staged(World().hsmctl()) as stage:
         gone = Step(action=ClusterAction.DELETE_CLUSTER, says="delete the cluster", effect=Effect.DESTROY)
