@@ -71,7 +71,8 @@ class IntegrationChecks(Service):
             for name, integration in selected.items()
         ]
         unread_hosts = (_unread_result(host, None, error) for host, error in listing.unread.items())
-        return [*(_add_limit_findings(result, results) for result in results), *unread_hosts]
+        has_all = not hosts and not listing.unread and len(selected) == len(listing.integrations)
+        return [*(_add_limit_findings(result, results, has_all=has_all) for result in results), *unread_hosts]
 
     def _prepare_login(self, integration: Integration, password_file: str) -> ServiceLogin | HsmctlError:
         """Return the HSMs and the login for reading the integration's keys, or the error that prevents it.
@@ -112,12 +113,14 @@ def _unread_result(host: str, integration: Integration | None, error: HsmctlErro
     return CheckedIntegration(host, integration, (unread("host", error),))
 
 
-def _add_limit_findings(result: CheckedIntegration, all_results: Sequence[CheckedIntegration]) -> CheckedIntegration:
+def _add_limit_findings(
+    result: CheckedIntegration, all_results: Sequence[CheckedIntegration], *, has_all: bool
+) -> CheckedIntegration:
     """Add the findings about the limits on connections and sessions to the result of one integration.
 
     All integrations of a cluster share its connections, so those of the others in `all_results` count too. The result
     is returned unchanged if the keys are not in a cluster, if the program has no system service (`unit`), or if the
-    state of that service (`result.service`) was not read.
+    state of that service (`result.service`) was not read. `has_all` says whether no integration was left out.
     """
     integration = result.integration
     if not (integration and integration.cluster_id and integration.unit and result.service):
@@ -128,4 +131,5 @@ def _add_limit_findings(result: CheckedIntegration, all_results: Sequence[Checke
     other_connections = sum(
         host_checks.connections_of(other.service) for other in same_cluster if other.service and other is not result
     )
-    return replace(result, findings=(*result.findings, *host_checks.limit_findings(result.service, other_connections)))
+    limit_findings = host_checks.limit_findings(result.service, other_connections, has_all=has_all)
+    return replace(result, findings=(*result.findings, *limit_findings))

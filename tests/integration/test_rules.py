@@ -83,3 +83,9 @@ def test_a_damaged_or_newer_record_is_refused_and_a_new_member_is_not(change) ->
     assert parse_record(json.dumps(record | {"later": 1})) == WEB
     with pytest.raises(Conflict, match="cannot read"):
         parse_record(json.dumps(record | change))
+
+
+@pytest.mark.parametrize("has_all", [True, False])
+def test_the_count_of_connections_says_when_integrations_are_left_out(has_all) -> None:
+    workers, _ = limit_findings(ServiceState(limits={"worker_processes": 8}), has_all=has_all)
+    assert ("not counted" in workers.says) is not has_all

@@ -164,11 +164,12 @@ def connections_of(state: ServiceState) -> int:
     return max(len(state.processes), 1 + max(limits.get("worker_processes", 0), apache_processes))
 
 
-def limit_findings(state: ServiceState, other_connections: int = 0) -> Iterator[Finding]:
+def limit_findings(state: ServiceState, other_connections: int = 0, *, has_all: bool = True) -> Iterator[Finding]:
     """Check the service against the cluster's limit on connections and a process's limit on sessions.
 
     Args:
         other_connections: The connections of the cluster's other integrations.
+        has_all: Whether those include every other integration; if not, the finding says so.
     """
     connections = connections_of(state)
     fix = "configure fewer worker processes"
@@ -177,6 +178,8 @@ def limit_findings(state: ServiceState, other_connections: int = 0) -> Iterator[
         f"{pluralize(connections, 'connection')} of running or configured processes{others_note}; "
         f"the limit is {CONNECTIONS}"
     )
+    if not has_all:
+        message += " (integrations outside this check are not counted)"
     if connections + other_connections > CONNECTIONS:
         yield bad("workers", message, fix)
     elif 2 * connections + other_connections > CONNECTIONS:
