@@ -34,10 +34,15 @@ class StoredSecrets(Service):
     def read_all(self, clusters: Sequence[Cluster]) -> dict[StoredSecret, HsmctlError | None]:
         """Read each source once, and return its error, or None if it could be read.
 
-        The sources are read one after another, because one that runs a command may prompt at the terminal.
+        The sources are read one after another, because one that runs a command may prompt at the terminal. If
+        several users share a source, the one whose password is needed most stands for it.
         """
+        secrets_by_source: dict[Source, list[StoredSecret]] = {}
+        for secret in self._list_secrets(clusters):
+            secrets_by_source.setdefault(secret.source, []).append(secret)
         errors: dict[StoredSecret, HsmctlError | None] = {}
-        for secret in {secret.source: secret for secret in self._list_secrets(clusters)}.values():
+        for secrets in secrets_by_source.values():
+            secret = min(reversed(secrets), key=lambda candidate: (candidate.is_optional, candidate.is_for_changes))
             try:
                 self.connection.secret(secret.source, Prompt(PromptKind.PASSWORD, secret.owner), None)
                 errors[secret] = None
