@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 from support.cluster.plan_world import STORE
-from support.world import CLUSTER, NOW, three_hsms
+from support.world import CLUSTER, NOW, made_keys, three_hsms
 
 from hsmctl.app.plans import playbook_of
 from hsmctl.aws.cluster import Certificates
@@ -12,7 +12,9 @@ from hsmctl.base.errors import Conflict
 from hsmctl.change.storage import Hold
 from hsmctl.kms.key_reading import KmsKeyReader
 from hsmctl.kms.keys import KmsKeys
+from hsmctl.kms.rules.importable import can_be_wrapped
 from hsmctl.kms.rules.preflight import account_requirements, same_history
+from hsmctl.token.rules.key import KeyKind, KeySpec
 
 OURS = replace(three_hsms(), certificates=Certificates(cluster="our certificate"))
 CLONE = replace(OURS, cluster_id="cluster-clone")
@@ -118,3 +120,8 @@ def test_the_admin_logs_in_before_a_connected_key_store_goes_down_for_a_new_pass
     assert "1 check that admin can log in" in world.connected().run(repair).out
     world.run("kms store disconnect")
     assert "check that admin can log in" not in world.run(repair).out
+
+
+def test_a_key_that_cannot_be_wrapped_is_to_be_replaced_by_one_of_its_own_type():
+    private, _ = made_keys(KeySpec(kind=KeyKind.RSA, size="3072", label=b"signer", key_id=b"1"))
+    assert "key generate RSA --size 3072" in can_be_wrapped(private).fix

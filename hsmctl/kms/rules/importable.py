@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from datetime import datetime, timedelta
 
-from hsmctl.base.command import SAME_CLUSTER, Blank, Command
+from hsmctl.base.command import SAME_CLUSTER, Blank, Command, OptionValue
 from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.base.text_format import instant
 from hsmctl.change.rules.plan import Precondition
@@ -71,13 +71,13 @@ def can_be_wrapped(key: Key) -> Precondition:
         why = "it is not extractable"
     elif "wrap_with_trusted" in key.attributes:
         why = "only a trusted key may wrap it, and the KMS wrapping key is not trusted"
+    size = key.curve or str(key.bits)
+    options: dict[str, OptionValue] = {"--size": size, "--label": Blank("NAME"), "--extractable": True}
     return Precondition(
         what=f"{key.identity} can be wrapped",
         problem=f"{key.identity} cannot be wrapped",
         holds=not why,
         why=why,
         fix="this cannot be changed; create a key for KMS: "
-        + Command(
-            "key generate", "AES", cluster=SAME_CLUSTER, options={"--label": Blank("NAME"), "--extractable": True}
-        ),
+        + Command("key generate", key.key_type, cluster=SAME_CLUSTER, options=options),
     )
