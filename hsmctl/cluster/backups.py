@@ -67,7 +67,7 @@ class _RetentionInputs(BackupInputs):
 
 
 @dataclass(frozen=True, kw_only=True)
-class _SharingInputs(BackupInputs):
+class _BackupSharingInputs(BackupInputs):
     """The step inputs for sharing a backup; `accounts` replaces the previous list, and may be empty."""
 
     arn: str
@@ -345,7 +345,7 @@ class Backups(Service):
         return {}
 
     def _share(self, step: Step, _: StepResults) -> Wait[StepResults]:
-        sharing = _SharingInputs.of(step.inputs)
+        sharing = _BackupSharingInputs.of(step.inputs)
         if sharing.accounts:
             yield "calling PutResourcePolicy"
             self.use(AwsBackups).share(sharing.arn, sharing_policy(sharing.arn, sharing.accounts))
@@ -356,7 +356,7 @@ class Backups(Service):
 
     def _find_policy_deletion(self, step: Step, _: StepResults) -> StepResults | None:
         """Report the step as done if the policy was to be deleted and is gone. Setting one can be repeated."""
-        sharing = _SharingInputs.of(step.inputs)
+        sharing = _BackupSharingInputs.of(step.inputs)
         if sharing.accounts or self.use(AwsBackups).policy(sharing.arn):
             return None
         return {}
@@ -385,7 +385,8 @@ class Backups(Service):
             says = f"share it with {', '.join(accounts)}"
         step = _step(BackupAction.SHARE_BACKUP, says, backup, "cloudhsm:PutResourcePolicy")
         step = replace(
-            step, inputs=_SharingInputs(backup=backup.backup_id, arn=backup.arn, accounts=tuple(accounts)).stored()
+            step,
+            inputs=_BackupSharingInputs(backup=backup.backup_id, arn=backup.arn, accounts=tuple(accounts)).stored(),
         )
         return self._plan(title, backup, (step,), is_ready(backup), warnings=warnings)
 

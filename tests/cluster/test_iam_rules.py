@@ -35,7 +35,7 @@ def calls() -> set[str]:
     for path in Path(hsmctl_package.__file__).parent.rglob("*.py"):
         # Allowed only with --state or accounts: see tests/team and tests/net/test_account_access.py.
         if path.name not in ("s3_bucket.py", "assumed_role.py"):
-            found |= set(re.findall(r'[^_]translated\(f?"(\w+:\w+)', path.read_text()))
+            found |= set(re.findall(r'[^_]aws_errors\(f?"(\w+:\w+)', path.read_text()))
     return found - {"sts:GetCallerIdentity", "cloudwatch:PutMetricData"}  # needs no permission; only on request
 
 

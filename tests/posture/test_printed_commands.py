@@ -16,7 +16,7 @@ RUN = {
     *(name for line in UNMADE.values() for name in commands(line)),
     *(name for names in IN_OWN_TESTS.values() for name in names.split(", ")),
 }
-MENTIONED = {"help client-hosts", "help posture", "help recovery", "help troubleshooting", "knows no"}
+MENTIONED = {"help posture", "help recovery", "help troubleshooting", "knows no"}
 """Words after `hsmctl` that are part of a sentence."""
 
 

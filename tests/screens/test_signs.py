@@ -64,6 +64,7 @@ def own_ticks(source):
     tree = ast.parse(source)
     compared = set()
     drawn = set()
+    docstrings = {node.value for node in ast.walk(tree) if isinstance(node, ast.Expr)}
     for node in ast.walk(tree):
         called = node.func.id if isinstance(node, ast.Call) and isinstance(node.func, ast.Name) else ""
         if isinstance(node, ast.Compare) or called == "rank":
@@ -72,7 +73,7 @@ def own_ticks(source):
             drawn.add(node.args[0])
     for node in ast.walk(tree):
         is_mark = isinstance(node, ast.Attribute) and node.attr in TICKS and ast.unparse(node.value) == "Mark"
-        is_glyph = isinstance(node, ast.Constant) and "✓" in str(node.value)
+        is_glyph = isinstance(node, ast.Constant) and "✓" in str(node.value) and node not in docstrings
         is_unjudged = isinstance(node, ast.Name) and node.id == "NO_FINDING" and node in drawn
         if (is_mark and node not in compared) or is_glyph or is_unjudged:
             yield node.lineno

@@ -33,7 +33,7 @@ def test_a_change_needs_a_shared_state_a_reason_and_a_context_that_allows_it(run
 @pytest.mark.parametrize(("role", "folders"), [("viewer", ["checks"]), ("scaler", ["checks", "journal", "locks"])])
 def test_a_policy_allows_exactly_the_calls_to_s3(run, role, folders):
     statements = json.loads(run("a", "iam", "policy", role).out)["Statement"]
-    called = set(re.findall(r'translated\("(s3:\w+)', Path(s3_bucket.__file__).read_text()))
+    called = set(re.findall(r'aws_errors\("(s3:\w+)', Path(s3_bucket.__file__).read_text()))
     assert {action for each in statements for action in each["Action"] if action.startswith("s3:")} == called
     written = [arn for each in statements if "s3:PutObject" in each["Action"] for arn in each["Resource"]]
     assert written == [f"arn:aws:s3:::acme-ops/hsmctl/{folder}/*" for folder in folders]
