@@ -1,9 +1,15 @@
 """Works out the settings that a context needs for a new cluster.
 
-These are the cluster's CA file, its own client hosts and, after a restore, the users and password locations of the
-"original", the cluster whose backup was restored. The plans of `cluster init` and `cluster up` carry the result, so
-that it can be saved in the cluster's own section of the settings. A value that this section already has is never
-replaced.
+A *context* is a named group of settings. A *section* of it, `cluster.NAME` or `cluster.ID`, overrides them for one
+cluster. `context_of(cluster)` returns the context with that section applied. A password's *source* says where the
+password is read from, such as `file:/etc/app.pin`.
+
+A new cluster needs settings for its CA file and its own client hosts. A restored cluster also needs the users and
+password sources of the *original*, the cluster whose backup was restored. The plans of `cluster init` and `cluster up`
+carry the result, so that it can be saved in the cluster's section. A user, source or CA file that this section already
+has is never replaced.
+
+The result is a `NewSettings`: `values` has each setting as `config set` takes it, and `about` describes them in words.
 """
 
 from __future__ import annotations
@@ -58,14 +64,22 @@ class NewClusterSettings(Service):
         return NewSettings(about=" and ".join(descriptions), values=values, section=self._section(cluster))
 
     def inherited_settings(self, cluster: Cluster, original: Cluster) -> NewSettings | None:
-        """Return the original's users, password locations and CA where the restored cluster's would differ.
+        """Return the original's users, password sources and CA where the restored cluster's would differ.
 
         A restored cluster has the users, passwords and CA of its backup, so it needs the original's settings for them.
         Nothing is inherited that the restored cluster's section sets itself. Return None if nothing differs.
 
-        A password's location ("source") in the context may contain `{cluster}`, which gives each cluster a place of its
-        own. The restored cluster keeps that place unless it is known to be empty while the original's may hold the
-        password.
+        Each user with a password source in the original's settings is decided by the first case that applies:
+
+        1. The restored cluster's section names a source for the user, or both clusters have the same source. Nothing
+           is inherited.
+        2. The context's source contains `{cluster}`, so each cluster has a source of its own. The original's source is
+           inherited only if the restored cluster's is known to be empty and the original's may hold the password.
+        3. Otherwise the original's source is inherited.
+
+        For example, the context has `file:{cluster}.pin`, and "orders" is restored as "copy". If only orders.pin
+        exists, "copy" inherits `file:orders.pin`. If copy.pin holds a password, or neither file does, it inherits no
+        source.
 
         The original's CA file is inherited only if it exists, and not if the restored cluster's settings name a file
         that does not exist yet, because the plan writes the CA there.
@@ -73,7 +87,8 @@ class NewClusterSettings(Service):
         original_context = self.connection.context_of(original)
         restored_context = self.connection.context_of(cluster)
         section = self._section(cluster)
-        # A section that does not exist yet starts as a copy of the one that `like` names.
+        # What the section holds so far. `section.like` is empty unless the section is new and will start as a copy of
+        # another one; it is then the name of that other section.
         cluster_entry = self.context.cluster.get(section.like or section.name) or ClusterEntry()
         values = {}
         user = cluster_entry.user or original_context.user
@@ -81,20 +96,24 @@ class NewClusterSettings(Service):
             values["user"] = user
         if cluster_entry.crypto_users is None and original_context.crypto_users != restored_context.crypto_users:
             values["crypto_users"] = ",".join(original_context.crypto_users)
+        # These four have the password sources by user name. Only `context_sources` still has `{cluster}` in them.
+        original_sources = sources_by_user(original_context.user, original_context)
         restored_sources = sources_by_user(restored_context.user, restored_context)
         section_sources = sources_by_user(user, cluster_entry)
         context_sources = sources_by_user(self.context.user, self.context)
-        for name, source in sources_by_user(original_context.user, original_context).items():
-            if name in section_sources or source == restored_sources.get(name):
+        for owner, original_source in original_sources.items():
+            if owner in section_sources or original_source == restored_sources.get(owner):
                 continue
-            has_place_per_cluster = (
-                name in restored_sources and name in context_sources and is_template(context_sources[name])
+            has_source_per_cluster = (
+                owner in restored_sources and owner in context_sources and is_template(context_sources[owner])
             )
-            if has_place_per_cluster and (
-                self._may_hold_password(restored_sources[name], name) or not self._may_hold_password(source, name)
+            if has_source_per_cluster and (
+                self._may_hold_password(restored_sources[owner], owner)
+                or not self._may_hold_password(original_source, owner)
             ):
                 continue
-            values[password_key(user, name)] = typed_source(source)
+            # The setting is `password` for the section's own user, and `passwords.NAME` for any other.
+            values[password_key(user, owner)] = typed_source(original_source)
         about = "the users of the restored cluster" if values else "the cluster's CA"
         is_written_by_plan = restored_context.customer_ca is not None and not restored_context.customer_ca.exists()
         has_own_ca = (
@@ -122,9 +141,10 @@ class NewClusterSettings(Service):
     def _may_hold_password(self, source: Source, user: str) -> bool:
         """Return False only if the source is known to hold no password for the user.
 
-        A prompt (an empty place) and a source such as a command (`FROM_CONTEXT`) are not tried, and count as holding
-        one.
+        Two kinds of source are not read, and count as holding one. `place_of` returns an empty string for a prompt, and
+        `FROM_CONTEXT` for a source that hsmctl cannot write to, such as a command. For any other source it returns the
+        source as text, which `storage` opens.
         """
         passwords = self.use(Passwords)
-        place = passwords.place_of(source, user)
-        return place in ("", FROM_CONTEXT) or passwords.storage(place, user).read() is not None
+        source_text = passwords.place_of(source, user)
+        return source_text in ("", FROM_CONTEXT) or passwords.storage(source_text, user).read() is not None

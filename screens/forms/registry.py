@@ -1,8 +1,9 @@
 """Chooses and assembles the form for a shell command.
 
-`JOBS` lists the commands that have a form of their own; a *job* is the function that lays such a form out (see
-`job.py`). Any other command gets a form generated from its options. `layout_for` then adds what all forms share: lists
-to pick from, fields for approvals and MFA, and lint warnings.
+A `Form` is a list of fields. A `Layout` is a function that takes the values entered so far and returns the form to
+show, so a form can change while the user types. A *job* is a function that makes the layout for one command; `JOBS` has
+them by the command's words. Any other command gets a layout that is generated from its options. `layout_for` chooses
+between the two, and adds what all forms share.
 """
 
 from __future__ import annotations
@@ -59,6 +60,20 @@ JOBS: Mapping[tuple[str, ...], Job] = {
 
 def layout_for(situation: FormSituation, *, at_once: bool = False) -> Layout:
     """Return the layout of a command's form, a function from the current values to the form; runs on a thread.
+
+    Six functions add to the form, in this order:
+
+    1. `with_picks` gives fields their lists to pick from, such as regions. It may ask AWS. It comes first, because the
+       job and the generated layout take their fields from its result.
+    2. `with_typed_fields` adds the fields that the user typed on the `:` line and that the job does not ask for, so
+       that no typed value is lost. The generated layout does not need this.
+    3. `with_admin_fields` moves the approval file and the admin's MFA key out of "Advanced" if the change needs them.
+    4. `with_short_names` shows the selected keys by label. The command still gets their PKCS#11 URIs.
+    5. `with_lint_remarks` puts a warning beside a field whose value would make a key break a lint rule.
+    6. `with_fields_named` rewrites help texts to name a field by its label instead of its `--option`.
+
+    Steps 3 to 5 add no field. They follow step 2 so that they see every field. Step 6 is last so that it sees the final
+    labels and help texts.
 
     Args:
         situation: The command's fields, and what the screen knows, such as its cluster and selected rows.

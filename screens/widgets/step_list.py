@@ -1,7 +1,16 @@
 """The list of steps in the wizard for a new cluster. Each step takes one to three lines, as room allows.
 
-It is a `Table`, and so has a cursor, a filter and saving, but it draws the lines that a callback returns instead of
-columns. `self._shown` is the base class's list of visible items.
+A step's three lines are its title, its summary, and a stroke that connects it to the next step:
+
+    ✓  1 Title of the step
+    │    summary of the step
+    │
+
+With less room, every step loses its stroke line, and then its summary.
+
+The list is a `Table`, and so has a cursor, a filter and saving, but it draws these lines instead of columns. A *row* is
+one step. From the base class come `rows.items` (all steps), `_shown` (the steps that pass the filter) and `cursor` (the
+index of the selected row). A line is given as `Spans`: pieces of text, each with its style.
 """
 
 from __future__ import annotations
@@ -27,10 +36,15 @@ class StepList(Table[Step]):
 
     @property
     def _lines_per_step(self) -> int:
+        """The number of lines, 1 to 3, that each step gets so that all steps fit.
+
+        The height counts one line more than it has, because the last step's stroke line is blank and may be cut off.
+        For example, 8 steps get three lines each from a height of 23, and two from a height of 15.
+        """
         return max(1, min(3, (self.size.height + 1) // max(1, len(self.rows.items))))
 
     def watch_cursor(self, old: int, new: int) -> None:
-        """Redraw the lines of both steps."""
+        """Redraw the step that the cursor has left and the step that it has reached."""
         super().watch_cursor(old, new)
         for row in (old, new):
             self.refresh_lines(row * self._lines_per_step, self._lines_per_step)
@@ -41,14 +55,17 @@ class StepList(Table[Step]):
         self.action_move(event.y // self._lines_per_step - self.cursor)
 
     def _arrange(self) -> None:
+        """Lay the table out, and leave no room for a heading."""
         super()._arrange()
         self._head_height = 0
 
     def _line_at(self, y: int, scrolled: int) -> Strip:
-        row, part = divmod(y + scrolled, self._lines_per_step)
+        """Draw the line `y` of the widget; `scrolled` is the number of lines that are scrolled out above it."""
+        row, line_in_step = divmod(y + scrolled, self._lines_per_step)
         if row >= len(self._shown):
             return self._painter.blank(self.size.width)
-        spans = fit_spans(self._step_lines(self._shown[row])[part], self.size.width)
-        is_highlighted = row == self.cursor and part < 2
+        spans = fit_spans(self._step_lines(self._shown[row])[line_in_step], self.size.width)
+        is_title_or_summary = line_in_step < 2
+        is_highlighted = row == self.cursor and is_title_or_summary
         style_class = "table--cursor" if is_highlighted else ""
         return self._painter.strip(spans, self.size.width, style_class)

@@ -2,6 +2,11 @@
 
 The files are written directly, with one SoftHSM token for each crypto user; `NodeRecord` holds their slots and internal
 PINs. Except for `add_token`, these functions must only be used while the HSM is not running.
+
+A SoftHSM token is a folder with one file for each key, and the file `token.object` (`TOKEN_OBJECT`). SoftHSM encrypts
+the private objects with the *token key*. `token.object` holds the token's label, its serial number, and the token key
+encrypted with the PIN. All tokens of a cluster have the same token key. So a copied token needs only a new
+`token.object` to get another label, serial number and PIN, and its keys stay readable.
 """
 
 from __future__ import annotations
@@ -23,7 +28,7 @@ from hsmctl.lab.hsm.user import HsmUsers, UserRole
 from hsmctl.token.rules.hsm_limits import limits
 
 _OUTSIDE_SLOT = 0x10001
-"""The slot id of the token in a key copy for another program."""
+"""The slot id of a program clone's token. SoftHSM takes it from the last eight hex digits of the serial number."""
 _TEN_YEARS = timedelta(days=3650)
 
 
@@ -36,7 +41,7 @@ def build_empty(folder: NodeFolder, record: NodeRecord) -> None:
 def build_clone(folder: NodeFolder, record: NodeRecord, snapshot: NodeFolder) -> None:
     """Fill the folder of an HSM with a snapshot of another one; the snapshot is moved, not copied.
 
-    The tokens keep their key and objects, but get new serial numbers and PINs.
+    The tokens keep their token key and objects, but get new serial numbers and PINs.
     """
     record = replace(record, tokens={})
     _prepare(folder, record)
@@ -53,12 +58,18 @@ def build_clone(folder: NodeFolder, record: NodeRecord, snapshot: NodeFolder) ->
 
 
 def build_program_clone(folder: NodeFolder, name: str, token_key: str, token: Path, pin: str) -> None:
-    """Fill the folder of a key copy for another program from a copy of one user's token, which is moved.
+    """Fill the folder of a program clone: a copy of one crypto user's keys that another program opens with SoftHSM.
 
-    The program opens it with SoftHSM; the label of the token is `name`, the PIN is in a file.
+    No emulated HSM serves this copy. The folder gets the token, a SoftHSM configuration, and a file with the PIN.
+
+    Args:
+        name: The clone's name, which becomes the token's label and determines its serial number.
+        token_key: The token key, in hex, of the HSM from which the token was copied.
+        token: The folder of the copied token. It is moved into `folder`.
+        pin: The PIN with which the program logs in, `user:password`.
     """
-    digest = hashlib.sha256(name.encode()).hexdigest()
-    serial = f"{digest[:8]}{_OUTSIDE_SLOT:08x}"
+    name_digest = hashlib.sha256(name.encode()).hexdigest()
+    serial = f"{name_digest[:8]}{_OUTSIDE_SLOT:08x}"
     token_data = token_object(label=name, serial=serial, token_key=bytes.fromhex(token_key), pin=pin)
     (token / TOKEN_OBJECT).write_bytes(token_data)
     add_lock_files(token)

@@ -7,6 +7,16 @@ is still reported.
 
 `Facts` is all that `status` has read about the cluster. Its `coverage` is the result of comparing the HSMs' keys and
 users (the sync check), whose `evidence.counts` has CloudWatch's latest values by metric and HSM id.
+
+A `Problem` has a `cause`, a sentence (`says`), the HSMs that it concerns (`hsms`) and a subject (`about`). Two causes
+can mean that CloudWatch has no values for an HSM yet:
+
+- NO_METRIC comes from the health check. The HSMs in `hsms` have no recent HsmUnhealthy metric.
+- NOT_SEEN comes from the sync check, for anything that it could not see. It matters here only if the finding is of the
+  kind COUNT, which means an HSM's number of keys or users. `about` is then the name of that count's metric.
+
+For example, an HSM that joined two minutes ago can cause one NO_METRIC problem and two NOT_SEEN problems, for keys and
+for users. All three become pending with the cause NO_METRIC and the same sentence, so `status` can show them as one.
 """
 
 from __future__ import annotations
@@ -33,9 +43,8 @@ _FIRST_BACKUP = timedelta(hours=1)
 def hsms_without_metrics(problem: Problem, facts: Facts) -> frozenset[str]:
     """Return the HSMs for which CloudWatch has too few values, if that is what the problem says; else none.
 
-    Two kinds of problem say so: a missing health metric, and a count of keys or users that the sync check could not
-    see. The latter is `about` its metric. If it names no HSM, the result is the active HSMs without that count, except
-    the unhealthy ones.
+    A NO_METRIC problem always names its HSMs. A NOT_SEEN problem about a count may name none. The result is then the
+    active HSMs that lack this count, except the unhealthy ones.
     """
     if problem.cause is Cause.NO_METRIC:
         return frozenset(problem.hsms)
@@ -50,8 +59,13 @@ def hsms_without_metrics(problem: Problem, facts: Facts) -> frozenset[str]:
 def allow_time_to_start(problems: Iterable[Problem], facts: Facts) -> Iterator[Problem]:
     """Yield the problems, with those that only need time changed to pending.
 
-    Missing metrics are pending only if every HSM that lacks them is known to have just joined (`facts.new_hsms`). If
-    these HSMs already have a count, the problem keeps its own sentence.
+    Three kinds of problem only need time:
+
+    - Missing metrics, if every HSM that lacks them is known to have just joined (`facts.new_hsms`). The new sentence
+      says that counts are not known yet. That would be false for a NOT_SEEN problem whose HSMs already have a value of
+      the count, so such a problem keeps its own sentence.
+    - Too few HSMs, if the cluster was just restored and waits for its first HSMs.
+    - A missing backup, if AWS is creating the first one.
     """
     cluster_id = facts.cluster.cluster_id
     for problem in problems:
@@ -83,6 +97,7 @@ def allow_time_to_start(problems: Iterable[Problem], facts: Facts) -> Iterator[P
 
 
 def _awaits_first_backup(facts: Facts) -> bool:
+    """Return whether the cluster has backups, and all of them are recent and still being created."""
     backups = value_or(facts.backups, ())
     return bool(backups) and all(
         backup.state is BackupState.CREATE_IN_PROGRESS and backup.created and facts.at - backup.created <= _FIRST_BACKUP
@@ -91,6 +106,7 @@ def _awaits_first_backup(facts: Facts) -> bool:
 
 
 def _have_counts(hsm_ids: frozenset[str], metric: str, facts: Facts) -> bool:
+    """Return whether CloudWatch has a value of this metric for each of these HSMs."""
     return isinstance(facts.coverage, Ok) and hsm_ids.issubset(facts.coverage.value.evidence.counts.get(metric, ()))
 
 
