@@ -7,6 +7,31 @@ part is imported and opened when it is first used, because boto3, paramiko and S
 A replica is one place where keys can be read separately: a PKCS#11 token, or a single HSM in the lab, which is hsmctl's
 emulation of CloudHSM. A cluster without an entry under `tokens` has an implied token: CloudHSM's PKCS#11 library on one
 of its client hosts. A source says where a secret is read from, such as a file, Secrets Manager or a prompt.
+
+A client host is a machine with CloudHSM's Client SDK. Four adapters deal with client hosts:
+
+- `hosts` connects to them, for example by SSH. The other three go through it.
+- `clients` inspects, installs and configures the Client SDK on a host.
+- `consoles` runs cloudhsm-cli on a host that the caller names.
+- `console` takes a cluster instead, chooses one of its hosts, and uses `consoles` there.
+
+A login is a crypto user with a password. Which method returns it depends on what the caller has:
+
+- `login` takes a replica. `login_entry` finds the settings that name its user, and `login_name` names its prompt.
+- `checking_login` takes a cluster, and returns the user that the settings name for checking its keys. `stored_login` is
+  the same, but never prompts.
+- `user_login` takes a cluster and the name of any crypto user. `checking_source` finds that user's password source.
+
+All of them read the password with `secret`, which keeps it in the cache `passwords`. A change reads its secrets, such
+as an admin's password, with `secret_for_change`, which keeps them in the cache `answers` until the change has ended.
+
+Four methods return a copy of the connection. A copy creates its own services. It shares both caches and the adapters
+that are open already, and such an adapter keeps the settings of the connection that opened it. The differences are:
+
+- `with_new_settings`: the copy has other settings, and opens again the adapters that `use_settings` drops.
+- `as_user`: the copy's `login` returns one fixed user.
+- `for_change`: the copy has its own `answers`, which start with the original's.
+- `for_one_reading`: the copy has its own `account`, which caches AWS's replies, and its own `console`.
 """
 
 from __future__ import annotations
@@ -105,8 +130,8 @@ class Connection:
     """The services and adapters that `use` has created, by class."""
     _user: Login | None = field(default=None, init=False, repr=False)
     """The crypto user that `as_user` has set for all tokens; None if the settings decide."""
-    _cluster_names: dict[str, str] = field(default_factory=dict, init=False, repr=False)
-    """The Name tags of the clusters whose settings were asked for, by id."""
+    _cluster_names: dict[str, str | None] = field(default_factory=dict, init=False, repr=False)
+    """The Name tags of the clusters whose settings were asked for, by id; None if the tag was not needed."""
 
     def use(self, kind: Callable[..., T]) -> T:
         """Return this connection's instance of a service or adapter class, and create it on first use.
@@ -210,14 +235,16 @@ class Connection:
             return for_cluster(self.context, cluster.cluster_id, cluster.name)
         if not cluster.startswith(ID_PREFIX):
             return for_cluster(self.context, "", cluster)
-        if cluster not in self._cluster_names:
-            self._cluster_names[cluster] = self._name_for_settings(cluster)
-        return for_cluster(self.context, cluster, self._cluster_names[cluster])
+        name = self._cluster_names.get(cluster)
+        if name is None:  # also if it was not needed before, because the settings may have changed
+            name = self._name_for_settings(cluster)
+            self._cluster_names[cluster] = name
+        return for_cluster(self.context, cluster, name or "")
 
-    def _name_for_settings(self, cluster_id: str) -> str:
-        """Return the cluster's Name tag; empty, without a request, if no setting depends on it."""
+    def _name_for_settings(self, cluster_id: str) -> str | None:
+        """Return the cluster's Name tag; None, without a request, if no setting depends on it."""
         if not depends_on_name(self.context, cluster_id):
-            return ""
+            return None
         try:
             return self.account.find_in_any_region(cluster_id).name
         except Conflict as error:
@@ -343,7 +370,7 @@ class Connection:
 
     @cached_property
     def holds(self) -> Holds:
-        """Return the holds on clusters."""
+        """Return the store of holds. A hold marks a cluster so that removals, scale-down and migration are refused."""
         return self.state.holds
 
     @cached_property
@@ -723,6 +750,9 @@ class Connection:
 
         The context's own user has the setting `password`. For other users, or without that setting, a stored source in
         `passwords` comes first, and then the password of a token entry for this cluster and user.
+
+        Args:
+            user: The name in lower case, as `--crypto-user` supplies it.
         """
         context = self.context_of(cluster_id)
         source = context.passwords.get(user, Source(SourceKind.PROMPT))

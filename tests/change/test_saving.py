@@ -161,3 +161,12 @@ def test_a_password_that_is_stored_under_the_name_of_the_restored_cluster_is_kep
         (tmp_path / f"{name}.pin").touch(0o600)
         (tmp_path / f"{name}.pin").write_text("correct horse")
         assert inherited(tmp_path, text) == values
+
+
+def test_a_new_section_by_name_applies_to_an_id_that_was_asked_for_before() -> None:
+    outside = world.World()
+    outside.plane.held[ORIGINAL.cluster_id] = ORIGINAL
+    connection = outside.hsmctl(world.lab_context())
+    connection.context_of(ORIGINAL.cluster_id)
+    connection.use_new_settings(NewSettings(about="its user", values={"user": "ops"}, section=ClusterSection("orders")))
+    assert connection.context_of(ORIGINAL.cluster_id).user == "ops"
