@@ -75,7 +75,12 @@ def read_certificates(path: Path) -> str:
 
 
 def from_hex(text: str) -> bytes:
-    """Decode hexadecimal text, which may have `0x`, colons, commas and blanks; empty for other text."""
+    """Decode hexadecimal text, which may have `0x`, colons, commas and blanks; empty for other text.
+
+    In a list such as `0x1, 0x2f`, an item with one digit is a whole byte.
+    """
+    if text.lower().count("0x") > 1:
+        text = re.sub(r"\b0[xX]([0-9a-fA-F])\b", r"0x0\1", text)
     digits = re.sub(r"\b0[xX]|[\s:,]", "", text)
     if len(digits) % 2 == 0 and re.fullmatch("[0-9a-fA-F]+", digits):
         return bytes.fromhex(digits)

@@ -207,16 +207,25 @@ class KeyCertificates(Service):
     ) -> list[Imported]:
         """Return the certificates on the token that have the id, label or public key of `key`.
 
+        A certificate that cannot be parsed is left out. Raises UsageError if that leaves none.
+
         Raises Conflict if there is none; `hint` is the next step that the error suggests.
         """
         certificates = _certificates_of(token, key)
         if not certificates:
             why = f"{replica.name} has no certificate with the key's id, label or public key"
             raise Conflict(f"cannot find the certificate of {key.identity}", why, hint)
-        return [
-            KeyFormats().certificates(token.objects.values(certificate).get("value", b""))[0]
-            for certificate in certificates
-        ]
+        parsed_certificates = []
+        errors = []
+        for certificate in certificates:
+            der = token.objects.values(certificate).get("value", b"")
+            try:
+                parsed_certificates.append(KeyFormats().certificates(der)[0])
+            except UsageError as error:
+                errors.append(error)
+        if not parsed_certificates:
+            raise errors[0]
+        return parsed_certificates
 
     def stored_issuers(self, token: Token, der: bytes) -> list[bytes]:
         """Return the chain of issuers of the certificate `der`, as far as the token stores it, as DER."""

@@ -46,8 +46,10 @@ class ExpectedClients(Service):
 
         The result is a caution and the hsmctl command that allows the host. Either may be empty.
         """
-        key = cluster.name if cluster.name in self.context.cluster else cluster.cluster_id
-        section = ClusterSection(key)
+        section = ClusterSection(cluster.cluster_id)
+        # A section by id hides the section by name.
+        if cluster.name in self.context.cluster and cluster.cluster_id not in self.context.cluster:
+            section = ClusterSection(cluster.name)
         if served_id := self.hosts_of_other_clusters(cluster).get(host):
             add_command = section.command({"clients": host}, add=True)
             return (

@@ -300,3 +300,12 @@ def test_a_host_needs_no_address_of_an_hsm_that_is_being_deleted(fleet: Fleet, a
     printed = fleet.run("client", "check", "-o", "json").out + fleet.run("status", "-o", "json").out
     assert "missing: " not in printed
     assert "not in the cluster" not in printed
+
+
+@pytest.mark.parametrize(("sections", "advised"), [(("orders",), "orders"), (("orders", CLUSTER), CLUSTER)])
+def test_hosts_are_to_be_listed_in_the_section_that_applies(fleet: Fleet, sections, advised) -> None:
+    fleet.plane.held[OTHER] = replace(three_hsms(), cluster_id=OTHER, hsms=())
+    context = replace(lab_context(), cluster=dict.fromkeys(sections, ClusterEntry()))
+    expected = fleet.hsmctl(context, folder=fleet.folder).use(ExpectedClients)
+    caution, _ = expected.admission_advice(replace(three_hsms(), tags={"Name": "orders"}), "app1")
+    assert f"cluster.{advised}.clients" in caution

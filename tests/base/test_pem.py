@@ -9,7 +9,7 @@ import pytest
 from support.initialization.certificates import root
 
 from hsmctl.base.errors import UsageError
-from hsmctl.base.pem import read_certificates
+from hsmctl.base.pem import from_hex, read_certificates
 
 PEM = root("one", datetime.now(UTC)).pem
 KEY = "-----BEGIN PRIVATE KEY-----\nAAAA\n-----END PRIVATE KEY-----\n"
@@ -32,3 +32,7 @@ def test_a_key_in_place_of_the_certificate_is_named(tmp_path):
     (tmp_path / "ca").write_text(KEY)
     with pytest.raises(UsageError, match="PRIVATE KEY block and no certificate"):
         read_certificates(tmp_path / "ca")
+
+
+def test_bytes_without_a_leading_zero_are_not_joined():
+    assert from_hex("0x1, 0x2, 0xab") == b"\x01\x02\xab"

@@ -112,3 +112,12 @@ def test_jarsigner_signs_with_the_stored_chain_and_verifies_it_strictly(tmp_path
     assert "jar verified." in report
     assert "X.509, CN=Issuing" in report
     assert "X.509, CN=Root" in report
+
+
+def test_a_damaged_certificate_does_not_hide_the_good_one_of_a_key(world):
+    objects = world.real["alpha"].objects
+    (private,) = objects.find({"class": 3, "label": b"releases"})
+    world.key("cert import answer.pem --key releases --label current")
+    damaged = {"class": 1, "certificate_type": 0, "subject": b"0\0", "value": b"damaged"}
+    objects.create({**damaged, "label": b"old", "id": private.identity.key_id})
+    assert world.made("cert export releases") in Path("releases.pem").read_bytes()

@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from hsmctl.base.errors import UsageError
+from hsmctl.key.io.alternative_names import alternative_names
 from hsmctl.key.io.subjects import parse_subject
 
 
@@ -48,3 +49,8 @@ def test_a_wrong_subject_is_refused_with_its_cause(typed: str, why: str) -> None
     with pytest.raises(UsageError) as refused:
         parse_subject(typed)
     assert why in refused.value.why
+
+
+def test_a_mistyped_address_does_not_become_a_dns_name() -> None:
+    with pytest.raises(UsageError, match="not an IP address"):
+        alternative_names(["IP:10.0.0.l"])

@@ -76,3 +76,9 @@ def test_work_that_a_cluster_names_is_not_listed_beside_it():
 def test_a_temporary_cluster_has_no_age_without_the_time_of_its_facts():
     status = replace(cluster_status(Facts(cluster=TAGGED, at=NOW)), facts=None)
     assert list(work_beside_clusters([status], [])) == []
+
+
+def test_an_unfinished_clean_up_does_not_hide_the_backups_of_its_drill():
+    clean_up = replace(drill(step_state=StepState.FAILED), operation_id="op2")
+    (leftover,) = find_leftovers([], [BACKUP], [drill(state=OperationState.ABANDONED), clean_up])
+    assert leftover.resume == "hsmctl operation resume op2"

@@ -68,22 +68,35 @@ def _other_name_value(der: bytes) -> str:
 
 
 def _parse_prefixed_name(text: str) -> x509.GeneralName:
-    """Parse one item of a --host list, which may have a prefix such as `DNS:` or `URI:`."""
+    """Parse one item of a --host list, which may have a prefix such as `DNS:` or `URI:`.
+
+    An address after `DNS:` is stored as an address, because TLS clients do not match it against a DNS name.
+    """
     kind, _, value = text.partition(":")
     match kind:
         case "URI":
             return _parse_uri(value)
         case "email":
             return _parse_mail_address(value)
-        case "DNS" | "IP":
+        case "IP":
+            return _parse_address(value)
+        case "DNS":
             return _parse_host(value)
         case _:
             return _parse_host(text)
 
 
-def _parse_host(text: str) -> x509.GeneralName:
-    with suppress(ValueError):
+def _parse_address(text: str) -> x509.GeneralName:
+    try:
         return x509.IPAddress(ipaddress.ip_address(text.strip("[]")))
+    except ValueError as error:
+        hint = "write it like IP:10.0.0.1, or a name like DNS:www.example.com"
+        raise UsageError(f"invalid host IP:{text}", "it is not an IP address", hint) from error
+
+
+def _parse_host(text: str) -> x509.GeneralName:
+    with suppress(UsageError):
+        return _parse_address(text)
     if not text.isascii():
         raise UsageError(f"invalid host {text}", "certificates hold only ASCII names", "give its xn-- form: idn2 NAME")
     if not _DNS_NAME.fullmatch(text.removesuffix(".")):

@@ -75,10 +75,12 @@ def find_leftovers(
     clusters: Sequence[Cluster], backups: Sequence[Backup], operations: Iterable[Operation]
 ) -> tuple[DrillLeftover, ...]:
     """Return what drills left in a region: clusters by their tag, and backups of clusters that a drill has deleted."""
-    drills = {drill_of(operation): operation for operation in operations if operation.plan.noun == NOUN}
+    drill_operations = [operation for operation in operations if operation.plan.noun == NOUN]
+    # A drill and its clean-ups have the same id; the last of them stands for the drill.
+    drills = {drill_of(operation): operation for operation in drill_operations}
     by_cluster = {
         leftover.cluster_id: leftover
-        for leftover in (*_deleted_leftovers(drills), *_tagged_leftovers(clusters, drills))
+        for leftover in (*_deleted_leftovers(drill_operations, drills), *_tagged_leftovers(clusters, drills))
     }
     existing = {cluster.cluster_id for cluster in clusters if cluster.state is not ClusterState.DELETED}
     return tuple(
@@ -101,13 +103,14 @@ def _tagged_leftovers(clusters: Sequence[Cluster], drills: Mapping[str, Operatio
             )
 
 
-def _deleted_leftovers(drills: Mapping[str, Operation]) -> Iterator[DrillLeftover]:
-    """Yield the temporary clusters that these drills have deleted; their backups may remain.
+def _deleted_leftovers(operations: Iterable[Operation], drills: Mapping[str, Operation]) -> Iterator[DrillLeftover]:
+    """Yield the temporary clusters that these drills and clean-ups have deleted; their backups may remain.
 
     The deleting step has the inputs "source" and "backup": the ids of the tested cluster and of the restored backup.
     The temporary cluster's id is an input too, or the result of an earlier step (`operation.found`).
     """
-    for drill, operation in drills.items():
+    for operation in operations:
+        drill = drill_of(operation)
         for record in operation.steps:
             if record.step.action == ClusterAction.DELETE_CLUSTER and record.state is StepState.DONE:
                 inputs = {**record.step.inputs, **operation.found}
@@ -116,7 +119,7 @@ def _deleted_leftovers(drills: Mapping[str, Operation]) -> Iterator[DrillLeftove
                     drill=drill,
                     source=inputs["source"],
                     backup=inputs["backup"],
-                    operation=operation,
+                    operation=drills[drill],
                 )
 
 

@@ -152,11 +152,14 @@ def with_requirements(result: ComparisonResult, requirements: Requirements) -> C
 def _with_baseline(result: ComparisonResult, baseline: Baseline, missing_code: ExitCode) -> ComparisonResult:
     """Return the result with its changes since the baseline.
 
-    The keys of a user who could not be listed now are not called missing; they make the check incomplete.
+    The keys of a user who could not be listed now are not called missing; they make the check incomplete. If no
+    replica could be read, nothing is compared.
 
     Args:
         missing_code: The exit code if keys are missing or changed.
     """
+    if len(result.report.unreadable) == len(result.report.readings):
+        return _add_failure(result, ["No keys were compared with the baseline"], ExitCode.PARTIAL)
     unlisted_users = set()
     for scope in result.report.key_scopes.values():
         # If a cluster's users are unknown, any further user of the baseline may have been left out.

@@ -71,3 +71,13 @@ def test_another_file_is_written_although_a_key_was_lost(baseline, exists):
         saved.write_text(baseline.read_text())
     assert check_and_save(OTHERS, baseline, saved).code == ExitCode.NO
     assert hsmctl(World(keys=OTHERS), "sync", "check", "--baseline", str(saved)).code == ExitCode.OK
+
+
+def test_no_key_is_called_missing_if_no_replica_can_be_read(baseline):
+    world = World()
+    for hsm_id in HSMS:
+        world.tokens.errors[hsm_id] = Unreachable(hsm_id, "no answer")
+    ran = hsmctl(world, "sync", "check", "--baseline", str(baseline))
+    assert "missing" not in ran.out
+    assert "No keys were compared with the baseline" in ran.out
+    assert ran.code != ExitCode.OK
