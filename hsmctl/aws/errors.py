@@ -1,6 +1,6 @@
 """Translates boto3's exceptions into hsmctl's errors, with a hint for each AWS error code.
 
-Every AWS call runs inside `with aws_errors("service:Action")`. The class of the resulting error decides the exit code,
+Every AWS call runs inside `with aws_errors(iam_action)`. The class of the resulting error decides the exit code,
 and whether trying again may help. botocore is imported only when a request is made.
 """
 
