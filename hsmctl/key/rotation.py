@@ -229,7 +229,7 @@ class KeyRotation(Service):
             preconditions += self.use(LabelChecks).preconditions(scope.replicas[0], renamed)
         warning = (
             f"what the old key encrypted, wrapped or signed then needs {old_label}, "
-            "and its certificates do not fit the new key"
+            "and its certificates do not fit the new key; during the last steps, the label finds both keys"
         )
         # Checked again after the new key has the label: of two rotations at once, at least one then sees the other.
         allowed_ids = [*holder_ids, spec_of_inputs(create.inputs).key_id]

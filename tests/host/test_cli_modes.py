@@ -384,6 +384,16 @@ def test_setting_a_password_names_the_commands_to_type(broken):
     assert broken.starts == 1
 
 
+def test_a_trial_of_single_commands_blames_no_setting(host):
+    with (
+        cli_trial(CliMode.SINGLE),
+        host.console() as console,
+        pytest.raises(NoSession, match="it did not come up on app1"),
+        console.login(ADMIN, Role.ADMIN, SigningKey("PEM", bytes)),
+    ):
+        pass
+
+
 def test_mfa_is_refused_before_the_password_is_sent(host):
     with (
         host.console(CliMode.SINGLE) as console,

@@ -74,8 +74,8 @@ class CliChannel:
 
         Args:
             choice: The host's mode, shared with its other channels. `choice.mode` is AUTO until one of the two modes
-                has worked, and `choice.learn` records which. `is_fixed` means that the mode was prescribed, as by the
-                host's settings, and `is_remembered` that an earlier process fell back to single commands.
+                has worked, and `choice.learn` records which. `is_remembered` means that an earlier process
+                fell back to single commands.
             listener: Gets everything that the program prints, without passwords.
         """
         self._program = program
@@ -180,7 +180,9 @@ class CliChannel:
         logins = [login_line(login.user, role, cluster) for cluster, (login, role) in self._single.logins.items()]
         typed_lines = [*logins, *self.skipped_lines, *lines]
         program = self._program
-        raise no_session(program.client, program.cluster_option, typed_lines, is_setting=self._choice.is_fixed)
+        raise no_session(
+            program.client, program.cluster_option, typed_lines, is_setting=self._choice.is_single_by_setting
+        )
 
     def close(self) -> None:
         """End the session, and with it the tokens that were created in it. It can be called again."""

@@ -116,7 +116,9 @@ class CliConsoles:
         with self._clients.connect(host) as client, ExitStack() as stack:
             # `doctor` and `config setup` can force a mode and listen to the output; otherwise `trial.mode` is None.
             trial = current_trial()
-            choice = self._choices[host] if trial.mode is None else ModeChoice(trial.mode, self._clock)
+            choice = self._choices[host]
+            if trial.mode is not None:
+                choice = choice.forced_to(trial.mode)
             yield CliConsole(
                 client, cluster_id, _ConsoleDependencies(self._gate, self._clock, choice, trial.listener), stack, config
             )

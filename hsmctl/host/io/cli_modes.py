@@ -32,10 +32,10 @@ class ModeChoice:
         """Start with a fixed mode, or with AUTO and the `path` of the file that remembers the host."""
         self._clock = clock
         self._path = path
-        self.is_fixed = mode is not CliMode.AUTO
+        self.is_single_by_setting = mode is CliMode.SINGLE
         self.mode = mode
         """AUTO as long as it is not known."""
-        self.is_remembered = not self.is_fixed and self._has_recent_file()
+        self.is_remembered = mode is CliMode.AUTO and self._has_recent_file()
         """Whether the mode is that of an earlier process, and was not tested by this one."""
         if self.is_remembered:
             self.mode = CliMode.SINGLE
@@ -47,6 +47,12 @@ class ModeChoice:
             return cls(entry.cli_mode, clock)
         program = repr((entry.host, entry.user, entry.port, entry.exec, entry.cli))
         return cls(entry.cli_mode, clock, state_folder / _FOLDER / hashlib.sha256(program.encode()).hexdigest()[:16])
+
+    def forced_to(self, mode: CliMode) -> ModeChoice:
+        """Return a choice with another mode, for a trial. It remembers nothing, and knows the host's real setting."""
+        choice = ModeChoice(mode, self._clock)
+        choice.is_single_by_setting = self.is_single_by_setting
+        return choice
 
     def learn(self, mode: CliMode) -> None:
         """Record the mode that has just worked, for this process and for later ones."""
