@@ -336,7 +336,7 @@ class OperationRun:
                     is_recent = position in check_times and began - check_times[position] < _CHECKS_REPEATED
                     if precondition.key and not is_recent:
                         started = self.clock.monotonic()  # it stands still while this machine sleeps
-                        _enforce_repeated_check(precondition, readers[precondition.key](precondition, results))
+                        self._enforce_repeated_check(precondition, readers[precondition.key](precondition, results))
                         check_times[position] = began + timedelta(seconds=self.clock.monotonic() - started)
             if runner.before:
                 return runner.before(step, results)
@@ -346,11 +346,29 @@ class OperationRun:
             raise
         return {}
 
+    def _enforce_repeated_check(self, planned: Precondition, repeated: Precondition) -> None:
+        """Raise Conflict if a repeated check has failed. Warn if it is incomplete now, but was not when planned.
+
+        The check's advice may name an option that overrides it. `operation resume` takes no such option, so if the
+        operation stays open, the advice also says how to end it.
+        """
+        if not repeated.met and repeated.waiver and self._has_changed_something():
+            operation_id = self.operation.operation_id
+            abandon = Command("operation abandon", operation_id, cluster=None, options={"--reason": Blank("TEXT")})
+            fix = repeated.fix + f"; to repeat the change with {repeated.waiver}, first end this operation: " + abandon
+            repeated = replace(repeated, fix=fix)
+        repeated.check()
+        if repeated.unknown and not planned.unknown:
+            _logger.warning("could not check again that %s: %s", planned.what, repeated.why)
+
     def _close_if_unchanged(self) -> None:
         """Close an operation that failed before it changed anything, because there is nothing to resume."""
-        operations_by_id = {operation.operation_id: operation for operation in self.journal.summary().operations}
-        if not operations_by_id[self.operation.operation_id].changed:
+        if not self._has_changed_something():
             self._record("operation-refused")
+
+    def _has_changed_something(self) -> bool:
+        operations_by_id = {operation.operation_id: operation for operation in self.journal.summary().operations}
+        return operations_by_id[self.operation.operation_id].changed
 
     def _relay_progress(
         self, number: int, step: Step, run: Generator[str, None, StepResults], expires: datetime | None
@@ -387,13 +405,6 @@ class OperationRun:
 
     def _record(self, kind: str, **fields: object) -> None:
         self.journal.append(kind, {"operation": self.operation.operation_id, **fields})
-
-
-def _enforce_repeated_check(planned: Precondition, repeated: Precondition) -> None:
-    """Raise Conflict if a repeated check has failed. Warn if it is incomplete now, but was not when planned."""
-    repeated.check()
-    if repeated.unknown and not planned.unknown:
-        _logger.warning("could not check again that %s: %s", planned.what, repeated.why)
 
 
 def _find_runner(playbook: Playbook, step: Step) -> Runner:

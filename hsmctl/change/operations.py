@@ -176,7 +176,8 @@ class Operations:
         If the journal is damaged, a warning is added, because such an operation may be missing.
         """
         preconditions = (*map(self._blocking_precondition, self.open_on(plan)), *plan.preconditions)
-        return replace(plan, preconditions=preconditions, warnings=(*plan.warnings, *self.damage_warnings()))
+        warnings = (*plan.warnings, *self.damage_warnings())
+        return replace(plan, preconditions=preconditions, warnings=warnings).without_unsafe_advice()
 
     def damage_warnings(self) -> tuple[str, ...]:
         """Return a warning if lines of the journal are damaged, so that operations may be missing; else nothing."""

@@ -25,6 +25,7 @@ from hsmctl.change.operations import Reader
 from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.operation import StepResults
 from hsmctl.change.rules.plan import Precondition, Step
+from hsmctl.change.rules.precondition import ONLY_FOR_HSMCTL
 from hsmctl.change.rules.uses import Uses
 from hsmctl.cluster.rules.client_addresses import address_mismatch, address_problems
 from hsmctl.connection import Service
@@ -250,6 +251,7 @@ def _check_approval_possible(precondition: Precondition, _: Cluster, console: Cl
         precondition,
         what=what,
         problem="the change needs quorum approval",
+        inputs={**precondition.inputs, ONLY_FOR_HSMCTL: "yes"},
         holds=not needed or bool(inputs.bundle),
         why=why,
         fix=OptionAdvice("add --bundle FILE", in_window="name an approval file in the form")

@@ -14,7 +14,7 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 from hsmctl.base.settings.entries import CliMode
-from hsmctl.change.rules.precondition import Precondition
+from hsmctl.change.rules.precondition import BY_HAND, Precondition
 from hsmctl.host.rules.cli_session_commands import NoSession, login_line, needs_session, token_line
 from hsmctl.host.rules.user import Role
 
@@ -30,7 +30,11 @@ def session_obstacles(console: CliConsole, lines: Sequence[str]) -> tuple[Precon
         console.require_session(lines)
     except NoSession as error:
         what = f"cloudhsm-cli on {console.host} has an interactive mode"
-        return (Precondition(what=what, problem=error.what, holds=False, why=error.why, fix=error.hint),)
+        return (
+            Precondition(
+                what=what, problem=error.what, holds=False, why=error.why, fix=error.hint, inputs={BY_HAND: "yes"}
+            ),
+        )
     return ()
 
 

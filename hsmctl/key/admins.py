@@ -22,6 +22,7 @@ from hsmctl.base.settings.hints import FILE
 from hsmctl.change.rules.new_settings import NewSettings
 from hsmctl.change.rules.operation import Operation
 from hsmctl.change.rules.plan import Precondition, Step
+from hsmctl.change.rules.precondition import ONLY_FOR_HSMCTL
 from hsmctl.change.rules.step_secret import StepSecret
 from hsmctl.cluster.approvals import ApprovalRequest, Approvals, fingerprint, registered_keys
 from hsmctl.connection import Service, is_stored
@@ -171,7 +172,8 @@ class Admins(Service):
         if not user.mfa:
             return ()
         if not access.admin_key:
-            return (replace(obstacle, why="it uses MFA, and no key is given", fix=self._key_advice(access)),)
+            why = "it uses MFA, and no key is given"
+            return (replace(obstacle, why=why, fix=self._key_advice(access), inputs={ONLY_FOR_HSMCTL: "yes"}),)
         try:
             key_fingerprint = self.key_fingerprint(access.admin_key)
         except (Denied, UsageError) as error:

@@ -1,14 +1,24 @@
 """Proves that a plan which needs the interactive mode of cloudhsm-cli refuses early and names what to type."""
 
+import base64
 import re
+import subprocess
 from dataclasses import replace
+from functools import partial
+from pathlib import Path
 
 import pytest
+from cryptography.hazmat.primitives.asymmetric.padding import PKCS1v15
+from cryptography.hazmat.primitives.asymmetric.utils import Prehashed
+from cryptography.hazmat.primitives.hashes import SHA256
+from cryptography.hazmat.primitives.serialization import load_pem_private_key
 from support.access.approval_files import write_key
 from support.command_run import hsmctl
-from support.world import CLUSTER, World
+from support.world import CLUSTER, HSMS, World
 
 from hsmctl.base.errors import ExitCode
+from hsmctl.base.manual_pages import MANUAL
+from hsmctl.host.io.cli_session import signed_tokens
 from hsmctl.lab.client.command_parser import parse
 
 LOGIN = "login --username admin --role admin"
@@ -66,11 +76,29 @@ def test_an_approved_change_is_typed_with_its_token(world, tmp_path):
     ]
 
 
+def test_no_commands_are_printed_while_another_check_refuses_the_change(world, tmp_path):
+    world.consoles.cluster.values["user"] = 2
+    world.consoles.cluster.connected = set(HSMS[:2])
+    ran = hsmctl(world, "user", "delete", "alice", "--confirm", CLUSTER[-6:], folder=tmp_path)
+    assert ran.code == ExitCode.CONFLICT
+    assert "needs the interactive mode" in ran.err
+    assert "cloudhsm-cli interactive" not in ran.out + ran.err
+
+
+def test_the_manuals_line_signs_a_token_as_hsmctl_does(tmp_path):
+    key = load_pem_private_key(Path(write_key(tmp_path / "alice.pem")).read_bytes(), None)
+    value = base64.b64encode(bytes(range(32))).decode()
+    (line,) = (line for line in (MANUAL / "client-hosts.md").read_text().splitlines() if "pkeyutl" in line)
+    printed = subprocess.check_output(["sh", "-c", f"VALUE={value}; {line}"], cwd=tmp_path, text=True)
+    sign = partial(key.sign, padding=PKCS1v15(), algorithm=Prehashed(SHA256()))
+    assert signed_tokens({"tokens": [{"unsigned": value}]}, sign)["tokens"][0]["signed"] == printed
+
+
 def test_a_change_by_an_admin_with_mfa_is_typed(world, tmp_path):
     for users in world.consoles.cluster.users.values():
         users["admin"] = replace(users["admin"], mfa=True)
     assert typed(world, tmp_path, "quorum delete --everybody") == [
-        f"{LOGIN} mfa-token-sign --token TOKEN_FILE",
+        f"{LOGIN} mfa-token-sign --token MFA_FILE",
         "quorum token-sign delete --scope all",
     ]
 

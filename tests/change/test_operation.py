@@ -246,6 +246,21 @@ def test_a_plans_preconditions_are_checked_before_every_change(estate: Estate) -
     assert estate.operations().find("OP1").state is OperationState.OPEN
 
 
+def test_an_override_of_a_repeated_check_needs_the_operation_to_be_abandoned(estate: Estate) -> None:
+    estate.true["b"] = False
+    check = replace(truth("b"), waiver="--allow-it")
+    with pytest.raises(Conflict) as refused:
+        list(estate.operations().apply(plan(own=(check,)), estate.playbook))
+    assert "with --allow-it, first end this operation: hsmctl operation abandon OP1" in refused.value.hint
+
+
+def test_an_operation_that_changed_nothing_need_not_be_abandoned(estate: Estate) -> None:
+    estate.true["a"] = False
+    with pytest.raises(Conflict) as refused:
+        list(estate.operations().apply(plan(replace(truth("a"), waiver="--allow-it")), estate.playbook))
+    assert refused.value.hint == "make it so"
+
+
 def test_a_steps_preconditions_are_checked_before_that_step_only(estate: Estate) -> None:
     estate.true["b"] = False
     with pytest.raises(Conflict, match="b is true"):

@@ -401,7 +401,7 @@ def test_mfa_is_refused_before_the_password_is_sent(host):
         console.login(ADMIN, Role.ADMIN, SigningKey("PEM", bytes)),
     ):
         pass
-    assert "mfa-token-sign --token TOKEN_FILE" in caught.value.hint
+    assert "mfa-token-sign --token MFA_FILE" in caught.value.hint
     assert "config unset clients.app1.cli_mode" in caught.value.hint
     assert host.logins == 0
     assert host.refused == []

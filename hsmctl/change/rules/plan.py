@@ -33,6 +33,7 @@ from hsmctl.base.evidence import Grade
 from hsmctl.base.text_format import pluralize
 from hsmctl.change.rules.interlock import LAST_COPY_WAIVER, UNCHECKED_WAIVER
 from hsmctl.change.rules.new_settings import NewSettings
+from hsmctl.change.rules.precondition import BY_HAND, ONLY_FOR_HSMCTL
 from hsmctl.change.rules.precondition import Precondition as Precondition
 
 CONFIRMATION_LIFE = timedelta(minutes=15)
@@ -125,6 +126,18 @@ class Plan:
         return tuple(
             precondition for precondition in (*self.preconditions, *step_preconditions) if not precondition.met
         )
+
+    def without_unsafe_advice(self) -> Plan:
+        """Return the plan without advice to make the change by hand, as long as another check refuses it.
+
+        The checks with such advice then come last, so that the refusal names one of the others.
+        """
+        if all(BY_HAND in check.inputs or ONLY_FOR_HSMCTL in check.inputs for check in self.unmet):
+            return self
+        others = [check for check in self.preconditions if BY_HAND not in check.inputs]
+        fix = "first make the other checks pass; hsmctl then prints the commands to type"
+        by_hand = [replace(check, fix=fix) for check in self.preconditions if BY_HAND in check.inputs]
+        return replace(self, preconditions=(*others, *by_hand))
 
     def with_waivers(self, reasons: Mapping[str, str]) -> Plan:
         """Return the plan with those unmet preconditions waived for which the operator has given a reason.

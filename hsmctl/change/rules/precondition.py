@@ -21,6 +21,10 @@ WAITS_FOR = "waits_for"
 """The name of an input that marks a check which can take minutes; its value says what it waits for."""
 LIMIT = "limit"
 """The name of an input that marks a check which is always incomplete; its value says what is left out."""
+BY_HAND = "by_hand"
+"""The name of an input that marks a check whose fix is to make the change without hsmctl, and so without its checks."""
+ONLY_FOR_HSMCTL = "only_for_hsmctl"
+"""The name of an input that marks a check which a change by hand need not pass, such as that for a bundle file."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

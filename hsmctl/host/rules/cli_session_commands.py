@@ -70,15 +70,22 @@ def no_session(client: str, cluster_option: Sequence[str], lines: Sequence[str],
         is_setting: whether the client's `cli_mode` is the cause.
     """
     start = " ".join(("cloudhsm-cli", "interactive", *cluster_option))
-    typed_lines = [_FILE_OPTION.sub(lambda option: f"{option[1]} {_FILE_NAMES[option[1]]}", line) for line in lines]
-    fix = f"on {client}, run `{start}` and type " + ", then ".join(f"`{line}`" for line in typed_lines)
+    fix = f"on {client}, run `{start}` and type " + ", then ".join(f"`{_with_placeholders(line)}`" for line in lines)
     if any(map(_has_token, lines)):
-        fix += "; TOKEN_FILE must be signed before it is used"
+        fix += "; sign each token file before it is used, as in hsmctl help client-hosts"
     why = f"it did not come up on {client}"
     if is_setting:
         why = f"the cli_mode of {client} is single"
         fix += "; or let hsmctl try: " + config_unset(f"clients.{client}.cli_mode")
     return NoSession(f"{_purpose(lines)} needs the interactive mode of cloudhsm-cli", why, fix)
+
+
+def _with_placeholders(line: str) -> str:
+    """Replace hsmctl's temporary paths in a command. The token of a login is another file than that of a quorum."""
+    names = _FILE_NAMES
+    if "mfa-token-sign" in line:
+        names = {**names, "--token": "MFA_FILE"}
+    return _FILE_OPTION.sub(lambda option: f"{option[1]} {names[option[1]]}", line)
 
 
 def _purpose(lines: Sequence[str]) -> str:
