@@ -30,6 +30,7 @@ from hsmctl.screens.state.session_group import OpenedContexts, UnopenedContext, 
 from hsmctl.screens.state.shell_commands import for_shell
 from hsmctl.screens.widgets.base_app import BaseApp
 from textual.signal import Signal
+from textual.worker import Worker
 
 from hsmctl.base.command import Advice
 from hsmctl.base.errors import HsmctlError
@@ -211,20 +212,21 @@ class SessionApp(BaseApp[None]):
         session = self.sessions.of(cluster) or self.session
         self._start_worker(partial(session.check, cluster, options), "check")
 
-    def check_everything(self, cluster: Cluster, options: CheckOptions | None = None) -> None:
-        """Read all that `status --all` reads of a cluster, in the background."""
+    def check_everything(self, cluster: Cluster, options: CheckOptions | None = None) -> Worker[None]:
+        """Read all that `status --all` reads of a cluster, in the background; return the worker of the checks."""
         session = self.sessions.of(cluster) or self.session
-        self._start_worker(partial(session.check_everything, cluster, options), "check")
+        checking = self._start_worker(partial(session.check_everything, cluster, options), "check")
         self._start_worker(partial(self._refresh_session, session, afresh=True), "look")
+        return checking
 
-    def check_without_prompt(self, cluster: Cluster) -> None:
+    def check_without_prompt(self, cluster: Cluster) -> Worker[None]:
         """Run `check_everything`, but leave out the sync check if a password would have to be typed."""
         session = self.sessions.of(cluster) or self.session
-        if session.would_ask_password(cluster):
-            self._start_worker(partial(session.check_hosts, cluster), "check")
-            self._start_worker(partial(self._refresh_session, session, afresh=True), "look")
-        else:
-            self.check_everything(cluster)
+        if not session.would_ask_password(cluster):
+            return self.check_everything(cluster)
+        checking = self._start_worker(partial(session.check_hosts, cluster), "check")
+        self._start_worker(partial(self._refresh_session, session, afresh=True), "look")
+        return checking
 
     def check_tokens(self, session: ContextSession, options: CheckOptions | None = None) -> None:
         """Compare the tokens of a context in the background."""
@@ -300,9 +302,9 @@ class SessionApp(BaseApp[None]):
             return LAB_EVERY
         return AWS_EVERY
 
-    def _start_worker(self, work: Callable[[], Any], group: str) -> None:
+    def _start_worker(self, work: Callable[[], Any], group: str) -> Worker[None]:
         """Start a worker from a function: a coroutine would print a warning if the app ended before it began."""
-        self.run_worker(work, group=group)
+        return self.run_worker(work, group=group)
 
     async def _refresh_sessions(self, *, afresh: bool) -> None:
         await asyncio.gather(*(self._refresh_session(session, afresh=afresh) for session in self.sessions.members))

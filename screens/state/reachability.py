@@ -142,6 +142,15 @@ class Reachability:
             return combine_verdicts(pair.verdict.value, answer)
         return None
 
+    def has_overruled_probe(self) -> bool:
+        """Return whether a probe of this screen has failed on a path whose stored test says that it is reachable."""
+        for pair in (pair for paths in self.client_paths for pair in paths.pairs.values()):
+            combined = self.combined_result(pair)
+            test = self.past_test(pair)
+            if combined and test and test.verdict is NetVerdict.REACHABLE and combined.verdict is not test.verdict:
+                return True
+        return False
+
     def mark(self, pair: PairResult) -> Mark:
         """Return the symbol of a path, from the AWS configuration and any connection tests.
 

@@ -180,6 +180,19 @@ async def test_a_blocked_path_stays_blocked_when_its_test_fails(is_blocked_in_aw
             assert "app1 cannot reach any of the 3 HSMs" in stage.line("× BLOCKED"), stage.text
 
 
+async def test_a_failed_probe_outlasts_the_check_of_hosts_that_runs_beside_it(tmp_path) -> None:
+    world = healthy()
+    world.prober = ProbingHost()
+    world.prober.answer = ProbeAnswer.TIMED_OUT
+    async with staged(world.hsmctl(world.context, folder=tmp_path), every=NEVER) as stage:
+        await stage.press("n")
+        await stage.sees("Path app1")
+        await stage.press("c")
+        await stage.settle()
+        await stage.misses("no problems")
+        await stage.sees("problem")
+
+
 async def test_a_client_without_a_login_is_named_as_not_tested(tmp_path) -> None:
     world = healthy()
     world.prober = ProbingHost()

@@ -12,7 +12,9 @@ is worse.
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Iterator, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from datetime import datetime
 from itertools import groupby
@@ -52,6 +54,7 @@ from hsmctl.screens.widgets.tinted import TintedDetail
 from textual import on, work
 from textual.app import ComposeResult
 from textual.geometry import Size
+from textual.worker import Worker, WorkerCancelled
 
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import HsmctlError, UsageError
@@ -424,11 +427,23 @@ class NetScreen(ClusterBaseScreen):
     def action_probe(self) -> None:
         """Read the network again, check the cluster, and try to reach the HSMs from every client host."""
         self.read()
-        self.hsmctl_app.check_without_prompt(self.cluster)
+        checking = self.hsmctl_app.check_without_prompt(self.cluster)
         if any(entry.remote for entry in self.session.connection.context_of(self.cluster).clients):
-            self.probe()
+            self._repeat_overruled_probe(self.probe(), checking)
         else:
             self.warn("this context has no client host to test from")
+
+    @work(group="second probe", exclusive=True)
+    async def _repeat_overruled_probe(self, probing: Worker[None], checking: Worker[None]) -> None:
+        """Probe again if the check of the client hosts, which ran at the same time, replaced a failed probe.
+
+        A host that connects to every HSM is stored as a passed probe. Otherwise the header would say that there are no
+        problems while this screen shows a failed path.
+        """
+        with suppress(WorkerCancelled):  # by a newer probe
+            await asyncio.shield(asyncio.gather(probing.wait(), checking.wait()))
+        if replace(self._reachability, past_tests=self._past_tests()).has_overruled_probe():
+            self.probe()
 
     @work(group="net", exclusive=True)
     async def read(self) -> None:
