@@ -43,6 +43,7 @@ NOT_NEEDED = {
     r"^(hsm|cluster scale) .*HsmUnhealthy.*silently.*_await_counts": "it then waits for the count of every HSM",
     r"^client add .*silently.*mtls_policy._read": "a new host often cannot read it; the last step tests its connection",
     r"\| bucket\.get\(locks/summary-.*silently.*shared_summary\.share": "the journal's shared summary is only a cache",
+    r"^mtls deregister .*silently.*_read_and_note_anchors < mtls._deregister": "it only tells status of the change",
     r"^key rotate .*silently.*(key_coverage\.|console_chooser\.open)": "the next step checks the coverage",
     r"^(hsm|cluster scale) .*\.(quorum|anchors)\(.*silently": "the check for a last copy is about keys and users",
     r"^mtls deregister .*\.(quorum|anchors)\(.*silently.*\.policies": "of the policies only the enforcement is used",
