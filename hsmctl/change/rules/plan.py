@@ -134,10 +134,15 @@ class Plan:
         """
         if all(BY_HAND in check.inputs or ONLY_FOR_HSMCTL in check.inputs for check in self.unmet):
             return self
-        others = [check for check in self.preconditions if BY_HAND not in check.inputs]
         fix = "first make the other checks pass; hsmctl then prints the commands to type"
-        by_hand = [replace(check, fix=fix) for check in self.preconditions if BY_HAND in check.inputs]
-        return replace(self, preconditions=(*others, *by_hand))
+
+        def withhold_advice(checks: tuple[Precondition, ...]) -> tuple[Precondition, ...]:
+            others = [check for check in checks if BY_HAND not in check.inputs]
+            by_hand = [replace(check, fix=fix) for check in checks if BY_HAND in check.inputs]
+            return (*others, *by_hand)
+
+        steps = tuple(replace(step, preconditions=withhold_advice(step.preconditions)) for step in self.steps)
+        return replace(self, preconditions=withhold_advice(self.preconditions), steps=steps)
 
     def with_waivers(self, reasons: Mapping[str, str]) -> Plan:
         """Return the plan with those unmet preconditions waived for which the operator has given a reason.
