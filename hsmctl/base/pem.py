@@ -21,6 +21,9 @@ _HEADER = re.compile(r"(?:Proc-Type|DEK-Info): *[\w,-]+", re.ASCII)
 _LAYOUT = re.compile(r"\\[rn]|[\s\u200b\ufeff]")
 """Matches what may stand between base64 characters: whitespace, invisible characters and escaped line ends."""
 _DER_CERTIFICATE = re.compile(rb"\x30\x82..\x30[\x81\x82]", re.DOTALL)
+_DER_LENGTH = rb"(?:[\x00-\x7f]|\x81.|\x82..)"
+_DER_REQUEST = re.compile(rb"\x30%b\x30%b\x02\x01\x00\x30%b\x31" % ((_DER_LENGTH,) * 3), re.DOTALL)
+"""Matches the start of a certificate request: version 0, then the subject's name. A certificate has no name there."""
 _CONTROL = re.compile(r"[\x00-\x08\x0e-\x19\x1b-\x1f]")
 
 
@@ -63,7 +66,12 @@ def read_certificates(path: Path) -> str:
     Raises OSError if the file cannot be read, and UsageError if it is too large, is damaged or holds only other blocks.
     """
     data = read_bytes(path)
-    blocks = [PemBlock("CERTIFICATE", data)] if _DER_CERTIFICATE.match(data) else pem_blocks(data, str(path))
+    if _DER_REQUEST.match(data):
+        blocks = [PemBlock("CERTIFICATE REQUEST", data)]
+    elif _DER_CERTIFICATE.match(data):
+        blocks = [PemBlock("CERTIFICATE", data)]
+    else:
+        blocks = pem_blocks(data, str(path))
     if not blocks:
         return decode_text(data, str(path), strict=False)
     certificates = "".join(block.pem.decode() for block in blocks if "CERTIFICATE" in block.label)

@@ -6,6 +6,10 @@ import ssl
 from datetime import UTC, datetime
 
 import pytest
+from cryptography import x509
+from cryptography.hazmat.primitives.asymmetric import ec, rsa
+from cryptography.hazmat.primitives.hashes import SHA256
+from cryptography.hazmat.primitives.serialization import Encoding
 from support.initialization.certificates import root
 
 from hsmctl.base.errors import UsageError
@@ -26,6 +30,14 @@ FILES = {
 def test_only_the_certificate_is_read(tmp_path, name):
     (tmp_path / "ca").write_bytes(FILES[name])
     assert read_certificates(tmp_path / "ca") == PEM
+
+
+@pytest.mark.parametrize("kind", ["EC", "RSA"])
+def test_a_request_in_der_is_not_labelled_as_a_certificate(tmp_path, kind):
+    key = ec.generate_private_key(ec.SECP256R1()) if kind == "EC" else rsa.generate_private_key(65537, 2048)
+    request = x509.CertificateSigningRequestBuilder(x509.Name.from_rfc4514_string("CN=hsm")).sign(key, SHA256())
+    (tmp_path / "csr").write_bytes(request.public_bytes(Encoding.DER))
+    assert read_certificates(tmp_path / "csr") == request.public_bytes(Encoding.PEM).decode()
 
 
 def test_a_key_in_place_of_the_certificate_is_named(tmp_path):
