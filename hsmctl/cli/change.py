@@ -241,7 +241,7 @@ def settle_settings(session: Session, plan: Plan, *, save: bool) -> tuple[str, .
 
 def change_result(session: Session, finished: OperationFinished, plan: Plan) -> CompletedChange:
     """Return the result of a change, with the command to run next."""
-    return change_document(finished, plan, session.next_command(session, plan, finished.found))
+    return change_document(finished, plan, session.next_command(session, plan, finished.results))
 
 
 def begin_change(session: Session, options: ChangeOptions, *, reads_ahead: bool = False) -> None:

@@ -136,8 +136,8 @@ def change_document(finished: OperationFinished, plan: Plan, next_command: str =
 
     Only `operation show` has those.
     """
-    short_results = {name: value for name, value in finished.found.items() if "\n" not in value}
-    target = finished.found.get("cluster_id", plan.target)
+    short_results = {name: value for name, value in finished.results.items() if "\n" not in value}
+    target = finished.results.get("cluster_id", plan.target)
     return CompletedChange(
         operation_id=finished.operation_id,
         title=plan.title,

@@ -628,7 +628,7 @@ class ContextSession:
             async for batch in stream(events):
                 for event in batch:
                     run = with_event(run, event, clock.now())
-                    if isinstance(event, StepDone) and has_saved(plan.steps[event.number - 1], event.found):
+                    if isinstance(event, StepDone) and has_saved(plan.steps[event.number - 1], event.results):
                         self.connection.use_new_settings(plan.settings)  # the operation has a connection of its own
                 self._set_fleet(self.fleet._replace(runs=_with_run_at(self.fleet.runs, index, run)))
         except HsmctlError as error:

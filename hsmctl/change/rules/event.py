@@ -42,18 +42,18 @@ class StepProgress:
 
 @dataclass(frozen=True, slots=True)
 class StepDone:
-    """A step succeeded; `found` holds its results for later steps, such as new ids."""
+    """A step succeeded; `results` are for later steps, such as new ids."""
 
     number: int
-    found: Mapping[str, str] = field(default_factory=dict)
+    results: Mapping[str, str] = field(default_factory=dict)
 
 
 @dataclass(frozen=True, slots=True)
 class OperationFinished:
-    """All steps succeeded; `found` holds their results."""
+    """All steps succeeded; `results` are those of every step."""
 
     operation_id: str
-    found: Mapping[str, str] = field(default_factory=dict)
+    results: Mapping[str, str] = field(default_factory=dict)
 
 
 Event = OperationStarted | StepStarted | StepProgress | StepDone | OperationFinished

@@ -223,7 +223,7 @@ def _finish(
         save: Whether to write the new settings to the configuration file; otherwise a warning has the command.
     """
     operation = run_with_progress(session, events, headings)
-    results = dict(operation.found)
+    results = dict(operation.results)
     warnings = settle_settings(session, plan, save=save)
     return _show_result(session, plan.confirmed_by, results["cluster_id"], operation.operation_id, results, warnings)
 
