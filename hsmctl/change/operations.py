@@ -17,7 +17,7 @@ from dataclasses import dataclass, replace
 from hsmctl.aws.account import Account
 from hsmctl.aws.session import Caller
 from hsmctl.base.clock import Clock
-from hsmctl.base.command import Command
+from hsmctl.base.command import Blank, Command
 from hsmctl.base.errors import Conflict, Denied, UsageError
 from hsmctl.base.text_format import list_numbers, shell_word
 from hsmctl.change.operation_run import OperationRun
@@ -211,13 +211,13 @@ class Operations:
         """Refuse a plan if its target has an open operation.
 
         Raises:
-            Conflict: there is one; the hint resumes it.
+            Conflict: there is one; the hint resumes or abandons it.
         """
         for operation in self.open_on(plan):
             raise Conflict(
                 f"{plan.target} has an open operation",
                 f"{operation.operation_id}: {operation.plan.title}",
-                Command("operation resume", operation.operation_id, cluster=None) + ", or abandon it",
+                _resume_or_abandon(operation),
             )
 
     def _blocking_precondition(self, operation: Operation) -> Precondition:
@@ -228,7 +228,7 @@ class Operations:
             why += f" (running {where})"
             fix = "wait until it has finished"
         else:
-            fix = Command("operation resume", operation.operation_id, cluster=None) + ", or abandon it"
+            fix = _resume_or_abandon(operation)
         return Precondition(
             what=f"no other operation is open on {operation.target}",
             problem=f"another operation is open on {operation.target}",
@@ -275,6 +275,13 @@ class Operations:
 
     def _record(self, operation: Operation, kind: str, **fields: object) -> None:
         self.journal.append(kind, {"operation": operation.operation_id, **fields})
+
+
+def _resume_or_abandon(operation: Operation) -> str:
+    """Return the advice for an open operation that blocks a change."""
+    resume = Command("operation resume", operation.operation_id, cluster=None)
+    abandon = Command("operation abandon", operation.operation_id, cluster=None, options={"--reason": Blank("TEXT")})
+    return resume + "; or abandon it: " + abandon
 
 
 def check_preconditions(plan: Plan) -> None:

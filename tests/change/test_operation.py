@@ -209,6 +209,7 @@ def test_an_open_operation_blocks_new_plans_until_it_is_abandoned(estate: Estate
     with pytest.raises(Conflict, match="open operation") as refused:
         list(estate.operations("OP2").apply(plan(), estate.playbook))
     assert "operation resume OP1" in refused.value.hint
+    assert "operation abandon OP1 --reason TEXT" in refused.value.hint
     with_preconditions = estate.operations().with_preconditions(plan()).preconditions[0]
     assert (with_preconditions.met, with_preconditions.waiver, with_preconditions.why) == (
         False,
