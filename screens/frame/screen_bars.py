@@ -1,8 +1,12 @@
 """Fills the bars around a screen's body: the header, the tabs, running operations and the line of keys.
 
 The header has breadcrumbs on the left, and on the right the number of problems, whether changes are allowed, and the
-age of the data. Each piece is a `Part`: styled text with the command that a click on it runs. `BaseScreen` calls
-`ScreenBars.update` every second and after new data.
+age of the data. Each piece is a `Part`: styled text with the command that a click on it runs, such as `FLEET`, which
+opens the list of all clusters. `BaseScreen` calls `ScreenBars.update` every second and after new data.
+
+A session reads one context in one region, and its `fleet` is the latest data. `app.sessions` combines all open
+sessions, its `members`. A screen's `noun` is the name of the command that opens it. A `Mark` is a status symbol, which
+`sign` draws. `roomy` means that the terminal is wide enough for the long form of the header.
 """
 
 from __future__ import annotations
@@ -159,7 +163,12 @@ def _breadcrumb_parts(screen: DataScreen, *, roomy: bool) -> Iterator[Part]:
 
 
 def _status_parts(screen: DataScreen, *, roomy: bool) -> Iterator[Part]:
-    """Yield the right side of the header: problems, regions, operations, mode and the age of the data."""
+    """Yield the right side of the header: problems, regions, operations, mode and the age of the data.
+
+    Regions appear only if several are open (`sessions.many`), with a warning while some have not been read. The mode is
+    WRITE for the minutes that changes remain allowed (`arming.minutes`), and otherwise read-only. `app.every` is the
+    interval of the automatic refresh, and 0 while that is paused.
+    """
     app = screen.hsmctl_app
     session = screen.session
     sessions = app.sessions
@@ -193,7 +202,13 @@ def _status_parts(screen: DataScreen, *, roomy: bool) -> Iterator[Part]:
 def _problem_summary(sessions: SessionGroup) -> Spans:
     """Return the header's summary: the number of problems, or else what has not been checked yet.
 
-    It says "no problems" only when every source has answered.
+    Known problems always come first. Without any, and without AWS, the summary is about the comparison of tokens.
+    Otherwise "no problems" needs every cluster's status and a check of its keys since the UI opened (`fleet.complete`),
+    and also a check of the client hosts.
+
+    While keys remain unchecked, the first of these applies: "checking" while data is loading; the age of the oldest
+    passed check, if every unchecked cluster has passed one earlier (`oldest_pass`); the number of unchecked clusters,
+    if others were checked; or "keys not checked".
     """
     if sessions.problems:
         return _overall_state(sessions, "no problems")

@@ -1,19 +1,23 @@
 """`ContextSession` reads the data of one context and region for all screens, and applies changes there.
 
-It lists the clusters, reads their status, runs sync checks (comparisons of keys across HSMs) and checks of client
-hosts, and decides when each is due again. Each result goes into a new `FleetState` snapshot, which is published to the
-screens; old data stays until new data arrives. The methods run on the event loop, hand blocking calls to threads, and
-touch no widget.
+At each refresh, the app calls `look` to list the clusters, starts `check` for each of `due_checks`, and then calls
+`refresh_status` and `read_unfinished`. Each result goes into a new `FleetState` snapshot, `self.fleet`, which
+`_set_fleet` publishes to the screens; old data stays until new data arrives. The methods run on the event loop, hand
+blocking calls to threads (`call`, `stream`), and touch no widget. In the lab (emulated AWS), requests cost nothing, so
+`conveniences.free_reads` is true and more is read automatically.
 
-The *epoch* is a counter that rises whenever a change makes earlier reads outdated, so that a read that began in an
-earlier epoch is repeated or dropped. `Facts` are the inputs from which the rules of `hsmctl status` derive a cluster's
-problems; `Memory` is what earlier checks have stored about it. `conveniences.free_reads` is true in the lab (emulated
-AWS), where requests cost nothing and more is read automatically.
+A cluster's problems are derived from its `Facts`, the inputs of the rules of `hsmctl status`. These come from three
+kinds of read. The status has metrics, networks and backups. A sync check (`check`) compares keys and users across HSMs,
+and a host check (`check_hosts`) inspects the client hosts. Checks store what they found, and the stored results of all
+processes are the cluster's `Memory`. Note that `fleet.check(cluster)` starts nothing: it returns the state of the
+cluster's last or running sync check, a `SyncCheck`.
 
-A *run* is an operation started in this UI; `fleet.unread_runs` are those that are running or ended after the clusters
-were last listed. A *hold* is a stored mark that forbids deleting from a cluster. A sync check's result is in
-`judgement` if it read the HSMs one by one (`through_host`: by way of a client host), and in `coverage` if it relied on
-the cluster's own reports, the *evidence*.
+The *epoch* is a counter that rises whenever a change makes earlier reads outdated. For example, if an HSM is deleted
+while the status is being read, the epoch rises, and the status is read again. Some reads are dropped instead.
+
+A *run* is an operation (a plan that is being applied) started in this UI. `fleet.unread_runs` are the runs whose effect
+the list of clusters may not show yet: they are running, or ended after it was read. A *hold* is a stored mark that
+forbids deleting from a cluster.
 """
 
 from __future__ import annotations
@@ -266,8 +270,8 @@ class ContextSession:
         try:
             # The facts that views have read so far. The new status replaces these, but not later ones.
             read_before = dict(self._facts.newer)
-            rest = timedelta(seconds=min(STATUS_EVERY, _SECONDS_PER_CLUSTER * len(self.fleet.clusters)))
-            if has_changed or self._all_read_at is None or now - self._all_read_at >= rest:
+            full_read_interval = timedelta(seconds=min(STATUS_EVERY, _SECONDS_PER_CLUSTER * len(self.fleet.clusters)))
+            if has_changed or self._all_read_at is None or now - self._all_read_at >= full_read_interval:
                 statuses = await call(partial(read_status, self.connection))
                 self._all_read_at = now
             else:
@@ -307,10 +311,14 @@ class ContextSession:
         self._set_fleet(self.fleet)
 
     async def _load_stored(self, cluster: Cluster, *, is_foreign: bool = False) -> Outcome[Memory] | None:
-        """Load what checks have stored about a cluster into its facts, without publishing; None on an error.
+        """Load the cluster's `Memory` into its facts and return it, without publishing; None on an error.
+
+        If its open problems are not those known so far, other facts may have changed too, so `has_news` makes the
+        status due.
 
         Args:
-            is_foreign: Whether another process may have stored it.
+            is_foreign: Whether another process may have stored it. If the problems have changed, the results of this
+                UI's host checks are then dropped, so that the newer stored problems apply instead.
         """
         from hsmctl.status.rules.own_check import has_other_problems
 
@@ -463,8 +471,8 @@ class ContextSession:
         self._repeat_at.pop(cluster.cluster_id, None)
         self._begun_ids.add(cluster.cluster_id)
         await gather(self.check(cluster, options), self.check_hosts(cluster))
-        rest = max(timedelta(seconds=_LIVE_EVERY), _REST_FACTOR * (clock.now() - began))
-        self._repeat_at[cluster.cluster_id] = began + rest
+        repeat_after = max(timedelta(seconds=_LIVE_EVERY), _REST_FACTOR * (clock.now() - began))
+        self._repeat_at[cluster.cluster_id] = began + repeat_after
 
     def clusters_due_for_full_check(self, shown: Cluster | None) -> list[Cluster]:
         """Return the clusters for which `check_everything` should now run without the user's request.
@@ -489,12 +497,17 @@ class ContextSession:
         ]
 
     def _may_get_first_check(self, cluster: Cluster) -> bool:
+        """Return whether `check_everything` has never run for the cluster, and may log in without being asked to."""
         if cluster.cluster_id in self._begun_ids or self.fleet.error:
             return False
         return may_check_unasked(self.connection, cluster)
 
     def would_ask_password(self, cluster: Cluster) -> bool:
-        """Return whether a check of the cluster would prompt for a password. One that has worked is kept."""
+        """Return whether a check of the cluster would prompt for a password.
+
+        A password that has worked is kept. That is assumed if `check_everything` has finished (the cluster is in
+        `_repeat_at`), and no login was refused or left without a password (`needs_operator`).
+        """
         check = self.fleet.check(cluster)
         was_entered = cluster.cluster_id in self._repeat_at and not check.needs_operator
         return not was_entered and needs_typed_password(self.connection, cluster)
@@ -530,6 +543,17 @@ class ContextSession:
         self._set_fleet(self.fleet)
 
     async def _check(self, cluster: Cluster, options: CheckOptions | None) -> None:
+        """Run one sync check under the cluster's lock, and publish each new state of it in `fleet.checks`.
+
+        The clusters are listed again first, unless the list is seconds old and no run can have changed it. `run_check`
+        then yields a new `SyncCheck` whenever a result arrives. If the HSMs are read one by one, their comparison is in
+        `judgement`, and `through_host` says whether they were read by way of a client host. If the check relies on what
+        AWS and a client host report about the whole cluster (the evidence), the result is in `coverage`.
+
+        The check stores its findings, so the cluster's `Memory` is loaded again and kept in `check.memory`. A later
+        difference from that copy shows that the check's results are outdated. An HsmctlError is not raised, but
+        published as `check.error`.
+        """
         from hsmctl.screens.state.run_sync_check import run_check
         from hsmctl.screens.state.sync_check import CheckOptions
 
@@ -635,6 +659,7 @@ class ContextSession:
             self._complete_hint(error, plan.cluster_id)
             run = with_error(run, error, clock.now())
             self._set_fleet(self.fleet._replace(runs=_with_run_at(self.fleet.runs, index, run)))
+        # A destructive operation can leave a danger behind; `risk` is the warning that is shown before its result.
         if run.operation_id and plan.destructive:
             from hsmctl.cluster.rules.takeover import takeover_warning_after  # the first frame does not wait for it
 
@@ -719,7 +744,12 @@ class ContextSession:
         return frozenset()
 
     def _set_fleet(self, fleet: FleetState) -> None:
-        """Derive the clusters' problems anew from the known facts, then store and publish the snapshot."""
+        """Derive the clusters' problems anew from the known facts, then store and publish the snapshot.
+
+        `fleet.unfinished` has the problems about interrupted operations, each with the operation's id in `about`. An
+        operation that is running, here or in another process, or has just succeeded here is not interrupted, so its
+        problem is removed.
+        """
         runs = (*fleet.unread_runs, *self._runs_elsewhere)
         running_ids = frozenset(run.operation_id for run in runs if run.operation_id and not run.error)
         if running_ids:

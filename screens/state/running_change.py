@@ -60,7 +60,7 @@ class RunningChange:
 
     @property
     def running(self) -> bool:
-        """Return whether it is still running."""
+        """Whether the operation is still running."""
         return self.ended is None
 
     @property
@@ -69,14 +69,22 @@ class RunningChange:
         return position_text(self.plan, max(self.done, self.number - 1))
 
     def time_spent(self, number: int, now: datetime) -> timedelta | None:
-        """Return the time that a step took, or has taken so far; None if it did not run here."""
+        """Return the time that step `number` took, or has taken so far; None if it did not run here.
+
+        Between two steps, `self.number` is still that of the finished one. The next step (`done + 1`) then counts as
+        current, so that the time of its safety checks shows.
+        """
         is_current = number == max(self.number, self.done + 1)
         if is_current and self.step_began:
             return (self.ended or now) - self.step_began
         return self.took.get(number)
 
     def state(self, number: int) -> StepState:
-        """Return the state of a step."""
+        """Return the state of step `number`, counted from 1.
+
+        The step that is running is UNCERTAIN, the journal's state for a step that was started and whose result is
+        unknown.
+        """
         if number <= self.done:
             return StepState.DONE
         if self.error is not None and number == self.number:

@@ -1,8 +1,11 @@
 """The screen that lists the PKCS#11 tokens of the open contexts and whether each can be reached.
 
-A `ShownToken` is a token's entry in the configuration together with its context's session. Each token is read in the
-background, which logs in and yields `TokenFacts` such as its model and serial. A token whose PIN must be typed is not
-read until the user opens its keys.
+A `ShownToken` is a token's entry in the configuration together with its context's session; its `identity` is (context
+name, token name). Each token is read in the background, which logs in and yields `TokenFacts` such as its model and
+serial. A token whose PIN must be typed is not read until the user opens its keys.
+
+By identity, `_facts.outcomes` has the last result of each token (`Ok` or `Failed`), and `_facts.awaited` the tokens
+that are being read. The base class draws `_verdict` as the banner, and `_detail` as the panel about the selected row.
 """
 
 from __future__ import annotations
@@ -160,7 +163,11 @@ class TokensScreen(OverallScreen):
             self.app.screen.post_message(HandedOver(CHECK.name, arguments))
 
     def form_values(self, form: Form) -> FieldValues | None:
-        """Fill in the selected token."""
+        """Return the initial values for a command's form; None if the form cannot be opened.
+
+        A form with the field `on` (the option --on) works on a token, so it needs a selected one. The form of `sync
+        diff` gets the selected token as `first`, the first of the two sides to compare.
+        """
         if self.token is None and form.field("on"):
             self.warn("no token is selected")
             return None
@@ -225,6 +232,12 @@ class TokensScreen(OverallScreen):
         return columns
 
     def _verdict(self, room: Size) -> list[Spans]:
+        """Return the banner for all tokens.
+
+        If a context's last comparison of its tokens (`token_check`) found keys that really differ (`judgement.wrong`),
+        the banner is that comparison's verdict. Otherwise it says how reading the tokens went: some failed, all
+        answered, some are still being read, or the rest wait for their PIN.
+        """
         tokens = self._sessions.tokens
         outcomes = [self._facts.outcomes.get(token.identity) for token in tokens]
         total = pluralize(len(tokens), "token")

@@ -90,16 +90,19 @@ class FieldList(VerticalGroup):
     def entered(self) -> FieldValues:
         """The values of the visible fields, with which the form can be reopened.
 
+        An empty field gives one empty text, so that it stays empty then and does not return to its preset.
+
         Raises UsageError if a quotation mark is not closed.
         """
         return {field.name: _values(field, self.controls[field.name]) or ("",) for field in self.form.shown}
 
     @property
     def values(self) -> FieldValues:
-        """The values for the command.
+        """The values for the command: those entered, over those that the screen supplied.
 
-        Raises:
-            UsageError: a quotation mark is not closed.
+        `Form.arguments` adds the form's fixed values, and empties hidden fields and options that are at their default.
+
+        Raises UsageError if a quotation mark is not closed.
         """
         return self.form.arguments({**self._known, **self.entered})
 
@@ -121,7 +124,11 @@ class FieldList(VerticalGroup):
 
     @property
     def keys(self) -> Sequence[str]:
-        """The keyboard hints for the focused field, for the window's border."""
+        """The keyboard hints for the focused field, for the window's border.
+
+        A `Picker` has a list (`has_list`) if it has anything to suggest. Its `matches` are the entries on display, and
+        are empty while the list is closed.
+        """
         control = self.screen.focused
         if isinstance(control, Check):
             return "↑↓ move", "space tick"
@@ -188,7 +195,9 @@ class FieldList(VerticalGroup):
     def action_enter(self) -> None:
         """Accept the entry under the cursor and go to the next field. After the last one, post `Finished`.
 
-        The common and the Advanced fields count as separate sequences.
+        The focus stays in a `Picker` whose value is not complete yet (`take` returns False): the entry was a folder,
+        which is opened, or the field takes several values. The common and the Advanced fields count as separate
+        sequences, so Enter in the last common field finishes the form too.
         """
         control = self.screen.focused
         if isinstance(control, Choice):
@@ -231,7 +240,12 @@ class FieldList(VerticalGroup):
         self.post_message(self.Changed(edited=True))
 
     def _apply_layout(self) -> None:
-        """Update the fields and their choices to match the current values."""
+        """Update the fields and their choices to match the current values.
+
+        An updated input can get a new value, which can change other fields, so this repeats until the form stays the
+        same. The layout must always return the same fields in the same order: the inputs are created only once, and a
+        field that does not apply is hidden.
+        """
         for _ in range(_SETTLING_ROUNDS):
             old_form = self.form
             with suppress(UsageError):  # a quotation mark is still open

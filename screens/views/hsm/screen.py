@@ -68,21 +68,25 @@ class AuditTail(NamedTuple):
 
     entries: Sequence[AuditEntry] = ()
     events: Sequence[TimelineEvent] = ()
-    """The entries and the gaps between them, newest first."""
+    """The entries as timeline events, with further events where entries are missing; newest first."""
     until: datetime | None = None
     """The time of the last read; None before the first."""
     gap: str = ""
-    """Why entries may be missing; empty if the log is complete."""
+    """A warning for the banner that says why entries may be missing; empty if the log is complete."""
 
     def with_new_entries(self, connection: Connection, cluster: Cluster, hsm_id: str, since: datetime) -> AuditTail:
-        """Read the log from where the last read ended, and return a tail with the new entries added.
+        """Read the log from shortly before the last read ended, and return a tail with the new entries added.
 
-        This blocks, so it is called on a thread. `since` is the start of the period that the screen shows.
+        This blocks, so it is called on a thread. `since` is the start of the period that the screen shows. The reads
+        overlap because entries can be delivered late, so duplicates are removed.
 
-        Of a log with more than `whole_up_to` entries in the period, only the newest are read in full. Before the time
-        `filtered_before`, frequent opcodes are left out unless they failed. In that case the successful routine entries
-        of earlier reads are dropped too. The others are flagged `follows_unread`, so that the holes between them are
-        not reported as lost entries.
+        A period with at most `whole_up_to` entries is read completely: 5,000 for the first read, and 1,000 for later
+        ones. Of a larger one, only the newest entries are. Before the time `log.filtered_before`, the opcodes that an
+        application may log with every request (`ROUTINE`) are then left out, unless they failed.
+
+        After such a filtered read, the entries of earlier reads are filtered in the same way. Those that remain are
+        flagged `follows_unread`, which means that entries before them were skipped on purpose and must not be reported
+        as lost.
 
         Raises HsmctlError if CloudWatch Logs cannot be read.
         """
@@ -334,6 +338,12 @@ class HsmScreen(ClusterBaseScreen):
         return lines
 
     def _show_plots(self) -> None:
+        """Plot this HSM's keys and sessions, or show why a metric could not be read.
+
+        If another HSM has more keys, the highest such count is shown beside this HSM's. A plot hides itself
+        (`is_silent`) while its values are too few or too constant, and the screen's CSS classes say how many plots
+        remain.
+        """
         history = self._history
         most_keys = max((peer.keys for peer in self._figures if peer.keys and peer.hsm_id != self._hsm_id), default=0)
         for name, plot in self._plots.items():
@@ -354,6 +364,11 @@ class HsmScreen(ClusterBaseScreen):
         self.set_class(len(shown_plots) > 1, "-two-plots")
 
     def _detail(self, room: Size) -> list[Spans]:
+        """Return the details panel: the HSM's problems, health, clients and network.
+
+        A repair can remove the HSM. The panel then shows how the repair ended, or until then the cluster's first
+        problem.
+        """
         if self.hsm is None and (repair := self.finished_repair):
             return finished_repair_lines(repair, room)
         if self.hsm is None:  # its repair may go on
