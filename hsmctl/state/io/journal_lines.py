@@ -53,8 +53,10 @@ def open_journal(path: Path) -> Iterator[BinaryIO]:
 def parse_line(line: bytes, path: Path) -> dict[str, object] | None:
     """Return the record of a line, or None if the line is incomplete or damaged.
 
-    Raises:
-        Conflict: a newer hsmctl wrote it.
+    Every record needs `v`, its format version, `at`, a time with a time zone, and a `kind`. Only `v` is checked in a
+    record of a newer format, whose other members may differ.
+
+    Raises Conflict if a newer hsmctl wrote the line.
     """
     try:
         record: dict[str, object] = json.loads(line)
@@ -81,7 +83,9 @@ class LineDamage:
 
     line_count: int = 0
     last_digest: str | None = None
+    """The SHA-256 of the last line read, which the next record must have in `previous`."""
     unreadable: list[int] = field(default_factory=list)
+    """The lines that cannot be parsed."""
     broken: list[int] = field(default_factory=list)
     """The lines whose stored hash does not match the line before them."""
 
@@ -95,6 +99,12 @@ class LineDamage:
         self.last_digest = line_digest(line)
 
     def _add_record(self, record: Mapping[str, object]) -> None:
+        """Check the record's link to the line before it, and drop the damage that the record excuses.
+
+        A `recovered` record excuses only an unreadable line directly before it. A `damage-accepted` record excuses the
+        unreadable lines whose numbers are in its `lines`. It excuses broken links only if its own link is intact;
+        otherwise the record may itself have been inserted or moved.
+        """
         is_linked = record.get("previous") == self.last_digest
         if not is_linked:
             self.broken.append(self.line_count)

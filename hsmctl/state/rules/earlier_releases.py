@@ -1,9 +1,15 @@
 """Converts the results that releases up to commit ee147d6c store into observations.
 
 An *observation* is today's record of what one command could see of a cluster and what was wrong there
-(`observation.py`). Those releases instead store rows of problems on this machine, and the verdicts of sync checks.
-`recall` converts both, so that a problem which was found before an upgrade, or by a colleague with an old release,
+(`observation.py`); a cluster's `Memory` holds all of them. Those releases instead store rows of problems on this
+machine (`ProblemRow`), and the verdicts of sync checks (`PastCheck`). `recall` converts both with
+`with_earlier_releases`, so that a problem which was found before an upgrade, or by a colleague with an old release,
 still shows in `status`.
+
+Each finding of an observation has a `Subject`, the part of the cluster that it is about, such as the keys of the user
+`app`. A later observation can close the finding if its `scope.subjects`, the parts that it saw completely, include that
+subject. `scope.method` is READING if each HSM (replica) was read separately, and REPORT if the result came from what
+AWS and a client host report about the whole cluster.
 
 The old data stays where it is, so such a release can go on using the folder and the bucket. Each item is converted
 once: the `Memory` notes the times of the checks and of the last row that it has.
@@ -76,25 +82,30 @@ def _convert_check(check: PastCheck, rows: Sequence[ProblemRow]) -> Observation:
     """Convert an old sync check to an observation.
 
     The check does not say which crypto user listed the keys. So it can close only what other old checks found, not a
-    problem with a particular user's keys. Those findings have one of two *subjects*, the parts of a cluster that a
-    check must cover to close them. `UNATTRIBUTED_KEYS` is for keys of an unknown user, and is covered by a finished
-    check that listed keys. `UNEXPLAINED_VERDICT` is for a check of which only the verdict is known, and is covered by
-    every check.
+    problem with a particular user's keys. Two special subjects serve that purpose. `UNATTRIBUTED_KEYS` is for keys of
+    an unknown user, and is covered by a finished check that listed keys. `UNEXPLAINED_VERDICT` is for a check of which
+    only the verdict is known, and is covered by every check.
 
     Each key that differed (`check.troubles`) becomes a finding. A failed check also gets one with its sentence, if no
-    key explains the failure or an HSM or token could not be read.
+    key explains the failure or an HSM or token could not be read (its `keys` is None). That finding is about
+    `UNATTRIBUTED_KEYS` if the check listed keys and either finished or found differences, and otherwise about
+    `UNEXPLAINED_VERDICT`. All findings are dropped if the check also stored `check` or `gap` rows, because those say
+    more and are converted separately.
+
+    `position` orders the observations, and an observation can close only problems found up to `follows`. That is set
+    just before the check, so that it can close everything older.
     """
-    subjects = {UNEXPLAINED_VERDICT}
-    subject = UNEXPLAINED_VERDICT
+    covered_subjects = {UNEXPLAINED_VERDICT}
+    sentence_subject = UNEXPLAINED_VERDICT
     is_finished = check.verdict not in UNFINISHED_VERDICTS
     if check.keys and is_finished:
-        subjects.add(UNATTRIBUTED_KEYS)
+        covered_subjects.add(UNATTRIBUTED_KEYS)
     if check.keys and (is_finished or check.troubles):
-        subject = UNATTRIBUTED_KEYS
+        sentence_subject = UNATTRIBUTED_KEYS
     findings = list(_key_findings(check))
     if not check.passed and (not findings or any(replica.keys is None for replica in check.replicas)):
-        finding = sentence_finding(subject, f"sync check: {check.says}")
-        findings.append(replace(finding, problem_id=f"{subject.topic} {check.verdict}"))
+        finding = sentence_finding(sentence_subject, f"sync check: {check.says}")
+        findings.append(replace(finding, problem_id=f"{sentence_subject.topic} {check.verdict}"))
     if any(row.subject in ("check", "gap") and check.at <= row.at <= check.at + _SAME_CHECK for row in rows):
         findings = []  # the rows say more
     method = Method.READING if check.replicas else Method.REPORT
@@ -102,7 +113,7 @@ def _convert_check(check: PastCheck, rows: Sequence[ProblemRow]) -> Observation:
         at=check.at,
         position=check.at,
         follows=check.at - timedelta.resolution,
-        scope=Scope(method=method, subjects=frozenset(subjects)),
+        scope=Scope(method=method, subjects=frozenset(covered_subjects)),
         findings=tuple(findings),
         verdict=check.verdict,
         says=check.says,
@@ -110,7 +121,12 @@ def _convert_check(check: PastCheck, rows: Sequence[ProblemRow]) -> Observation:
 
 
 def _key_findings(check: PastCheck) -> Iterator[StoredFinding]:
-    """Yield a finding for each key that differed in a check which read each HSM separately."""
+    """Yield a finding for each key that differed in a check which read each HSM separately.
+
+    A `Cell` is the state of one key on one HSM, such as MISSING or DIFFERENT; a lower `rank` is worse. The finding's
+    cause is the key's worst state, and its `hsms` are those with that state. HEALING means missing, but so new that it
+    may still be being copied. The `holders` have a good copy: they were read, and the key did not differ there.
+    """
     hsm_ids = [replica.name for replica in check.replicas if replica.keys is not None]
     cells_by_key: dict[Identity, dict[str, Cell]] = defaultdict(dict)
     for difference in check.troubles if check.replicas else ():
@@ -162,7 +178,11 @@ def _convert_rows(stored_at: datetime, rows: Sequence[ProblemRow]) -> Iterator[O
 
 
 def _convert_probe(subject: Subject, row: ProblemRow, template: Observation) -> Observation:
-    """Convert the row of a connection test to an observation. `template` supplies the time."""
+    """Convert the row of a connection test from a client to an HSM to an observation.
+
+    A row with an empty `says` is a test that passed, and gives no finding. The observation is private, which means that
+    it is not sent to the team. `template` supplies the time.
+    """
     client = row.details["client"]
     if row.says:
         finding = replace(sentence_finding(subject, row.says), name=client, hsms=(row.details["hsm"],))
@@ -174,8 +194,13 @@ def _findings_of_row(subject: Subject, row: ProblemRow) -> Iterator[StoredFindin
     """Yield the findings of a row; a row about keys gives one for each key reference.
 
     The row's details are either a sync check's finding as a dictionary, with `kind`, `name`, `says`, `headline`,
-    `cause`, `hsms` and `references`, or just a word for the cause, or None. A row that was stored under the keys but is
-    of another kind is about mTLS enforcement.
+    `cause`, `hsms` and `references`, or just a word for the cause, or None. Without a dictionary, the finding has only
+    the row's sentence and that cause. A row that was stored under the keys but is of another kind is about mTLS
+    enforcement.
+
+    A reference is cloudhsm-cli's identifier of a key. A row about keys that has none comes from reading each HSM
+    separately. Such a check stored all keys under its first user, so the owner is unknown, and the one finding is about
+    `UNATTRIBUTED_KEYS`.
     """
     details = row.details
     if not isinstance(details, dict):

@@ -1,8 +1,12 @@
 """Turns sync checks into history entries, and summarizes those entries for `sync report`.
 
-Each check is stored as a `PastCheck`. Its scope names the clusters or tokens that were checked, and its `troubles` are
-the keys that differed or were still changing on a replica (an HSM or token that was read separately). The summary says
-how often checks passed, how long problems lasted, and which keys flap, that is, went out of sync more than once.
+A sync check either compares replicas, which are HSMs or tokens that it reads separately (`Report`), or relies on what
+AWS and a client host report about the whole cluster (`CoverageReport`). Both are stored as a `PastCheck`, whose scope
+names the clusters or tokens that were checked.
+
+Its `troubles` have an entry for each key and replica on which the key was *wrong*. The entry's `cell` says how: missing
+or different (`ERRORS`), or still changing or being copied (`UNSETTLED`). The summary says how often checks passed, how
+long problems lasted, and which keys flap, that is, became wrong more than once.
 """
 
 from __future__ import annotations
@@ -60,9 +64,10 @@ def history_scope(report: Report) -> str:
 
 
 def past_evidence(report: CoverageReport, at: datetime) -> PastCheck:
-    """Return the history entry for the check of a real cluster, which has no replicas.
+    """Return the history entry for a check that relied on the cluster's reports, and so read no replicas.
 
-    Its sentence names the worst finding, and its `troubles` are only the keys that are being copied.
+    Its sentence names the worst finding, and its `troubles` are only the keys that are being copied (`Cell.HEALING`). A
+    finding has just the key's name, so the key's class and id are placeholders, and the replica is empty.
     """
     new_keys = (finding.name for finding in report.findings if finding.cause == COPYING)
     identities = (Identity(ObjectClass.OTHER, b"", name.encode(errors="replace")) for name in new_keys)

@@ -27,7 +27,13 @@ class CountHistory:
     """The counts of one metric on the ACTIVE HSMs, minute by minute.
 
     The metric for users is the number of free slots. It is negated, so that a lower count always means "behind".
-    `trend` has the gaps that have lasted, and the smallest loss that these counts would show.
+
+    `_latest` has the newest count of each HSM by its id, and `_counts` the counts of these HSMs by minute. CloudWatch's
+    values arrive at different times, so only some minutes have a count for every HSM. `_minutes` lists these common
+    minutes as (minute, counts by HSM id), oldest first. `evidence.at` is taken as the current time.
+
+    `trend.lasting` has the gaps that have persisted, by HSM id. `trend.smallest` is the smallest loss that these counts
+    would show.
     """
 
     def __init__(self, evidence: ClusterEvidence, metric: str) -> None:
@@ -45,9 +51,12 @@ class CountHistory:
 
     @property
     def latest_gaps(self) -> dict[str, int]:
-        """The gap of each HSM that is behind in the latest counts.
+        """The gap of each HSM that is behind in the latest counts, by HSM id.
 
-        If the HSMs have no recent minute in common, their values from neighboring minutes are compared instead.
+        Normally the newest counts are compared. But if the history shows that the HSMs have no recent minute in common,
+        those counts are from different times, and keys created in between would look like a gap. `present_gaps` then
+        compares each count with the other HSM's values before and after it. That needs the current time and a history
+        for every HSM; without them no gap is reported.
         """
         if not self._latest:
             return {}
