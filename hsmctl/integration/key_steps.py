@@ -2,8 +2,11 @@
 
 An integration is a server or program on a client host that uses keys on an HSM. For `integration apply`, `plans.py`
 asks `KeyPlanner` for the keys, preconditions and steps of the plan, and later runs each step with `ServiceKeyStep`.
-`CERTIFIED` lists the products whose keys need a certificate. In a plan, an empty `ServiceKey.certificate` means that a
-step will issue or request it.
+`CERTIFIED` lists the products whose keys need a certificate.
+
+A `ServiceKey` is the integration's record of one key. Its `kind` is the type without the size, such as `rsa`. Its
+`certificate` is the key's certificate followed by the issuers, and `root` is the root certificate if one was supplied,
+both as PEM. In a plan, an empty `certificate` means that a step will issue or request it.
 """
 
 from __future__ import annotations
@@ -126,7 +129,11 @@ class KeyPlanner:
                 yield f"{finding.says} (" + finding.fix + ")"
 
     def steps(self, integration: Integration) -> Iterator[Step]:
-        """Yield the steps that create missing keys and certificates, and that store certificates for SunPKCS11."""
+        """Yield the steps that create missing keys and certificates, and that store certificates for SunPKCS11.
+
+        Only SunPKCS11, Java's PKCS#11 provider, reads a key's certificate from the token. With `--csr-out` nothing is
+        stored, because the plan only writes a request and so has no certificate yet.
+        """
         for key in integration.keys:
             inputs = ServiceKeyInputs(key=key.label).stored()
             if key.identity not in self.hsm.listed:
@@ -151,18 +158,18 @@ class KeyPlanner:
             raise Conflict(f"the key {key.label} is missing", why, "--key KEY, or --generate TYPE")
         return key
 
-    def _new_or_existing_key(self, integration: Integration, kind: str) -> ServiceKey:
+    def _new_or_existing_key(self, integration: Integration, key_type: str) -> ServiceKey:
         """Return the key for `--generate`: a new one to create, or the one that an earlier run created.
 
-        Reusing the key lets the operator repeat the same command.
+        Reusing the key lets the operator repeat the same command. `key_type` is the option's value, such as `rsa-3072`.
         """
-        label = generated_label(integration, kind)
+        label = generated_label(integration, key_type)
         if all(identity.label != label.encode() for identity in self.hsm.listed):
-            key = ServiceKey(label=label, key_id=secrets.token_hex(8), algorithm=KEY_TYPES[kind])
+            key = ServiceKey(label=label, key_id=secrets.token_hex(8), algorithm=KEY_TYPES[key_type])
             self.hsm.check_label(key)
             return key
         key = self._find_key(integration, label)
-        if key.algorithm != KEY_TYPES[kind]:
+        if key.algorithm != KEY_TYPES[key_type]:
             raise Conflict(f"label {label} is already in use", f"that key is {key.algorithm}", "name a key with --key")
         return key
 
@@ -218,6 +225,7 @@ class KeyPlanner:
         """Return the step that writes a certificate signing request (`--csr-out`) or issues the certificate."""
         source = self.options.certificates
         subject = source.subject or f"CN={next(iter(integration.server_names), integration.name)}"
+        # Parsed only to refuse an invalid subject or server name now, before any step runs.
         parse_subject(subject)
         if integration.server_names:
             alternative_names(integration.server_names)

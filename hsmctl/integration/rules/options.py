@@ -72,23 +72,32 @@ class IntegrationOptions:
     """The options of `plan` and `apply`. An empty option keeps the integration's current value."""
 
     name: str
+    """The name of the integration, that is, of this setup of one product on one host."""
     host: str = ""
     product: Product | None = None
     library: HsmLibrary | None = None
+    """The provider or engine through which the product reaches the HSM."""
     cluster: str = ""
     token: str = ""
+    """The value of --on: the cluster or token that holds the keys."""
     crypto_user: str = ""
     password_file: str = ""
     keys: tuple[str, ...] = ()
+    """The names of existing keys to use."""
     generate: tuple[str, ...] = ()
+    """The types of keys to create, as in `KEY_TYPES`."""
     certificates: CertificateSource = field(default_factory=CertificateSource)
     listen: str = ""
     server_names: tuple[str, ...] = ()
     upstream: str = ""
     user: str = ""
+    """The account on the host that runs the program."""
     unit: str = ""
+    """The systemd service that gets the environment variables."""
     module: str = ""
+    """The path of the PKCS#11 module on the host."""
     home: str = ""
+    """ORACLE_HOME, or the folder of Tomcat's server.xml."""
 
 
 def check_form(option: str, value: str) -> None:
@@ -126,7 +135,12 @@ def check_options_fit(options: IntegrationOptions, product: Product) -> None:
 
 
 def _given_options(options: IntegrationOptions) -> Iterator[tuple[str, str, tuple[Product, ...]]]:
-    """Yield each option that was given, with its value and the products that it applies to."""
+    """Yield (option, value, products that it applies to) for each option that was given.
+
+    `OPENSSL_SERVERS` are nginx, Apache and HAProxy, and `SERVERS` adds Tomcat. `CERTIFIED`, the products whose keys
+    need a certificate, are the servers and Java. An option that selects a certificate source has its own name as its
+    value, because only its presence matters.
+    """
     all_products = tuple(Product)
     products_with_keys = (*CERTIFIED, Product.PKCS11)
     rows = (

@@ -1,8 +1,11 @@
 """Builds the cloudhsm-cli arguments that generate or unwrap a key with a quorum, or sign with such a key.
 
 PKCS#11 can neither set a quorum nor pass approvals, so `NewKeyAccess` and `ApprovedSignatures` use cloudhsm-cli
-instead. The *words* that the functions return are command-line arguments. The syntax follows the user guide:
-cloudhsm_cli-key-generate, cloudhsm_cli-key-unwrap and cloudhsm_cli-crypto-sign, with their subpages.
+instead. The *words* that the functions return are command-line arguments. A `KeyAccess` has the crypto users with whom
+the new key is shared, and the numbers of approvals needed to use it and to manage it.
+
+The syntax follows the user guide: cloudhsm_cli-key-generate, cloudhsm_cli-key-unwrap and cloudhsm_cli-crypto-sign, with
+their subpages.
 """
 
 from __future__ import annotations
@@ -43,7 +46,8 @@ _DEFAULTS = {
 """The attribute defaults of cloudhsm-cli. Only values that differ from them are passed. cloudhsm-cli refuses
 extractable=true, and uses that a key type cannot have."""
 _SECRET_DEFAULTS: Mapping[str, bool | None] = {**_DEFAULTS, "sign": None, "verify": None}
-"""The defaults for secret keys. That of sign and verify depends on how the key is created, hence None."""
+"""The defaults for secret keys. The default of sign and verify depends on how the key is created. None differs from
+both True and False, so a wanted value for these two is always passed."""
 
 
 def check_kind_takes_quorum(kind: KeyKind) -> None:
@@ -88,6 +92,10 @@ def unwrap_words(mechanism: Mechanism, template: Mapping[str, bool | int | bytes
     """Return the arguments after `key unwrap`, without the unwrapping key and the data.
 
     Raises UsageError if the key's type or label, or an OAEP label, cannot be used with cloudhsm-cli.
+
+    Args:
+        template: The new key's PKCS#11 attributes, by lower-case name without `CKA_`. It must have `key_type` (a CKK_*
+            number), `label` and `id`.
     """
     kind = KINDS[int(template["key_type"])]
     check_kind_takes_quorum(kind)
@@ -125,6 +133,10 @@ def sign_words(signing: Signing) -> list[str]:
 
 
 def _attribute_arguments(wanted: Mapping[str, object], key_id: bytes, *, secret: bool) -> list[str]:
+    """Return the id, and each boolean attribute in `wanted` that differs from cloudhsm-cli's default.
+
+    An example is `["id=0x01", "sign=true", "extractable=false"]`. `secret` says whether the key is a secret key.
+    """
     defaults = _SECRET_DEFAULTS if secret else _DEFAULTS
     words = [f"id=0x{key_id.hex()}"]
     for name, default in defaults.items():

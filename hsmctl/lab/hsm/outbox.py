@@ -1,8 +1,12 @@
 """Stores the changes of one emulated HSM until they are replicated to all other HSMs.
 
-`Node` writes an entry to the folder `outbox` before a call that may create or delete objects, and completes it
-afterwards. If the process is killed in between, the affected objects are determined at its next start. An entry is
-"settled", and deleted, when all HSMs have the change. Like those of SoftHSM, the files are not fsynced.
+Each user has a SoftHSM token, the folder `tokens/USER`, with one file for each object. An *entry* is a `ChangeReport`
+about one call that may create or delete such objects. It is stored as a JSON file in the folder `outbox`, named by its
+rising number.
+
+`Node` calls `begin` before such a call, and `finish` afterwards with the names of the affected files. If the process is
+killed in between, `unsettled` works out these names at its next start. An entry is "settled", and deleted, when all
+HSMs have the change. Like those of SoftHSM, the files are not fsynced.
 """
 
 from __future__ import annotations
@@ -23,7 +27,8 @@ class ChangeReport:
     names: tuple[str, ...] | None = None
     """The names of the created or deleted object files; None while the call is running."""
     interrupted: bool = False
-    """Whether the process was killed during the call; `names` are then the objects created since its begin."""
+    """Whether the process was killed during a call that creates objects. `names` are then the objects created since the
+    call began, and `Node` must still check them for half a key pair."""
     destroys: bool = False
     """Whether the call deletes objects."""
     before: tuple[str, ...] = ()
@@ -64,7 +69,11 @@ class Outbox:
                 path.unlink(missing_ok=True)
 
     def _read(self, path: Path) -> ChangeReport:
-        """Read an entry. For an unfinished one, work out from the token what the call changed."""
+        """Read an entry. For an unfinished one, work out from the token what the call changed.
+
+        A call that deletes has deleted the files that were there before it and are now missing. Any other call is taken
+        to have created the files that are at least as new as the entry, and is marked `interrupted`.
+        """
         document = json.loads(path.read_text())
         user = document["user"]
         names = document["names"]

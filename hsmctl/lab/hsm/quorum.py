@@ -1,8 +1,16 @@
 """Issues the quorum tokens of one emulated HSM, and checks their approvals and MFA signatures.
 
-A token is a random value (its `number`) for a user and a service. A user can have one for each service. It can be used
-once, and expires with its connection or after a timeout (user guide, quorum-auth-chsm-cli). Approvers sign the SHA-256
-digest of the approval data, which contains the number of each connected HSM. `cryptography` is imported on first use.
+A *service* is a group of operations that can require approvals. The HSM's policy sets the number for `user`, `quorum`
+and `cluster`, which admins approve. For the key services, managing and using a key, each key has its own number, and
+its crypto users approve.
+
+A user first gets a token from `Quorum.open`: a random value (its `number`) for one service, and at most one for each.
+Approvers sign the SHA-256 digest of the approval data, which contains the number from each connected HSM. The operation
+then brings data and signatures to `Quorum.approve`. A token can be used once, and expires with its connection or after
+a timeout (user guide, quorum-auth-chsm-cli).
+
+The first argument of `Refused` is a PKCS#11 return value, and is empty here because none applies. `cryptography` is
+imported on first use.
 """
 
 from __future__ import annotations
@@ -116,8 +124,13 @@ class Quorum:
     ) -> bool:
         """Check the approvals for an operation, and use up its token.
 
-        Returns True if a token was used, and False if the service needs none. Raises Refused if the approvals are
-        missing, invalid or too few.
+        Returns True if a token was used, and False if the service needs none (a quorum value of `OFF`, which is 1, or
+        less).
+
+        The token must have been issued to this user for this service and key, and its number must occur in the signed
+        data. Raises Refused, in this order, if there is no approval or no signature, if no token matches or any
+        signature is invalid, if the token has expired, or if too few different users have signed. An unexpired token
+        stays usable after a refusal.
 
         Args:
             approval: The approval `data` in base64, and the approvers' `signatures`.

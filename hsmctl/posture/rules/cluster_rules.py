@@ -84,7 +84,13 @@ def check_health(status: ClusterStatus, _: ClusterFacts) -> Iterator[PostureFind
     needs="status",
 )
 def check_zones(status: ClusterStatus, facts: ClusterFacts) -> Iterator[PostureFinding]:
-    """Check that the HSMs span at least two AZs (AV-02). `status` does not judge the AZ of a single HSM; this does."""
+    """Check that the HSMs span at least two AZs (AV-02).
+
+    The rule does not apply to a cluster that is in one AZ and is meant to be. Otherwise the findings are those of
+    `status` about the AZs. `status` has none for a cluster that is not in use, nor for an unintended single HSM, which
+    it reports under another topic. The default covers both: not applicable, or failed for the single HSM. If all HSMs
+    are in one AZ, the fix becomes the command that adds one in another AZ.
+    """
     cluster = facts.cluster
     used_zones = cluster.active_zones
     if len(used_zones) == 1 and facts.size.zones < REDUNDANT_MINIMUM:
@@ -101,7 +107,11 @@ def check_zones(status: ClusterStatus, facts: ClusterFacts) -> Iterator[PostureF
 
 
 def _add_hsms_fix(cluster: Cluster, min_remaining: int) -> str:
-    """Return the commands that add HSMs until `min_remaining` of them would survive the failure of any AZ."""
+    """Return the commands that add HSMs until `min_remaining` of them would survive the failure of any AZ.
+
+    The worst failure is that of the AZ with the most HSMs, so each new HSM goes to the AZ with the fewest. Only the AZs
+    in which the cluster has a subnet can be used; with a single one, the result is advice instead.
+    """
     counts = Counter(dict.fromkeys(cluster.subnets, 0))
     counts.update(hsm.zone for hsm in cluster.active_hsms)
     if len(counts) < 2:
@@ -156,13 +166,14 @@ def check_drift(report: CoverageReport, facts: ClusterFacts) -> Iterator[Posture
 def _status_drift_findings(report: CoverageReport, facts: ClusterFacts) -> Iterator[PostureFinding]:
     """Yield the problems with keys and users that `status` knows, except those that the report judged anew.
 
-    A subject is one part of what a sync check covers, such as the users or the keys of one crypto user. A problem that
-    came from an earlier sync check (`sync_finding`) is dropped if the report has seen its subject completely, or has a
-    problem of its own about that subject. So is a difference in counts if the report has new counts, and one in the
-    number of users if the report names a user that some HSM lacks.
+    A `Subject` is one part of what a sync check covers, such as the users or the keys of one crypto user. A problem
+    from an earlier sync check (`sync_finding`) is dropped in three cases. First, it is a difference in counts, and the
+    report has new counts. Second, the report has seen its `Subject` completely, or has a problem of its own there.
+    Third, it is about the number of users (`USER_METRIC`), and the report explains that by a user whom some HSM lacks
+    (`UserDefect.COVERAGE`).
 
-    A key or user that no HSM lists any more (`GONE`) stays a problem even if its subject was checked, and so does a
-    problem that came from no sync check.
+    A key or user that no HSM lists any more (`GONE`) stays a problem even if its `Subject` was checked, because it may
+    be lost rather than repaired. A problem that came from no sync check stays too.
     """
     if isinstance(facts.status, Failed):
         yield unknown(str(facts.status.error))
@@ -405,7 +416,9 @@ def check_tags(cluster: Cluster, _: ClusterFacts) -> Iterator[PostureFinding]:
 def check_certificates(status: ClusterStatus, facts: ClusterFacts) -> Iterator[PostureFinding]:
     """Check that no certificate expires soon, and that the cluster's has no weak signature (CR-01).
 
-    `status` ignores a weak signature, because clients accept it.
+    `facts.certificates` has the status of the certificates, judged again after the other facts were read. Unless it is
+    None, it replaces the findings of `status`. `status` ignores a weak signature, because clients accept it, so that
+    comes from `facts.weak_hash`: the name of the hash algorithm, if it is weak.
     """
     default = not_applicable("the cluster has no certificates yet")
     if facts.certificates is not None:

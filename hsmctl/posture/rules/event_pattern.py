@@ -23,6 +23,7 @@ _COMPARISON = re.compile(r'\$\.([\w.\[\]]+)\s*(?:(!?=)\s*(?:"([^"]*)"|([^\s()&|]
 _REDUCTIONS = (("[(]([01])[)]", r"\1"), ("1&&1", "1"), ("[01]&&[01]", "0"))
 """Replacements that evaluate parentheses and `&&` in an expression of 0 and 1."""
 _OR = re.compile(r"(?<!&)[01](?:\|\|[01])+(?![&|])")
+"""A run such as `0||1||0` with no `&&` next to it. One that touches `&&` must wait, because `&&` binds more tightly."""
 
 
 def deletions_matched_by_rule(pattern: Mapping[str, Any], account: str, region: str) -> frozenset[str]:
@@ -73,7 +74,12 @@ def _matches(pattern: Mapping[str, Any] | Sequence[Any], value: object, field: s
 
 
 def _matches_alternative(wanted: object, value: object, field: str) -> bool:
-    """Return whether the value of a field matches one alternative, which is a literal or an operator."""
+    """Return whether the value of a field matches one alternative, which is a literal or an operator.
+
+    `value` is None if the sample record lacks the field. A real record may still have it, such as the caller, so even
+    `{"exists": false}` then matches only for the error fields, which a successful call never has. Operators on strings
+    are tried as glob patterns, and an unknown operator matches nothing.
+    """
     match wanted:
         case {"exists": exists}:
             if value is None:
@@ -93,7 +99,10 @@ def _matches_alternative(wanted: object, value: object, field: str) -> bool:
 def _matches_json(pattern: str, record: Mapping[str, Any]) -> bool:
     """Return whether a JSON metric filter matches the record.
 
-    Each comparison is replaced by 0 or 1. The expression is then reduced: parentheses first, and && before ||.
+    Each comparison is replaced by 0 or 1. A comparison about a field that the sample lacks is 0, and `NOT EXISTS` is 1
+    only for the error fields. The expression is then reduced: parentheses first, and && before ||. For a DeleteHsm
+    record, `{($.eventName = DeleteHsm) || ($.eventName = CreateHsm)}` becomes `(1)||(0)`, then `1||0`, then `1`. Syntax
+    that is not understood stays in the text, so the filter does not match.
     """
 
     def evaluate_comparison(comparison: re.Match[str]) -> str:
