@@ -1,7 +1,12 @@
 """Reads and words a cluster's events for the Events screen and the lists of recent events.
 
 It takes the timeline from CloudTrail, the HSM audit log and hsmctl's journal, and adds what only hsmctl has recorded:
-past sync checks and the labels of generated keys. Entries that belong to one action are merged into one event.
+past sync checks and the labels of generated keys. Entries that belong to one action are merged into one event, which
+keeps them as its `parts`. For example, an operation of hsmctl and the AWS calls that it made are one action.
+
+In a `TimelineEvent`, `what` is the API operation, opcode or kind of record, and `says` describes it in words. `title`,
+if set, is the wording to show instead. `failed` is the reason for a failure, or empty, and `on` has the ids of what it
+concerns. A `Timeline` has its events under `happenings`.
 """
 
 from __future__ import annotations
@@ -79,7 +84,10 @@ def event_mark(event: TimelineEvent) -> Mark | None:
 
 
 def _check_events(checks: Sequence[PastCheck], cluster_id: str) -> Iterator[TimelineEvent]:
-    """Yield one event for each series of checks with the same result, at the time of the first."""
+    """Yield one event for each series of consecutive checks with the same outcome, at the time of the first.
+
+    The event of a series has its checks as parts, their number in its title, and the last check's reason for failing.
+    """
     events = (_check_event(check, cluster_id) for check in sorted(checks, key=lambda check: check.at))
     for _, same_result in groupby(events, key=lambda event: event.says):
         first, *later = same_result
@@ -91,6 +99,11 @@ def _check_events(checks: Sequence[PastCheck], cluster_id: str) -> Iterator[Time
 
 
 def _check_event(check: PastCheck, cluster_id: str) -> TimelineEvent:
+    """Return the event of one stored sync check.
+
+    The check has failed if it found a difference (the exit code NO). One that neither passed nor found a difference was
+    incomplete; that is an alarm too, but has no `failed` text.
+    """
     differs = check.exit == ExitCode.NO
     if check.passed:
         outcome = "passed"

@@ -1,16 +1,21 @@
 """Tells a lost key from normal fluctuation in the key counts that HSMs report to CloudWatch.
 
-The *fullest* HSM is the one with the highest counts recently, and another HSM's *gap* is how far its count is below
-that. `gap_trend` finds gaps that have lasted for 15 minutes, and `present_gaps` those that exist now. The sync check
-and the safety checks of changes both judge counts by this module.
+The input is a `CountsByMinute` for each HSM: its key count by minute, oldest first. The *fullest* HSM is the one with
+the highest counts recently, and another HSM's *gap* is how far its count is below that. `gap_trend` finds gaps that
+have lasted for 15 minutes (`SETTLED`), and `present_gaps` those that exist now. The sync check and the safety checks of
+changes both judge counts by this module.
 
-Values of the same minute are compared. Even those differ on a healthy cluster: a key may not have been copied yet, and
-AWS does not say that it counts all HSMs at the same second. Such gaps come and go, whereas the gap of a lost key stays.
-So a gap counts only if it stays above what its own variation from minute to minute, and the growth of the cluster, can
-explain.
+Counts differ even on a healthy cluster: a key may not have been copied yet, and AWS does not say that it counts all
+HSMs at the same second. Such gaps come and go, whereas the gap of a lost key stays. So a gap counts only if it stays
+above what its own variation from minute to minute, and the growth of the cluster, can explain. For example, constant
+counts of 100 and 99 mean a lost key. If the gap keeps jumping between 0 and 3, a gap of 1 means nothing.
 
-Nor does AWS say that HSMs report in the same minute. Where two do not, each count is compared with the other HSM's
-values before and after it.
+Two classes with the same public members compare a pair of HSMs. `_GapSeries` subtracts the counts of the same minute.
+AWS does not say that HSMs report in the same minutes; where two do not, `_NeighborComparison` compares each count with
+the other HSM's counts before and after it.
+
+A pair of HSMs is *quiet* (`is_quiet`) if neither count has changed more than four times, and *busy* otherwise. The gap
+of a single minute means something only for a quiet pair.
 """
 
 from __future__ import annotations
@@ -171,7 +176,12 @@ def _least_behind_hsm_id(counts: Mapping[str, CountsByMinute]) -> str:
 
 
 class _Growth:
-    """How the count of one HSM changes from minute to minute."""
+    """How the count of one HSM changes from minute to minute.
+
+    `_rate` is the size of the mean change in keys per minute, and `_variance` the variance of the changes, both over
+    all counts. `_recent_rate` is the rate over the last 15 changes. `_is_regular` says that keys have recently changed
+    in a fixed rhythm, such as ten in every minute.
+    """
 
     def __init__(self, counts: CountsByMinute) -> None:
         minutes = pairwise(counts.items())
@@ -250,14 +260,17 @@ class _GapSeries:
     def lasting_gap(self, now: datetime, overshoots: int) -> LastingGap | None:
         """Return the gap if it is still there and has lasted 15 minutes, or since the counts began.
 
-        The smoothed gap must have stayed at or above the alarm threshold. A *dip* is a single value below the
-        threshold. One dip in the last 15 values is tolerated, and two more for each overshoot. The gap has closed if
-        the last value is a dip; where there are overshoots, the last two must be. Counts that ended more than 15
-        minutes ago show no gap.
+        Counts that ended more than 15 minutes ago show no gap. Otherwise the smoothed gap must have stayed at or above
+        the alarm threshold for long enough.
+
+        Smoothing hides *dips*, single gaps below the threshold, so these are judged separately. One dip in the last 15
+        values is tolerated, and two more for each overshoot. The gap has closed if the last value is a dip; where there
+        are overshoots, the last two must be.
 
         Args:
-            overshoots: The number of short peaks in the gaps. They show that keys are being copied, which also causes
-                dips.
+            overshoots: The number of short peaks in the gaps, of this HSM or of all. They show that keys are being
+                copied. If the fullest HSM is the one that gets a key late, that causes a dip without repairing
+                anything.
         """
         if not self._gaps or now - self._minutes[-1] > SETTLED:
             return None
@@ -292,6 +305,7 @@ class _GapSeries:
         if lasting := self.lasting_gap(now, self.overshoots):
             return PresentGap(size=lasting.size, smallest=self.smallest_loss, is_doubtful=False)
         if is_quiet(self._pair):
+            # Three gaps in a row such as 0, 1, 0 show a jump that lasted a single minute.
             triples = zip(self._gaps, self._gaps[1:], self._gaps[2:], strict=False)
             size = self._gaps[-1]
             if size == 1 and any(before == after != gap for before, gap, after in triples):
@@ -306,6 +320,7 @@ class _GapSeries:
                 return PresentGap(size=size, smallest=smallest, is_doubtful=False)
             return PresentGap(size=0, smallest=smallest, is_doubtful=min(self._gaps) > 0)
         size = self._gaps[-1]
+        # "Far above" is by more than twice the largest change in the counts of the steadier HSM.
         if size <= self._alarm_threshold + 2 * min(largest_steps):
             size = min(self._gaps[-BUSY_MINUTES:])
         if size < self._alarm_threshold:
@@ -323,7 +338,11 @@ class _GapSeries:
         return has_enough_values and self._minutes[-1] - self._minutes[start] >= SETTLED - _MINUTE
 
     def _start_of_run(self, size: int) -> int | None:
-        """Return the index from which on the gap had at least this size; None if it is smaller now."""
+        """Return the index from which on the gap had at least this size; None if it is smaller now.
+
+        The run reaches back as far as the smoothed gaps have this size, so a single dip does not end it. It starts at
+        the first index in that range whose actual gap has the size too, because a median can rise before the gap does.
+        """
         start = None
         for index in reversed(range(len(self._gaps))):
             if self._medians[index] < size:
@@ -346,6 +365,12 @@ class _NeighborComparison:
     overshoots = 0
 
     def __init__(self, fullest: CountsByMinute, counts: CountsByMinute) -> None:
+        """Pair each count with the next one in time, if that is the other HSM's, and set the thresholds.
+
+        For example, if the fullest HSM reports 100 at 12:00 and 102 at 12:02, and the other 101 at 12:01, the gaps are
+        -1 and 1. `smallest_loss`, the smallest loss that these counts would show, is the alarm threshold plus the
+        amount by which ordinary changes can lower a gap.
+        """
         self._pair = (fullest, counts)
         reports = sorted([(minute, True) for minute in fullest] + [(minute, False) for minute in counts])
         self._minutes: list[datetime] = []
@@ -367,7 +392,12 @@ class _NeighborComparison:
         self._run = list(takewhile(lambda gap: gap >= self._alarm_threshold, reversed(self._gaps)))
 
     def lasting_gap(self, now: datetime, _overshoots: int) -> LastingGap | None:
-        """Return the gap if every value of 15 minutes shows it, or every value since the counts began."""
+        """Return the gap if every value of 15 minutes shows it, or every value since the counts began.
+
+        The second case applies only to counts that span less than half an hour and have never changed, so that no
+        change can explain the gap. It is then `is_young`. The size is the median of the last seven gaps. There is no
+        gap if either HSM has not reported for 15 minutes.
+        """
         if not self._run or now - min(map(max, self._pair)) > SETTLED:
             return None
         since = self._minutes[-len(self._run)]
@@ -382,9 +412,11 @@ class _NeighborComparison:
         return LastingGap(size=size, since=since, steady_since=steady_since, is_young=not has_lasted)
 
     def present_gap(self, now: datetime) -> PresentGap:
-        """Return the lasting gap, or one that a count has to the other HSM's values before and after it.
+        """Return the smallest of the latest gaps if they all reach the alarm threshold; otherwise the size is 0.
 
-        On a busy cluster, several counts in a row must have that gap.
+        A quiet pair needs two such gaps in a row, which compare one count with the other HSM's counts before and after
+        it. A busy pair needs four, which cover three counts, or two if the gap is also a lasting one. A gap that does
+        not count is doubtful if the HSM was behind in every comparison.
         """
         needed_values = 2 if is_quiet(self._pair) else BUSY_MINUTES + 1
         size = 0
@@ -432,6 +464,7 @@ def _gap_variance(gaps: Sequence[int], *, ignored_changes: int) -> float:
         ignored_changes: How many of the largest changes to leave out, because they can be a loss and its repair.
     """
     squares = sorted((later - earlier) ** 2 for earlier, later in pairwise(gaps))
+    # The difference of two independent values has twice the variance of one.
     return _mean(squares[:-ignored_changes]) / 2
 
 

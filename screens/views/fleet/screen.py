@@ -62,7 +62,15 @@ _REST_SECONDS = 0.08
 
 
 class FleetScreen(OverallScreen):
-    """A table of clusters and tokens above a table of problems. Commands act on the table that has the focus."""
+    """A table of clusters and tokens above a table of problems. Commands act on the table that has the focus.
+
+    `_on_problems` is true while the table of problems has the focus. The selected problem then decides which cluster is
+    selected. Otherwise the cursor in the table of problems follows the selected cluster.
+
+    Below the tables are `_cluster_preview`, the panels of the selected cluster, and `_bottom_panes`, the figures of all
+    clusters beside the facts of the selected row. `_cluster_in_panels` is the cluster for which the preview was last
+    drawn.
+    """
 
     CSS_PATH = None
     commands: ClassVar[tuple[UiCommand, ...]] = (*BaseScreen.commands, CHECK, CREATE, NEW)
@@ -118,7 +126,15 @@ class FleetScreen(OverallScreen):
 
     @property
     def current_commands(self) -> tuple[UiCommand, ...]:
-        """Return the commands for the footer."""
+        """Return the commands for the footer, which suggest the next step for the selected row.
+
+        A token offers its keys, and a context without AWS offers nothing else. Without a selected cluster, the footer
+        offers a new cluster and a refresh, and the details (DESCRIBE) of an error from AWS. If the error is that the
+        lab, hsmctl's emulation of AWS, is stopped, it offers FIX instead, which opens the next step for a problem.
+
+        A cluster offers the most urgent of three actions: finishing its initialization, fixing its problem, or checking
+        it now. MORE lists the other screens.
+        """
         if self.token:
             return OPEN._replace(label="keys"), NEW, FILTER, MORE
         if not self._sessions.uses_aws:
@@ -149,6 +165,7 @@ class FleetScreen(OverallScreen):
 
     @on(ScreenResume)
     def _keep_first_styles(self, event: ScreenResume) -> None:
+        """Spare Textual a second styling pass when the screen is first shown."""
         if not self.stack_updates:
             event.refresh_styles = False  # they were applied a moment ago
 
@@ -173,6 +190,7 @@ class FleetScreen(OverallScreen):
             self.clusters.set_empty_text(fleet_empty.last_known_lines(self._last_known))
             self._problems_panel.show(())
         self._bottom_panes.display = bool(fleet.clusters)
+        # The CSS class "fitted" makes the panel only as high as its rows need.
         self.list_panel.set_class(bool(fleet.clusters), "fitted")
         self._explain_problem()
         self.call_after_refresh(self._show_selected_detail)
@@ -193,6 +211,10 @@ class FleetScreen(OverallScreen):
         self._show_selected_cluster()
 
     def _show_selected_cluster(self) -> None:
+        """Draw the panels of the selected cluster, creating them on first use.
+
+        They are hidden if no cluster is selected, and left out until `add_panes` has mounted the panes below them.
+        """
         cluster = self.cluster
         self._cluster_in_panels = cluster
         self.set_class(cluster is not None, "-of-cluster")
@@ -264,7 +286,12 @@ class FleetScreen(OverallScreen):
         return advice
 
     def describe(self, width: int) -> Description | None:
-        """Describe the error of the selected problem, or the cluster."""
+        """Return the title and lines of the details window; None if there is nothing to describe.
+
+        An error comes first: that of the selected problem or, if no cluster is selected either, that of reading AWS.
+        Next is a selected problem about one thing, such as an HSM or a key, which `about` names. Otherwise the window
+        has the facts of the cluster.
+        """
         from hsmctl.screens.widgets.facts import cluster_facts, cluster_title, error_details, problem_lines
 
         problem = self._selected_problem

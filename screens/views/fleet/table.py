@@ -1,8 +1,17 @@
 """The columns, sort order and banner of the fleet screen's table of clusters and PKCS#11 tokens.
 
 `FleetScreen` imports this module only when the first data arrives, to start faster. `FleetState` is the shared state of
-all clusters. A column has `text` for filtering and sorting and `draw` for the styled cell. A *verdict* is the banner's
-content: a `Mark` (a status symbol), a word and a sentence.
+all clusters. It has each cluster's *status* (what `hsmctl status` reports), the problems found in it, and the *check*:
+the UI's last comparison of the keys on the cluster's HSMs.
+
+A column has `text` for filtering and sorting, and `draw` for the styled cell, which is `Spans`: a tuple of (text,
+style) pairs. A column with `from_width` is hidden in a narrower table. A *verdict* is the banner's content: a `Mark` (a
+status symbol), a word and a sentence.
+
+No symbol may look better than the cluster's known problems. So `sign_of(subject, known_problems, mark)` returns the
+worse of `mark` (by default a pass) and the worst problem that the predicate `subject` selects. It also turns a pass
+into "not checked" if the status is outdated. `verdict_of` does the same for a whole verdict, and `sign` only draws a
+mark.
 """
 
 from __future__ import annotations
@@ -40,7 +49,10 @@ from hsmctl.status.rules.problem import Cause, Problem, StatusSeverity, StatusTo
 
 
 def worst_first(clusters: Iterable[Cluster], fleet: FleetState) -> list[Cluster]:
-    """Sort clusters by their worst problem, then by the number of problems."""
+    """Sort clusters by their symbol, worst first, then by the number of problems, then by name.
+
+    Problems that only follow from another are not counted (`causes_of`).
+    """
     return sorted(
         clusters,
         key=lambda cluster: (
@@ -92,6 +104,7 @@ def _cluster_columns(sessions: SessionGroup) -> tuple[TableColumn[Cluster], ...]
         return sessions.members[0].connection.clock.now()
 
     def sync_check(cluster: Cluster) -> SyncCheck:
+        """Return the UI's last check of the cluster, without its results if they are outdated."""
         return sessions.fleet.check(cluster).current
 
     def name_cell(cluster: Cluster) -> Spans:
@@ -101,17 +114,24 @@ def _cluster_columns(sessions: SessionGroup) -> tuple[TableColumn[Cluster], ...]
         return next((problem.brief for problem in problems_of(cluster, sessions.fleet)), "")
 
     def sync_cell(cluster: Cluster) -> Spans:
-        """Return the SYNC cell of a cluster; a dash if the cluster is not in service.
+        """Return the SYNC cell of a cluster. The first of these cases applies.
 
-        If the UI has no check of its own, or that check passed, an open problem with keys or users is shown. Without a
-        check of its own, the cluster passes if another command stored a passed check while the UI was open
-        (`is_checked`). Otherwise the cell shows the state of the UI's last check.
+        A cluster that is not in service gets a dash.
+
+        If the UI has no check of its own, or that check passed, the worst problem with keys or users is shown, so that
+        a pass does not hide it. One with the mark BAD reads "unresolved", any other has its word from the banner.
+
+        If the UI has no check of its own, but another command stored a passed check while the UI was open
+        (`is_checked`), the cell reads "no differences".
+
+        Otherwise the cell shows the state of the UI's check: its result, or that it is running, has failed or was not
+        made.
         """
         if not cluster.state.in_service:
             return (("–", TextRole.MUTED),)
-        last_check = sync_check(cluster)
-        is_unchecked = not (last_check.at or last_check.running or last_check.error)
-        if is_unchecked or check_mark(last_check).tone is Tone.GOOD:
+        ui_check = sync_check(cluster)
+        is_unchecked = not (ui_check.at or ui_check.running or ui_check.error)
+        if is_unchecked or check_mark(ui_check).tone is Tone.GOOD:
             for problem in problems_of(cluster, sessions.fleet):
                 if is_subject_of("sync", problem):
                     word = "unresolved" if problem.mark is Mark.BAD else problem_word(problem)
@@ -119,7 +139,7 @@ def _cluster_columns(sessions: SessionGroup) -> tuple[TableColumn[Cluster], ...]
         known_problems = sessions.fleet.known_problems(cluster)
         if is_unchecked and sessions.fleet.is_checked(cluster):
             return sign(sign_of(tab_subject("sync"), known_problems)), (" no differences", TextRole.PLAIN)
-        return result_cell(last_check, known_problems, now())
+        return result_cell(ui_check, known_problems, now())
 
     return (
         TableColumn(heading=("CLUSTER",), text=cluster_name, draw=name_cell, width=10, grows=True),
@@ -161,8 +181,13 @@ def _verdict(fleet: FleetState, problems: Sequence[Problem]) -> VerdictText:
     """Return the verdict on all clusters: the worst problem, or else how much is known.
 
     `problems` is sorted worst first, and `fleet.awaited` counts the contexts and regions that have not answered.
+
     "Healthy" requires `fleet.complete`: every cluster's status was read, and its keys were checked while the UI was
-    open. Failing that, the verdict names the oldest stored pass (`oldest_pass`) if all unchecked clusters have one.
+    open. Even then, the verdict says "outdated" in effect if any status is too old to rely on (`old_statuses`).
+
+    Failing that, the verdict is "checking" while a status or a check is awaited (`loading`). After that it gives the
+    time of the oldest stored passed check (`oldest_pass`) if all unchecked clusters have one, and else asks for a
+    check.
     """
     clusters = fleet.clusters
     if clusters is None:
@@ -190,7 +215,10 @@ def _verdict(fleet: FleetState, problems: Sequence[Problem]) -> VerdictText:
 
 
 def _problem_summary(problems: Sequence[Problem], total: str) -> str:
-    """Summarize the problems in a sentence. Unreadable regions come first and are not counted.
+    """Summarize the problems in a sentence, such as "2 problems in 1 of 3 clusters".
+
+    Regions that could not be read come first, and are not counted as problems. They are named by their `location`,
+    which is empty if only one context and region is shown; the sentence then warns that the list may be outdated.
 
     Args:
         total: The number of clusters in words, such as "3 clusters".
@@ -239,7 +267,15 @@ def _origin_columns(sessions: SessionGroup) -> Sequence[TableColumn[Cluster]]:
 
 
 def topic_column(sessions: SessionGroup, head: str, topic: StatusTopic, width: int) -> TableColumn[Cluster]:
-    """Return a column for one topic of `hsmctl status`, with its worst finding."""
+    """Return a column for one topic of `hsmctl status`, with the symbol and short text of its worst finding.
+
+    A finding can also be a pass. The cell is a dash if there is none, or the cluster does not use the feature
+    (`NOT_USED`). The text has the symbol's colour only for a real problem, and not for a pass or an unknown result.
+
+    Args:
+        head: The column's heading.
+        width: Its width in characters, of which the symbol and a space take two.
+    """
 
     def worst_finding(cluster: Cluster) -> Problem | None:
         status = sessions.fleet.statuses.get(cluster.cluster_id)
@@ -257,11 +293,11 @@ def topic_column(sessions: SessionGroup, head: str, topic: StatusTopic, width: i
         finding = worst_finding(cluster)
         if finding is None or finding.cause is Cause.NOT_USED:
             return (("–", TextRole.MUTED),)
-        bad = finding.severity is not StatusSeverity.OK
+        is_problem = finding.severity is not StatusSeverity.OK
         mark = sign_of(topic_subject(topic), sessions.fleet.known_problems(cluster), finding.mark)
         # A text that does not fit beside the symbol is left out.
         brief = finding.brief if len(finding.brief) <= width - 2 else ""
-        if bad and mark is not Mark.UNREADABLE:
+        if is_problem and mark is not Mark.UNREADABLE:
             brief_role = role(mark)
         else:
             brief_role = TextRole.PLAIN
