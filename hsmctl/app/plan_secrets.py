@@ -2,8 +2,12 @@
 
 An operation is a change that is run step by step. The terminal UI asks for all its secrets in advance: it shows
 `PlanSecrets.questions`, passes the answers to `accept`, and then runs the operation with `playbook`, which has the
-functions for the steps. Each prompt is discovered by reading the secret with a prompt function that raises an
-exception.
+functions for the steps.
+
+Each step names its secrets as `StepSecret`s. `read` gets the secret as the step would: from a store, from a cache, or
+by calling the prompt function `connection.ask`. `test` logs in with it. This module calls `read` twice with a stand-in
+for `ask`. The first stand-in raises an exception, which reveals the prompt. The second returns the operator's answer,
+which the connection then caches for the step.
 """
 
 from __future__ import annotations
@@ -73,7 +77,8 @@ class PlanSecrets:
     def accept(self, answers: Mapping[SecretQuestion, Secret]) -> RefusedAnswer | None:
         """Keep the answers for the operation and return None, or discard them and return the first refusal.
 
-        No login is tried until every answer has been read without an error.
+        No login is tried until every answer has been read without an error. After a refusal, the answers are removed
+        from both of the connection's caches: `answers` for changes, and `passwords` for reading.
         """
         refusal = self._read_answers(answers) or self._test_answers(answers)
         if refusal:
@@ -124,7 +129,11 @@ class PlanSecrets:
         return answer
 
     def _needed_secrets(self) -> Iterator[StepSecret]:
-        """Yield the secrets of the unfinished steps, and for a resumed operation the logins to its tokens."""
+        """Yield the secrets of the unfinished steps, and for a resumed operation the logins to its tokens.
+
+        Steps that an earlier version of hsmctl stored are upgraded first. A step that was interrupted, and may have
+        taken effect (`changed`), gets no test login. Only an operation that was started before has an id.
+        """
         operation = self.playbook.upgrade_steps(self._operation)
         for record in operation.left:
             runner = self.playbook.runners.get(record.step.action)
@@ -144,6 +153,7 @@ class PlanSecrets:
         """Return the password of the token with this name as a secret that a login tests."""
         connection = self._connection
         replica = partial(connection.replica, name, self._operation.plan.cluster_id)
+        # The test opens the token, which logs in, and does no work on it.
         return StepSecret(
             read=lambda: connection.login(replica()),
             test=lambda: connection.token_opener.read([replica()], seconds_left(), lambda _, __: None),

@@ -65,9 +65,20 @@ class Activations(Service):
     def plan(self, cluster: Cluster, first_sink: str, second_sink: str, second_admin: str) -> Plan:
         """Return the plan that activates a cluster and creates a second admin, each with its own sink.
 
+        The steps save the first admin's password, activate the cluster with it, wait for ACTIVE and test the login.
+        Then they save the second admin's password, create that admin and test its login.
+
+        There are two preconditions: cloudhsm-cli reaches the HSM and, if so, the client host can run it interactively,
+        which setting a password needs (`obstacles`).
+
         Raises Conflict if the cluster is not INITIALIZED, or a sink is not empty.
 
         Raises UsageError if a sink is missing, both are the same, or the second admin's name is invalid.
+
+        Args:
+            first_sink: Where to save the first admin's password; empty for the place in the cluster's settings.
+            second_sink: The same for the second admin.
+            second_admin: The second admin's user name.
         """
         second_admin = check_name(second_admin)
         first_sink = self.use(Passwords).place(FIRST_ADMIN, first_sink, cluster)
@@ -89,7 +100,11 @@ class Activations(Service):
         )
 
     def runners(self) -> Mapping[str, Runner]:
-        """Return the runner of each step of an activation."""
+        """Return the runner of each step of an activation.
+
+        The arguments of a `Runner` are the function that performs the step, the one that finds out whether an
+        interrupted step took effect, and one whose results are stored in the journal before the step starts.
+        """
         runners: dict[str, Runner] = {
             ClusterAction.WRITE_SECRET: Runner(
                 self._save_password, self._find_written_password, self._generate_password
@@ -226,7 +241,11 @@ class Activations(Service):
 
     @contextmanager
     def _add_password_place_to_hint(self, sink: str, user: str) -> Iterator[None]:
-        """If the operator must type the command, say where the password is that the later steps log in with."""
+        """Add to the hint of a NoSession error where the user's password is saved.
+
+        NoSession means that the host cannot run cloudhsm-cli interactively, so the operator must type the command. The
+        operator must then set the saved password, because the later steps log in with it.
+        """
         try:
             yield
         except NoSession as error:

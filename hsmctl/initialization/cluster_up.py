@@ -191,9 +191,16 @@ class ClusterUp(Service):
     ) -> Plan:
         """Build the plan; `plan` calls this on a connection that already has the `inherited` settings.
 
-        It chooses the client hosts, finds the CA, lists the missing steps and gathers their checks. If an offline CA
-        has yet to sign, the plan ends with the export of the CSR and buys at most the first HSM. A plan with steps is
-        confirmed by typing the cluster's name.
+        It chooses the client hosts, finds the CA and lists the missing steps. Their last is always the sync check or,
+        if an offline CA has yet to sign, the export of the CSR; such a plan buys at most the first HSM.
+
+        The CA, the context and the match between the cluster and the options are always checked. If only the sync check
+        is left, the cluster is complete and the plan gets no steps. Otherwise the hosts, mutual TLS, passwords and
+        quota are checked too. Zones that will probably refuse a new HSM (`doubts`) give warnings.
+
+        A plan with steps is confirmed by typing the cluster's name. The plan also carries the settings that the context
+        lacks for the cluster: the CA's file, and the hosts (`to_list`) if the cluster needs its own list. Failed
+        preconditions for which the operator gave a reason with --switch-client or --allow-unreachable are waived.
 
         Args:
             cluster: The existing cluster, or a placeholder without an id if the plan creates it.
@@ -316,7 +323,12 @@ class ClusterUp(Service):
         )
 
     def _later_options(self, cluster: Cluster, request: UpRequest) -> LaterOptions:
-        """Return the options that a plan which stops for an offline CA stores for its continuation."""
+        """Return the options that a plan which stops for an offline CA stores for its continuation.
+
+        They become the options of the command that hsmctl suggests for continuing. So a sink is stored only if it was
+        given as an option, and not if it comes from the settings. The second admin's name is stored if its password has
+        a place from either, because only then is that admin created.
+        """
         passwords = self.use(Passwords)
         later = LaterOptions(hsms=request.hsms, trust_anchor=request.authority.get("anchor"))
         if request.sink:
@@ -338,7 +350,13 @@ class ClusterUp(Service):
     def _host_proofs(
         self, cluster: Cluster, hosts: ChosenHosts, target: UpTarget, steps: Sequence[Step], anchor: str | None
     ) -> Proofs:
-        """Check that the main client host can do the work; problems with other hosts are only warnings."""
+        """Check that the main client host can do the work; problems with other hosts are only warnings.
+
+        Its cloudhsm-cli is always checked. If the host is to be set up, its Client SDK must be changeable and not serve
+        another cluster, and its CA files are checked. Its network path is checked if the plan adds HSMs (`zones` has
+        their Availability Zones) or activates the cluster. Of the other hosts, only the network path is checked, in
+        parallel.
+        """
         host_proofs = self.use(HostProofs)
         zones = new_zones(steps)
         proofs = Proofs()
@@ -644,6 +662,12 @@ class ClusterUp(Service):
             )
 
     def _warnings(self, cluster: Cluster, request: UpRequest, target: UpTarget, anchor: str | None) -> Iterator[str]:
+        """Yield the warnings about the request itself.
+
+        They concern, in order: an unfinished cluster that could be finished instead of a new one; a CA that expires or
+        is yet to be created; unverified hardware; a single admin; crypto users in the settings that the plan does not
+        create; passwords that another cluster has too; and a number of HSMs that is below the present one, or is one.
+        """
         if not cluster.cluster_id:
             for other in filter(needs_activation, self.account.describe_clusters()):
                 options = {"--confirm": other.cluster_id, "--from-backup": ""}

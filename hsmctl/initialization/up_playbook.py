@@ -74,7 +74,9 @@ class UpSteps(Service):
         """Return the playbook of `cluster up`. Its own steps do only what is missing, so they can be repeated.
 
         After an interruption, a runner's `look` says whether the step has happened. That of a `repeatable` runner
-        always says no, so the step simply runs again.
+        always says no, so the step simply runs again. `uses` names the files and hosts that a step needs, and `secrets`
+        what it may prompt for, so that the terminal UI can ask in advance. Before an operation is resumed, `resuming`
+        checks its client host and the network again.
         """
         cluster_playbook = self.use(AllClusterSteps).playbook()
         create = cluster_playbook.runners[ClusterAction.CREATE_HSM]
@@ -185,9 +187,16 @@ class UpSteps(Service):
     def _set_up_client(self, step: Step, results: StepResults) -> Wait[StepResults]:
         """Install the CA's certificate and the HSM addresses on a client host, where they are missing.
 
+        The certificate is the one in the step or, if the CSR was signed after planning, the one in the state folder.
+        Before the cluster is initialized, the step fails if another CA than the planned one has signed.
+
         The host is read again, and refused if it now serves another cluster (`host.use`) and the plan has no reason for
         taking it (`inputs.switch`). If the context's `customer_ca` file does not exist yet, the certificate is written
-        there too.
+        there.
+
+        Then the certificate is installed at each path that the host's configuration names (`state.ca_files`), and the
+        addresses are configured. A host that named no such path gets the certificate last, at the paths in its new
+        configuration.
         """
         inputs = ClientInputs.of(step.inputs)
         cluster = self._cluster(results)
@@ -231,8 +240,8 @@ class UpSteps(Service):
     def _add_user(self, step: Step, results: StepResults) -> Wait[StepResults]:
         """Create a user unless it exists; raise Conflict if it has another role or is not on every HSM.
 
-        The steps of `user create` do the work, with the user's sink. A password that was typed instead is kept in
-        memory, so that the sync check does not ask for it again.
+        The steps of `user create` do the work, as the first admin and with the user's sink. A user without a sink has a
+        typed password. That is kept in memory, so that the sync check does not ask for it again.
         """
         user = PlannedUser.of(step.inputs)
         cluster = self._cluster(results)
@@ -249,6 +258,7 @@ class UpSteps(Service):
                 Command("user repair", user.name, cluster=SAME_CLUSTER, options={"--role": user.role}),
             )
         if existing is None:
+            # Secrets that were typed for the cluster's name now apply to its id.
             self.connection.carry_answers(user.cluster, cluster.cluster_id)
             access = AdminAccess(
                 cluster_id=cluster.cluster_id,
@@ -258,6 +268,7 @@ class UpSteps(Service):
             )
             plan = accounts.plan_create(cluster, access, user.name, user.role)
             check_preconditions(plan)
+            # Missing credentials of the admin must stop the step before a new password is saved.
             if user.sink:
                 self.use(Admins).read_credentials(access)
             steps = [
@@ -271,7 +282,10 @@ class UpSteps(Service):
         return {}
 
     def _forget_refusals(self, cluster: Cluster, user: str) -> None:
-        """Forget logins that were refused before the user existed, so that they do not block its new password."""
+        """Forget logins that were refused before the user existed, so that they do not block its new password.
+
+        The `breaker` remembers refused logins and blocks further attempts, to keep users from being locked out.
+        """
         breaker = self.connection.breaker
         refusals = [
             refusal
@@ -348,6 +362,7 @@ def _try_login(log_in: Callable[[], object]) -> None:
 
 
 def _ca_steps(state: ClientState, pem: str) -> list[Step]:
+    """Return a step for each of the host's CA files that does not hold this certificate, ignoring white space."""
     return [
         install_ca_step(state, path, pem)
         for path, installed_pem in state.ca_files.items()
