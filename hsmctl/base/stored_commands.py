@@ -1,8 +1,12 @@
 """Stores and restores the suggested commands within the texts of a JSON record, such as a saved finding.
 
-In memory, a text with commands is an `Advice` (see `command.py`), which gets the --context and --region of the current
-run when it is printed. JSON keeps only the string. So the record gets an extra field `advice` with the parts of each
-such text, from which the reader rebuilds the commands for its own context.
+In memory, a text with commands is an `Advice`, a subclass of `str` that remembers its *parts*: plain text and commands.
+The commands get the --context and --region of the current run when they are printed. JSON keeps only the string. So the
+record gets an extra field `advice` with a list of parts for each such text, from which the reader rebuilds the commands
+for its own context.
+
+For example, "then run hsmctl sync check" is stored as the string "then run ", followed by an object with the command's
+`verb` ("sync check"), `arguments`, `cluster` and `options`.
 """
 
 from __future__ import annotations
@@ -29,6 +33,7 @@ from hsmctl.base.command import (
 
 _FIELD = "advice"
 _BLANKS = ("FILE", "KEY", "NAME", "NUMBER", "REASON", "TEXT")
+"""The words that are taken as placeholders when a plain command line is parsed."""
 _LINE = re.compile(r"""hsmctl [a-z]+ (?:'[^']*'|"'"|[\w@%+=:./ -])+""")
 """Matches a command line of hsmctl as `shlex.quote` writes it. A sentence has other punctuation, and does not match."""
 _CHOICE = re.compile(" or (?=hsmctl [^']*$)")
@@ -82,6 +87,12 @@ def _with_advice(value: object, advice_by_text: Mapping[str, str]) -> object:
 
 
 def _encode_part(part: OptionValue | None) -> object:
+    """Return a part of a text, or a value within a command, as JSON data; `_decode_part` is the inverse.
+
+    A `Command` is one of hsmctl, and an `AwsCommand` one of the AWS CLI. An `OptionAdvice` recommends a command-line
+    option, and has the wording for the terminal UI in `in_window`. A `Blank` is a placeholder such as FILE, which the
+    operator must replace. Plain text and other simple values stay as they are.
+    """
     match part:
         case Command():
             return {

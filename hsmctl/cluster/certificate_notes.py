@@ -2,10 +2,13 @@
 
 Every service that comes across a trust anchor, a client certificate, a certificate in the cluster's storage or one of
 an integration passes it to `CertificateNotes`. A *reading* is the list of the certificates of one kind on one host (or
-of the cluster, if the host is empty). It is saved as an `Observation` in the cluster's history if it tells something
-new. A certificate's `part` says whose it is: an SDK component, a crypto user or a product.
+of the cluster, if the host is empty). It is saved as an `Observation` in the cluster's history if it differs from the
+stored one, or refreshes one that is 12 hours old (`adds_to`). A history that cannot be read or written never ends the
+command.
 
-A history that cannot be read or written never ends the command.
+A certificate's `part` says whose it is: an SDK component, a crypto user or a product. A command often sees only some
+parts. `merged_certificates(earlier, current, parts)` therefore adds the current certificates to the earlier ones, and
+drops earlier ones only for `parts`, those that were read completely.
 """
 
 from __future__ import annotations
@@ -139,6 +142,11 @@ class CertificateNotes(Service):
         user = self.connection.login(replica).user.lower()
 
         def change(earlier: CertificateReading | None) -> CertificateReading:
+            """Merge the listing into the earlier reading, and drop deleted certificates for all users.
+
+            A certificate counts as deleted if this user had it before or it is `deleted`, and this user does not have
+            it after the merge. It is then dropped by its SHA-256, also where it is stored under another user.
+            """
             # Class 1 is CKO_CERTIFICATE.
             keys = token.objects.find({"class": 1}) if listed is None else listed
             earlier_certificates = earlier.certificates if earlier else ()
@@ -172,7 +180,9 @@ class CertificateNotes(Service):
     def _cli_reading(self, earlier: CertificateReading | None, host: str, path: str, pem: str) -> CertificateReading:
         """Return the host's reading, updated with the current content of cloudhsm-cli's certificate file.
 
-        Other components that use the same path are updated too.
+        Other components that use the same path are updated too. If the PEM text cannot be parsed, the earlier
+        certificates stay. One file says nothing about the remaining components, so the reading is complete only if the
+        earlier one was.
         """
         earlier_certificates = earlier.certificates if earlier else ()
         components = {"cli", *(old.part for old in earlier_certificates if old.name == path)}

@@ -4,6 +4,11 @@ The steps of a password change call `PasswordRotation`. `keep` copies the old pa
 "pending" beside it, and once the HSMs have the new one, `promote` moves it into place. Methods that return `Wait` are
 generators that yield progress messages.
 
+A *store* (`PasswordStorage`) holds one password: a file, a keyring entry or a secret in AWS. `storage.pending()` and
+`storage.copy(suffix)` write nothing; they return the stores for the pending password and for a copy. A copy is named by
+appending its *suffix*, as in `admin.txt.replaced-20260105T120000Z-3fa1`. `says` describes a store in messages. A store
+may show a write only after a delay, so each write is followed by a wait.
+
 A pending password belongs to the operation (the recorded change) that saved it and knows its fingerprint. No other
 pending password is ever set, because it may be an earlier one that has leaked.
 """
@@ -112,6 +117,7 @@ class PasswordRotation(Service):
             return None
         for operation in self.connection.operations.all():
             if operation.found.get(FINGERPRINT) == fingerprint(password):
+                # `changed` is true of a step, other than a wait, that is done or whose outcome is unknown.
                 return next((record for record in operation.steps if record.changed), None)
         return None
 
@@ -134,11 +140,17 @@ class PasswordRotation(Service):
     def read_staged(self, storage: PasswordStorage, expected_fingerprint: str, copy_suffix: str) -> Wait[Secret]:
         """Return the password with this fingerprint, whether it is still pending or already in place.
 
-        Raises Conflict if another password is pending.
+        Both stores are polled, because a write may not be visible yet.
 
-        Raises OperationFailed if another change has replaced the current password.
+        Raises OperationFailed at once if another change has replaced the current password.
 
-        Raises Unreachable if the store does not show the password in time.
+        Raises Unreachable if the time is up and no password is pending; the write may still appear.
+
+        Raises Conflict if the time is up and another password is pending, which has displaced this one.
+
+        Args:
+            expected_fingerprint: The `fingerprint` of the password that the operation has staged.
+            copy_suffix: The suffix of the operation's copy of the old password; empty if it made none.
         """
         pending = storage.pending()
 

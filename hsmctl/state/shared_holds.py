@@ -27,7 +27,14 @@ _HOLDS = "holds/"
 
 @dataclass(frozen=True, slots=True)
 class SharedHolds:
-    """The holds of a team; a hold that this machine set without the shared state counts too."""
+    """The holds of a team; a hold that this machine set without the shared state counts too.
+
+    `journal` is the team's journal in an S3 bucket, of which this machine keeps a copy. `local` has the holds in this
+    machine's own files. One of those counts until it is uploaded, and only if the team has no hold on that cluster.
+
+    This machine *works offline* while the operator has allowed changes although the bucket fails; `offline_until()` is
+    the end of that period, or None.
+    """
 
     journal: SharedJournal
     local: Holds
@@ -45,9 +52,13 @@ class SharedHolds:
         return self._cached_holds()
 
     def of(self, cluster_id: str) -> Hold | None:
-        """Return the hold on this cluster, or None.
+        """Return the hold on this cluster, or None, after downloading the journal's new entries.
 
-        Raises HsmctlError if the bucket fails or the journal is damaged; removals must then be refused.
+        An outdated copy cannot show that there is no hold. So if the bucket fails, None is never returned. A machine
+        that works offline returns the hold that it knows, if any.
+
+        Raises HsmctlError if the journal is damaged, or the bucket fails and this machine does not work offline;
+        removals must then be refused.
 
         Raises HoldsUnread if this machine works offline and knows of no hold.
         """

@@ -2,8 +2,13 @@
 
 `KeyFormats` is what the key commands and services call. It parses a file into an `Imported`, which holds a PKCS#11
 template, and encodes a token's public values for export. It also has the few local cryptographic steps that imports and
-signatures need. `kind` is the value of --kind. Nothing is guessed: raw bytes are read as a key only if `kind` names its
-type.
+signatures need.
+
+`file_parts` splits a file into *parts*, one for each object in it, such as a PEM block. A part has its type (`content`)
+and its bytes (`data`, mostly DER). A file in no known format has no parts.
+
+`kind` is the value of --kind: "auto", a key type from `_LENGTHS`, or an object to select from `_CONTENTS`. Nothing is
+guessed: raw bytes are read as a key only if `kind` names its type.
 """
 
 from __future__ import annotations
@@ -60,6 +65,8 @@ class KeyFormats:
     ) -> Imported:
         """Parse the only key or certificate in a file, or the only one of this `kind`.
 
+        A JSON file is read as a JWK. If `kind` is a key type, the file is read as plain bytes if it has no known
+        format, or if `encoding` is given. Otherwise PKCS#12 keystores are opened and the one matching object is taken.
         With `kind` "auto", a private key is returned together with its certificates.
 
         Raises UsageError if the file holds something else or several objects, or the passphrase is wrong.
@@ -247,6 +254,11 @@ def _attach_certificates(key: Imported, certificates: list[bytes]) -> Imported:
 
 
 def _only_part(parts: list[FilePart], kind: str) -> FilePart:
+    """Return the one key or certificate that `kind` selects; raise UsageError if there is not exactly one.
+
+    "private", "public" and "certificate" select the parts of that type, and any other `kind` selects all parts. DH and
+    DSA parameters are ignored.
+    """
     if not parts:
         why = "it is not PEM, complete DER, PKCS#12, JWK or an OpenSSH key"
         raise UsageError("cannot read the key", why, "for raw bytes, hex or base64, give the type with --kind")
@@ -274,7 +286,11 @@ def _import_hint(contents: list[str]) -> str:
 
 
 def _require_kind(imported: Imported, kind: str) -> Imported:
-    """Return the object, or raise UsageError if it is not what --kind says."""
+    """Return the object, or raise UsageError if it is not what --kind says.
+
+    `kind` may name the start of the object's class, as "private" does for `private-key`, or of its algorithm (`says`),
+    as "aes" does for `AES-256`. For a certificate only the class counts, because its `says` is its subject.
+    """
     algorithm = "" if imported.object_class is ObjectClass.CERTIFICATE else imported.says.lower()
     if kind != "auto" and not imported.object_class.startswith(kind) and not algorithm.startswith(kind):
         raise UsageError(f"--kind {kind}", f"the file holds a {imported.object_class}, {imported.says}", "omit it")

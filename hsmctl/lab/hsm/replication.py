@@ -110,7 +110,15 @@ class _PendingChange:
 
 
 class Replicator:
-    """Replicates changes between HSMs."""
+    """Replicates changes between HSMs.
+
+    A change is in `_submitted` until the replication thread takes it. It then becomes one `_PendingChange`, which is
+    put into the queue (`_waiting`) of each other HSM of the cluster. `_deliver` applies an HSM's queue, and sets that
+    HSM's timer if a change must wait. The change is settled when no HSM is left in its `targets`.
+
+    `_delivered` has the (HSM id, object file name) of each copy that replication has made or tried. It is never
+    cleared, and keeps such a copy from being sent back as a new key.
+    """
 
     def __init__(self, folders: Folders, siblings: Siblings, interference: Interference | None = None) -> None:
         self._folders = folders
@@ -165,6 +173,7 @@ class Replicator:
         self._worker.shutdown()
 
     def _replicate(self, change: ObjectChange, done: Done) -> None:
+        """Queue a change for the other HSMs, apply it where possible, and tell `done` if it has to wait."""
         # An HSM may also report objects that were replicated to it while it created its own; these are left out.
         keep_all = change.complete or change.kind is ObjectChangeKind.DESTROYED
         names_to_replicate = tuple(
@@ -226,7 +235,12 @@ class Replicator:
             self._worker.submit(self._deliver, hsm_id).add_done_callback(_log_failure)
 
     def _apply(self, pending: _PendingChange, hsm_id: str) -> bool:
-        """Apply a change to an HSM; False if its folder is locked."""
+        """Apply a change to an HSM; return False if its folder is locked, so that it is tried again.
+
+        True means that the change is finished with, not that it has succeeded. If the HSM lacks the user, a fault
+        blocks an object (`is_held`), or a file cannot be copied or removed, that is not tried again and the HSMs stay
+        different.
+        """
         change = pending.change
         source, target = (self._folders(replica).tokens / change.user for replica in (change.hsm_id, hsm_id))
         if not target.exists():
