@@ -737,6 +737,7 @@ class ContextSession:
             self._set_fleet(self.fleet)
 
     def _old_statuses(self, fleet: FleetState) -> frozenset[str]:
+        """Return the ids of all clusters if the status is too old or a read has failed; otherwise none."""
         now = self.connection.clock.now()
         is_too_old = fleet.status_read_at is not None and now - fleet.status_read_at > _OLD_STATUS
         if is_too_old or fleet.error or fleet.status_error:
