@@ -183,11 +183,11 @@ def _verdict(fleet: FleetState, problems: Sequence[Problem]) -> VerdictText:
     `problems` is sorted worst first, and `fleet.awaited` counts the contexts and regions that have not answered.
 
     "Healthy" requires `fleet.complete`: every cluster's status was read, and its keys were checked while the UI was
-    open. Even then, the verdict says "outdated" in effect if any status is too old to rely on (`old_statuses`).
+    open. It becomes "outdated" if any status is too old to rely on (`old_statuses`).
 
-    Failing that, the verdict is "checking" while a status or a check is awaited (`loading`). After that it gives the
-    time of the oldest stored passed check (`oldest_pass`) if all unchecked clusters have one, and else asks for a
-    check.
+    If the fleet is not complete, the verdict is "checking" while a status or a check is awaited (`loading`). After that
+    it gives the time of the oldest stored passed check (`oldest_pass`) if all unchecked clusters have one, and else
+    asks for a check.
     """
     clusters = fleet.clusters
     if clusters is None:
