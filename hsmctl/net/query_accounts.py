@@ -1,8 +1,11 @@
 """Chooses the AWS accounts to query for each resource of a network snapshot.
 
-AWS shows most resources only to their owner. So the owner is queried if the context gives access to it, and otherwise
-another account that can see the resource. `NetCollector` makes a new `QueryAccounts` for each round of queries, because
-each round reveals more owners. The "home" account is the context's own.
+AWS shows most resources only to their owner. So the owner is queried if the context (hsmctl's selected settings) has a
+profile or role for it, and otherwise another account that can see the resource. `NetCollector` makes a new
+`QueryAccounts` for each round of queries, because each round reveals more owners.
+
+`snapshot.accounts` is what the rounds so far have revealed. Its `home` is the context's own account, `read` holds the
+accounts that were read already, and `failures` those that could not be read.
 """
 
 from __future__ import annotations
@@ -39,12 +42,15 @@ class QueryAccounts:
         """Return the ids of the accounts to query for an object: a kind, a region, a filter type and its value.
 
         If the context names no other accounts, the home account is queried, except for data that only an owner can
-        read. A Direct Connect list is read in each account that owns part of such a path. An address is searched for
-        with the owners of the VPCs that contain it.
+        read. A Direct Connect list (`SelectBy.ALL`) is read in each account that owns part of such a path. An address
+        is searched for with the owners of the VPCs that contain it.
 
         For an id, the first choice is the owner that AWS names (`stated_owner`). The second is its "viewers", the
         owners of something that contains or uses it, such as its VPC. The last is the home account; a client that is
         not there is also searched for in other accounts.
+
+        Two shortcuts avoid opening further accounts. A security group whose owner has not been read is requested from a
+        viewer that has. And a VPC is requested from the home account alone if that is among the choices.
 
         The set is empty if the object is known already, or if only its owner can read it and that account is not
         accessible.
@@ -89,7 +95,7 @@ class QueryAccounts:
         return account not in accounts.failures and self.context.access_to(account) is not None
 
     def _is_known(self, needed: NeededObject) -> bool:
-        """Return whether the object is an interface or security group that the snapshot already has.
+        """Return whether the object is an interface or security group that an earlier round requested and got.
 
         The owner of a shared VPC sees those of its participants, whose accounts then need not be queried.
         """
@@ -102,7 +108,11 @@ class QueryAccounts:
         return kind is NetworkKind.INTERFACES and by_name and self.snapshot.interface_named(value) is not None
 
     def _is_missing_client(self, needed: NeededObject) -> bool:
-        """Return whether the object is a client that the home account was asked for and does not have."""
+        """Return whether the object is a client that the home account was asked for and does not have.
+
+        That is so if an earlier round requested it, and the snapshot has neither an interface for it nor an owner of it
+        or of what contains it (`owner_of`).
+        """
         *_, value = needed
         if value not in self.client_ids or needed not in self.requested:
             return False

@@ -1,8 +1,17 @@
 """Chooses the additional crypto users as whom a comparison over PKCS#11 reads a cluster.
 
-A login shows only that user's keys. So `replica_check.py` reads each replica (a token or a single HSM) as its own user,
-the one configured for it, and then as these further users. PKCS#11 cannot list users, so they come from cloudhsm-cli on
-a client host, or else from the settings. The resulting `KeyScope` says whose keys the comparison covers.
+A login shows only that user's keys. So `replica_check.py` reads each *replica* (a token or a single HSM) as its *own
+user*, the one configured for it, and then as these *further users*. PKCS#11 cannot list users, so they come from
+cloudhsm-cli on a client host, or else from the settings. An `Inventory` holds the keys that were read from a replica,
+and a `Reading` is a replica with its inventory or its error.
+
+The caller starts with `read_ahead`. For each replica it asks `logins` for the further users, and reports each one that
+fails to `add_failure`. At the end `restrict_to_common_users` makes the readings comparable, and `key_scopes` says whose
+keys they cover.
+
+For each cluster a `ListingLogins` is kept. Its `logins` are the further users to try, and its `left_out` describes the
+rest: `unlisted` has the crypto users whose keys are not read, each with the reason, `errors` has the failures by user
+name, and `count` is CloudWatch's number of keys. User names are compared in lower case.
 """
 
 from __future__ import annotations
@@ -34,7 +43,11 @@ class FurtherUsers:
 
     All replicas must be compared as the same users: if `billing` can log in to one cluster but not to the other, its
     keys would seem to be missing there. So such a user is left out everywhere. A token outside a cluster has a single
-    user, so a comparison with such a token uses no further users.
+    user, so a comparison with such a token uses no further users (`_reads_others` is false).
+
+    `_logins` gets a cluster's `ListingLogins` on first use, and later only failures are added to it. `_has_user_list`
+    holds the clusters whose users cloudhsm-cli could list. Any other cluster falls back on `_named_logins`, the users
+    that its settings name. Replicas that cannot be read yet (`absent`) are ignored.
     """
 
     def __init__(self, connection: Connection, replicas: Sequence[Replica], own_logins: Mapping[str, Login]) -> None:
@@ -118,9 +131,12 @@ class FurtherUsers:
     def _key_scope(self, cluster_id: str, inventories: Sequence[tuple[Replica, Inventory]]) -> KeyScope:
         """Return whose keys of one cluster were compared, and why those of the other users were not.
 
-        The number of listed keys is set against the total that the HSMs report, or else against CloudWatch's count. A
-        user whose keys are not in the inventories is *unlisted*. `logins.left_out` has the reason if the user could not
-        log in to this cluster; otherwise another side of the comparison lacked the user.
+        The number of listed keys is set against the total that the HSMs report, or else against CloudWatch's count.
+
+        A user whose keys are not in the inventories is *unlisted*. If the user could not log in to this cluster,
+        `left_out` has the reason already. Every other further user is first added with the reason that another cluster
+        did not list it, and then all users that the inventories cover are removed. What keeps that reason are the users
+        whom `restrict_to_common_users` dropped.
 
         The unlisted users are given as None, which means unknown, in two cases: the cluster's users could not be read,
         or every known user was listed and an HSM still has more objects.
@@ -144,10 +160,11 @@ class FurtherUsers:
         return KeyScope.of(listed_keys, listed_by, unlisted_users, counted_keys)
 
     def _users_to_leave_out(self) -> set[str]:
-        """Return the users that a cluster has, or may have, and did not list.
+        """Return the users whose keys must be dropped from all readings, because a cluster did not list them.
 
-        A cluster whose users could not be read may have any user who logs in to another cluster. A cluster's own users
-        never count as not listed there.
+        For a cluster whose users are known, these are its `unlisted` users. A cluster whose users could not be read may
+        have any user, so everyone who logs in to another cluster but not to this one counts too. A cluster's own users
+        never count, because their keys are read anyway.
         """
         all_logins = dict(self._logins)
         attempted_users = {login.user.lower() for logins in all_logins.values() for login in logins.logins}
@@ -180,9 +197,11 @@ class FurtherUsers:
             return self._logins[cluster_id]
 
     def _choose_logins(self, cluster_id: str, deadline: float) -> ListingLogins:
-        """List the cluster's users, and return the logins of the further ones.
+        """List the cluster's users with cloudhsm-cli, and return the logins of the further ones.
 
-        If some cannot log in, AWS's key count is added, which shows how many keys stay unseen.
+        `KeyListings.logins` reads the passwords of the users in `only`, and puts all other crypto users into
+        `left_out`. That includes the own users, so they are subtracted afterwards. If a user still remains left out,
+        AWS's key count is added, which shows how many keys stay unseen.
         """
         with self._connection.console.open(cluster_id) as console:
             users = console.users()

@@ -2,8 +2,11 @@
 
 The on-premises network is called a "site", and a link is a VPN connection or a Direct Connect virtual interface.
 `on_premises_link.py` checks each link by itself. This module combines the results for the path analysis: one working
-link is enough, so a broken link beside it only degrades the path. A "gap" is a finding about data that could not be
-read. No AWS API shows the customer's side.
+link is enough, so a broken link beside it only degrades the path. No AWS API shows the customer's side.
+
+The `Snapshot` holds what was read from AWS; a section of it, such as `vpns`, is None if it was not read. A "gap" is a
+finding about such missing data. A link's verdict is, from best to worst, reachable, degraded, unknown or blocked. A
+finding's direction is FORWARD for the client's requests, RETURN for the HSM's replies, or BOTH.
 """
 
 from __future__ import annotations
@@ -177,8 +180,15 @@ def backup_attachments(
     """Return the attachments, other than the route's own, that may lead to the on-premises address `site`.
 
     A table shows only the preferred route for a prefix, and a link that is down has withdrawn its routes. So a backup
-    either has a wider route to the site, or propagates to the table and has no route in it. An attachment with other
-    routes serves another site (transit gateway guide, "Route evaluation order").
+    either has a wider route to the site, or propagates to the table and has no route in it. If the propagations were
+    not read, every attachment without a route is taken to propagate. An attachment with other routes serves another
+    site (transit gateway guide, "Route evaluation order").
+
+    Args:
+        gateway_id: The transit gateway.
+        table_id: Its route table in which `route` was found.
+        route: The route that leads to the site now. Its `attachments` are tuples of attachment id, resource type and
+            resource id.
     """
     table = snapshot.transit_tables[table_id]
     in_use = {attachment_id for attachment_id, _, _ in route.attachments}
@@ -214,14 +224,15 @@ def _backup_links(snapshot: Snapshot, attachment: Attachment, site: Endpoint, hs
 
 
 def why_no_route(snapshot: Snapshot, table: RouteTable, site: Endpoint, hsm: Endpoint) -> tuple[NetFinding, ...]:
-    """Return findings that explain why a route table has no route to an on-premises network.
+    """Return findings that explain why the route table of an HSM's subnet has no route to an on-premises network.
 
     If the VPC has a virtual private gateway, the reason is that none of its links works, or that it does not propagate
-    routes to the table. Without any gateway to a site, the VPC is reported as not connected, or the data that would
-    show one as missing.
+    routes to the table. Without any gateway to a site, the result is a gap if the VPN gateways or the VPC's transit
+    gateway attachments were not read, and otherwise says that the VPC is not connected.
 
-    The result is empty if no reason is evident: the VPC is attached to a transit gateway, or its owner was not read
-    (`is_shared`) and may hide a gateway.
+    The result is empty if no reason is evident: a working gateway does propagate, the VPC is attached to a transit
+    gateway, the list of all attachments was not read, or the VPC's owner was not read (`is_shared`) and may hide a
+    gateway.
     """
     gateways = site_gateways(snapshot, table.vpc_id)
     vgw = next((gateway for gateway in gateways if not gateway.attachments), None)
@@ -322,7 +333,11 @@ def _attachment_gaps(snapshot: Snapshot, attachment: Attachment) -> Iterator[Net
 
 
 def _no_link_finding(snapshot: Snapshot, vgw_id: str) -> NetFinding:
-    """Report that a virtual private gateway has no link, or lacks its Direct Connect gateway association."""
+    """Report that a virtual private gateway has no link, or lacks its Direct Connect gateway association.
+
+    The second is assumed if any private virtual interface ends at a Direct Connect gateway; the first such gateway is
+    named.
+    """
     dx_gateway_ids = [
         interface.gateway_id
         for interface in snapshot.virtual_interfaces or ()

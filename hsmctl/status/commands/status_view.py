@@ -3,6 +3,13 @@
 The input is the `StatusShown` of `status_document.py`. A healthy answer is one line. Otherwise the default output has
 one paragraph for each cause, with its next step; `-o wide` adds passed checks, certificates and evidence.
 
+The answer has clusters, each with its *findings* (problems and passed checks, worst first). `unfinished` has
+interrupted operations and the remains of restore tests, `unread` the regions that could not be listed, and `not_asked`
+is a sentence on what this run did not check. In a finding, `says` is its sentence, `brief` its text for a table, and
+`about` the HSM, key or other thing that it concerns. `way_out` is a next step that a script may run, and `suggestion`
+one that a person must decide on. A *parked* cluster has no HSMs on purpose, and a *hold* is an operator's block on
+deletions.
+
 Findings that have one cause are merged. For example, if CloudWatch is denied, HSM health and key counts are both
 unknown, but the operator reads one problem.
 """
@@ -138,19 +145,21 @@ def _problem_texts(shown: StatusShown, page: Page) -> Iterator[ProblemText]:
 def _group_by_cause(cluster: ClusterStatusRow, *, wide: bool) -> list[list[StatusFindingRow]]:
     """Group the noteworthy findings of a cluster by cause; each group begins with its main finding.
 
-    A consequence goes with the finding that causes it. Findings with the same error are one group, and so are missing
-    metrics of one severity. Unless the output is wide, so are keys that are missing on the same HSMs.
+    A consequence goes with the finding that causes it, whose index in `cluster.findings` is its `part_of`. Findings
+    with the same error are one group, and so are missing metrics of one severity. Unless the output is wide, so are
+    keys that are missing on the same HSMs, with the same severity and the same `certainty` about those HSMs. Any other
+    finding is a group of its own.
     """
     groups: dict[Hashable, list[StatusFindingRow]] = {}
     for finding in filter(_is_noteworthy, cluster.findings):
-        first = finding if finding.part_of is None else cluster.findings[finding.part_of]
-        cause: Hashable = first
-        if first.error:
-            cause = first.error
-        elif _lacks_metrics(first):
-            cause = (Cause.NO_METRIC, first.severity)
-        elif _is_missing_key(first) and not wide:
-            cause = (first.severity, first.hsms, first.certainty)
+        main_finding = finding if finding.part_of is None else cluster.findings[finding.part_of]
+        cause: Hashable = main_finding
+        if main_finding.error:
+            cause = main_finding.error
+        elif _lacks_metrics(main_finding):
+            cause = (Cause.NO_METRIC, main_finding.severity)
+        elif _is_missing_key(main_finding) and not wide:
+            cause = (main_finding.severity, main_finding.hsms, main_finding.certainty)
         groups.setdefault(cause, []).append(finding)
     return [sorted(group, key=lambda finding: finding.part_of is not None) for group in groups.values()]
 
@@ -218,7 +227,12 @@ def _times_note(finding: StatusFindingRow, page: Page) -> str:
 
 
 def _split_advice(advice: str | None) -> Fix:
-    """Split advice into its sentence and the command at its end."""
+    """Split advice into its sentence and the command at its end.
+
+    Advice is a string that remembers the plain texts and `Command` objects that it was joined from; `parts_of` returns
+    them. It is split only if it ends in ": " and a command, as in "check again: hsmctl sync check". Any other advice
+    stays whole.
+    """
     *sentence, last = parts_of(advice or "")
     if isinstance(last, Command) and sentence[-1:] == [": "]:
         return Fix(command=last, says="".join(sentence[:-1]))

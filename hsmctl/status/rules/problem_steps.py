@@ -5,7 +5,9 @@ For a key that is missing on one HSM, for example, they include setting a *hold*
 that HSM, and which is *due* depends on what was done already.
 
 This module chooses the rule for each problem, and stores the result as its `Remedy`. A *repair* is the same steps as
-the numbered list that the terminal UI shows.
+the numbered list that the terminal UI shows. `facts` is all that was read about the cluster, with its settings. A
+problem that a sync check found has a `sync_finding`; if that check ran earlier, the finding comes with the steps that
+were stored then.
 """
 
 from __future__ import annotations
@@ -126,7 +128,12 @@ def _cluster_steps(problem: Problem, situation: Situation, facts: Facts) -> Step
     """Return the steps for a small or degraded cluster. A failed HSM comes first, because it blocks `hsm add`.
 
     `changing_cluster_steps` gives the steps for an HSM that has failed or is being created or deleted, and nothing if
-    there is none. A cluster that is too small can then grow, or have its size declared as intended.
+    there is none. Only then does the size matter. A cluster that is too small for a KMS key store must grow to the
+    default `IntendedSize`, two HSMs in two zones. One that is smaller than its settings ask for (`facts.size`) can
+    grow, or have its present size declared as intended in its section of the settings.
+
+    A problem with the cluster's state gets the steps of its failed HSMs, if the cluster has users and keys
+    (`in_service`). Any other problem gets no steps.
     """
     if problem.cause is Cause.TOO_FEW and problem.topic is StatusTopic.KMS:  # no setting changes what KMS needs
         return changing_cluster_steps(situation) or (growth_step(situation, IntendedSize()),)
@@ -139,7 +146,14 @@ def _cluster_steps(problem: Problem, situation: Situation, facts: Facts) -> Step
 
 
 def _with_steps(problem: Problem, steps: Sequence[NextStep], repair: Repair | None = None) -> Problem:
-    """Make these steps the problem's remedy. Replacing an HSM is only suggested, because scripts may run a fix."""
+    """Make these steps the problem's remedy; without steps, return the problem unchanged.
+
+    Scripts may run a remedy's `fix`, while a person decides on its `suggestion`. So the first due step that replaces an
+    HSM (`StepAction.REPLACE`) is only the suggestion, and the first other due step is the fix.
+
+    Args:
+        repair: The numbered list for the terminal UI; by default it is built from the steps.
+    """
     if not steps:
         return problem
     due_steps = [step for step in steps if step.due]

@@ -181,7 +181,11 @@ def _belongs_to_side(reading: Reading, name: str) -> bool:
 
 
 def _cluster_id_of_side(name: str, side: Sequence[Reading]) -> str:
-    """Return the id of the cluster that a side stands for; empty if the side is one HSM or another token."""
+    """Return the id of the cluster that a side stands for; empty if the side is one HSM or another token.
+
+    A side stands for a cluster if its name is the cluster's id, or if it is a token that belongs to the cluster. A
+    single HSM belongs to a cluster too, but does not stand for it.
+    """
     cluster_ids = {reading.replica.cluster_id for reading in side}
     if name in cluster_ids:
         return name
@@ -228,6 +232,19 @@ def _document(
     *,
     deep: bool,
 ) -> SyncDiff:
+    """Build the answer from the comparison of the keys and that of the settings.
+
+    The summary names the crypto users who were not listed and may have keys (`open_users`). Unreadable replicas, keys
+    that a readable replica did not return (`unread_keys`) and unknown settings make the result incomplete.
+
+    Args:
+        difference: The comparison of the two sides. Its own `report` has exactly two readings, one merged from the
+            replicas of each side.
+        report: The comparison of the individual replicas, which knows whose keys were read.
+        sides: The readings of `report`, divided into the first and the second side.
+        settings: The compared settings, users and policies; empty unless both sides are clusters.
+        deep: Whether --deep was given.
+    """
     first, second = (
         _side_row(reading, side, difference, report)
         for reading, side in zip(difference.report.readings, sides, strict=True)
@@ -265,7 +282,11 @@ def _document(
 
 
 def _exit_code(keys_code: ExitCode, different_settings: int, unknown_count: int) -> ExitCode:
-    """Return the exit code of the key comparison, made worse by settings that differ or by anything unknown."""
+    """Return the exit code of the key comparison, made worse by settings that differ or by anything unknown.
+
+    A setting that differs turns OK or PARTIAL (incomplete) into NO (the sides differ). Anything unknown turns OK into
+    PARTIAL. Any other code of the key comparison stays.
+    """
     if different_settings and keys_code in (ExitCode.OK, ExitCode.PARTIAL):
         return ExitCode.NO
     if unknown_count and keys_code is ExitCode.OK:

@@ -2,7 +2,12 @@
 
 A replica is an HSM or PKCS#11 token whose keys were read separately. The comparison is a table with a row for each key
 and a `Cell` for each replica, which says whether the key is missing, different or equal there. An equal key is proved
-if that was verified cryptographically, and unproven if only metadata was compared.
+if that was verified cryptographically, and unproven if only metadata was compared. A key is *changing* if it differed
+in only one of two reads, and *healing* if it is missing but so new that AWS may still be copying it.
+
+The *verdict* says whether the replicas agree. The exit code can be worse, because it also covers the operator's
+requirements, such as `--min-copies` or a baseline. `ExitCode.NO` means that the check failed, and `PARTIAL` that it is
+incomplete.
 
 `comparison_document` builds the JSON document `SyncReport`. Everything else renders it as text, or as a
 `MonitoringResult` for monitoring systems.
@@ -147,6 +152,8 @@ class SyncReport:
     """The verdict with its numbers, in one line."""
     exit: int
     scope: VisibleScope
+    """The users that logged in, the most objects that they saw on one replica (`visible`), and the most objects that
+    one replica has (`total`, null if unknown)."""
     key_scopes: Mapping[str, KeyScope]
     """Whose keys were compared and whose were not, for each cluster among the replicas."""
     keys: int
@@ -329,6 +336,7 @@ def _lines(report: SyncReport, page: Page) -> Iterator[str]:
 def _comparison_lines(report: SyncReport, page: Page) -> Iterator[str]:
     """Yield the verdict, and the tables unless the check passed with nothing to point out."""
     mark = SyncVerdict(report.verdict).mark
+    # A good verdict loses its tick if an unmet requirement made the check fail.
     if mark.tone is Tone.GOOD and report.exit != ExitCode.OK:
         mark = Mark.BAD if report.exit == ExitCode.NO else Mark.UNREADABLE
     yield f"{mark.glyph} {report.says}"
@@ -497,7 +505,12 @@ def comparison_check(report: SyncReport) -> MonitoringResult:
 
 
 def _level(report: SyncReport) -> NagiosState:
-    """Return the monitoring level: the verdict's, or the exit code's if a requirement was not met."""
+    """Return the monitoring level, which combines the verdict with the exit code.
+
+    If a key has too few copies, or a key of the baseline is gone or changed, the higher of the two levels applies.
+    Otherwise the verdict decides, so attributes that differ are only a warning although their exit code is NO. If the
+    verdict is good, the exit code decides, because it shows any other requirement that was not met.
+    """
     verdict_level = SyncVerdict(report.verdict).level
     exit_level = {ExitCode.NO: NagiosState.CRITICAL, ExitCode.PARTIAL: NagiosState.WARNING}.get(
         ExitCode(report.exit), NagiosState.OK
