@@ -313,6 +313,7 @@ class ServiceKeyStep:
         return issuer.issue(replicas, name, self._create_csr(), order, ca_file=ca_file, seconds=seconds_left()).chain
 
     def _issue_self_signed(self) -> bytes:
+        """Return a self-signed certificate as PEM. The empty argument is the hash algorithm, left at its default."""
         hsm = self.hsm
         name = name_of(self._key)
         days = self._inputs.days
@@ -321,6 +322,10 @@ class ServiceKeyStep:
         )
 
     def _create_csr(self) -> bytes:
+        """Return a certificate signing request as PEM.
+
+        The empty argument is the hash algorithm, left at its default.
+        """
         hsm = self.hsm
         return hsm.certificates.request(hsm.replicas, name_of(self._key), self._subject, "", seconds=seconds_left())
 

@@ -5,10 +5,10 @@ findings: `broken` (failed), `kept` (passed), `unknown` or `not_applicable`. Wha
 check` have already judged is converted to findings, and not judged again: `findings_from_status` converts the status
 lines of some topics, or yields its `default` if there are none.
 
-These four take a sentence, and optionally `about` and a fix. `about` names the thing that the finding concerns, such as
-an AZ or a host, which a waiver can match. A rule whose failed findings are all `mild` is at most of medium severity.
-`facts.size` is the number of HSMs and AZs that the cluster is meant to have, and `REDUNDANT_MINIMUM` is 2. A parked
-cluster has no HSMs on purpose.
+After their sentence, `broken` and `unknown` can take `about` and a fix. `about` names the thing that the finding
+concerns, such as an AZ or a host, which a waiver can match. A rule whose failed findings are all `mild` is at most of
+medium severity. `facts.size` is the number of HSMs and AZs that the cluster is meant to have, and `REDUNDANT_MINIMUM`
+is 2. A parked cluster has no HSMs on purpose.
 """
 
 from __future__ import annotations
