@@ -89,6 +89,11 @@ def reading_deadline(deadline: float, clock: Clock) -> float:
 class _StreamReader:
     """Reads one log stream into `log`, which another thread may take at any time.
 
+    Reading goes from the newest entries back in time, usually in pages of `PAGE` entries, but `log.entries` is sorted
+    oldest first. A `cut_at` is the time at which a fetch stopped at its limit, so that older entries may be unread; it
+    is None if the fetch reached the start of the period. `log.filtered_before` is the `cut_at` of the unfiltered
+    reading: of older entries, only those that match a filter are fetched.
+
     `has_read_period` becomes true once the entries are fetched, even if the search for actors fails afterwards. The
     caller sets `is_abandoned` to prevent further requests.
     """
@@ -157,7 +162,11 @@ class _StreamReader:
                 self.log = replace(self.log, has_too_many_matches=True)
 
     def _read_rare_opcodes(self, cut_at: datetime) -> None:
-        """Go back page by page, and let CloudWatch Logs leave out each opcode that has turned out to be frequent."""
+        """Go back page by page, and let CloudWatch Logs leave out each opcode that has turned out to be frequent.
+
+        `log.left_out` maps each such opcode to the time before which it was left out; an opcode keeps the time at which
+        it was first added. Raises Unreachable if `_FILTERED_PAGES` pages do not reach the start of the period.
+        """
         for _ in range(_FILTERED_PAGES):
             left_out = {**dict.fromkeys(self._frequent_opcodes(), cut_at), **self.log.left_out}
             self.log = replace(self.log, left_out=left_out)
@@ -196,13 +205,15 @@ class _StreamReader:
             unnamed = [entry for entry in unnamed if entry not in named]
 
     def _search_logins(self, wanted: AuditEntry, unnamed: Sequence[AuditEntry]) -> set[AuditEntry]:
-        """Fetch the logins before the `wanted` entry, and return that entry with its actor, if found.
+        """Fetch the logins before the `wanted` entry, and return the entries that they cover, with any actors found.
 
         An application is a group of sessions whose handles share their upper bits; it may log in with one session and
         work with others. So the logins of the whole application are fetched first. If there are too many (`cut_at` is
         set) and none of those fetched is of the wanted session, only that session's logins are fetched.
 
-        The result also has those `unnamed` entries (entries without an actor) that the same logins cover.
+        The result always has `wanted`, even without an actor, so that the caller does not search for it again. It also
+        has those `unnamed` entries (entries without an actor) that are of the same application or session, and lie in
+        the period whose logins were fetched.
         """
         since = wanted.at - _LONGEST_SESSION
         of_application, of_session = login_searches(wanted)

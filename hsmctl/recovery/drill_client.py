@@ -83,9 +83,11 @@ class DrillReader(Service):
         """Collect evidence of what changed in the source cluster between the manifest and the backup.
 
         That is its audit logs and, if the manifest is the older and the cluster can still be read, its current keys and
-        users.
+        users (`today`). The backup then lies between two listings: a key that is the same in the manifest and today
+        must be in the backup too.
 
         Args:
+            backup_at: When the backup was taken.
             failed_users: The crypto users whose keys could not be read from the backup. They do not log in again.
             references: The key references of the keys that differ.
         """
@@ -149,7 +151,11 @@ class DrillReader(Service):
         return ""
 
     def _read_contents(self, console: CliConsole, manifest: Manifest) -> RestoredContents:
-        """Read a cluster's users, and the keys of the manifest's crypto users, with the source's passwords."""
+        """Read a cluster's users, and the keys of the manifest's crypto users, with the source's passwords.
+
+        `unread` maps each of those crypto users whose keys were not listed to the reason. The listing gives a reason
+        for the users in `unlisted`. A user that is neither there nor in `listed_by` does not exist in the cluster.
+        """
         users = console.users()
         listings = self.use(KeyListings)
         logins = listings.logins(manifest.cluster_id, users, may_prompt=True, only=manifest.listed_by)
@@ -213,7 +219,11 @@ def _source_cluster_index(state: ClientState, source: str) -> int:
 
 
 def _check_can_add(state: ClientState) -> None:
-    """Raise Conflict unless a second cluster can be added to the host's configuration of cloudhsm-cli."""
+    """Raise Conflict unless a second cluster can be added to the host's configuration of cloudhsm-cli.
+
+    hsmctl must be allowed to change the file: `state.locked` says why it is not, and `state.unlock` how to fix that.
+    Every cluster that is already in the file must also have an id.
+    """
     what = (
         f"cloudhsm-cli on {state.host} does not accept a second configuration file, and no cluster can be "
         "added to its own"

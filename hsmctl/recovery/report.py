@@ -1,8 +1,12 @@
 """Collects the data for `recovery report`: whether a cluster can be restored, and whether it can fail over.
 
 The report's `home` part covers the cluster's own region: its backups, its manifest (a signed list of keys and users)
-and its restore tests (drills). A proof is a restore test that passed. The `standby` part covers the other region that
-is best prepared to take over. `rules/proof.py` and `rules/standby.py` turn what is read here into findings.
+and its restore tests (drills). A proof is a restore test that passed. A leftover is a drill's temporary cluster, or its
+backups, that still exist. The `standby` part covers the other region that is best prepared to take over. Each `judge_…`
+function of `rules/proof.py` and `rules/standby.py` turns what is read here into findings.
+
+`TimedReads` runs reads in the background under one deadline. Its `start` and `start_each` return a function that waits
+for the outcomes, each a value or an error; so `reads.start(...)()` starts a read and waits for it at once.
 """
 
 from __future__ import annotations
@@ -66,6 +70,7 @@ class RecoveryReports(Service):
         # A new cluster has no backup yet, so the lack of a backup, a restore test or a copy is only a warning.
         if proof.is_just_restored(cluster, backups, past_drills, self.clock.now()):
             home_findings = tuple(proof.soften_before_first_backup(finding, cluster) for finding in home_findings)
+            # The first standby finding is the one about the backup's copy; the others need no backup.
             standby_findings = (proof.soften_before_first_backup(standby_findings[0], cluster), *standby_findings[1:])
         return RecoveryReport(
             cluster_id=cluster.cluster_id,
@@ -119,6 +124,7 @@ class RecoveryReports(Service):
             for leftover in find_leftovers(self.plane.clusters(), backups, operations)
             if leftover.source == cluster_id
         ]
+        # `holder` is the local process that runs the operation. The leftovers of a running drill are no fault.
         running_ids = [
             operation.operation_id for operation in operations if self.connection.operations.holder(operation)
         ]

@@ -111,11 +111,17 @@ class Timelines(Service):
     ) -> Timeline:
         """Return the events of a cluster between two times.
 
+        Each round runs its queries in parallel. A query returns either events or the queries of the next round. To save
+        time, the likely queries of the second round are started at once in the background; `_run_queries` later finds
+        their results under the same key, `(scope, str(query))`.
+
         A deleted cluster has events too, but not those of its network interfaces.
 
         Args:
             seconds: The time limit; a source that has not answered by then is listed as not read.
-            wanted: The least importance that is needed. Of a large audit log, less important events may be left out.
+            wanted: The least importance that is needed: ALARM (deletions, failures and opened access), CHANGE (other
+                changes too) or SESSION (also logins and session keys). Of a large audit log, less important events may
+                be left out.
         """
         deadline = self.clock.monotonic() + seconds
         scope = _Scope(cluster_id, since, until, wanted, deadline)
@@ -255,6 +261,7 @@ class Timelines(Service):
         return _SourceEvents(list(events), log_remark(log, scope.wanted), log.error, log_note(log), has_all_alarms)
 
     def _has_several_hsms(self, scope: _Scope) -> bool:
+        """Return whether the cluster has several active HSMs, which is needed to recognize session keys in a log."""
         try:
             return any(len(cluster.active_hsms) > 1 for cluster in self.account.describe_clusters([scope.cluster_id]))
         except HsmctlError:  # the query about the interfaces reports it

@@ -42,6 +42,7 @@ class Dismissals(Service):
         such problem.
         """
         check_reason(reason)
+        # The operator's reason for changing a protected context; None if none was given.
         break_glass = self.connection.check_may_write()
         cluster_id = cluster.cluster_id
         now = self.clock.now()
@@ -67,6 +68,8 @@ class Dismissals(Service):
             raise Conflict(what, why, Command("status", cluster=cluster_id))
         record = {"cluster": cluster_id, "reason": reason, "problems": sentences, "break_glass": break_glass}
         self.journal.append("problem-dismissed", {**record, "what": f"dismissed {name}: {reason}"})
+        # `sightings` says what became of each problem. `follows` is the position of the newest observation that was
+        # read: a problem that another check has found since then stays open.
         observation = Observation(
             at=now,
             follows=memory.position,
@@ -84,8 +87,9 @@ class Dismissals(Service):
     ) -> list[ListedCertificate]:
         """Return the certificates that `name` refers to and that may be dismissed.
 
-        These are a certificate in the cluster's storage that needs renewal, and the certificates of a client host that
-        the context no longer has.
+        A certificate in the cluster's storage (STORED) is named by its short fingerprint or its label, and must need
+        renewal. Any other is named by its client host, which must no longer be in the context, so that no check will
+        read it again. It must also be `is_in_use`, that is, neither superseded nor already dismissed.
 
         Args:
             by_label: False if a key's problem has this name. A stored certificate then matches only by its fingerprint.

@@ -72,7 +72,12 @@ class _TokenSource:
 
 
 class KeySearch:
-    """Collects objects of one token in `keys`. No search is repeated, so use a new one after a change."""
+    """Collects objects of one token in `keys`. No search is repeated, so use a new one after a change.
+
+    `_results` caches each search by its template. `_objects` is a Counter because a token can hold equal objects;
+    results are merged with `|`, which takes the larger count, so an object that two searches find is counted once.
+    After a full listing `_has_all` is true, and nothing is searched any more.
+    """
 
     def __init__(self, source: KeySource) -> None:
         self._source = source
@@ -97,7 +102,11 @@ class KeySearch:
             self._has_all = True
 
     def find_each(self, templates: Iterable[Template]) -> list[Key]:
-        """Add the objects that match any of the templates, and return at least these."""
+        """Add the objects that match any of the templates, and return them.
+
+        If one search is impossible, or the searches so far would exceed `MOST_SEARCHES`, the token is listed instead.
+        After a listing the result is every object of the token, so the caller must filter it.
+        """
         new_templates = {_frozen(template): template for template in templates}
         if len(self._results.keys() | new_templates.keys()) > MOST_SEARCHES:
             self.list_all()
@@ -197,8 +206,14 @@ class KeySearch:
         """Search for the other half by public value, or else read all halves of the key's type.
 
         Pairs that cloudhsm-cli creates share neither label nor id, so only their values link them. The check value is
-        tried first, then the modulus or EC point. The search ends when the other half is found, or when a search that
-        is known to work has shown everything with that value.
+        tried first, then the modulus or EC point. The search ends when the other half is found.
+
+        It also ends when a search by check value or modulus returns the key itself: the token can then search by that
+        value, and the other half would be in the result if it existed. A search by EC point proves no such thing,
+        because a private key may lack that attribute.
+
+        If no search was conclusive, all private and public keys of the type are read, and the key is paired among them.
+        The objects that share a label or an id with that pair are then added too.
         """
         for template in self._value_templates(key):
             same_value = self._find(template) or ()

@@ -34,12 +34,17 @@ _CELL_PHRASES = {
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class AgreeingKeys:
-    """One table row that stands for all keys that agree on every replica."""
+    """One table row that stands for all keys that agree on every replica.
+
+    Agreement has degrees. From worst to best: a replica was unreadable, only the attributes could be compared, the
+    reported values agree, or the key was proved to be the same.
+    """
 
     worst: Cell
+    """The worst result of any of these keys on any replica."""
     count: int
     cells: tuple[Cell, ...]
-    """The weakest result of these keys on each replica."""
+    """The worst result of these keys on each replica, in the order of the report's replicas."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -73,7 +78,7 @@ def summarize(report: Report) -> CheckSummary:
     names = [reading.replica.name for reading in report.readings]
     worst = {}
     if distinct_rows:
-        worst = dict(zip(names, _weakest_cells(distinct_rows), strict=True))
+        worst = dict(zip(names, _worst_cells(distinct_rows), strict=True))
     # The report's rows are sorted worst first, so those after the `different` ones show no difference.
     return CheckSummary(
         report=report,
@@ -91,11 +96,11 @@ def summarize(report: Report) -> CheckSummary:
 def _agreeing_row(rows: Sequence[ComparedKey]) -> Iterator[AgreeingKeys]:
     """Combine the keys that agree, if there are any."""
     if rows:
-        yield AgreeingKeys(worst=rows[0].worst, count=len(rows), cells=_weakest_cells({row.cells for row in rows}))
+        yield AgreeingKeys(worst=rows[0].worst, count=len(rows), cells=_worst_cells({row.cells for row in rows}))
 
 
-def _weakest_cells(rows: Iterable[tuple[Cell, ...]]) -> tuple[Cell, ...]:
-    """Return the weakest result of each replica."""
+def _worst_cells(rows: Iterable[tuple[Cell, ...]]) -> tuple[Cell, ...]:
+    """Return the worst result of each replica. A row has one cell for each replica, and `rank` is 0 for the worst."""
     return tuple(min(column, key=lambda cell: rank(cell.mark)) for column in zip(*rows, strict=True))
 
 
@@ -113,7 +118,11 @@ def _keys_of_first_replica(report: Report) -> Mapping[Identity, tuple[Key, ...]]
 
 
 def _replica_problems(report: Report, different: Sequence[ComparedKey]) -> Iterator[tuple[str, str]]:
-    """Yield the name of each replica that is unreadable or differs, and a few words on what is wrong."""
+    """Yield the name of each replica that is unreadable or differs, and a few words on what is wrong.
+
+    An example is `("hsm-a", "lacks 2 keys · still receiving 3 keys")`. For an unreadable replica, `absent` is preferred
+    to the error: it says why the replica cannot be read yet, for example because the HSM is being created.
+    """
     for index, reading in enumerate(report.readings):
         name = reading.replica.name
         if isinstance(reading.outcome, Failed):

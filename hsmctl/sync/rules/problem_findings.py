@@ -1,12 +1,14 @@
 """Connects the findings of a sync check with the problems that earlier checks have stored.
 
-An `OpenProblem` is a stored finding that no later check has closed. Its `standing` says whether it is current, a day
-old, about an HSM that has left, or about a key or user that is no longer listed. `current_finding` words such a problem
-as it stands now, for `status`. `merge_with_earlier_checks` goes the other way, and gives a fresh finding the age and
-the HSMs that were known before.
+A sync check compares the HSMs of a cluster, and returns a `SyncFinding` for each defect, such as "key db-kek is missing
+on hsm-a". The finding is stored, and is an `OpenProblem` until a later check closes it. `from_details` rebuilds the
+`SyncFinding` from the stored JSON. `current_finding` words an open problem as it stands now, for `status`.
+`merge_with_earlier_checks` gives a fresh finding the age and the HSMs that were known before.
 
-A problem's `reading` is what a check found that read each HSM separately. It is more reliable than an HSM that was
-inferred from counts.
+A finding's `hsms` have the defect, its `candidates` may have it, and its `holders` are known to have the key or user.
+Its `clues` are the sentences of evidence that the operator sees. A check usually infers the HSMs from the audit logs
+and the *counts*, CloudWatch's numbers of keys and users on each HSM. A check that reads each HSM separately is more
+reliable; the last finding of such a check is kept as the problem's `reading`.
 """
 
 from __future__ import annotations
@@ -42,7 +44,11 @@ from hsmctl.sync.rules.sightings import CLOCKS_APART
 def current_finding(problem: OpenProblem, cluster: Cluster, backups: Sequence[Backup] = ()) -> SyncFinding | None:
     """Return an open problem as a finding, worded for the present; None if only its sentence was stored.
 
-    A problem that was not checked for a day, or since an HSM was removed, names no HSM, and its step is to check again.
+    If a later check no longer listed the key or user at all (`vanished_in`), the finding says that it is or may be
+    lost. Otherwise the problem's `standing` decides. A CURRENT problem keeps its stored finding, with the HSMs of its
+    reading if that applies. Any other was not confirmed for a day, or names an HSM that has left the cluster
+    (HSM_GONE). It may be over, so it gets the severity UNSEEN ("could not be checked"), names no HSM, and its only step
+    is to check again.
 
     Args:
         backups: The cluster's backups, to name those that may still have a lost key or user.
@@ -77,18 +83,24 @@ def merge_with_earlier_checks(
 ) -> tuple[SyncFinding, ...]:
     """Return fresh findings, each dated from the first check that found it and with the HSMs known from then.
 
-    A finding that continues no open problem gets the cluster's present HSMs as `first_hsms`.
+    A finding continues an open problem if both have the same kind (key, user and so on) and name, and share a key
+    reference. A problem without references, such as a user's, is indexed under "" and matches by kind and name alone. A
+    problem whose key or user has vanished is never continued.
+
+    A finding that continues no problem gets the cluster's present HSMs as `first_hsms`, by which repairs recognize the
+    HSMs that join later. A finding that is not stored as a problem of the cluster (`is_cluster_problem`), such as a
+    failure of the check itself, is returned unchanged.
     """
-    earlier_by_name = {}
+    earlier_by_identity = {}
     for problem in problems:
         if not problem.vanished_in and (stored_finding := from_details(problem.finding.details)):
             for reference in stored_finding.references or ("",):
-                earlier_by_name[stored_finding.kind, stored_finding.name, reference] = stored_finding, problem
+                earlier_by_identity[stored_finding.kind, stored_finding.name, reference] = stored_finding, problem
     merged_findings = []
     for finding in findings:
-        lookup_keys = [(finding.kind, finding.name, reference) for reference in (*finding.references, "")]
+        identities = [(finding.kind, finding.name, reference) for reference in (*finding.references, "")]
         earlier_match = next(
-            (earlier_by_name[lookup_key] for lookup_key in lookup_keys if lookup_key in earlier_by_name), None
+            (earlier_by_identity[identity] for identity in identities if identity in earlier_by_identity), None
         )
         if not is_cluster_problem(finding):
             merged_findings.append(finding)
@@ -102,13 +114,17 @@ def merge_with_earlier_checks(
 def _merge_with_earlier(
     finding: SyncFinding, earlier: SyncFinding, problem: OpenProblem, cluster: Cluster, now: datetime
 ) -> SyncFinding:
-    """Merge a fresh finding with the earlier one of the same problem.
-
-    The earlier start is kept, unless the key was created after it and so is another key.
+    """Merge a fresh finding with the `earlier` one, which is the stored finding of `problem`.
 
     A command that only lists users reads no counts or logs, so its finding has just one clue and names no HSM. If the
-    user's defects (`troubles`) are unchanged, the earlier finding is kept instead, unless an HSM that it names has left
-    the cluster.
+    user's defects (`troubles`, such as locked) are unchanged, the better informed earlier finding is kept instead,
+    unless an HSM that it names has left the cluster.
+
+    The start (`since`) is the older of the two. The exception is a key that was created after the earlier start
+    (`made_after` is the earliest time at which it can have been created): the earlier finding was about another key.
+
+    If the result names no HSM, it mentions those that were named before. Last, the HSMs of the problem's reading
+    replace inferred ones.
     """
     same_user_troubles = bool(finding.troubles) and finding.troubles == earlier.troubles
     only_listed = len(finding.clues) <= 1
@@ -125,7 +141,12 @@ def _merge_with_earlier(
 
 
 def _with_earlier_suspects(finding: SyncFinding, named_ids: tuple[str, ...], cluster: Cluster) -> SyncFinding:
-    """Mention the HSMs that an earlier check named, while the counts name none, as when a new HSM has none yet."""
+    """Mention the HSMs that an earlier check named, in a finding that names none itself.
+
+    That happens, for example, while a new HSM has no counts yet. `named_ids` are saved in `named_before`, so that the
+    next check still has them. Those that are still in the cluster and not known to have the key replace the phrase
+    `NO_SUSPECT`, "the evidence does not show which one lacks it", in the finding's texts.
+    """
     finding = replace(finding, named_before=named_ids)
     suspects = [hsm_id for hsm_id in _hsm_ids(cluster) if hsm_id in named_ids and hsm_id not in finding.holders]
     if not suspects:
@@ -142,7 +163,13 @@ def _hsm_ids(cluster: Cluster) -> tuple[str, ...]:
 def _prefer_read_hsms(finding: SyncFinding, problem: OpenProblem, cluster: Cluster) -> SyncFinding:
     """Return the finding with the HSMs that a reading of each HSM showed, instead of the inferred ones.
 
-    This applies only if the reading found the same cause, and its HSMs are still in the cluster.
+    The reading is used only if it has the same cause as the finding, names other HSMs, and all of those are still in
+    the cluster. The finding then keeps only its first clue, which is what cloudhsm-cli listed; the reading replaces the
+    clues from counts and logs.
+
+    A key that some HSMs lack has one of three causes: HALF_DELETED if the audit logs show its deletion, LOST if those
+    HSMs had it before, and otherwise MISSING. A reading sees only that the key is absent, and always says MISSING. So
+    it also matches a LOST finding, but never replaces a HALF_DELETED one.
     """
     if problem.reading is None or problem.read_in is None or finding.cause == HALF_DELETED:
         return finding
@@ -168,7 +195,10 @@ def _vanished_finding(
 ) -> SyncFinding:
     """Return the finding for a key or user that had a problem and is now on no HSM.
 
-    It is lost if the audit logs show no deletion. While the logs may be late or unreadable, it only may be lost.
+    It is lost if the audit logs show no deletion. While the logs may be late or unreadable (the standing VANISHED), it
+    only may be lost, and the first step is to check again. If only the problem's sentence was stored, it is taken to be
+    about a key. The `sync dismiss` command names a key by its reference if the label looks like an option or cannot be
+    printed.
 
     Args:
         missed_at: When a check first did not list it.
