@@ -766,9 +766,13 @@ class Connection:
     def login_name(self, replica: Replica) -> str:
         """Return the name under which the typed password of a replica is cached.
 
-        That is the user's name, or the token's if it has no user. If the same name is also used for another cluster or
-        token, it becomes "NAME on CLUSTER_OR_TOKEN". Unrelated tokens therefore never get the same name, and a password
-        is never sent to the wrong token.
+        That is the user's name, or the token's if it has no user. An ambiguous name becomes "NAME on CLUSTER_OR_TOKEN".
+        Unrelated tokens therefore never get the same name, and a password is never sent to the wrong token.
+
+        The name is never ambiguous if the replica has no entry under `tokens`, and so logs in as the context's own
+        user. If an entry has that same name, it is ambiguous if the replica belongs to no cluster, or to one that the
+        context's list of `clusters` leaves out. Any other name is ambiguous if the entries of several clusters or
+        tokens use it.
         """
         user_settings = self.login_entry(replica)
         context = self.context
@@ -854,7 +858,9 @@ class Connection:
     def secret_for_change(self, prompt: Prompt, cluster: Cluster | str | None) -> Secret:
         """Return a secret that a change needs: the stored password if there is one, else a typed one.
 
-        The secret is read once for each change.
+        Only a user's existing password can be stored; `prompt.owner` is that user. Its source is the user's entry in
+        the setting `passwords` or, for the context's own crypto user, the setting `password`. Any other secret, such as
+        a new password, is typed. The secret is read once for each change.
 
         Args:
             cluster: None only for a secret that belongs to no cluster, such as the passphrase of a key file.
@@ -906,7 +912,12 @@ class Connection:
         )
 
     def _prompt_with_cluster(self, prompt: Prompt, cluster_id: str) -> Prompt:
-        """Return the prompt with the cluster's id, where the operator could think of another cluster."""
+        """Return the prompt with the cluster's id, where the operator could think of another cluster.
+
+        That is so if the settings can differ by cluster, or if another cluster is known: from the settings, from an
+        earlier `context_of`, or, if the context lists no clusters, from an account that is already open. A prompt for
+        "NAME on CLUSTER" (see `login_name`) has the id already.
+        """
         if prompt.owner.endswith(cluster_id):
             return prompt
         context_clusters = self.context.clusters or tuple(entry.cluster for entry in self.context.tokens)
@@ -918,7 +929,11 @@ class Connection:
         return Prompt(prompt.kind, prompt.owner, again=prompt.again, cluster=cluster_id)
 
     def _secret_reader(self, source: Source) -> Callable[[Prompt], Secret]:
-        """Return the function that a cache calls for a missing secret: it prompts, or reads from AWS."""
+        """Return the function that a cache calls for a missing secret: it prompts, or reads from AWS.
+
+        A secret in AWS is refused if it names another user than the prompt's owner. For a token without a user the
+        owner is the token's name, so no user is passed.
+        """
         if not source.in_aws:
             return self.ask
         from hsmctl.aws.secrets import AwsPassword

@@ -1,8 +1,12 @@
 """The inputs of the plan steps that change HSM users.
 
-A plan is stored in the journal with each step's inputs as strings. These classes convert them with `stored` and `of`,
-for `user.py`, `password_change.py` and `user_signing_keys.py`. That is why a flag is a string here: "set" means not
-empty. No class holds a password, only the place where it is stored.
+A plan is a list of steps that the operator confirms. It is stored in the journal with each step's inputs as strings, so
+that it can be resumed. `user.py`, `password_change.py` and `user_signing_keys.py` use the two methods that these
+classes inherit: `UserInputs(name="bob").stored()` gives `{"name": "bob"}`, and `UserInputs.of` converts that back. A
+field that is None is not stored.
+
+That is why a flag is a string here: "set" means not empty. No class holds a password, only the place where it is
+stored.
 """
 
 from __future__ import annotations
@@ -28,7 +32,8 @@ class RoleInputs(UserInputs):
     sink: str = ""
     """Where the password to set is kept; empty if it is typed."""
     rotate: str | None = None
-    """Set if `sink` still holds the old password, and the new one is saved in a pending place beside it."""
+    """Set if `sink` still holds the old password. The new one is then saved beside it as pending, until the HSMs have
+    it."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -36,7 +41,7 @@ class CreationInputs(RoleInputs):
     """A user to create."""
 
     current: str | None = None
-    """Set if other HSMs have the user, whose current password is needed."""
+    """Set if other HSMs already have the user. It is then created with its current password, not with a new one."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -46,9 +51,11 @@ class MfaInputs(RoleInputs):
     key: str
     """The path of the private key, or its PKCS#11 URI."""
     after_setting: str | None = None
-    """Set if an earlier step sets the user's password; `sink` and `rotate` are then those of that step."""
+    """Set if an earlier step sets the user's password, so that this step must use the new one. `sink` and `rotate` are
+    then those of that step."""
     replaces: str | None = None
-    """Set if the user has MFA already, with a key that may be another."""
+    """Set if the user has MFA already, perhaps with another key. That MFA is enabled then does not show that the step
+    is done, and an approver is registered again with `key`."""
 
 
 @dataclass(frozen=True, kw_only=True)

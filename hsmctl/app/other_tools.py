@@ -49,7 +49,11 @@ _VERBS: Mapping[str, Sequence[str]] = {
 
 
 def meant_command(root: click.Group, arguments: Sequence[str]) -> str | None:
-    """Return the command for words such as `get clusters` or `describe-backups`; None if they suggest none."""
+    """Return the command for words such as `get clusters` or `describe-backups`; None if they suggest none.
+
+    Hyphens count as spaces. The first of `_PHRASES` with which the words begin wins. Otherwise the first two words are
+    tried as verb and noun, and then as noun and verb.
+    """
     words = [word for word in " ".join(arguments).replace("-", " ").split() if word not in ("aws", "cloudhsmv2")]
     for phrase, command in _PHRASES.items():
         if f"{' '.join(words)} ".startswith(f"{phrase} "):
@@ -60,7 +64,13 @@ def meant_command(root: click.Group, arguments: Sequence[str]) -> str | None:
 
 
 def _command_of(root: click.Group, typed_noun: str, typed_verb: str) -> str | None:
-    """Return hsmctl's command for a noun, which may be plural, and a verb; None if there is none."""
+    """Return hsmctl's command for a noun, which may be plural, and a verb; None if there is none.
+
+    A noun without verbs is a command by itself, and matches only a verb that reads: `get status` gives `status`. To
+    describe or show a plural is to list: `describe clusters` gives `cluster list`, but `describe cluster` gives
+    `cluster show`. Otherwise the first of the verb's translations in `_VERBS` that the noun has is taken; a verb that
+    is not in `_VERBS` is tried as typed.
+    """
     context = click.Context(root)
     noun = root.get_command(context, typed_noun) or root.get_command(context, typed_noun.removesuffix("s"))
     if not isinstance(noun, click.Group):

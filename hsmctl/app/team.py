@@ -90,13 +90,20 @@ class Team(Service):
         return self._status(key, locks), None
 
     def unlock(self, target: str, reason: str) -> TeamLock:
-        """Break the lock on a target and return it."""
+        """Break the lock on a target, such as a cluster id, and return the lock.
+
+        A holder that is still running stops before its next step. Raises Conflict if there is no such lock.
+        """
         check_reason(reason)
         self.connection.check_may_write()
         return self._shared_state.locks.unlock(target, reason)
 
     def go_offline(self, reason: str) -> datetime:
-        """Allow this machine to make changes while the bucket fails, and return when that expires."""
+        """Allow this machine to make changes while the bucket fails, and return when that expires.
+
+        The journal's record is written on this machine, and uploaded when the bucket works again. Its `break_glass` is
+        what `check_may_write` returns: the operator's reason for changing a protected context, or None.
+        """
         check_reason(reason)
         fields = {"reason": reason, "break_glass": self.connection.check_may_write()}
         self._shared_state.journal.append_later("offline", fields)
@@ -156,7 +163,10 @@ class Team(Service):
 
 
 def _verify_file(state: LocalState) -> JournalVerification:
-    """Verify the journal file of a machine without a shared state."""
+    """Verify the journal file of a machine without a shared state.
+
+    The cached summary is discarded first, so that every record is read again. `problems` is keyed by line number.
+    """
     journal = state.journal
     journal.discard_summary()
     problems = {line: f"a line before line {line} was changed or deleted" for line in journal.broken()}
@@ -171,7 +181,11 @@ def _verify_file(state: LocalState) -> JournalVerification:
 
 
 def _describe_acceptances(records: Iterable[Mapping[str, object]]) -> tuple[str, ...]:
-    """Return when, by whom and why damage was accepted, for each such record of the journal."""
+    """Return when, by whom and why damage was accepted, for each such record of the journal.
+
+    A shared journal records that with the kind `ACCEPTED`, and a local one with `DAMAGE_ACCEPTED`. A record without a
+    reason is attributed to `doctor --repair`.
+    """
     return tuple(
         f"on {str(record['at'])[:10]} by {record.get('os_user')}: {record.get('reason', 'doctor --repair')}"
         for record in records

@@ -94,7 +94,15 @@ def _key_name(what: str) -> str:
 
 
 def _fix_hint(what: str) -> str:
-    """Return the hint on how to correct a key, given its full name: `FILE: context.prod.clients[0].port`."""
+    """Return the hint on how to correct a key, given its full name: `FILE: context.prod.clients[0].port`.
+
+    The name is split into the context (`prod`) and the key within it (`clients[0].port`). A context's name may contain
+    dots, so the split is before the first known key. `example_hint` makes a `config set` or `config unset` command of
+    the two. A key of the table `ui` has no context, and any other name gets general advice.
+
+    A final index is dropped, because a list of plain values is set as a whole. It stays in `clients[0]`, `tokens[0]`
+    and `waivers[0]`, which are tables of their own; but the `clients` in a cluster's section are only a list of names.
+    """
     name = _key_name(what)
     if not re.search(r"\.(clients|tokens|waivers)\[\d+\]$", name) or ".cluster." in name:
         name = re.sub(r"\[\d+\]$", "", name)  # a list of values is set as a whole
@@ -114,6 +122,12 @@ def _parse_tokens(raw: object, what: str, path: Path) -> tuple[TokenEntry, ...]:
 
 
 def _parse_clients(raw: object, what: str, path: Path) -> tuple[ClientEntry, ...]:
+    """Parse the client hosts, and check that each can be reached or identified.
+
+    A host is reached either by SSH (`host`, with `user` and `port`) or through `exec`, a command that runs programs on
+    it. A client with neither needs `source`, its instance, interface or address in AWS. The client `local` is this
+    machine, and must have neither.
+    """
     from hsmctl.base.settings.entries import ClientEntry
 
     rows = _parse_entries(raw, what, path, CLIENT_KEYS)

@@ -81,7 +81,11 @@ class CliSession:
         self._channel.ask(login_line(login.user, role, cluster_id, mfa_file=token), replies)
 
     def check_logged_in(self) -> None:
-        """Check that every HSM has accepted the login; a login can succeed although one of them has refused it."""
+        """Check that every HSM has accepted the login; a login can succeed although one of them has refused it.
+
+        A short `key list` shows that: it fails with "must be logged in", and Denied is raised. Any other error says
+        nothing about the login, and is ignored.
+        """
         if not self._channel.is_interactive:  # the login of single commands is tested with `key list`
             return
         try:
@@ -210,13 +214,13 @@ class CliSession:
             verbose: If False, a key has only its reference and label.
         """
         pages = read.KeyPages()
-        # `tally` collects the keys so far, for the progress display; `token` is the position of the next page.
+        # `tally` collects the keys so far, for the progress display; `next_page` is where the next page starts.
         with track_listing("key", SystemClock()) as tally:
             line, answer = self._first_page(only or {}, verbose=verbose)
-            while (token := pages.take(answer)) is not None:
+            while (next_page := pages.take(answer)) is not None:
                 new_entries = list(pages.entries.values())[len(tally.items) :]
                 tally.add(map(read.reported_key, new_entries), pages.total)
-                answer = self._channel.ask(f"{line} --starting-token {token}")
+                answer = self._channel.ask(f"{line} --starting-token {next_page}")
         return tuple(map(read.reported_key, pages.entries.values())), pages.total
 
     def count_keys(self) -> int:
@@ -345,9 +349,11 @@ def _key_list_command(only: Mapping[str, str], page_option: str, *, verbose: boo
 
 
 def _may_refuse_page_size(error: HsmctlError) -> bool:
-    """Return whether a smaller page may help.
+    """Return whether a failed `key list` is worth repeating with a smaller page.
 
-    The message for a page that is too large is unknown, so any message without a known cause counts.
+    The message for a page that is too large is unknown, so any message without a known cause counts. Unreachable is the
+    exception. It stands both for a connection that failed and for output without JSON, which may be a rejected option;
+    so it counts only if it mentions pages or --max-items.
     """
     if find_known_messages(error.why) or "logged in" in error.why:
         return False

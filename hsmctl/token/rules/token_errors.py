@@ -87,10 +87,12 @@ def library_lines(output: str) -> list[str]:
 def token_error(replica: Replica, user: str, ckr: str, what: str, library_output: Sequence[str] = ()) -> HsmctlError:
     """Return the error for a failed request to a token.
 
-    It is Unreachable if the library was not loaded or called, Denied or PinRefused for a return value about the PIN,
-    and otherwise DeviceError.
+    It is Unreachable if the library was not called or could not be loaded (`NOT_LOADED`), Denied or PinRefused for a
+    return value about the PIN, and otherwise DeviceError.
 
     Args:
+        replica: The token or HSM that was asked.
+        user: The crypto user of the login; empty for a token that takes only a PIN.
         ckr: The name of the return value; empty if the library was not called.
         what: The description of the failure, such as the PKCS#11 function.
         library_output: The lines that the library wrote to standard error.
@@ -110,6 +112,13 @@ def token_error(replica: Replica, user: str, ckr: str, what: str, library_output
 
 
 def _login_error(replica: Replica, user: str, ckr: str) -> Denied:
+    """Return the error for a return value with `_PIN_` in its name.
+
+    CKR_PIN_LOCKED, CKR_PIN_EXPIRED and the values that do not start with CKR_PIN_, such as CKR_NEW_PIN_MODE, do not
+    show that the PIN is wrong. They give a plain Denied. All others, such as CKR_PIN_INCORRECT, give PinRefused, so
+    that hsmctl does not try that PIN again. On an unknown library with a user set, the hint blames the user's name,
+    which is sent as part of the PIN.
+    """
     what = f"{replica.name} refused the login of {user or 'the user'}"
     library = library_of(replica)
     if ckr in _OTHER_LOGIN_HINTS or not ckr.startswith("CKR_PIN_"):
@@ -127,7 +136,11 @@ def _login_error(replica: Replica, user: str, ckr: str) -> Denied:
 
 
 def _next_step(replica: Replica, ckr: str, on_cloudhsm: str) -> str:
-    """Return the hint for a return value on this token, given the hint that applies on CloudHSM."""
+    """Return the hint for a return value on this token, given the hint that applies on CloudHSM.
+
+    Another token gets its own hint for the return value if there is one. Otherwise it gets CloudHSM's hint, unless that
+    makes sense only on CloudHSM; then it gets the general advice in `_DIAGNOSIS`.
+    """
     library = library_of(replica)
     if library is LibraryKind.CLOUDHSM:
         return on_cloudhsm
