@@ -1,9 +1,13 @@
 """Changes the attributes of a cluster's keys with cloudhsm-cli, because CloudHSM's PKCS#11 library cannot.
 
-`KeyChange` calls `add_references` while it plans a change, and `set` when a step runs. A key is found by its class, id
-and label, and changed by its key reference, which is the same on every HSM. A change is complete when cloudhsm-cli
-reports the new value without differences between HSMs. If the key has a quorum, its approvers sign a *bundle* file
-first.
+`KeyChange` calls `add_references` while it plans a change, and `set` when a step runs. A plan has one step for each
+key. The step's `inputs` are strings that name the key (`key_of_inputs` parses them) and the attributes to set
+(`attributes_of_inputs`). The `replica` is the PKCS#11 token that stands for the cluster, and a *report* is
+cloudhsm-cli's description of one key.
+
+A key is found by its identity (class, id and label), and changed by its key reference, which is the same on every HSM.
+A change is complete when cloudhsm-cli reports the new value without differences between HSMs. If the key has a quorum,
+its approvers sign a *bundle* file first.
 """
 
 from __future__ import annotations
@@ -48,7 +52,12 @@ class ClusterAttributes(Service):
     ) -> tuple[tuple[Step, ...], tuple[Precondition, ...]]:
         """Return the steps with each key's reference added, and the preconditions for changing the keys.
 
-        If cloudhsm-cli cannot be used, the steps are returned unchanged, with a failed precondition.
+        The first precondition says that cloudhsm-cli can be used. If it cannot, that one fails, and the steps are
+        returned unchanged. The others are returned only if they fail: the logged-in user owns each key, every HSM has
+        it, the HSMs agree on its quorum, and a key with a quorum has enough approvers and a bundle.
+
+        Args:
+            bundle: The file for approvals, which is added to each step's inputs; empty if none was given.
         """
         keys = [key_of_inputs(step.inputs) for step in steps]
         try:
@@ -183,7 +192,8 @@ def _changeable_precondition(key: Key, reported: ReportedKey) -> Precondition:
     """Return the precondition that every HSM has the key and that all agree on its management quorum.
 
     `coverage` is `FULL` if every HSM has the key. `manage_quorum`, the number of approvals that a change needs, is None
-    if the HSMs disagree.
+    if the HSMs disagree. `group` is the failure without the key's name, so that a long plan can show it once for many
+    keys.
     """
     holds = True
     why = ""

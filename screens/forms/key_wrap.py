@@ -1,8 +1,11 @@
 """The UI's forms for `key wrap` and `key unwrap`.
 
-Each function gets the `FormSituation` (the command's fields and the rows of the Keys screen) and returns a `Layout`, a
-function that builds the form from the current values. The field `by` names the wrapping key, and offers only the listed
-keys that allow the operation.
+Each function gets a `FormSituation` and returns a `Layout`, a function that builds the form from the current values. In
+the situation, `form` is the default form that is generated from the command's options, and `rows` are the rows of the
+current screen. `filled` has the values that the screen supplies, and `typed` those from the UI's `:` command line, both
+by field name. A `rare` field is folded under Advanced.
+
+The field `by` names the wrapping key, and offers only the listed keys that allow the operation.
 """
 
 from __future__ import annotations
@@ -78,7 +81,14 @@ def unwrap_key(situation: FormSituation) -> Layout:
 
 
 def _generated_with_usable_keys(situation: FormSituation, use: str) -> Layout:
-    """Return the generated form, which offers only the listed keys that have this use."""
+    """Return the generated form, whose field `by` offers only the listed keys that have this use.
+
+    The field is left as it is if a partner's public key was typed, which takes the place of the wrapping key, or if the
+    screen lists no keys to choose from.
+
+    Args:
+        use: The key attribute that is needed: "wrap" or "unwrap".
+    """
     form = situation.form
     if "partner_file" in situation.typed or not any(isinstance(row, KeyGroupRow) for row in situation.rows):
         return generated_layout(situation)

@@ -54,7 +54,9 @@ _COLUMNS: tuple[TableColumn[Offer], ...] = (
 class ActionsWindow(ReadingWindow):
     """The menu. Typing filters it; enter or a click runs the selected entry.
 
-    A command's own key runs it at once, unless that key may be the first letter of a name. Then its entry comes first.
+    While there is no filter, a command's own keyboard key runs it at once. The exception is a small letter with which a
+    word of some entry's title begins (`begins_an_entry`), because the operator may be typing that word. Such a letter
+    begins the filter, and the command that has it as its key is listed first.
     """
 
     AUTO_FOCUS = ""  # this window takes all keys
@@ -135,6 +137,7 @@ class ActionsWindow(ReadingWindow):
 
     def _handle_shortcut(self, key: str, character: str | None) -> None:
         """Handle a key while there is no filter: move, close, run the command with that key, or begin the filter."""
+        # `offer.keys` are written as they are displayed; `keycaps` converts Textual's name of a key to that form.
         offer = next((offer for offer in self._offers if keycaps(key)[0] in offer.keys), None)
         if character == "/":
             self._filter("")

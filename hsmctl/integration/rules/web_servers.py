@@ -3,6 +3,11 @@
 `files.py` calls `server_parts` with the site's settings, an `Integration`, and `integration apply` writes the result on
 the host. An `OwnFile` is a whole file, and a `MarkedBlock` is inserted into the server's main configuration file. The
 set-up follows the CloudHSM user guide, page third-offload-linux-openssl.
+
+The site forwards requests to `upstream` (HOST:PORT), or answers with status 204 if that is empty. `library` is the
+OpenSSL engine or provider that reaches the HSM. `key_source` gives what the server names as its private key: a PKCS#11
+URI for the PKCS#11 engine, and otherwise the path of a file that refers to the key. `integration.path` gives a file in
+hsmctl's folder for this site, and `home` is the server's own configuration folder.
 """
 
 from __future__ import annotations
@@ -16,7 +21,9 @@ from hsmctl.integration.rules.integration import ENGINES, HsmLibrary, Integratio
 from hsmctl.integration.rules.openssl import key_source
 
 CHROOT = r"[ \t]*chroot[ \t]"
+"""Matches HAProxy's `chroot` line, which is commented out because its workers must open the library's files."""
 _TOPIC = "configuration"
+"""The name under which `integration check` reports problems with these files."""
 _CIPHERS = "ECDHE+AESGCM:ECDHE+CHACHA20"
 """Cipher suites in which the key only signs. RSA key exchange would need a key that can also decrypt."""
 
@@ -54,6 +61,7 @@ def site_path(integration: Integration) -> str:
 
 
 def _site_file(integration: Integration, content: str) -> OwnFile:
+    """Return the site's file. It lies in the server's folder, so its first line (`mark`) identifies it as hsmctl's."""
     note = f"# Written by hsmctl integration apply {integration.name}, which replaces changes."
     return OwnFile(path=site_path(integration), topic=_TOPIC, content=f"{note}\n{content}", mark=note)
 

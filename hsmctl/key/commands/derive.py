@@ -1,7 +1,12 @@
 """The command `key derive`: computes a shared secret with ECDH, or derives a secret from a key with HKDF.
 
-`KeyDerive` has the token compute the secret. This file checks the options, and either writes the secret to a file or,
-for HKDF with --label, has it stored as a new key and waits until every HSM lists that key.
+`KeyDerive` has the token compute the secret: `agree` does ECDH, and `expand` does HKDF. This file checks the options,
+and either writes the secret to a file or, for HKDF with --label, has it stored as a new key and waits until every HSM
+lists that key.
+
+`choice` holds the options that select the token, and the time limit. Its `single_token` returns the selected HSMs or
+token, and refuses a selection of unrelated tokens; `whole_cluster` adds the cluster's other HSMs. `break_glass` is the
+operator's reason for changing a protected context.
 """
 
 from __future__ import annotations
@@ -138,6 +143,7 @@ def derive_secret(
     if bool(peer) == bool(hkdf):
         raise UsageError("cannot choose a method", "choose either ECDH or HKDF", "--peer FILE, or --hkdf sha256")
     method = "HKDF" if hkdf else "ECDH"
+    # Refuses these options with ECDH.
     only_for(("HKDF",), method, {"--salt": salt, "--info": info, "--bits": bits != _DEFAULT_BITS})
     mechanism = Mechanism(
         name="HKDF_DERIVE", hash=hkdf or "", hkdf_salt=parse_hex("--salt", salt), info=os.fsencode(info)
@@ -172,7 +178,11 @@ def derive_secret(
 def _derive_key(
     session: Session, choice: TokenChoice, key: str, mechanism: Mechanism, bits: int, new: _NewKeyOptions
 ) -> int:
-    """Create a token key, and check that every HSM of the cluster lists it."""
+    """Store the HKDF secret of the base key `key` as a new token key, and check that every HSM lists it.
+
+    If the command is interrupted, or fails after the request was sent, `creates_key` adds whether the key exists.
+    `offers_duplicate` is off because this command has no --allow-duplicate that an error could advise.
+    """
     check_change_allowed(session, choice, new.break_glass)
     import_options = ImportOptions(
         offers_duplicate=False,

@@ -70,9 +70,13 @@ def main() -> None:
 def _serve(node: Node, pipe: Pipe) -> None:
     """Run the supervisor's commands until `quit` or the end of the input.
 
-    Besides `quit`, two commands get no answer. `delay` sets the seconds by which answers to clients are delayed.
-    `replicated` releases the clients that wait for this HSM's key changes up to the report `number`; `settled` says
-    whether all other HSMs have them, or replication is delayed.
+    A command is `{"command": NAME, ...}` with its arguments. Most also have an `id`, which the reply repeats as
+    `answer`. Besides `quit`, two commands get no reply. `delay` sets the seconds by which answers to clients are
+    delayed.
+
+    The other is `replicated`. This HSM sends each change of its keys to the supervisor as a numbered report, and the
+    client that made the change waits. `replicated` releases the clients of all reports up to `number`. `settled` is
+    true if all HSMs now have those changes, and false if the clients go on because replication is delayed.
     """
     hsm = Administration(node)
     listener = HsmListener(hsm)
