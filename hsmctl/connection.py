@@ -769,9 +769,9 @@ class Connection:
         That is the user's name, or the token's if it has no user. An ambiguous name becomes "NAME on CLUSTER_OR_TOKEN".
         Unrelated tokens therefore never get the same name, and a password is never sent to the wrong token.
 
-        The name is never ambiguous if the replica has no entry under `tokens`, and so logs in as the context's own
-        user. If an entry has that same name, it is ambiguous if the replica belongs to no cluster, or to one that the
-        context's list of `clusters` leaves out. Any other name is ambiguous if the entries of several clusters or
+        A replica without an entry under `tokens` logs in as the context's own user, and keeps the bare name. If an
+        entry names a user of that same name, the name is ambiguous if the replica belongs to no cluster, or to one that
+        the context's list of `clusters` leaves out. Any other name is ambiguous if the entries of several clusters or
         tokens use it.
         """
         user_settings = self.login_entry(replica)

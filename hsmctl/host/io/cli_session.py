@@ -167,7 +167,10 @@ class CliSession:
         return _parse_token_file(self._files.read(self._generate_token(service, reference)))
 
     def set_quorum_value(self, service: QuorumTopic, value: int, approval: Approval | None = None) -> None:
-        """Set the number of approvals that a service needs; 0 and 1 switch its quorum off."""
+        """Set the number of approvals that a service needs.
+
+        Both 0 and 1 switch its quorum off, and are sent as `OFF`, which is 1.
+        """
         words = f"quorum token-sign set-quorum-value --service {service} --value {max(value, OFF)}"
         self._channel.ask(words + self._approval_option(approval))
 
