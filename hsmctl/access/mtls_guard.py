@@ -35,10 +35,14 @@ class MtlsGuard(Service):
     def check_policy(
         self, cluster: Cluster, new_policy: MtlsPolicy, before: MtlsPolicy | None = None
     ) -> tuple[Precondition, ...]:
-        """Check every registered host against the policy that applies after a change.
+        """Check every client host of the cluster against the policy that applies after a change.
 
-        Unless mTLS is known not to be enforced, a host that does not answer refuses the change. A host on which hsmctl
-        has no login at all is only named.
+        Each host is read, and its certificates are judged against the new anchors. A host that is configured only for
+        other clusters passes, because the change cannot affect it.
+
+        Unless mTLS is known not to be enforced, a host in doubt, such as one that does not answer, refuses the change
+        too. `--allow-unreachable` can waive every refusal. A client in the settings on which hsmctl has no login at all
+        can never be read, so it is only named.
 
         Args:
             before: The policy before the change. If it is given, a certificate that it already rejects is no objection.
@@ -124,7 +128,13 @@ class MtlsGuard(Service):
         return _connectivity_preconditions([HostTrust(host=state.host, unread=doubt)], None)
 
     def check_restore(self, backup: Backup, states: Iterable[ClientState]) -> tuple[Precondition, ...]:
-        """Check hosts against the trust anchors and the enforcement that come back with a backup."""
+        """Check hosts against the trust anchors and the enforcement that come back with a backup.
+
+        The backup's policy is reconstructed from the original cluster and from the journal, hsmctl's log of changes. If
+        that fails although the original has an ACTIVE HSM that supports mTLS, the result is one unknown precondition,
+        which does not refuse the restore. Otherwise an unknown policy, like one without anchors, gives nothing to
+        check.
+        """
         policies = self.use(MtlsPolicies)
         policy = policies.policy_of_backup(backup)
         original_id = backup.source_cluster or backup.cluster_id

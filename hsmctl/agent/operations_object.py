@@ -2,11 +2,13 @@
 
 The description of a token is here too. The agent is the process that holds a PKCS#11 library for hsmctl. Each operation
 gets that library (`module`), a logged-in session and the JSON arguments of a request, and returns the reply.
-`module.direct` calls the library through ctypes, and `open_session` gives a session of python-pkcs11.
+`module.direct` calls the library through ctypes, and `open_session` gives a session of python-pkcs11. `module.reader`
+describes an object as a dict with its class, id, label, flags and *fingerprint*, which is a digest of its public values
+or its key check value.
 
-The arguments `key` and `by` identify an object by its class, id, label and fingerprint, and not by a handle. If several
-objects match, the request is refused, unless `any_equal` says that any of them will do. A `template` has attributes by
-their lower-case names, with bytes in hex.
+The arguments `key` and `by` identify an object by those fields, and not by a handle. `find_one` and `find_handle` look
+it up. They refuse the request if several objects match, unless they are called with `any_equal`, which takes any of
+them. A `template` has attributes by their lower-case names, with bytes in hex.
 """
 
 from __future__ import annotations
@@ -49,7 +51,9 @@ WITHOUT_PACKAGE = ("find", "read")
 
 
 def find(module: Module, session: ModuleSession, args: Mapping[str, Any]) -> dict[str, object]:
-    """Return the token objects that match the argument `template`, as listed; at most `most`, if that is given.
+    """Reply in `keys` with the descriptions of the token objects that match the argument `template`.
+
+    The argument `most`, if it is given, limits their number.
 
     Raises Refused if the template is invalid.
     """
@@ -61,7 +65,10 @@ def find(module: Module, session: ModuleSession, args: Mapping[str, Any]) -> dic
 
 
 def read(module: Module, session: ModuleSession, args: Mapping[str, Any]) -> dict[str, object]:
-    """Return the public values of the object that `key` identifies, in hex; missing ones are left out.
+    """Reply in `values` with the public values of the object that `key` identifies, in hex.
+
+    Values that the object lacks are left out. If several objects match, they have the same public values, so any of
+    them is read. Data objects are the exception, and must match exactly once.
 
     Raises Refused if the object does not exist.
     """
@@ -108,8 +115,11 @@ def destroy(module: Module, session: ModuleSession, args: Mapping[str, Any]) -> 
 def change(module: Module, session: ModuleSession, args: Mapping[str, Any]) -> dict[str, object]:
     """Set the attributes in `template` on the object that `key` identifies, with one C_SetAttributeValue each.
 
-    Raises:
-        Refused: The token does not change them; CloudHSM's library does only for certificates.
+    The reply has the object's new description in `keys`. A certificate is instead changed with one direct call of the
+    library. If the label or id changes, any of several identical objects is taken, because renaming one is the way to
+    tell them apart.
+
+    Raises Refused if the token does not change the attributes; CloudHSM's library does only for certificates.
     """
     reader = module.reader(session)
     reference = args.get("key") or {}

@@ -24,8 +24,12 @@ from hsmctl.token.rules.replica import Replica
 def key_replicas(session: Session, cluster_id: str | None, user: str = "") -> tuple[Replica, ...]:
     """Return the replicas of the named cluster; without one, the context's tokens or its only cluster's.
 
-    In the lab (`hsms_are_tokens`) they are the cluster's HSMs. A context that has no tokens and no sections for single
-    clusters needs a client host and a crypto user; if one is missing, the error is raised before AWS is asked.
+    In the lab (`hsms_are_tokens`) they are the cluster's HSMs. Elsewhere, a context with token entries gives those if
+    no cluster is named. In all other cases the cluster is looked up in AWS, and its replicas are its token entries or,
+    if it has none, CloudHSM's library on one of its client hosts.
+
+    That last way needs a client host and a crypto user. If one of them is missing, and the context has no entries or
+    sections that could make up for it, the error is raised before AWS is asked.
 
     Args:
         user: A crypto user that was chosen instead of the cluster's own. The caller must set it on the replicas.
@@ -37,7 +41,7 @@ def key_replicas(session: Session, cluster_id: str | None, user: str = "") -> tu
         raise no_token_error(context, cluster_id, missing)
     account = session.account()
     if session.reads_once:
-        account.describe_clusters()  # one request serves both the library's check and the lookup below
+        account.describe_clusters()  # cached for the lookup below and the later check of the library's addresses
     return session.connection.key_replicas(account.cluster_or_only(cluster_id), user)
 
 
@@ -61,6 +65,7 @@ def use_only_host(session: Session, host: str, replicas: Sequence[Replica], user
         )
     entry_names = {entry.name for entry in connection.context.tokens if entry.is_on(host)}
     usable_replicas = tuple(replica for replica in replicas if replica.name in entry_names or replica.is_cli_only)
+    # `known_cluster_id` is the cluster that a replica belongs to or is expected to; it is empty for other tokens.
     cluster_ids = {replica.known_cluster_id for replica in usable_replicas or replicas} - {""}
     # From now on, the connection reaches these clusters only through this host.
     connection.named_hosts.update(dict.fromkeys(cluster_ids, host))

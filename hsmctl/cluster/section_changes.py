@@ -1,8 +1,12 @@
 """Keeps a cluster's section of the settings in step when the cluster is renamed or deleted.
 
-A context (a named configuration) can have a section `cluster.NAME` or `cluster.ID` with settings for one cluster.
+A context (a named configuration) can have a section `cluster.NAME` or `cluster.ID` with settings for one cluster;
+`context.cluster` holds these sections by NAME or ID. A cluster's name is its Name tag, so tagging can rename it.
 `Clusters` passes its plans for tagging and deleting through this module, which attaches the matching change of the
-settings to the plan, and warns of side effects. Nothing is written here.
+settings (`NewSettings`) to the plan, and warns of side effects. Nothing is written here.
+
+`own_section` returns the section that would apply to one cluster alone, which need not exist. That is the section by
+name if only this cluster uses it, and otherwise the section by id.
 """
 
 from __future__ import annotations
@@ -25,22 +29,29 @@ class SectionChanges(Service):
     def add_renaming(self, plan: Plan, cluster: Cluster, tags: Mapping[str, str]) -> Plan:
         """Return the plan with the renaming of the cluster's section, if the cluster's name changes.
 
+        Two side effects get a warning. Settings with the placeholder `{cluster}`, such as paths of password files, will
+        point elsewhere. And a cluster that has no section so far will fall under an existing section with its new name.
+
         Args:
             tags: All tags that the cluster has after the plan.
         """
         renamed = replace(cluster, tags=tags)
         if renamed.name == cluster.name:
             return plan
-        move = self._section_rename(cluster, renamed.name)
+        section_rename = self._section_rename(cluster, renamed.name)
         warnings = list(plan.warnings)
         if self._placeholder_changes(cluster, renamed):
             new_value = placeholder_value(cluster.cluster_id, renamed.name)
             warnings.append(
                 f"{PLACEHOLDER} in the settings will stand for {new_value}; move the passwords and files there"
             )
-        if move is None and cluster.cluster_id not in self.context.cluster and self._is_section_name(renamed.name):
+        if (
+            section_rename is None
+            and cluster.cluster_id not in self.context.cluster
+            and self._is_section_name(renamed.name)
+        ):
             warnings.append(f"the settings in the section cluster.{renamed.name} will apply to this cluster")
-        return replace(plan, settings=move, warnings=tuple(warnings))
+        return replace(plan, settings=section_rename, warnings=tuple(warnings))
 
     def add_deletion(self, plan: Plan, cluster: Cluster) -> Plan:
         """Return the plan with the removal of the deleted cluster's section, unless another cluster uses it."""
@@ -53,8 +64,10 @@ class SectionChanges(Service):
     def _section_rename(self, cluster: Cluster, new_name: str) -> NewSettings | None:
         """Return the change that renames the cluster's section; None if no section is tied to its name.
 
-        The section is named after the cluster's id instead if the new name is empty, looks like an id or is already in
-        use. `section.like` is set if the cluster shares a section with another cluster of the same name; it names that
+        The change sets the special key `SECTION_NAME` of the section to its new name. That is the cluster's new name,
+        or its id if the new name is empty, looks like an id, or already belongs to a section or another cluster.
+
+        `section.like` is set if the cluster shares a section with another cluster of the same name; it names that
         section, which is then copied instead of moved.
         """
         section = own_section(self.context, cluster, self.account.describe_clusters)

@@ -1,8 +1,13 @@
 """Wraps and unwraps secret and private keys on a token, for `key wrap` and `key unwrap`.
 
 A key is wrapped either with another key of the same token, or for a *partner*, whose RSA public key is stored on the
-token temporarily. Every wrap and unwrap is recorded in the journal first. The public methods take `replicas`, the HSMs
-or tokens to try in turn; `by` names the wrapping or unwrapping key.
+token temporarily. The public methods take `replicas`, the HSMs or tokens to try in turn; `name` names the key to wrap,
+and `by` the wrapping or unwrapping key.
+
+All three methods work alike. Before any login, `CloudHsmLimits.check` refuses what CloudHSM is known not to support,
+which a `Limit` describes. `check_may_write` refuses if the settings forbid changes, and returns the reason that the
+operator gave with --break-glass to override their protection, if any. `token_opener.change` then logs in and calls the
+nested function, which records the operation in the journal, hsmctl's log of changes, before it runs it.
 """
 
 from __future__ import annotations
@@ -151,6 +156,10 @@ class KeyWrapping(Service):
         the key more rights than requested.
 
         Raises DeviceError if the token cannot unwrap the data.
+
+        Args:
+            data: The content of the wrapped file: binary, hexadecimal or base64. For AES-GCM it begins with the IV,
+                unless `options.iv` has that.
         """
         secret = kind in (KeyKind.AES, KeyKind.GENERIC)
         object_class = ObjectClass.SECRET if secret else ObjectClass.PRIVATE
@@ -170,6 +179,12 @@ class KeyWrapping(Service):
         content = options.iv + binary_of(data)
 
         def create(replica: Replica, token: Token, unwrapping: Key, mechanism: Mechanism) -> Key:
+            """Unwrap the key, and remove any right that the token gave it against the template.
+
+            A key that is to need approvals (`has_quorum`) is unwrapped with cloudhsm-cli, through `NewKeyAccess`, and
+            any other through PKCS#11. `track_creation_request` notes whether the key may exist if the request fails or
+            is interrupted.
+            """
             if wanted.access.has_quorum:
                 access = self.use(NewKeyAccess)
                 with track_creation_request(wanted.label):
@@ -192,6 +207,12 @@ class KeyWrapping(Service):
                 raise missing_attributes_error(replica, kind, error) from error
 
         def unwrap_on_token(replica: Replica, token: Token) -> UnwrappedKey:
+            """Check the name and the unwrapping key, write the journal, and create the key.
+
+            `unpadded_length` is known only for a secret key that is unwrapped with AES key wrap without padding. Any
+            padding that the sender added would then become part of the key, so that is checked first. `measured` is the
+            new key with its size and check value, which SoftHSM does not list.
+            """
             check_name_is_free(self.connection, token, replica, wanted, object_class)
             unwrapping = find_one(token, by, _SECRET_CLASSES, replica.name)
             algorithm = options.algorithm_to_unwrap(content, unwrapping)
@@ -199,10 +220,10 @@ class KeyWrapping(Service):
             check_key_type(unwrapping, mechanism.name.removeprefix("CLOUDHSM_"))
             fields = {"on": replica.name, "label": wanted.label, "id": wanted.key_id, "by": str(unwrapping.identity)}
             self.journal.append("key-unwrap", {**fields, "mechanism": mechanism.name, "break_glass": break_glass})
-            length = unpadded_bytes(mechanism, kind, content)
-            warnings = () if length is None else check_no_padding(token, unwrapping, content, kind)
+            unpadded_length = unpadded_bytes(mechanism, kind, content)
+            warnings = () if unpadded_length is None else check_no_padding(token, unwrapping, content, kind)
             key = create(replica, token, unwrapping, mechanism)
-            measured = with_size_and_check_value(token, key, length)
+            measured = with_size_and_check_value(token, key, unpadded_length)
             return UnwrappedKey(key=key, measured=measured, algorithm=algorithm, warnings=warnings)
 
         return self.connection.token_opener.change(replicas, seconds, unwrap_on_token)

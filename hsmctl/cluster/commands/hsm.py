@@ -2,7 +2,12 @@
 
 A command that changes something gets its plan from the service `Hsms`. `session.with_guards` adds the checks that
 clients can still connect and that no last copy of a key is lost; `run_change` then shows the plan, asks for
-confirmation and runs it. `waivers` holds the operator's reasons for overriding checks, from the `--allow-…` options.
+confirmation and runs it. `read_ahead` and `reads_ahead` only save time: they start the requests that planning will need
+in the background.
+
+The decorators add options and pass them on in bundles. `@override_options` gives `waivers`, the operator's reasons for
+overriding checks, from the `--allow-…` options. `@changes` and `@updates_clients` give `options`, with `--dry-run`,
+`--confirm`, `--update-clients` and the like.
 """
 
 from __future__ import annotations
@@ -78,6 +83,12 @@ def add_hsms(
         raise UsageError("hsm add", "--zone and --count cannot be used together", "use one of them")
 
     def plan() -> Plan:
+        """Plan one HSM in each zone of --zone, or else choose zones for --count HSMs.
+
+        Zones in which AWS will probably create no HSM (`avoided`) are never chosen. Of the others, those that the
+        fewest clients fail to reach (`blocked`) come first, and then the emptiest. On a tie, a zone wins that has an
+        unused address from before the cluster was parked, that is left without HSMs on purpose (`old_addresses`).
+        """
         connection = session.connection
         selected = connection.account.cluster_or_only(cluster)
         hsms = connection.use(Hsms)
@@ -159,6 +170,11 @@ def replace_hsm(
     """Replace an HSM. The old one is deleted when the new one holds the same number of keys."""
 
     def plan() -> Plan:
+        """Plan the replacement, and advise --allow-unequal if nothing else can help.
+
+        That is the case if the plan is refused only because keys could not be counted or listed, and the old HSM has
+        failed. The advised command keeps the other options that the operator typed (`repeats`).
+        """
         selected = session.connection.account.cluster_of_hsm(hsm, cluster)
         replacement = session.connection.use(Hsms).plan_replace(selected, hsm, waivers, keep_ip=keep_ip)
         replacement = session.with_guards(session.connection, replacement, waivers)

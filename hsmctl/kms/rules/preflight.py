@@ -192,11 +192,19 @@ def same_history(cluster: Cluster, other: Cluster) -> bool:
 
 
 def _requirement(what: str, problem: str, reason: str, fix: str) -> Precondition:
-    """Return a precondition that holds if `reason`, the explanation of its failure, is empty."""
+    """Return a precondition that holds if `reason` is empty.
+
+    Args:
+        what: The requirement, as a sentence that should be true.
+        problem: The headline of the error if it does not hold.
+        reason: The details of the failure; empty if there is none.
+        fix: What the operator should do about a failure.
+    """
     return Precondition(what=what, problem=problem, holds=not reason, why=reason, fix=fix)
 
 
 def _unknown_requirement(what: str, why: str, fix: str) -> Precondition:
+    """Return a precondition that could not be checked, for the reason `why`; it does not hold."""
     return replace(_requirement(what, "", why, fix), unknown=True)
 
 
@@ -246,6 +254,12 @@ def _allows_port(rules: Sequence[Permission], group: SecurityGroup, port: int) -
 
 
 def _check_mtls_not_enforced(users: Outcome[KmsUserFacts]) -> Precondition:
+    """Check that the cluster does not enforce mutual TLS, because KMS has no client certificate.
+
+    The result is unknown if the client host or the setting could not be read. A pass is graded as inferred, because the
+    setting is not always read: it cannot be on if the host connects without a certificate, or the cluster has no trust
+    anchors.
+    """
     what = "mTLS is not enforced"
     fix = Command("mtls status", cluster=SAME_CLUSTER)
     if isinstance(users, Failed):

@@ -1,9 +1,12 @@
 """The administrative state of one emulated HSM: users, policies, quorum tokens and client logins.
 
 The handlers of cloudhsm-cli's requests (`user_requests.py`, `policy_requests.py`, `key_requests.py`) get an
-`Administration` as their `hsm` argument. Its `node` holds the keys, in one SoftHSM token for each crypto user. Every
+`Administration` as their `hsm` argument. Its `node` holds the keys, and runs the SoftHSM library, the *module*. Every
 change is written to a file before it takes effect, and is sent as an event to the supervisor, the lab's main process,
 which keeps the audit log.
+
+Three things are called a token. A *SoftHSM token* stores the keys of one crypto user. A *quorum token* is a request
+that other users approve by signing it. An *MFA token file* holds each HSM's login challenge with the user's signature.
 """
 
 from __future__ import annotations
@@ -128,23 +131,24 @@ class Administration:
         self.node.send_event({"event": "activated"})
 
     def add_user(self, name: str, role: UserRole, password: str) -> None:
-        """Create a user; a crypto user also gets a token for its keys.
+        """Create a user; a crypto user also gets a SoftHSM token for its keys.
 
-        Raises:
-            UsageError: CloudHSM does not accept the name or password.
-            Conflict: the HSM has its maximum number of users.
-            Refused: the HSM is too busy to create the token.
+        Raises UsageError if CloudHSM does not accept the name or password.
+
+        Raises Conflict if the HSM has the maximum number of users for its type, which is among `key_limits.most`.
+
+        Raises Refused if the HSM is too busy to create the SoftHSM token.
         """
         self.users.check_free(name)
         check_user_fits(self.users, self.node.key_limits.most)
         if role is UserRole.CRYPTO_USER:
-            self._create_token(name.lower())
+            self._create_softhsm_token(name.lower())
         self.log_user_change("create user", self.users.add(name, role, password))
 
     def put_user(self, user: User) -> None:
         """Store a user that was replicated from a clone of this cluster."""
         if user.role is UserRole.CRYPTO_USER:
-            self._create_token(user.name)
+            self._create_softhsm_token(user.name)
         self.users.put(user.name, user, self.users.place(user.name))
         self.log_user_change("create user", user)
 
@@ -162,8 +166,13 @@ class Administration:
         """Record a change of keys, named by their object files, in the audit log."""
         self.node.send_event({"event": "key", "what": what, "names": names, "by": client.user})
 
-    def _create_token(self, user: str) -> None:
-        """Create the token of a crypto user, and reopen the module, which finds new tokens only then."""
+    def _create_softhsm_token(self, user: str) -> None:
+        """Create the SoftHSM token of a crypto user, unless it exists.
+
+        SoftHSM finds new tokens only when it starts. So the module is restarted while no request is running, and every
+        connection then opens its session again. If the running requests do not finish in time, this raises Refused with
+        code 187, CloudHSM's answer for a busy HSM.
+        """
         if user in self.node.record.tokens:
             return
         try:

@@ -224,7 +224,7 @@ def _backup_links(snapshot: Snapshot, attachment: Attachment, site: Endpoint, hs
 
 
 def why_no_route(snapshot: Snapshot, table: RouteTable, site: Endpoint, hsm: Endpoint) -> tuple[NetFinding, ...]:
-    """Return findings that explain why the route table of an HSM's subnet has no route to an on-premises network.
+    """Return findings that explain why a VPC's route table has no route to an on-premises network.
 
     If the VPC has a virtual private gateway, the reason is that none of its links works, or that it does not propagate
     routes to the table. Without any gateway to a site, the result is a gap if the VPN gateways or the VPC's transit
