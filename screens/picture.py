@@ -24,7 +24,7 @@ from hsmctl.base.errors import UsageError
 _log = logging.getLogger(__name__)
 
 WAIT_SECONDS = 60.0
-"""Seconds before the picture is taken although some answers are missing."""
+"""Seconds to wait for the screen's data after each step, before going on without it."""
 _POLL_SECONDS = 0.02
 _MODIFIERS = re.compile(r"^(?:(?:ctrl|shift|alt|super)\+)+")
 _PAUSE = re.compile(r"wait:[0-9]+(?:\.[0-9]+)?")
@@ -34,7 +34,16 @@ _PAUSE = re.compile(r"wait:[0-9]+(?:\.[0-9]+)?")
 async def draw_screen(app: HsmctlApp, line: str, size: tuple[int, int], keys: Sequence[str]) -> str:
     """Open the screen that `line` names, press `keys`, and return the picture as SVG.
 
+    A form that has nothing to ask is skipped, and its plan opens at once; `key_queue.skipped_form` is then true. The
+    first Enter or ctrl+j after that is dropped. Key lists written for hsmctl 0.1.0, which showed that form, use it to
+    submit the form, and it would now apply the plan.
+
     Raises UsageError if there is no such screen or key.
+
+    Args:
+        line: The screen's name and its optional argument, as typed after `:`, such as `key prod`.
+        size: The columns and rows of the terminal.
+        keys: Textual's names of the keys to press, in order.
     """
     for key in keys:
         if not _is_key(key):
@@ -59,7 +68,11 @@ async def draw_screen(app: HsmctlApp, line: str, size: tuple[int, int], keys: Se
 
 
 def _is_key(key: str) -> bool:
-    """Return whether Textual knows this key name. It would silently ignore an unknown one."""
+    """Return whether Textual knows this key name. It would silently ignore an unknown one.
+
+    After any modifiers, a key is a single character, a name in Textual's `Keys` such as `enter`, or the lower-case name
+    of a printable character, such as `comma`. A pause is accepted too.
+    """
     name = _MODIFIERS.sub("", key)
     if len(name) == 1 or {key, name} & {known.value for known in Keys} or _PAUSE.fullmatch(key):
         return True
@@ -80,7 +93,7 @@ async def _open_screen(app: HsmctlApp, line: str) -> None:
 
 
 async def _wait_for_data(app: HsmctlApp, pilot: Pilot[None]) -> None:
-    """Wait for all answers, up to the time limit."""
+    """Wait until the screen's background reads have finished, up to the time limit."""
     await pilot.pause()
     try:
         async with asyncio.timeout(WAIT_SECONDS):

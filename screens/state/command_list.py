@@ -3,6 +3,12 @@
 It also has the commands of single screens to which the setting `ui.keys` may give keys, so that the setting can be
 checked without importing every screen. Each `UiCommand` yields a key binding, a name after `:`, a menu entry and a line
 of help. A *noun* is a command that opens the screen of the same name.
+
+In a `UiCommand`, `key` has Textual's key names, separated by commas, and `takes` is the kind of argument that may
+follow the name. `available` tests whether the command can be used on a screen. With `changes`, the operator must allow
+changes first (`ARM`), and with `of_app`, the app runs the command instead of the screen. A `form_command` opens the
+form of a shell command, such as `hsm add`. With `at_once` that form is skipped if the screen supplies all required
+values, and `shorthand` names the field that a bare argument fills.
 """
 
 from __future__ import annotations
@@ -198,6 +204,7 @@ COMMON = (*BASIC, *VIEW_COMMANDS, *SESSION, *NOUNS)
 
 
 def _hsm_change(verb: str, says: str, takes: ArgumentKind) -> UiCommand:
+    """Declare the command that opens the form of `hsmctl hsm VERB`; `says` is its help text."""
     return form_command(verb, says, "hsm", verb)._replace(takes=takes, available=accepts_hsm_changes, at_once=True)
 
 

@@ -229,7 +229,8 @@ class UserScreen(ClusterBaseScreen):
     commands: ClassVar[tuple[UiCommand, ...]] = (*ClusterBaseScreen.commands, *_USER_COMMANDS, CHECK)
     reload_seconds = 120.0
     own: OwnData[UserListing]
-    """Reads the users and the quorum in the background, and fills the banner with the result."""
+    """Reads the users and the quorum in the background. Its `value` is the last listing, and its `error` says why the
+    last read failed. It calls `show` after each successful read, and `judge` for the lines of the banner."""
 
     def __init__(self, session: ContextSession, cluster: Cluster) -> None:
         self._bundle_path = ""
@@ -266,7 +267,13 @@ class UserScreen(ClusterBaseScreen):
 
     @property
     def selected_fix(self) -> Fix:
-        """Return the step that is due for the selected user, or else for the worst problem with users."""
+        """Return the next step that the key `f` opens.
+
+        If the users could not be read because the cluster has no client host, the step adds one. Otherwise it is the
+        step of the stored problem that names the selected user; reading the users stores a problem for their defects.
+        With no user or a healthy one selected, the base class gives the step for the worst problem with users. A user
+        with defects but no stored problem gets the command that repairs its first defect.
+        """
         user = self.users.current
         if host_fix := missing_host_fix(self):
             return host_fix
@@ -337,7 +344,10 @@ class UserScreen(ClusterBaseScreen):
         return []
 
     def action_bundle(self, path: str = "") -> None:
-        """Show an approval file; without a path, close it."""
+        """Show the approval file at `path` in the quorum panel; without a path, close it.
+
+        Only the path is stored here. Each reload reads the file again into `_bundle`, and closes it if that fails.
+        """
         self._bundle_path = path
         self._bundle = None
         self.reload()
@@ -362,11 +372,16 @@ class UserScreen(ClusterBaseScreen):
         return UserListing(users=users, quorum=quorum, at=connection.clock.now(), epoch=epoch)
 
     def _verdict(self, listing: UserListing, width: int) -> list[Spans]:
+        """Return the banner: the result for these users, unless a known problem is worse (`banner_verdict`).
+
+        A listing from before the last change is not judged, because it is outdated.
+        """
         if listing.epoch != self.session.epoch:
             return verdict_lines(Mark.PENDING, "reading", "Reading the users again after a change", width)
         return _banner_lines(listing.users, self.banner_verdict(_users_verdict(listing.users)), width)
 
     def _read_activity_if_shown(self, _: UserListing) -> None:
+        """Read the audit log only if the screen has the CSS class `-tall`; a lower one hides that panel."""
         if self.has_class("-tall"):
             self._read_activity()
 
@@ -411,6 +426,11 @@ class UserScreen(ClusterBaseScreen):
 
 
 def _users_verdict(users: Users) -> tuple[Mark, str, str]:
+    """Return the banner's symbol, its word and its sentence for a listing.
+
+    Users with defects make it "failed", or "unknown" if their state was merely not reported. If all users are healthy,
+    it is "incomplete" when the client host did not reach every HSM (PARTIAL), and otherwise "passed".
+    """
     mark = users.mark
     if unhealthy_users := [user for user in users.users if not user.healthy]:
         word = "failed" if mark is Mark.BAD else "unknown"

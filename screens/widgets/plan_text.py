@@ -1,9 +1,12 @@
 """Formats the parts of a plan, a change described as data: its steps, effects, checks and fingerprints.
 
-`ConfirmWindow` and the operations screen assemble these lines, each a tuple of (text, style role) pairs. A `PlanRow`
-shows one or more steps, and a long plan groups its rows into *phases*. A *final* step is one that cannot be undone.
-`done` always holds the numbers of the steps that a resumed plan has finished, and *pinned* text stays visible while the
-plan scrolls.
+`ConfirmWindow` and the operations screen assemble these lines, each a tuple of (text, style role) pairs, wrapped to
+`width` columns. A `PlanRow` shows one or more steps: `step_numbers` are their numbers in the plan, and `number` is the
+one that the operator sees. A long plan groups its rows into *phases*, whose rows share one `number`.
+
+A step's `says` is its text, and `usual` its usual duration. A *final* step is one that cannot be undone; `finality`
+gives the words for that, such as "cannot be undone after 7 days". `done` always holds the numbers of the steps that a
+resumed plan has finished, and *pinned* text stays visible while the plan scrolls.
 """
 
 from __future__ import annotations
@@ -154,7 +157,8 @@ def final_summary_lines(steps: Sequence[Step], width: int) -> Iterable[Spans]:
 def deleted_item_name(step: Step) -> str:
     """Return the id or name of what a step deletes; empty if it concerns the whole target.
 
-    A step's `inputs` are strings. They hold a key's label in hexadecimal, and a key without a label is named by its id.
+    Copying a key counts too, because exporting a secret cannot be undone either. A step's `inputs` are strings. They
+    hold a key's label in hexadecimal, and a key without a label is named by its id.
     """
     match step.action:
         case ClusterAction.DELETE_HSM:
@@ -229,7 +233,10 @@ def checks_of(plan: Plan) -> Sequence[Precondition]:
 
 
 def compared_lines(checks: Iterable[Precondition], width: int) -> Iterator[Spans]:
-    """Yield the full fingerprints that the operator must compare with another source before applying."""
+    """Yield the full fingerprints that the operator must compare with another source before applying.
+
+    The 64 digits are shown in groups of four, on one line if they fit and otherwise on two.
+    """
     for check in checks:
         if not check.fingerprint:
             continue
@@ -277,7 +284,11 @@ def permission_lines(plan: Plan, width: int, command: str = "") -> Iterator[Span
 
 
 def plan_lines(plan: Plan, wording: PlanWording, width: int) -> Iterator[Spans]:
-    """Show a whole plan."""
+    """Return a whole plan: steps, effects, cost, warnings, permissions and checks.
+
+    Args:
+        wording: Rewords the plan's texts for the terminal UI, for example with the cluster's name in place of its id.
+    """
     plan = wording.plan(plan)
     yield heading("Steps")
     rows = numbered_rows(plan)

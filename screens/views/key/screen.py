@@ -6,10 +6,12 @@ owners and sharing. The last sync check (`self.check`) says whether every HSM ha
 for a whole cluster, or in `judgement` if HSMs or tokens were read one by one. The session's *epoch* is a counter that
 rises whenever a change makes earlier reads outdated.
 
-The `hsmctl key` commands open as forms, filled in with the *chosen* keys: the rows marked with the space bar, or else
-the row under the cursor. A row's `halves` are its PKCS#11 objects, and its `violations` are broken rules of `hsmctl key
-lint`, which the UI calls advice. The token's *own user* is the crypto user that it logs in as, and a row `is_foreign`
-if only other crypto users can see it.
+The `hsmctl key` commands open as forms, filled in with the *chosen* keys: the rows *marked* with the space bar, or else
+the row under the cursor. The class `Mark` and `row.mark` have nothing to do with that; they are a row's status symbol.
+
+A row's `halves` are its PKCS#11 objects, its `sync` says whether the HSMs agree on it, and its `violations` are broken
+rules of `hsmctl key lint`, which the UI calls advice. The token's *own user* is the crypto user that it logs in as, and
+a row `is_foreign` if only other crypto users can see it.
 """
 
 from __future__ import annotations
@@ -316,7 +318,12 @@ def _selected_by_text(row_filter: Filter, row: KeyGroupRow) -> bool:
 
 
 class KeyScreen(ClusterOrTokenScreen):
-    """The list of keys."""
+    """The list of keys, with the details of the selected one beside it.
+
+    Each load runs `_list_keys`, and shows the keys as they arrive. `_show_listing` then builds the rows, and starts
+    `_read_reports` if the reports are outdated. `_reports` is None until the first such read ends, and then holds its
+    result or its error. `_rebuild_rows` combines all sources into `_rows` whenever one of them changes.
+    """
 
     commands: ClassVar[tuple[UiCommand, ...]] = (*ClusterOrTokenScreen.commands, *KEYS, CHECK, *REPORTS, TEST_TOKEN)
     reload_seconds = 120.0
@@ -744,7 +751,12 @@ class KeyScreen(ClusterOrTokenScreen):
 
     @work(group="rows", exclusive=True)
     async def _rebuild_rows(self) -> None:
-        """Combine the listing, the reports, the sync check and the problems into the table's rows."""
+        """Combine the listing, the reports, the sync check and the problems into the table's rows.
+
+        Reports show that every HSM has a key only if cloudhsm-cli was `connected` to all HSMs. That number is set to 0
+        if they are older than a problem with key counts, so that they still give the owners but no longer count as such
+        evidence.
+        """
         if self.own.value is None:
             return
         check = self.check.current
@@ -853,6 +865,11 @@ class KeyScreen(ClusterOrTokenScreen):
         return says
 
     def _detail(self, room: Size) -> list[Spans]:
+        """Return the details of the selected key.
+
+        `no_report` is the text in place of owners and sharing if the key has no report: cloudhsm-cli failed, is still
+        being asked, or does not list the key. It is empty if cloudhsm-cli was not asked, or the object is not a key.
+        """
         row = self.keys_table.current
         checked_at = self.check.at
         if row is None:
