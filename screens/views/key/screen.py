@@ -321,7 +321,8 @@ class KeyScreen(ClusterOrTokenScreen):
     """The list of keys, with the details of the selected one beside it.
 
     Each load runs `_list_keys`, and shows the keys as they arrive. `_show_listing` then builds the rows, and starts
-    `_read_reports` if the reports are outdated. `_reports` is None until the first such read ends, and then holds its
+    `_read_reports` if the reports are outdated: after a change, after the key `r`, or when a new *gap* appears, a
+    difference between the HSMs' key counts. `_reports` is None until the first such read ends, and then holds its
     result or its error. `_rebuild_rows` combines all sources into `_rows` whenever one of them changes.
     """
 
