@@ -1,8 +1,15 @@
 """Decides what becomes of an interrupted `cluster up`: it is resumed, or a new plan takes over.
 
-An operation is a plan that was started. The journal has a record for each of its steps: `operation.left` are those not
-finished, `changed` says that a step may have changed something, and `found` holds the steps' results. The command uses
-these functions when it is run again, and `check_again` runs before an operation is resumed.
+`cluster up` creates a cluster and an HSM, has the cluster's CSR signed, submits the certificate (INITIALIZE), and
+activates the cluster from a client host. With an offline CA, its plan ends with the export of the CSR.
+
+When the command is run again, it calls `find_interrupted`. If that operation `is_overtaken`, it is abandoned. Otherwise
+it is resumed if it `has_same_options`, and else abandoned if `may_replace` allows that. `check_again` runs before an
+operation is resumed.
+
+An operation is a plan that was started. The journal has a record for each of its steps, and `operation.left` are those
+not finished. In a record, `changed` says that the step may have changed something, and `found` holds its results. An
+UNCERTAIN step was started and its result is unknown; a FAILED one was refused and changed nothing.
 """
 
 from __future__ import annotations
@@ -26,7 +33,9 @@ from hsmctl.initialization.up_hosts import SWITCH_CLIENT, UpHosts, change_checks
 
 _CREATIONS = (ClusterAction.CREATE_CLUSTER, ClusterAction.CREATE_HSM)
 _BUYING = (*_CREATIONS, ClusterAction.WAIT_CLUSTER, ClusterAction.WAIT_HSM)
+"""The steps during which AWS may be creating something that costs money."""
 _UNSIGNED = (ClusterState.CREATE_IN_PROGRESS, ClusterState.UNINITIALIZED)
+"""The states of a cluster whose signed certificate has not been submitted yet."""
 
 
 class UpResumption(Service):
@@ -48,12 +57,18 @@ class UpResumption(Service):
     def is_overtaken(self, operation: Operation) -> bool:
         """Return whether the operation is out of date, because the cluster was changed outside it.
 
-        If its creation of the cluster is unfinished, it is out of date if a cluster has the name although that step
-        cannot have made it, or that cluster already has HSMs. After the creation, it is out of date if the cluster is
-        gone.
+        The answer depends on how far the operation has come. A change that its own unfinished step may have made
+        (`changed`) is not taken as a change from outside.
 
-        If it has yet to submit or export the CSR, it is out of date if the cluster is initialized, or an offline CA has
-        signed a new certificate. If it has yet to activate the cluster, it is out of date if the cluster is activated.
+        Before the cluster's creation is done: it is out of date if a cluster has the name although that step cannot
+        have made it, or if that cluster already has HSMs.
+
+        After the creation: it is out of date if the cluster is gone, unless it is still waiting for the new cluster.
+
+        Before the certificate is submitted or the CSR exported: it is out of date if the cluster is initialized, or an
+        offline CA has signed a new certificate.
+
+        Before the activation: it is out of date if the cluster needs no activation any more.
         """
         cluster = self.use(ClusterUp).find_any(operation.found.get("cluster_id") or operation.plan.confirmed_by)
         if creation := _find_remaining_step(operation, ClusterAction.CREATE_CLUSTER):
@@ -72,7 +87,9 @@ class UpResumption(Service):
     def may_replace(self, operation: Operation) -> bool:
         """Return whether a new plan can take over without buying anything twice.
 
-        That requires that AWS already lists every cluster and HSM that the operation has created.
+        That is so if the journal shows that no creation is under way (`may_be_replaced`). Otherwise AWS must already
+        list every cluster and HSM that the operation has created, so that the new plan sees them. An UNCERTAIN creation
+        has no id to look for, so the answer is then no.
         """
         if may_be_replaced(operation):
             return True
@@ -88,8 +105,16 @@ class UpResumption(Service):
         """Before the operation buys or initializes anything more, check its client host and the network again.
 
         Nothing is checked if the cluster may already be initialized and not activated: anyone who reaches its HSM can
-        take it over, so nothing must delay the activation. The checks that the operator waived for the plan stay
-        waived. The last step's inputs (`Ending`) name the host.
+        take it over, so nothing must delay the activation. Nor is anything checked if AWS does not list the created
+        cluster.
+
+        The host is named in the last step's inputs (`Ending`). Three things are checked. First, cloudhsm-cli starts on
+        the host and is recent enough. Second, the AWS network lets the host reach the HSMs, counting the zones and the
+        security group rules that the remaining steps will add. Third, the host's client can be changed, and is not
+        configured for another cluster.
+
+        These checks are put into a plan without steps, so that the operator's reasons for `--switch-client` and
+        `--allow-unreachable` waive them as they did at first.
 
         Raises Conflict if a check that passed for the plan fails now.
         """
@@ -102,16 +127,23 @@ class UpResumption(Service):
             return
         ending = Ending.of(steps[-1].inputs)
         admissions = [Admission.of(step.inputs) for step in steps if step.action == UpAction.ADMIT_CLIENT]
+        # The security groups and prefixes that the remaining steps will allow in the cluster's security group.
         peers = [peer for admission in admissions for peer in admission.peers]
         host_proofs = self.use(HostProofs)
-        pauses = steps[-1].action == UpAction.EXPORT_CSR
-        proofs = host_proofs.check_cli(ending.host, cluster)
-        proofs += host_proofs.check_network(ending.host, cluster, new_zones(steps), peers, pauses=pauses)
+        # If the plan stops for an offline CA, a missing rule can be added meanwhile, and is only a warning.
+        pauses_for_offline_ca = steps[-1].action == UpAction.EXPORT_CSR
+        cli_and_network_checks = host_proofs.check_cli(ending.host, cluster)
+        cli_and_network_checks += host_proofs.check_network(
+            ending.host, cluster, new_zones(steps), peers, pauses=pauses_for_offline_ca
+        )
         host = self.use(UpHosts).assess_host(self.connection.clients.inspect(ending.host), cluster)
-        checks = change_checks(host, self.use(UpHosts).new_host_advice(cluster))
-        plan = replace(operation.plan, steps=(), preconditions=(*checks, *proofs.preconditions))
-        reasons = {SWITCH_CLIENT: switch_reason(operation.plan), ALLOW_UNREACHABLE: ending.allow_unreachable or ""}
-        check_preconditions(plan.with_waivers(reasons))
+        host_checks = change_checks(host, self.use(UpHosts).new_host_advice(cluster))
+        plan = replace(operation.plan, steps=(), preconditions=(*host_checks, *cli_and_network_checks.preconditions))
+        waiver_reasons = {
+            SWITCH_CLIENT: switch_reason(operation.plan),
+            ALLOW_UNREACHABLE: ending.allow_unreachable or "",
+        }
+        check_preconditions(plan.with_waivers(waiver_reasons))
 
     def _is_signed_anew(self, operation: Operation, cluster: Cluster) -> bool:
         choices = (step.inputs for step in operation.plan.steps if step.action == ClusterAction.SIGN_CSR)
@@ -163,6 +195,10 @@ def _find_remaining_step(operation: Operation, action: str) -> StepRecord | None
 
 
 def _created_id(record: StepRecord) -> str | None:
+    """Return the id of the cluster or HSM that a creation step has made; None if it has recorded none.
+
+    A plan can create several HSMs, so each such step has in its inputs the `name` of the result that holds the id.
+    """
     if record.step.action == ClusterAction.CREATE_CLUSTER:
         return record.found.get("cluster_id")
     return record.found.get(HsmCreation.of(record.step.inputs).name)

@@ -41,7 +41,12 @@ _logger = logging.getLogger(__name__)
 def store(history: History, cluster_id: str, observations: Sequence[Observation]) -> None:
     """Append observations to those of a cluster; raises the errors of `History.change_memory`.
 
-    Each gets a `position` after all stored ones, even if this machine's clock is behind a colleague's.
+    A `Memory` is a cluster's stored observations, ordered by `position`. That is normally an observation's time, but it
+    is moved past all stored ones, because this machine's clock may be behind a colleague's. `compact` then drops the
+    observations that can no longer change an answer.
+
+    Only a sync check has a `verdict`. Its time is noted in `check_times`, which tells it from the checks of earlier
+    releases that still have to be converted.
     """
 
     def append(memory: Memory) -> Memory:
@@ -59,11 +64,12 @@ def store(history: History, cluster_id: str, observations: Sequence[Observation]
 def remember(history: History, cluster_id: str, earlier: Memory, observations: Sequence[Observation]) -> None:
     """Store the observations that add information. If the history fails, that is only logged.
 
-    An observation that has no content and covers no open problem is dropped.
+    An observation without content is dropped, unless its scope covers a subject with an open problem: having found
+    nothing there can close that problem.
 
     Args:
-        earlier: The memory as it was before the cluster was read. The observations can close only the problems in it,
-            not one that another process has reported in the meantime.
+        earlier: The memory as it was before the cluster was read. Its newest position is stored as `follows`, so the
+            observations can close only the problems in it, not one that another process has reported in the meantime.
     """
     subjects_with_problems = {problem.finding.subject for problem in unclosed_problems(earlier.observations)}
     informative = [
@@ -93,6 +99,7 @@ def remember_hosts(
     Args:
         sentences: For each subject that was checked, one sentence for each problem. No sentence means that the subject
             is in order, which closes its earlier problems.
+        cause: A code for the kind of problem, which is stored in each finding; empty for none.
     """
     findings = tuple(sentence_finding(subject, says, cause) for subject in sentences for says in sentences[subject])
     observation = Observation(at=now, scope=Scope(subjects=frozenset(sentences)), findings=findings)
@@ -102,7 +109,9 @@ def remember_hosts(
 def remember_cut_off(history: History, cluster_id: str, now: datetime, host: str, says: str) -> None:
     """Store that a client host did not connect to the HSMs; `says` is the sentence to show.
 
-    Nothing is stored if the host has another open problem, such as one from `client check`, which says more.
+    Nothing is stored if the host has another open problem, such as one from `client check`, which says more. The
+    problem's id depends only on the host, so a repetition is the same problem. The scope is empty, so that the
+    observation closes nothing.
     """
     memory = recall_if_readable(history, cluster_id, now)
     finding = replace(sentence_finding(Subject(Topic.CLIENT, host), says), problem_id=cut_off_id(host))

@@ -2,12 +2,16 @@
 
 The evidence has three levels: `control` is CloudWatch's counts for each HSM, `host` is the users and policies that
 cloudhsm-cli reports on a client host, and `login` adds the keys that crypto users list there. If one level cannot be
-read, the reason is reported and the others are still used. Audit logs are searched mainly if something is wrong. The
-cluster is not changed, and no key is used.
+read, the reason is reported and the others are still used. The cluster is not changed, and no key is used.
 
-The pure function `judge` turns the `ClusterEvidence` into a `CoverageReport` with findings and a verdict. What a client
-host has shown is stored as an `Observation`; a `Memory` holds the earlier ones, from which the problems that are still
-open are derived. The sync check in `checks.py` is the main caller.
+`EvidenceChecks.check` shows the whole flow; the sync check in `checks.py`, the main caller, uses the stages separately.
+`recall` loads the `Memory`, the `Observation`s that earlier checks have stored. `read` fills a `ClusterEvidence`, which
+the pure function `judge` turns into a `CoverageReport` with findings and a verdict. `observe` merges that report with
+the problems that are still open, stores it as a new observation, and adds the operator's next steps.
+
+A *missing* key is one that cloudhsm-cli reports as not on every HSM. Its age matters, because a new key may only be
+waiting to be copied. A report's `problems` are those of its findings that decide the verdict. Every `deadline` is a
+monotonic time, and `deadline_for_extras` gives optional data at most half of the time that is left.
 """
 
 from __future__ import annotations
@@ -138,7 +142,18 @@ class EvidenceChecks(Service):
     ) -> CoverageReport:
         """Read these levels of evidence and judge them. No observation is stored.
 
-        If there are problems, the audit logs and the ages of the keys are added, and the evidence is judged again.
+        CloudWatch's counts and the client host are read first. More is read only in three cases.
+
+        If some crypto users did not list their keys, and only CloudWatch's count shows that they have none
+        (`rests_on_count`), the audit logs are searched for a key that is newer than that count.
+
+        If an HSM seems not to respond, CloudWatch's health metric is read.
+
+        If the judgement finds problems, the audit logs and the ages of the keys are added, and the evidence is judged
+        again.
+
+        When a key is on too few HSMs, the client can refuse a user's whole listing. `with_unavailable_keys` names such
+        keys from the memory of earlier checks.
 
         Raises Unreachable if nothing answered by the deadline.
 
@@ -153,7 +168,7 @@ class EvidenceChecks(Service):
             absent_users: Crypto users whom the context may name but the cluster is known to lack. Their errors are
                 ignored.
         """
-        description = ClusterEvidence(
+        base_evidence = ClusterEvidence(
             cluster_id=cluster.cluster_id,
             active=tuple(hsm.hsm_id for hsm in cluster.active_hsms),
             zones={hsm.hsm_id: hsm.zone for hsm in cluster.hsms},
@@ -164,20 +179,20 @@ class EvidenceChecks(Service):
             degraded=tuple(hsm.hsm_id for hsm in cluster.hsms if hsm.state is HsmState.DEGRADED),
         )
         metrics = metrics or RecentMetrics(self.connection, [cluster])
-        parts: dict[EvidenceLevel, Callable[[], ClusterEvidence]] = {}
+        readers_by_level: dict[EvidenceLevel, Callable[[], ClusterEvidence]] = {}
         if EvidenceLevel.CONTROL in levels:
-            parts[EvidenceLevel.CONTROL] = lambda: _with_counts(description, metrics, self.clock.now())
+            readers_by_level[EvidenceLevel.CONTROL] = lambda: _with_counts(base_evidence, metrics, self.clock.now())
         host_deadline = self._host_deadline(deadline) if deadline else deadline
         if levels & {EvidenceLevel.HOST, EvidenceLevel.LOGIN}:
             # The listing can wait for keys that are being copied; the counts tell whether that is likely.
             wait = None
             if EvidenceLevel.CONTROL in levels:
-                wait = self._copy_wait(description, memory, metrics, host_deadline)
-            parts[EvidenceLevel.HOST] = lambda: self._read_client_host(
-                description, levels, host, host_deadline, wait=wait, may_prompt=may_prompt, absent_users=absent_users
+                wait = self._copy_wait(base_evidence, memory, metrics, host_deadline)
+            readers_by_level[EvidenceLevel.HOST] = lambda: self._read_client_host(
+                base_evidence, levels, host, host_deadline, wait=wait, may_prompt=may_prompt, absent_users=absent_users
             )
         began = self.clock.now()
-        evidence = _join_evidence(description, self._read_parts(parts, host_deadline))
+        evidence = _join_evidence(base_evidence, self._read_parts(readers_by_level, host_deadline))
         # If only AWS's count, which is minutes old, shows the listing to be complete, seek newer keys.
         if evidence.key_scope and evidence.key_scope.rests_on_count:
             has_uncounted_key = self.use(KeyListings).has_uncounted_key(
@@ -379,7 +394,12 @@ class EvidenceChecks(Service):
     def with_steps(self, cluster: Cluster, report: CoverageReport, memory: Memory) -> CoverageReport:
         """Return the report with the operator's next steps added to each finding.
 
-        The steps depend on what was done already. A hold or a journal that cannot be read counts as empty.
+        The steps depend on what was done already, which is collected in a `Situation`: earlier checks, hsmctl's earlier
+        actions and interrupted operations from the journal, the hold that blocks deletions in the cluster, and the
+        cluster's section of the settings. A hold or a journal that cannot be read counts as empty.
+
+        Crypto users whose keys the last check did not list (`unlisted_owners`) get a command that stores their
+        passwords. A finding about missing counts is reworded if its HSMs are too new to have metrics.
         """
         if not report.findings:
             return report
@@ -525,7 +545,19 @@ class EvidenceChecks(Service):
         may_prompt: bool,
         absent_users: Collection[str],
     ) -> ClusterEvidence:
-        """Add the report of a client host, and the keys if the level `login` is wanted."""
+        """Add the report of a client host, and the keys if the level `login` is wanted.
+
+        Without `host`, the cluster's hosts are tried in turn, and those that could not be used are collected in
+        `skipped`.
+
+        An error is added to the evidence as a failure, with flags that say where the fault lies. `asked_wrong_host`
+        means that the operator named a host that does not serve the cluster, which is no problem of the cluster.
+        `is_unserved` means that the cluster's own hosts answered, but are configured for another cluster. That flag and
+        the skipped hosts are not recorded if the named host is none of the cluster's.
+
+        Args:
+            wait: The rule for waiting until new keys are copied to every HSM; None if CloudWatch's counts are not read.
+        """
         skipped: list[SkippedHost] = []
         host_names = self.connection.host_names(evidence.cluster_id)
         evidence = replace(evidence, has_other_hosts=len(host_names) > 1 and (not host or host in host_names))
@@ -660,7 +692,11 @@ def _join_evidence(
 
 
 def _may_have_unresponsive_hsm(evidence: ClusterEvidence) -> bool:
-    """Return whether an HSM may be unresponsive: a host or login failed, or a connection or count is missing."""
+    """Return whether an HSM may be unresponsive, so that CloudWatch's health metric is worth reading.
+
+    There are four signs: the client host or a login failed, the host is connected to fewer HSMs than are ACTIVE, an
+    ACTIVE HSM has no key count, or the HSMs' newest counts have different times, as when one has stopped publishing.
+    """
     host_failed = bool(evidence.failures.keys() - {EvidenceLevel.CONTROL})
     hsm_unconnected = evidence.connected is not None and evidence.connected < len(evidence.active)
     counted_hsms = evidence.counts.get(KEY_METRIC, {}).keys()
@@ -671,6 +707,9 @@ def _may_have_unresponsive_hsm(evidence: ClusterEvidence) -> bool:
 
 def _with_logs(evidence: ClusterEvidence, logs: Mapping[str, HsmLog], began: datetime) -> ClusterEvidence:
     """Add the HSMs' audit logs, and which of them may be incomplete or late.
+
+    A log is doubtful if a searched entry may be missing from it (`doubt`), or if older entries about changes of users
+    and quorum values (`WRITES`) were not fetched. A log that failed without any entry is left out.
 
     Args:
         began: A time before the check logged in. Logs that do not reach that login are known to lag.
@@ -684,13 +723,21 @@ def _with_logs(evidence: ClusterEvidence, logs: Mapping[str, HsmLog], began: dat
 
 
 def _logs_can_locate(finding: SyncFinding) -> bool:
-    """Return whether audit logs can show which HSM causes the finding."""
+    """Return whether audit logs can show which HSM causes the finding.
+
+    They can for a difference between HSMs (`DRIFT`) in users or quorum values, or for something that an HSM lacks.
+    """
     is_about_users = finding.kind in (EvidenceKind.USER, EvidenceKind.QUORUM)
     return finding.severity is SyncSeverity.DRIFT and (is_about_users or finding.cause == MISSING)
 
 
 def _with_listing(evidence: ClusterEvidence, listing: ClusterKeyListing) -> ClusterEvidence:
-    """Add the listed keys, who listed them, and whose keys were not listed."""
+    """Add the listed keys, who listed them, and whose keys were not listed.
+
+    `listing.listed_by` has the users whose listing succeeded, and `listing.lister` has the first user who listed each
+    key, by key reference. `KeyUnavailable` means that the client's key availability check refused a user's whole
+    listing. `total` is the number of keys that cloudhsm-cli announced, and exceeds those listed if some were missed.
+    """
     refusals = {user: error for user, error in listing.errors.items() if isinstance(error, KeyUnavailable)}
     evidence = replace(evidence, unlisted=listing.unlisted, refused_listings=refusals)
     if not listing.listed_by:

@@ -4,9 +4,13 @@ Adding an HSM leaves a dozen events in hsmctl's journal, CloudTrail and the audi
 which they become the `parts`; nothing is dropped. An alarm among the parts makes the action an alarm, unless it is an
 operation of hsmctl that has finished. A failed call is not joined to others.
 
-The sources share no ids, so events are matched by time, caller and subject. What applications do all day, such as
-deleting a key that they made a minute ago, is downgraded from an alarm to a change. Names that begin with `CN_` are
-opcodes of the audit log; `CN_TOMBSTONE_OBJECT` deletes a key.
+The sources share no ids, so events are matched by time, caller (`who`) and `subject`, which is the key handle or user
+name that an audit log entry is about. An event's `what` is its API operation, opcode or kind of journal record. Names
+that begin with `CN_` are opcodes of the audit log; `CN_TOMBSTONE_OBJECT` deletes a key. `failed` is the error text or
+empty, and the `reference` of a journal record is its operation's id.
+
+What applications do all day, such as deleting a key that they made a minute ago, is downgraded from an alarm to a
+change.
 """
 
 from __future__ import annotations
@@ -104,31 +108,37 @@ def _single_failed_logins(events: Sequence[TimelineEvent]) -> list[TimelineEvent
 
 
 def _with_follow_ups(events: Sequence[TimelineEvent]) -> list[TimelineEvent]:
-    """Join what CloudHSM did by itself, such as creating a network interface, to the event that caused it."""
-    causes: list[TimelineEvent] = []
+    """Join what CloudHSM did by itself, such as creating a network interface, to the event that caused it.
+
+    An event is a follow-up of the newest successful event that can have caused it, if that is at most `_SETUP_SPAN`
+    older. Every other event stays in the result, and may get follow-ups itself. For example, CreateHsm at 10:00 and
+    CN_INIT_TOKEN at 10:04 become one event at 10:00.
+    """
+    top_level_events: list[TimelineEvent] = []
     follow_ups: defaultdict[int, list[TimelineEvent]] = defaultdict(list)
-    latest: dict[tuple[str, str], int] = {}
+    newest_positions: dict[tuple[str, str], int] = {}
     """The position in `causes` of the newest event of each kind and key."""
     for event in events:
-        positions = [latest[kind] for kind in _cause_kinds(event) if kind in latest]
-        if positions and event.at - causes[max(positions)].at <= _SETUP_SPAN:
+        positions = [newest_positions[kind] for kind in _cause_kinds(event) if kind in newest_positions]
+        if positions and event.at - top_level_events[max(positions)].at <= _SETUP_SPAN:
             follow_ups[max(positions)].append(event)
             continue
         if not event.failed:
-            latest[event.what, event.subject] = len(causes)
-        causes.append(event)
+            newest_positions[event.what, event.subject] = len(top_level_events)
+        top_level_events.append(event)
     for position, parts in follow_ups.items():
-        cause = causes[position]
-        causes[position] = with_parts(cause, (cause, *parts))
+        cause = top_level_events[position]
+        top_level_events[position] = with_parts(cause, (cause, *parts))
         if cause.what == "CN_BACKUP_BEGIN":
-            causes[position] = replace(causes[position], title="backup made")
-    return causes
+            top_level_events[position] = replace(top_level_events[position], title="backup made")
+    return top_level_events
 
 
 def _cause_kinds(event: TimelineEvent) -> list[tuple[str, str]]:
     """Return the name and subject of each event that may have caused this one.
 
-    There is none if this event failed, or is a call to AWS that CloudHSM did not make itself.
+    There is none if this event failed, or is a call to AWS that CloudHSM did not make itself. The copying of a new key
+    to other HSMs must follow the creation of that same key, so the subject is kept. All other causes have no subject.
     """
     if event.failed or not (event.source is EventSource.AUDIT or event.by_cloudhsm):
         return []

@@ -135,6 +135,7 @@ class TimelineEvent:
     failed: str = ""
     """Why it did not succeed."""
     grade: Grade = Grade.REPORTED
+    """How reliable the event is: REPORTED by its source, or INFERRED by hsmctl, as a gap in a log is."""
     address: str = ""
     """IP address of the caller."""
     reference: str = ""
@@ -359,6 +360,15 @@ def _clusters_in(event: CloudTrailEvent) -> set[str]:
 
 
 def _convert_entry(hsm_id: str, entry: AuditEntry, *, is_about_session_key: bool) -> TimelineEvent:
+    """Convert an entry of an HSM's audit log.
+
+    It is an alarm if it failed, or if its opcode is `ALARMING`, such as deleting or wrapping a key, and it is not about
+    a session key. Logins and logouts (`SESSIONS`) and entries about session keys have the lowest importance. A response
+    without a number (`NO_CODE`) counts as a failure.
+
+    `entry.user` is the user who logs in or out, or who is changed, and `entry.actor` is the user who sent the command.
+    So `who` is the former for a login, and otherwise the latter, with the changed user named in the text.
+    """
     failed = ""
     if entry.code == NO_CODE:
         failed = entry.response or "unknown response"
@@ -398,6 +408,10 @@ def _convert_entry(hsm_id: str, entry: AuditEntry, *, is_about_session_key: bool
 
 
 def _convert_gap(hsm_id: str, gap: MissingEntries, now: datetime) -> TimelineEvent:
+    """Return an alarm for a run of missing sequence numbers, at the time of the entry after it (`gap.before`).
+
+    Audit logs can be late, so a recent gap is worded as "lost, or late".
+    """
     count = gap.last - gap.first + 1
     subject = "entry is" if count == 1 else "entries are"
     may_still_arrive = now - gap.before < CLOUDTRAIL_DELAY
@@ -473,6 +487,15 @@ def _record_text(record: Mapping[str, Any], title: str, step: str) -> str:
 
 
 def _convert_record(record: Mapping[str, Any], says: str, cluster_id: str, caller: str) -> TimelineEvent:
+    """Convert a journal record; it is an alarm if it has an "error".
+
+    `who` is "PERSON as ARN": the local user, before sudo if that was used, and the AWS identity. "source" is the
+    address from which that person was logged in with SSH.
+
+    Args:
+        says: The event's text.
+        caller: The ARN to use if the record names none.
+    """
     person = str(record.get("sudo_user") or record.get("os_user") or "")
     failed = str(record.get("error") or "")
     arn = str(record.get("caller") or caller)

@@ -112,8 +112,11 @@ def finding_row(finding: SyncFinding) -> Compared:
 def compared_rows(report: CoverageReport, *, unfolded: bool) -> Iterator[Compared]:
     """Yield a row for each finding, then one for each kind of item, such as keys or users.
 
-    A kind that was checked gets a tick (REPORTED), and any other is marked UNPROVEN. `unfolded` replaces the row of the
-    checked keys with one row for each key that no problem names.
+    `report.compared` sums up by kind what the findings leave: the items that agree, and those that were not seen. A
+    kind that was checked gets a tick (REPORTED), and any other is marked UNPROVEN.
+
+    `unfolded` replaces the row of the checked keys with one row for each key that no problem names. The report's
+    `problems` are the findings that decide its verdict, which mere notes do not.
     """
     yield from map(finding_row, report.findings)
     for item in report.compared:
@@ -212,7 +215,15 @@ def log_lines(entries: Sequence[tuple[str, AuditEntry]], height: int) -> list[Sp
 def hsm_lines(
     report: CoverageReport, hsms: Sequence[HsmCounts], known_problems: KnownProblems, room: Size
 ) -> Iterator[Spans]:
-    """Show CloudWatch's counts, a line for each HSM; if not all fit, the worst ones and a count of the others."""
+    """Yield a heading and a line for each HSM: its symbol, zone, CloudWatch's counts and a plot of the last hour.
+
+    A count below the highest of all HSMs takes the colour of the symbol. If not all HSMs fit into `room`, the worst
+    ones are shown, and a last line counts the others with the symbol of the worst among them.
+
+    Args:
+        known_problems: The problems of the cluster's status. An HSM's symbol is that of its worst problem, or that of
+            its counts if this is worse.
+    """
     most_keys = max((hsm.keys or 0 for hsm in hsms), default=0)
     most_users = max((hsm.users or 0 for hsm in hsms), default=0)
     marked_hsms = [

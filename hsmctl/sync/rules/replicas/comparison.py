@@ -3,10 +3,12 @@
 A replica is anything that should hold a set of keys and can be read separately: a lab HSM, an on-premises HSM, any
 PKCS#11 token, or a cluster seen through its client library. `compare` takes a `Reading` of each, which is its
 `Inventory` of keys or an error. The `Report` has a row for each identity (class, id and label), with a `Cell` for the
-key's state on each replica.
+key's state on each replica. The `ERRORS` among these states are missing, different and other attributes. The
+`UNSETTLED` ones are changing and still being copied.
 
-A replica that could not be read never counts as equal. A key without a fingerprint, such as a check value, is unproven,
-and fingerprints of different kinds are never called different.
+A replica that could not be read never counts as equal. One that is `absent` is not ready yet, such as an HSM that is
+being created. A key without a fingerprint, such as a check value, is unproven, and fingerprints of different kinds are
+never called different.
 
 For speed, the code relies on nearly all keys being equal everywhere. Clones even list them in the same order, so whole
 listings are compared first, then whole dictionaries, and only the rest key by key.
@@ -193,7 +195,11 @@ class Report:
 
     @property
     def unread_keys(self) -> tuple[str, ...]:
-        """Return why some keys of readable replicas were not read."""
+        """Return why some keys of readable replicas were not read.
+
+        Either a crypto user could not list its keys, or the library refused to read objects that it had found. An
+        inventory's `gap` is the sentence about those objects.
+        """
         gaps = [
             f"on {reading.replica.name}, {reading.outcome.value.gap}"
             for reading in self.readings
@@ -289,7 +295,11 @@ def _key_count_text(count: int) -> str:
 
 
 def compare(readings: Sequence[Reading]) -> Report:
-    """Compare the readings of several replicas. The time grows with keys × replicas."""
+    """Compare the readings of several replicas. The time grows with keys × replicas.
+
+    Keys that are equal on all readable replicas get their row directly, and only the others go through `compare_key`.
+    `with_renamed` then marks pairs of rows that seem to be one key under two names.
+    """
     ignored_attributes = _uncopied_attributes(readings)
     equal_keys, unequal_identities = split_equal(inventories_of(readings))
     readable = tuple(isinstance(reading.outcome, Ok) for reading in readings)
@@ -347,7 +357,15 @@ def _uncopied_attributes(readings: Sequence[Reading]) -> frozenset[str]:
 
 
 def _visible_scope(readings: Sequence[Reading], sessions: Sequence[int]) -> VisibleScope:
-    """Return the scope of all readable replicas together, which have these numbers of session keys."""
+    """Return how many objects the users could see, on all readable replicas together.
+
+    A replica's hidden objects are its reported `total` less its listed token keys. If two HSMs of one cluster each list
+    10 keys and report totals of 12 and 13, the scope is `uneven`: they differ in keys that nobody listed. An inventory
+    has `keys_by_user` only if it merges the listings of several users.
+
+    Args:
+        sessions: The number of session keys of each readable replica, in the order of `readings`.
+    """
     inventories = inventories_of(readings)
     visible_counts = [len(inventory.keys) - count for inventory, count in zip(inventories, sessions, strict=True)]
     totals = [inventory.total for inventory in inventories]
