@@ -3,6 +3,9 @@
 An admin makes these changes with cloudhsm-cli on a client host. `AdminAccess` says how: which host, which admin, and
 which MFA key and approval file. A subclass builds the steps of its change, and `_plan` turns them into a `Plan` with
 the preconditions that all such changes share, such as that the host is connected to every HSM.
+
+CloudHSM can require several admins to approve a change. Its quorum value says how many, for each *service* (a kind of
+change, such as `user`). An *approver* is an admin who has registered a key for signing such approvals.
 """
 
 from __future__ import annotations
@@ -47,9 +50,12 @@ class AdminPlans(Service):
     ) -> Plan:
         """Return a plan with the preconditions that its effects need.
 
-        An *obstacle* is a failed precondition, which stops the plan. There is one if the login is known to fail, or if
-        the host lacks the interactive mode of cloudhsm-cli that the change needs; that refusal lists the commands to
-        type by hand. The plan warns if it leaves only as many approvers as the quorum needs (`spare_warnings`).
+        They come from three places. `change_obstacles` fails if the host lacks the interactive mode of cloudhsm-cli
+        that the change needs, and lists the commands to type by hand. `check_with_console` checks the host's
+        connections to the HSMs and, depending on `effects`, the changed user, the remaining approvers and the
+        approvals. `login_obstacles` fails if the login is known to fail.
+
+        The plan also warns if it leaves only as many approvers as the quorum needs (`spare_warnings`).
 
         Args:
             effects: What the change affects: the changed user, the user who may stop being an approver (`loses`), and

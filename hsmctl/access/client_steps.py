@@ -119,7 +119,11 @@ def set_addresses_step(host: str, component: str, addresses: Sequence[str]) -> S
 
 
 def address_step(host: str, component: Component, cluster_id: str, addresses: Sequence[str]) -> Step:
-    """Return the step that writes a cluster's addresses and keeps the entries of other clusters."""
+    """Return the step that writes a cluster's addresses and keeps the entries of other clusters.
+
+    The configure tool replaces all addresses, so it is used only for a file with at most one cluster. In a file with
+    several, hsmctl edits the cluster's entry itself.
+    """
     if len(cluster_entries(component)) <= 1:
         return set_addresses_step(host, component.name, addresses)
     path = _path_for_plan(host, component.path)
@@ -223,7 +227,16 @@ def _steps_for_finding(
     ca: str,
     cluster_id: str,
 ) -> list[Step]:
-    """Return the steps that fix one finding of a component."""
+    """Return the steps that fix one finding of a component; none if hsmctl cannot fix it.
+
+    A wrong CA file or file mode is fixed directly. The other fixes need a configure tool that manages the file
+    (`own_tool`); none does if only CLOUDHSM_CONFIG_FILENAME names the file. Findings about the addresses, the port, the
+    configuration as a whole or an entry of another cluster (`FIXED_BY_ADDRESSES`) are all fixed by writing the
+    addresses again.
+
+    Args:
+        what: The name of the check that made the finding, such as "CA", or "mode" for the file's permissions.
+    """
     if what == "CA":
         return [install_ca_step(state, path, ca) for path in ca_files_of(component, cluster_id)]
     if what == "mode":
@@ -345,10 +358,13 @@ class ClientSteps(Service):
         return {}
 
     def _check(self, step: Step, _: StepResults) -> Wait[StepResults]:
-        """Check that the host is configured now.
+        """Read the host again, and check each component whose file a configure tool manages.
 
-        Raises:
-            Partial: a component is not.
+        What was read is also stored for other commands, even if the check then fails: the host's clusters and
+        addresses, a problem for each cluster that lists the host although it now serves another, and its client
+        certificates if the plan set one.
+
+        Raises Partial if a component lacks the expected addresses or certificate.
         """
         yield "checking the configuration"
         expected = CheckInputs.of(step.inputs)

@@ -2,7 +2,10 @@
 
 The code that manages users, quorums and trusted keys passes an `AdminAccess`, which names the cluster, the client host,
 the admin and the admin's key. This file supplies the password and the MFA signature, and collects quorum approvals in
-the same session. The *place* of a key is its file path or PKCS#11 URI. A *bundle* is the file that approvers sign.
+the same session.
+
+CloudHSM sets the number of approvals for each quorum *service*, a kind of change such as `user`. A *bundle* is the file
+that approvers sign. The *place* of a key is its file path or PKCS#11 URI.
 """
 
 from __future__ import annotations
@@ -152,11 +155,16 @@ class Admins(Service):
     ) -> tuple[Precondition, ...]:
         """Return a precondition that says why the admin's login would fail; empty if no reason is known.
 
-        No password is used. An MFA key that differs from the last registered one gives an unknown result, not a
-        failure.
+        No password is used. The precondition fails if the user does not exist, is locked, differs between HSMs or has
+        another role. For a user with MFA, it also fails if no key is given or the key file is unusable. A missing key
+        is marked `ONLY_FOR_HSMCTL`, because it would not stop the operator from making the change by hand.
+
+        An MFA key that differs from the last one that the journal recorded for the user gives an unknown result, with
+        which the plan may go on.
 
         Args:
             users: The users of the cluster, as cloudhsm-cli lists them.
+            role: The role that the user must have.
         """
         name = access.admin.lower()
         obstacle = Precondition(what=f"{name} can log in", problem=f"{name} cannot log in", holds=False)

@@ -3,6 +3,9 @@
 A trusted key may wrap keys that have `wrap_with_trusted` (user guide, trusted keys). The crypto user finds the key and
 checks the result with cloudhsm-cli. The admin's session only names the key reference, because AWS does not say which
 attributes of a key an admin can read.
+
+A *report* is what cloudhsm-cli lists about a key: its reference, its attributes, those of them that differ between HSMs
+(`differing`), and whether every HSM has it (`coverage`).
 """
 
 from __future__ import annotations
@@ -68,8 +71,16 @@ class KeyTrust(Service):
     ) -> Plan:
         """Plan to set `trusted` of one key as the admin of `access`.
 
-        Raises:
-            Conflict: no key matches, or cloudhsm-cli cannot tell it from another.
+        The plan has one step, whose inputs name the admin, the key and the token on which to read the result. It
+        requires that the client host is connected to every HSM, because cloudhsm-cli changes each HSM itself. It also
+        requires that the key is suitable, and that the admin can log in. If hsmctl cannot run an admin's session on
+        that host, the refusal shows the command to type by hand.
+
+        Raises Conflict if no key matches, or cloudhsm-cli cannot tell it from another.
+
+        Args:
+            choose: Selects the key from the objects found on the token. Only its first result is changed.
+            access: The cluster, the client host and the admin who logs in.
         """
         changes = self.use(KeyChange)
         replica, token, _keys, (key, *_) = changes.select_keys(scope, choose, seconds)
@@ -78,10 +89,12 @@ class KeyTrust(Service):
             why = "cloudhsm-cli lists no key with its class, id and label, or several"
             raise Conflict(f"cannot change {key.identity}", why, Command("key list", cluster=SAME_CLUSTER))
         inputs = TrustInputs(reference=report.reference, value=str(is_trusted).lower())
-        line = f"key set-attribute --filter key-reference={inputs.reference} --name {TRUSTED} --value {inputs.value}"
+        manual_command = (
+            f"key set-attribute --filter key-reference={inputs.reference} --name {TRUSTED} --value {inputs.value}"
+        )
         with self.connection.console.open(access.cluster_id, access.host) as console:
             reaches_all = self.use(KeyShare).reaches_all(access.cluster_id, console.host, len(console.hsms()))
-            login_obstacles = change_obstacles(console, access.admin, Role.ADMIN, [line])
+            login_obstacles = change_obstacles(console, access.admin, Role.ADMIN, [manual_command])
             login_obstacles += self.use(Admins).login_obstacles(access, console.users())
         says = f"set trusted {inputs.value} of {key.identity.object_class} {key.identity}, as {access.admin}"
         step = access.step(KeyAction.TRUST_KEY, says, Effect.CHANGE, inputs)
@@ -98,6 +111,7 @@ class KeyTrust(Service):
         """
         inputs = TrustInputs.of(step.inputs)
         replica = self.use(PlannedTokens).replica(step.inputs, results.get("cluster_id"))
+        # Log in as the step's admin and run the command; None means that no quorum of admins has to approve it.
         yield from self.use(Admins).act(
             step, None, lambda session, _: session.set_attribute(inputs.reference, TRUSTED, inputs.value)
         )
@@ -146,6 +160,10 @@ def _key_obstacles(key: Key, report: ReportedKey, *, is_trusted: bool) -> Iterat
 
 
 def _trust_warnings(key: Key, *, is_trusted: bool) -> Iterator[str]:
+    """Yield a warning about the consequences.
+
+    KY-04 is the id of the `key lint` rule against extractable trusted keys.
+    """
     if not is_trusted:
         yield "after this change, it can no longer wrap keys that have wrap_with_trusted=true"
     elif "extractable" in key.attributes:

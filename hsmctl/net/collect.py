@@ -43,7 +43,8 @@ class Collection:
     """A snapshot, and how it was collected."""
 
     ends: Endpoints
-    """The cluster and the clients that the snapshot was collected for."""
+    """The cluster and the clients that the snapshot was collected for. Its `families` are the IP versions to check, and
+    `members` asks for all interfaces of the security groups that the HSMs' groups allow."""
     asked: Hsm
     """The HSM that the snapshot file selects: the one named by `--hsm`, or else the first."""
     port: int
@@ -192,7 +193,16 @@ class NetCollector(Service):
 
 
 def _read_all(answers: CollectedAnswers, ends: Endpoints, context: Context) -> None:
-    """Send rounds of queries until the responses refer to no new object and no new owner of one."""
+    """Send rounds of queries until the responses refer to no new object and no new owner of one.
+
+    The responses accumulate in `answers`, beginning with those that `read_ahead` has requested. Each round parses them
+    into a snapshot, works out which objects the paths need, and asks for each in the accounts that can see it
+    (`choose_accounts`). `answers.home` is the caller's own account.
+
+    An object is *fully requested* once all those accounts have been asked. For example, a response can reveal that a
+    subnet which was requested at home belongs to another account; the next round then asks there. The loop ends when
+    all needed objects are fully requested, whether or not the requests succeeded.
+    """
     client_ids = {name for client in ends.clients for name in (client.name, client.vpc_id)}
     answers.take_early_answers(client_objects(ends.clients, ends.region))
     while True:

@@ -95,7 +95,7 @@ class Plan:
     steps: tuple[Step, ...]
     preconditions: tuple[Precondition, ...] = ()
     noun: str = "cluster"
-    """The command noun whose playbook runs it."""
+    """The command group, such as `key`. It selects the playbook, which has the function that runs each kind of step."""
     subject: str = ""
     """What is changed if it is not a cluster, such as a host or a token."""
     warnings: tuple[str, ...] = ()
@@ -130,7 +130,12 @@ class Plan:
     def without_unsafe_advice(self) -> Plan:
         """Return the plan without advice to make the change by hand, as long as another check refuses it.
 
-        The checks with such advice then come last, so that the refusal names one of the others.
+        A change by hand passes none of hsmctl's checks. So if the host cannot run the change and the change would also
+        be unsafe, the operator must not be shown the commands to type.
+
+        A check with such advice has `BY_HAND` in its inputs. One that a change by hand need not pass, such as that for
+        an approval file, has `ONLY_FOR_HSMCTL`. If all unmet checks are of these two kinds, the plan is unchanged.
+        Otherwise the advice is replaced, and the checks with it come last, so that the refusal names one of the others.
         """
         if all(BY_HAND in check.inputs or ONLY_FOR_HSMCTL in check.inputs for check in self.unmet):
             return self

@@ -3,6 +3,8 @@
 `HostConnections` calls `SshRoutes.connect` for a client host. Each hop is connected, has its host key checked and is
 logged in to before the next. All hosts behind a jump host share one connection to it, and its error if it fails, so
 twenty clients behind one bastion need one login there. That connection is closed with the last of them.
+
+A `deadline` is a value of `time.monotonic()`, and `SshSettings` are the ssh_config options that apply to one hop.
 """
 
 from __future__ import annotations
@@ -156,7 +158,11 @@ class SshRoutes:
         return self._open(route, deadline)
 
     def _route(self, address: SshAddress, deadline: float, hops: int = 1) -> _Route:
-        """Return the hops to a host. Only the first jump host can have jump hosts of its own (ssh(1), -J)."""
+        """Return the hops to a host. Only the first jump host can have jump hosts of its own (ssh(1), -J).
+
+        Args:
+            hops: The hops that the outer calls have counted, including this host. It ends a loop in the configuration.
+        """
         settings = self._config.settings(address, deadline)
         if not settings.proxy_jump:
             return (settings,)
@@ -278,7 +284,12 @@ def _banner_seconds(settings: SshSettings) -> float:
 
 
 def _handshake(transport: SshTransport, settings: SshSettings, deadline: float) -> None:
-    """Do the SSH handshake, check the host key, and refuse Windows hosts."""
+    """Do the SSH handshake, check the host key, and refuse Windows hosts.
+
+    `known_lines` are the host's lines in the known_hosts files, and `command_lines` those that a KnownHostsCommand
+    prints. As in OpenSSH, that command runs twice: before the handshake, where the known keys decide the order of the
+    host key algorithms, and again with the key that the host has sent.
+    """
     known_hosts = known_lines(settings) + command_lines(settings, None, deadline)
     host_key = transport.shake_hands(known_hosts, _banner_seconds(settings), deadline)
     check_host_key(settings, known_hosts + command_lines(settings, host_key, deadline), host_key)

@@ -33,7 +33,8 @@ class OwnFile:
     mode: int = 0o644
     owner: str = "root"
     derived: bool = True
-    """Whether the content follows from the integration's settings and PIN, so that it can be compared."""
+    """Whether the content follows from the integration's settings and PIN, so that it can be compared. A file for which
+    this is false never counts as up to date."""
     copy_of: str = ""
     """The path of a file on the host whose content is copied instead of `content`; empty for none."""
     mark: str = ""
@@ -83,8 +84,16 @@ def file_changes(
 ) -> FileChanges:
     """Return the writes and deletions that turn the old parts on the host into the new ones.
 
-    Files that are already right are left out. Raises Conflict if a file has damaged markers, or no position for its
-    block.
+    First every old part is marked for removal: an own file is deleted, and a block is cut out of its file. A new part
+    with the same path then overrides that, so only the parts that are no longer wanted are removed. Files that are
+    already right are left out.
+
+    Raises Conflict if a file has damaged markers, or no position for its block.
+
+    Args:
+        old_parts: The parts as they are installed; empty for a new integration.
+        new_parts: The parts as they should be; empty to remove the integration.
+        host_files: The files that exist on the host now, by path.
     """
     changes: dict[str, OwnFile | EditedFile | None] = {}
     for part in (old_part for old_part in old_parts if old_part.path in host_files):
@@ -206,6 +215,7 @@ def _find_block(integration_name: str, path: str, text: str) -> re.Match[str] | 
     """Find the block with its markers; raise Conflict if a marker is missing or duplicated."""
     begin, end = _marker_lines(integration_name, path)
     block = re.search(rf"^[ \t]*{re.escape(begin)}.*?{re.escape(end)}\r?\n?", text, re.DOTALL | re.MULTILINE)
+    # Each marker must occur exactly once if a block was found, and otherwise not at all.
     if {text.count(begin), text.count(end)} != {1 if block else 0}:
         hint = f"delete the lines from '{begin}' to '{end}' by hand"
         raise Conflict(f"cannot edit {path}", "an hsmctl marker line is missing or duplicated", hint)
@@ -224,7 +234,11 @@ def _disabled_prefix(integration_name: str) -> str:
 
 
 def _describe_change(change: OwnFile | EditedFile | None, old_text: str) -> list[str]:
-    """Return the lines that show one file's change in a plan. The old content of a secret file is never shown."""
+    """Return the lines that show one file's change in a plan. The old content of a secret file is never shown.
+
+    An own file gets only a heading, without a diff, if it is a copy, is not `derived`, or is a certificate or a key
+    reference (the file by which a server finds its key).
+    """
     if change is None:
         return ["deleted"]
     if isinstance(change, EditedFile):

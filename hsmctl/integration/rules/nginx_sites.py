@@ -24,6 +24,7 @@ from hsmctl.integration.rules.listeners import (
 )
 
 _WORD = re.compile(r"""\s+|#[^\n]*|[{};]|"(?:\\.|[^"\\])*"|'(?:\\.|[^'\\])*'|(?:\\.|\$\{|[^\s;{])+""", re.DOTALL)
+"""Matches one token: white space, a comment, a brace or semicolon, a quoted string, or a bare word."""
 _PROTOCOLS = ("http", "stream", "mail")
 
 
@@ -31,6 +32,10 @@ def nginx_listeners(main_path: str, read: ReadFiles) -> Iterator[Listener]:
     """Yield the TCP listeners in the order in which NGINX reads them.
 
     Raises Conflict if the configuration cannot be parsed or an included file is missing.
+
+    Args:
+        main_path: The path of nginx.conf; relative includes start from its folder.
+        read: Takes a path or glob pattern, and returns the text of each matching file by its path.
     """
     home = posixpath.dirname(main_path)
     for block in _expand_includes([Directive(main_path, 1, "include", [main_path])], home, read):
@@ -46,7 +51,12 @@ def _server_listeners(
 ) -> Iterator[Listener]:
     """Yield the listeners of a `server` block, which uses port 80 if it has no `listen` directive.
 
+    Unix sockets and UDP are skipped. A listener `rejects` if its server only refuses or redirects, with a `return` of
+    3xx to 5xx or by rejecting the handshake. `listen [::]:443 ipv6only=off` also takes the port for IPv4, so it yields
+    a second listener on all IPv4 addresses.
+
     Args:
+        body: The block's directives, with includes expanded.
         site: Whether the block is in `http`, where servers can share a port and are told apart by name.
     """
     names = [name for directive in body if directive.name == "server_name" for name in directive.values]
@@ -104,24 +114,28 @@ def _expand_includes(body: Sequence[Directive], home: str, read: ReadFiles, dept
 
 
 def _parse_file(file: str, text: str) -> list[Directive]:
-    """Parse a file into a tree of directives; raise Conflict if a directive or block is not closed properly."""
-    blocks: list[list[Directive]] = [[]]
+    """Parse a file into a tree of directives; raise Conflict if a directive or block is not closed properly.
+
+    Words are collected, without their quotes, until `;` or `{` ends a directive. `open_blocks` is a stack of the bodies
+    being filled, with the file's top level at the bottom: `{` pushes the new directive's body, and `}` pops it.
+    """
+    open_blocks: list[list[Directive]] = [[]]
     words: list[str] = []
     line = start_line = 1
     for word in _WORD.findall(text):
         if word in (";", "{"):
-            blocks[-1].append(Directive(file, start_line, "".join(words[:1]), words[1:]))
-            blocks += [blocks[-1][-1].body] if word == "{" else []
+            open_blocks[-1].append(Directive(file, start_line, "".join(words[:1]), words[1:]))
+            open_blocks += [open_blocks[-1][-1].body] if word == "{" else []
             words = []
         elif word == "}":
-            if not blocks[1:]:
+            if not open_blocks[1:]:
                 raise unreadable_error(file, f"line {line} closes a block that is not open")
-            blocks.pop()
+            open_blocks.pop()
             words = []
         elif not word.isspace() and not word.startswith("#"):
             start_line = start_line if words else line
             words.append(re.sub(r"""\\(["'\\])""", r"\1", word[1:-1] if word[0] in "\"'" else word))
         line += word.count("\n")
-    if words or blocks[1:]:
+    if words or open_blocks[1:]:
         raise unreadable_error(file, "it ends inside a directive or a block")
-    return blocks[0]
+    return open_blocks[0]

@@ -1,8 +1,14 @@
 """The commands `key csr`, `key selfsign` and `key cert list|import|export`.
 
 They create and store X.509 objects for private keys that never leave their cluster or token. `KeyCertificates` and
-`KeyImportExport` do the work; this file has the options, the notes for the operator and the output. `choice` is the
-cluster or token that the command line selects, and `Imported` is a certificate parsed from a file.
+`KeyImportExport` do the work; this file has the options, the notes for the operator and the output.
+
+`choice` is the cluster or token that the command line selects. A key may be named by a PKCS#11 URI (`name.uri`), which
+can select the token too. `choice.single_token()` returns the *replicas* to try, which are HSMs of one cluster or a
+single token; it raises UsageError if the choice is ambiguous.
+
+`Imported` is a certificate parsed from a file. Its DER encoding is `template["value"]`, and after `with_issuers` its
+`certificates` are its chain, beginning with itself.
 """
 
 from __future__ import annotations
@@ -216,34 +222,38 @@ def import_certificate(
     file_certificates = KeyFormats().certificates(
         read_all(file, "certificate", choice.seconds), passphrase_reader(session, file, passphrase_file)
     )
-    name = None
+    key_name = None
     if key is not None:
-        name = choice.key_name(key)
-        choice = choice.narrow_to_uri(name.uri)
+        key_name = choice.key_name(key)
+        choice = choice.narrow_to_uri(key_name.uri)
     replicas = choice.single_token()
     key_id = b""
     new_label = (label or "").encode(errors="surrogateescape")
-    if name:
-        certified_key, imported = connection.use(KeyCertificates).match_certificate_to_key(
-            replicas, name, file_certificates, seconds=choice.seconds
+    # With --key, take the file's certificate that has this key's public key, and give it the key's id.
+    if key_name:
+        certified_key, certificate = connection.use(KeyCertificates).match_certificate_to_key(
+            replicas, key_name, file_certificates, seconds=choice.seconds
         )
         key_id = certified_key.identity.key_id
         new_label = new_label or certified_key.identity.label
     else:
-        imported = _only_certificate(file, file_certificates, chain=chain)
+        certificate = _only_certificate(file, file_certificates, chain=chain)
     import_options = ImportOptions(label=new_label, key_id=key_id, allow_duplicate=allow_duplicate)
-    with_issuers = KeyFormats().with_issuers(imported, file_certificates, connection.clock.now())
+    # The chain is built even without --chain, to tell the operator what is left out.
+    certificate_with_chain = KeyFormats().with_issuers(certificate, file_certificates, connection.clock.now())
     importer = connection.use(KeyImportExport)
     if chain:
-        imported = with_issuers
-        stored, *issuers = importer.import_chain(replicas, imported, import_options, seconds=choice.seconds)
+        certificate = certificate_with_chain
+        stored, *issuers = importer.import_chain(replicas, certificate, import_options, seconds=choice.seconds)
     else:
-        stored, *issuers = importer.import_object(replicas, imported, import_options, seconds=choice.seconds)
-    _note_skipped_certificates(session, file_certificates, with_issuers.certificates, chain=chain)
-    if name and not key_id:
-        _advise_id(session, replicas[0], name, file)
-    warnings = validity_warnings(imported, connection.clock.now())
-    return show_imported(session, choice, CERTIFICATE_IMPORTED, stored, imported.says, None, issuers, warnings=warnings)
+        stored, *issuers = importer.import_object(replicas, certificate, import_options, seconds=choice.seconds)
+    _note_skipped_certificates(session, file_certificates, certificate_with_chain.certificates, chain=chain)
+    if key_name and not key_id:
+        _advise_id(session, replicas[0], key_name, file)
+    warnings = validity_warnings(certificate, connection.clock.now())
+    return show_imported(
+        session, choice, CERTIFICATE_IMPORTED, stored, certificate.says, None, issuers, warnings=warnings
+    )
 
 
 def _only_certificate(file: str, in_file: Sequence[Imported], *, chain: bool) -> Imported:

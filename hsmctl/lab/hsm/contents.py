@@ -63,6 +63,9 @@ class Contents:
     def clone(self, folder: NodeFolder, record: NodeRecord, origin: str) -> None:
         """Fill the folder of a new HSM with the contents of another HSM or a backup.
 
+        The contents are copied to a temporary subfolder, from which `build_clone` moves them into place. The tokens
+        keep their objects, but get new serial numbers and PINs.
+
         Raises Unreachable if the other HSM is running but does not answer, and OSError if it cannot be copied.
 
         Args:
@@ -88,6 +91,7 @@ class Contents:
             seconds: The time limit for a running HSM.
             earlier: The tokens folder of an earlier backup; unchanged files become hard links to it.
         """
+        # `node` also finds the folder of a backup or a deleted HSM, which have the same layout.
         source = self._lab.node(origin)
         if process := self._running(origin):
             seconds += _FILE_SECONDS * sum(len(file_names(token)) for token in source.tokens.glob("*/"))
