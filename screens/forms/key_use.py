@@ -1,8 +1,13 @@
 """The UI's forms that sign with the selected key: `key sign`, `verify`, `csr` and `selfsign`.
 
-Each function gets the `FormSituation` (the command's fields and the screen's selection) and returns a `Layout`, a
-function that builds the form from the current values. The forms offer only what fits the key's type; `fixed` values go
-to the command without being shown. Without a selected key, the command's generated default form is used.
+Each function gets the `FormSituation` and returns a `Layout`, a function that builds the form from the current values.
+`situation.form` is the form generated from the shell command, with a field for each option, and `form.path` has that
+command's words. `situation.typed` has the values that were given before the form opened, as in `:csr --subject CN=a`.
+Without a selected key, the generated form is used as it is.
+
+Values are lists of strings by field name. `first` returns a field's first value or "", and a flag is set if it has any
+value. The forms offer only what fits the key's type; `fixed` values go to the command without being shown.
+`with_remaining_fields` appends the command's other fields, with the optional (`rare`) ones under "Advanced".
 """
 
 from __future__ import annotations
@@ -121,7 +126,11 @@ def _hash_field(situation: FormSituation, key: Key, values: FieldValues) -> Fiel
 
 
 def request_certificate(situation: FormSituation) -> Layout:
-    """Ask for the subject part by part, and suggest the common name as the host name."""
+    """Ask for the subject part by part, and suggest the common name as the host name.
+
+    This serves both `csr` and `selfsign`. The parts are joined, as in `CN=www.example.com,O=Example`, and passed as the
+    fixed value of `--subject`. If a subject was typed already, the generated form is used instead.
+    """
     form = situation.form
     key = chosen_key(situation)
     if key is None or "subject" in situation.typed:

@@ -172,7 +172,15 @@ def _never_available(_: CommandTarget) -> bool:
 
 
 def why_unavailable(command: UiCommand, screen: CommandTarget) -> str:
-    """Return why a command cannot be used now, in a few words; empty if it can."""
+    """Return why a command cannot be used now, in a few words; empty if it can.
+
+    A command can run if its test `available` passes for the screen, and it is not a change in a read-only context. So
+    if that test passes, the context is the reason.
+
+    Otherwise the reason is derived from which function `available` is. `has_readable_keys`, for example, fails on a
+    screen that shows a token if there is no second token to compare with. Any test that is not named here is taken to
+    be about the cluster: there is none, its state is wrong, or none is selected.
+    """
     if command.can_run_on(screen):
         return ""
     if command.available(screen):
@@ -194,7 +202,11 @@ def why_unavailable(command: UiCommand, screen: CommandTarget) -> str:
 
 
 def why_refused(command: UiCommand, screen: CommandTarget) -> str:
-    """Return why a command cannot be used now, as a sentence; empty if it can."""
+    """Return why a command cannot be used now, as a sentence; empty if it can.
+
+    The wording differs for a command that opens a screen (`noun`), for a change in a read-only context, and for all
+    others.
+    """
     reason = why_unavailable(command, screen)
     if not reason:
         return ""

@@ -31,8 +31,9 @@ from hsmctl.status.client_reach import families_of, reach_by_paths
 async def read_paths(session: ContextSession, cluster: Cluster, more: Sequence[str] = ()) -> Reachability:
     """Analyze the paths from the context's clients, and publish that result to all views.
 
-    The session's `epoch` rises whenever its data become outdated; the result is not published if that happened during
-    the read. `reach` is the result in the form that the cluster's status takes.
+    HSMs without a network interface, such as one that is being created, are left out. What is published is `reach`,
+    each client's worst result in the form that the cluster's status takes. The session's `epoch` rises whenever its
+    data become outdated; the result is not published if that happened during the read.
 
     Raises HsmctlError if a client is invalid or AWS did not answer.
 
@@ -47,38 +48,45 @@ async def read_paths(session: ContextSession, cluster: Cluster, more: Sequence[s
 
 
 def _analyze_paths(connection: Connection, cluster: Cluster, extra_clients: Sequence[str]) -> Reachability:
-    """Collect the network from AWS, and judge each *pair*: the path from one client to one HSM.
+    """Collect the network from AWS, and judge the path from each client to each HSM.
 
-    A client's `source` is its id or address, and `families` are IPv4 and IPv6. *Links* are the peerings, VPNs and
-    Direct Connect interfaces on the paths. An *admission* is advice for a client that the cluster's security group does
-    not allow: a caution, and the hsmctl command that allows it. *Holes* are data that could not be read; one that is
-    missing because another `account` owns it is no failed request. `for_shell` makes the commands in texts name this
+    The clients are the cluster's configured ones that have a `source` (an AWS id or address), and `extra_clients`.
+    Without clients or HSMs, the result is empty. Otherwise a snapshot of the network between them is collected, and
+    `explain` judges each *pair* of a client and an HSM, for each IP version (`families`) that the clients use.
+
+    A configured client that the cluster's security group blocks gets advice: a caution, and the hsmctl command that
+    allows the client. A read-only context could not run that command, so only the caution is kept.
+
+    The result also has the *links* on each client's paths (peerings, VPNs and Direct Connect interfaces), and their
+    states over the last day from CloudWatch (`histories`). `for_shell` makes the commands in its texts name this
     context.
     """
     expected_clients = connection.use(ExpectedClients)
     entries = expected_clients.entries(cluster)
-    names = {entry.source: entry.name for entry in entries if entry.source}
-    clients = tuple(map(parse_typed_client, dict.fromkeys((*names, *extra_clients))))
+    names_by_source = {entry.source: entry.name for entry in entries if entry.source}
+    clients = tuple(map(parse_typed_client, dict.fromkeys((*names_by_source, *extra_clients))))
     if not clients or not cluster.hsms:
         return Reachability()
     families = families_of(clients)
-    collected = connection.use(NetCollector).collect(Endpoints(cluster=cluster, clients=clients, families=families))
-    inquiry = replace(load(collected.document), families=families, asked=None)
+    collection = connection.use(NetCollector).collect(Endpoints(cluster=cluster, clients=clients, families=families))
+    # Parse the snapshot into the input of `explain`. With `asked=None`, no HSM is singled out.
+    inquiry = replace(load(collection.document), families=families, asked=None)
     pairs = explain(inquiry).pairs
     links = client_links(inquiry, pairs)
-    unadmitted_clients = {pair.client for pair in pairs if lacks_admission(pair)}
-    admissions = {
-        client: expected_clients.admission_advice(cluster, names[client])
-        for client in unadmitted_clients & names.keys()
+    blocked_by_group = {pair.client for pair in pairs if lacks_admission(pair)}
+    advice_by_client = {
+        client: expected_clients.admission_advice(cluster, names_by_source[client])
+        for client in blocked_by_group & names_by_source.keys()
     }
     if connection.context.read_only:  # no plan can be applied, but the AWS command can be copied
-        admissions = {client: (caution, "") for client, (caution, _) in admissions.items()}
+        advice_by_client = {client: (caution, "") for client, (caution, _) in advice_by_client.items()}
     return Reachability(
         pairs=for_shell(pairs, connection.context, cluster.cluster_id),
-        names=names,
+        names=names_by_source,
         reach=reach_by_paths(connection, cluster, entries, pairs, links),
-        admissions=for_shell(admissions, connection.context),
-        failed_requests=sum(not hole.account for hole in collected.holes),
+        admissions=for_shell(advice_by_client, connection.context),
+        # A hole is data that could not be read. If another `account` owns it, no request has failed.
+        failed_requests=sum(not hole.account for hole in collection.holes),
         links=links,
         histories=connection.use(LinkHistories).read(links, inquiry.snapshot.accounts),
     )

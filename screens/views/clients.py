@@ -101,7 +101,15 @@ _NO_HOST: tuple[Spans, ...] = (
 
 
 class ClientsScreen(BaseScreen):
-    """A row for each client of the context, worst first."""
+    """A row for each client of the context, worst first.
+
+    `fleet` is what the session knows of all clusters and their status. `show` runs whenever data change, and starts a
+    check of each readable host that has no result yet. `_readings` keeps each host's last result or error in
+    `outcomes`, and the hosts that are being checked in `awaited`. A finished check redraws the screen; `reload` checks
+    all hosts again, and the old results stay until the new ones arrive.
+
+    `_probes` has the stored test results by cluster id, and `_testing` the hosts whose test is running.
+    """
 
     commands: ClassVar[tuple[UiCommand, ...]] = (
         *BaseScreen.commands,
@@ -292,7 +300,11 @@ class ClientsScreen(BaseScreen):
         return row.name
 
     def _rows(self) -> Iterator[ClientRow]:
-        """Yield a row for each client in the settings, with its check result, probes and problems."""
+        """Yield a row for each client in the settings, with its check result, probes and problems.
+
+        `problems` come from the status of the host's clusters, worst first. `path_problems` are those about this host's
+        network path. `known` has all of them, and whether some status is too old for anything to count as healthy.
+        """
         connection = self.session.connection
         for entry in connection.context.clients:
             assigned_clusters = clusters_assigned_to(connection, self.fleet.clusters or (), entry.name)

@@ -50,7 +50,15 @@ _NO_LOCKS: tuple[Spans, ...] = ((("No machine holds a lock.", TextRole.STRONG),)
 
 
 class TeamScreen(BaseScreen):
-    """The locks of all machines."""
+    """The locks of all machines.
+
+    A lock's `target` is what it protects, usually a cluster. It has `expired` if its holder has stopped renewing it;
+    the next change then takes it over.
+
+    Each read sets `_status` and `_error`. `_status` stays None if the context shares no state. If the bucket fails,
+    `_error` says why, and `_status` has what is still known. An error that the read raises is kept in `own.error`
+    instead.
+    """
 
     commands: ClassVar[tuple[UiCommand, ...]] = (*BaseScreen.commands, UNLOCK, VERIFY, OFFLINE, ONLINE)
     main_commands: ClassVar[tuple[UiCommand, ...]] = (UNLOCK, VERIFY, DESCRIBE)

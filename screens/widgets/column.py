@@ -130,7 +130,11 @@ def wrap_spans(spans: Spans, width: int, most: int | None = None) -> Iterator[Sp
 
 
 def merge_spans(spans: Iterable[Span]) -> Iterator[Span]:
-    """Join spaces to the text before them: the terminal draws a line of few pieces faster."""
+    """Join neighbouring spans that look the same: the terminal draws a line of few pieces faster.
+
+    Spans of one role are joined. Spaces are joined to the text before them whatever their role, unless either role has
+    its own background colour (`FILLED`), which would show.
+    """
     merged = ""
     merged_role = TextRole.PLAIN
     for text, role in spans:
@@ -146,7 +150,10 @@ def merge_spans(spans: Iterable[Span]) -> Iterator[Span]:
 
 
 def _cut(spans: Spans, room: int) -> Iterator[Span]:
-    """Cut spans to this width and add an ellipsis, between two words if possible."""
+    """Cut spans to `room` cells and add an ellipsis, so that the result is `room + 1` cells wide.
+
+    An AWS id loses its middle instead of its end. Other text is cut between two words if possible, and padded.
+    """
     for text, role in spans:
         if cell_len(text) > room:
             if re.fullmatch(_ID, text) and room > _SHORTEST_ID:
@@ -183,7 +190,7 @@ class ColumnLayout(NamedTuple, Generic[Item]):
     gap: int = _TIGHT_GAP
 
     def column_at(self, x: int) -> TableColumn[Item] | None:
-        """Return the column at this position."""
+        """Return the column at cell `x` of a line, or None. Cell 0 is reserved for marks, so the columns begin at 1."""
         end = 1
         for column, width in self.columns:
             end += width + self.gap
@@ -193,7 +200,12 @@ class ColumnLayout(NamedTuple, Generic[Item]):
 
 
 def lay_out(columns: Sequence[TableColumn[Item]], items: Sequence[Item], width: int) -> ColumnLayout[Item]:
-    """Lay out the columns in a line of this width. The first character is reserved for marks."""
+    """Lay out the columns in a line of this width. The first character is reserved for marks.
+
+    Each column gets at least its `width`, and those that grow share the rest, as far as a sample of the items needs it.
+    The gap is wide only if every column then still gets all that it wants. What is left goes to the column that
+    `fills`, except for one cell at the right edge.
+    """
     room = width - 1
     min_widths = [column.width for column in columns]
     sample = items[:: max(1, len(items) // _MAX_MEASURED_ROWS)]
