@@ -161,6 +161,16 @@ class StatusChecks(Service):
     ) -> tuple[ClusterStatus, ...]:
         """Read the facts about these clusters, and return their status, worst first.
 
+        All queries run in parallel, and each gives an `Outcome`: a value or an error. It is filed under the name of a
+        field of `Facts`, for its cluster or, if the query has no cluster id, in `shared_facts` for all clusters. Two
+        shared results are first narrowed to each cluster: the restore tests (`drills`), and the journal, which gives
+        the interrupted operations and what hsmctl has already done about problems (`actions`).
+
+        The other fields come from the settings as they apply to the cluster (`context_of`). Among them, `section` is
+        the part of the configuration that suggested commands change, `checked_users` are the crypto users whose keys a
+        complete check lists, `accepted_users` those whose keys need only be counted, and `retired_users` those who are
+        meant to stay locked.
+
         Args:
             deadline: The monotonic time after which a fact that has not arrived is unknown.
             backups: Lists the backups of a cluster id; a caller can supply a cached listing.
@@ -214,6 +224,9 @@ class StatusChecks(Service):
 
     def evaluate(self, facts: Facts, options: StatusOptions, deadline: float) -> ClusterStatus:
         """Turn a cluster's facts into its status.
+
+        Two facts are added first, for the advice on passwords: where the refused ones are stored, and the command that
+        stores those of the crypto users whose keys the last check could not list (`unlisted_owners`).
 
         If HSMs have no metrics, this looks up whether they are new, and judges again. That can cost a request to
         CloudTrail, so it is not done in advance.
@@ -410,7 +423,11 @@ class RegionStatus:
 
 
 def read_regions(regions: Sequence[RegionReader], clock: Clock, seconds: float) -> tuple[RegionStatus, ...]:
-    """Return the results of all regions, in the order given; a silent region does not hide the others."""
+    """Return the results of all regions, in the order given; a silent region does not hide the others.
+
+    An interrupted operation is reported only once: in a cluster's status if one mentions it, or else with the first
+    region that finds it.
+    """
     deadline = clock.monotonic() + seconds
     queries = []
     for region in regions:

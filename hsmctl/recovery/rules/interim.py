@@ -50,7 +50,10 @@ class InterimEvidence:
 
 
 def log_period(manifest_at: datetime, backup_at: datetime) -> tuple[datetime, datetime]:
-    """Return the period between manifest and backup, with a margin for clock skew and for their duration."""
+    """Return the period between manifest and backup, with ten minutes (`CLOCKS_APART`) added at each end.
+
+    The margin allows for clock skew, and for the time that a listing or a backup takes.
+    """
     return min(manifest_at, backup_at) - CLOCKS_APART, max(manifest_at, backup_at) + CLOCKS_APART
 
 
@@ -81,7 +84,8 @@ class Interim:
         self.log_doubt = evidence.log_failure or _log_gap(evidence.logs, manifest.taken_at, backup_at)
         """Why the logs may lack a change; empty if they have all."""
         logged_handles = self._handles_with(self._key_opcodes)
-        # AWS does not promise that logs and listings give a key the same number.
+        # AWS does not promise that logs and listings give a key the same number. They are taken to agree if a logged
+        # handle belongs to a listed key, or if none is logged. The handle 0 stands for an entry that names no key.
         self._numbers_match = not logged_handles or not self._known_handles.isdisjoint(logged_handles - {0})
 
     def blame(self, difference: BackupDifference) -> Blame:
@@ -122,11 +126,14 @@ class Interim:
     def blame_count(self, missing_count: int) -> Blame:
         """Return why the backup lacks this many of the keys that were only counted, not listed.
 
-        The candidates are the unlisted keys whose deletion or creation is in the logs. It is a change if enough of them
-        lie between manifest and backup; a key that was both created and deleted in the logs explains nothing.
+        Such keys have no names, so the number is compared with the *candidates* in the logs: keys that neither the
+        manifest nor the backup lists, and that were deleted (if the manifest is older) or created (if it is newer).
 
-        A count is some minutes old, so changes close to its time make the answer unknown: that is the case if there are
-        enough candidates at any time in the logs. It is unknown too if the logs may lack entries, or if a crypto user
+        It is a change if at least `missing_count` candidates lie between manifest and backup. A key that was both
+        created and deleted in the logs does not count here.
+
+        It is unknown if there are enough candidates only when all in the logs are counted, whatever their time, because
+        the manifest's count is some minutes old. It is unknown too if the logs may lack entries, or if a crypto user
         whose keys were not listed was deleted or created. Otherwise it is the backup's fault.
         """
         handles = self._handles_with(self._key_opcodes) - self._known_handles
@@ -178,9 +185,14 @@ class Interim:
     def _blame_by_time(self, events: Sequence[AuditEntry]) -> Blame:
         """Judge the events that could explain a difference by their time.
 
-        Returns CHANGE if one lies on the manifest's side of the backup's time. Returns UNKNOWN if one lies just on the
-        other side: later than a backup that may still have been running, or earlier by less than the difference between
-        clocks. Returns BACKUP if the events explain nothing, which the callers weigh against other evidence.
+        Returns CHANGE if one lies on the manifest's side of the backup's time: before the backup if the manifest is
+        older, and after it if the manifest is newer.
+
+        Returns UNKNOWN if one lies just on the other side. With an older manifest that is any later event in the logs,
+        because the backup may still have been running. With a newer manifest it is an event less than a minute before
+        the backup, because the clocks can be that far apart (`CLOCK_DIFFERENCE`).
+
+        Returns BACKUP if the events explain nothing, which the callers weigh against other evidence.
         """
         if self._is_manifest_older:
             is_between = any(event.at < self._backup_at for event in events)

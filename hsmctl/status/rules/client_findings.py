@@ -1,5 +1,10 @@
 """Reports for `status` whether clients can use a cluster's HSMs; `cluster_status` calls these functions.
 
+Each `judge_…` function yields `Problem`s, the lines of `status`; a check that passed is one with the severity OK. A
+problem has a few words for a table (`brief`), a sentence (`says`), the name of what it is `about`, and the strength of
+its evidence (`grade`). Its remedy has a `fix`, which a script may run, or a `suggestion`, on which an operator must
+decide.
+
 There are three kinds of evidence. The analysis of the AWS network configuration is made in this run. The results of
 *probes* (real connection tests, by `net probe`) were stored by earlier commands. So were the problems with a host's SDK
 configuration, such as outdated HSM addresses.
@@ -212,12 +217,13 @@ def check_fix(facts: Facts, client: str) -> Fix:
 def judge_skipped_hosts(facts: Facts) -> Iterator[Problem]:
     """Report the broken client hosts that this run's check had to skip, unless another problem names them.
 
-    A check tries the hosts in order until one works; `evidence.host` is that one. If none did, that failure is a
-    problem of its own, and nothing is reported here. A host without any valid HSM address (`is_stranded`) is left to
-    `judge_addresses`.
+    The check of keys and users (`facts.coverage`) tries the hosts in order until one works; `evidence.host` is that
+    one. If none did, that failure is a problem of its own, and nothing is reported here.
 
-    A host that did not answer and may only be stopped raises no alarm if another host was used. It would not have been
-    noticed either if it came later in the settings.
+    Three kinds of skipped host are not reported. A host that uses a tunnel or lacks cloudhsm-cli may be as intended,
+    and is not `is_broken`. A host without any valid HSM address (`is_stranded`) is left to `judge_addresses`. A host
+    that did not answer (`may_be_stopped`) raises no alarm if another host was used: it would not have been noticed
+    either if it came later in the settings.
     """
     if not isinstance(facts.coverage, Ok):
         return

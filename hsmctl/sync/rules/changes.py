@@ -76,7 +76,11 @@ def _replica_changes(before: Report | None, after: Report) -> Iterator[SyncChang
 
 
 def _key_changes(before: Report | None, after: Report) -> Iterator[SyncChange]:
-    """Yield a change for each key that was added or removed, or whose state on a replica has changed."""
+    """Yield a change for each key that was added or removed, or whose state on a replica has changed.
+
+    For example, a key goes from "missing" to "fine" on hsm-a once it has been copied there. A key that has no row any
+    more is reported only as removed, because it would otherwise seem to have become fine.
+    """
     if before is not None:
         yield from _added_and_removed_keys(before, after)
     old_cells = _wrong_cells(before) if before else {}
@@ -107,7 +111,12 @@ def _added_and_removed_keys(before: Report, after: Report) -> Iterator[SyncChang
 
 
 def _wrong_cells(report: Report) -> Mapping[tuple[Identity, str], str]:
-    """Return the state of every key that differs or is changing, by key and replica name."""
+    """Return the states that are worth reporting, by key and replica name.
+
+    They come from two kinds of rows. In `differences`, a key is missing on a replica, or has another value or other
+    attributes there. In `unsettled`, a key changed during the check (CHANGING), or is missing but so new that it may
+    still be copied (HEALING). A row's cells are in the order of `report.readings`, one for each replica.
+    """
     names = [reading.replica.name for reading in report.readings]
     return {
         (row.identity, name): cell

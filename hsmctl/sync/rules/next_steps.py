@@ -1,12 +1,17 @@
 """Decides what the operator should do next about a sync finding, a failed HSM or a hold.
 
-`sync check`, `status` and the screens all get their advice here. The result is a list of `NextStep`s, of which some are
-`done` and one is `due`; if several are due, the operator chooses. Steps are derived afresh from the `Situation` (the
-cluster, its hold, stored checks and the journal), so none is stored as done.
+`sync check`, `status` and the screens all get their advice here, as a list of `NextStep`s. Some steps are `done` and
+one is `due`; if several are due, the operator chooses. Nothing is stored as done: the steps are derived afresh from the
+`Situation`, which has the cluster, the journal and the stored results of earlier checks (`observations`).
 
-A hold is a mark that makes hsmctl refuse deletions on a cluster. A purchase is an HSM that hsmctl has ordered. A faulty
-HSM is one that lacks a key, and a failed HSM is degraded or unhealthy. `SETTLED` is the 15 minutes that a key may take
-to reach every HSM.
+For example, hsm-a lacks a key. The advice is to set a *hold*, a mark that makes hsmctl refuse deletions on the cluster,
+and to wait the 15 minutes (`SETTLED`) that a key may take to reach every HSM. Then the operator either asks AWS
+Support, or adds an HSM, verifies that it has the key, releases the hold and removes hsm-a.
+
+A *faulty* HSM lacks a key, and a *failed* HSM is degraded or unhealthy. A *purchase* is an HSM that hsmctl has ordered.
+A check learns of keys in three ways: from CloudWatch's key *counts* of each HSM, from a *listing* of one crypto user's
+keys, or from a *reading* of each HSM separately. The keys of users that were not listed (`unlisted_owners`) show only
+in the counts.
 
 The advice has three limits. It buys at most one new HSM for each faulty one. No command in it overrides the guard
 against losing the last copy of a key. Where that leaves no way forward, it ends with AWS Support.
@@ -62,7 +67,12 @@ _REPLACEMENT_DID_NOT_HELP = "An HSM was added for this already, and that did not
 def with_next_steps(findings: Sequence[SyncFinding], situation: Situation) -> tuple[SyncFinding, ...]:
     """Return the findings, each with its steps: those that are done, those due now, and later ones.
 
-    After the first `MOST_DETAILED` findings, keys that the same HSMs lack share one list of steps, which saves time.
+    Each finding is advised alone at first. To save time after the first `MOST_DETAILED` (100) findings, keys that the
+    same HSMs lack share one list of steps. Such a key has the cause MISSING, or LOST if those HSMs once had it.
+
+    Two corrections follow. If `hsm remove` is due anywhere, a finding that would advise a hold gets the steps of that
+    removal instead, because a new hold would block it. And if an interrupted operation blocks a due step, resuming that
+    operation comes first.
     """
     steps_by_group: dict[object, Steps] = {}
     advised_findings = []
@@ -192,7 +202,9 @@ def _were_keys_checked_since(gap: SyncFinding, situation: Situation) -> bool:
 def _differing_key_steps(finding: SyncFinding, situation: Situation) -> Steps:
     """Return the steps for a key that differs and for which no repair is known.
 
-    If only the HSM is known but not the attribute, another check finds that out. Otherwise: hold, and ask AWS Support.
+    A finding that names HSMs with other attributes but has no details (`clues`) does not say which attribute differs,
+    so a check with a login comes first. Otherwise the steps are to set a hold, ask AWS Support and check again. That
+    check is `--deep` if the difference shows only when the key is used (FAILED_PROOF).
     """
     if finding.severity is SyncSeverity.ATTRIBUTES and finding.hsms and not finding.clues:
         return _mark_due(_check_step(situation, "Find out which attribute differs", {"--via": "login"}))
@@ -209,16 +221,19 @@ class _MissingKeyAdvice:
     The full sequence is: set a hold, wait 15 minutes for AWS to copy the key, then either ask AWS Support or add an
     HSM, verify that the new HSM has the key, release the hold, remove the faulty HSM and check again.
 
-    The finding is either a listed key, or a lasting gap in the key counts. The second is how the key of a user shows
-    whose password hsmctl lacks. Only counts can then verify the new HSM.
+    The finding is of one of two kinds. Either a listing has shown the key, or an HSM's key count stays below the others
+    (a *gap*). A missing key of a user whose password hsmctl lacks shows only as a gap, and only counts can then verify
+    the new HSM.
     """
 
     def __init__(self, finding: SyncFinding, situation: Situation) -> None:
         """Work out which HSMs have joined since the problem began, and which were ordered for it.
 
-        `_is_listed` is False for a gap in the counts. `_original_ids` are the HSMs that the cluster had when the
-        problem was first found (`first_hsms`). A gap in the counts does not store those, so for it they are the present
-        HSMs that were not ordered for it.
+        `_is_listed` is False for a gap in the counts. `_remaining_hsms` are the ACTIVE, healthy HSMs other than the
+        faulty ones. `_key_problems` are the stored open problems which say that a key of this name is not on every HSM.
+
+        `_original_ids` are the HSMs that the cluster had when the problem was first found (`first_hsms`). A gap in the
+        counts does not store those, so for it they are the present HSMs that were not ordered for it.
         """
         self._finding = finding
         self._situation = situation
@@ -239,9 +254,26 @@ class _MissingKeyAdvice:
     def steps(self) -> Steps:
         """Return the steps for the stage that the repair has reached.
 
-        The cases are, in order: an HSM is joining, leaving or has failed; the new HSM lacks the key too; the faulty HSM
-        is unknown; a replacement exists; one was bought and did not help; the faulty HSM may have another last copy;
-        some users' keys are unlisted; and the plain case.
+        Every list begins with the hold. The first case that applies decides the rest:
+
+        1. An HSM is joining, leaving or has failed: deal with that first. If a faulty HSM is already being deleted, it
+        is too late for a hold, which is then shown as done.
+
+        2. An HSM that has joined is faulty too: read each HSM to confirm that. If the key is not listed or a reading
+        cannot help, ask AWS Support.
+
+        3. It is not known which HSM lacks the key: ask AWS Support, or read each HSM.
+
+        4. A replacement has joined: verify it, then remove the faulty HSM.
+
+        5. As many HSMs were ordered as the advice allows, and none is a replacement now: ask AWS Support.
+
+        6. The faulty HSM may have the last copy of a key or user (`copies_at_risk`): as in case 3, because its removal
+        would be refused and a new HSM would be bought in vain.
+
+        7. Some crypto users' keys are unlisted: get them listed, or add an HSM despite that risk.
+
+        8. Otherwise the repair is at its beginning, and the full sequence is returned.
         """
         situation = self._situation
         hold = _set_hold_step(self._finding, situation)
@@ -307,24 +339,28 @@ class _MissingKeyAdvice:
     def _steps_after_purchase(self, hold: NextStep, earlier_steps: Steps, verify: NextStep, removal: Steps) -> Steps:
         """Return the steps once a replacement has joined: verify it, and then remove the faulty HSM.
 
-        The removal becomes due only if every remaining HSM is shown to have the key, and no other last copy is at risk.
-        If the HSMs cannot be read one by one, the new HSM's counts must show it, 15 minutes after the purchase.
+        The verification is done if every remaining HSM is shown to have the key, and the faulty HSM has no other last
+        copy. The release of the hold and the removal then follow, unless some users' keys must first be listed.
+
+        Until then, the due step is the best remaining way to verify. If only counts can do that, because the key is not
+        listed or the last reading failed, it is a check 15 minutes after the purchase. If that check has been made, or
+        a reading cannot help for another reason, it is AWS Support. Otherwise it is to read each HSM.
 
         Args:
             earlier_steps: The steps between the hold and the verification.
         """
         situation = self._situation
-        counted_at = max((purchase.ended for purchase in self._purchases), default=self._since) + SETTLED
-        if self._is_on_remaining_hsms(counted_at) and not situation.copies_at_risk(self._faulty_ids):
+        counts_settled_at = max((purchase.ended for purchase in self._purchases), default=self._since) + SETTLED
+        if self._is_on_remaining_hsms(counts_settled_at) and not situation.copies_at_risk(self._faulty_ids):
             if situation.unlisted_owners:
                 return _mark_due(
                     hold, *earlier_steps, replace(verify, done=True), _listing_step(situation, self._faulty_ids)
                 )
             return _mark_due(replace(hold, done=True), *earlier_steps, replace(verify, done=True), *removal)
         obstacle = self._why_reading_is_useless()
-        if (situation.reading_failure or not self._is_listed) and self._last_checked_at() < counted_at:
+        if (situation.reading_failure or not self._is_listed) and self._last_checked_at() < counts_settled_at:
             verify = _check_later_step(
-                counted_at, situation, "The counts can then show whether the new HSM has the key."
+                counts_settled_at, situation, "The counts can then show whether the new HSM has the key."
             )
         elif obstacle or not self._is_listed:
             return _mark_due(hold, *earlier_steps, _support_step(situation, obstacle or _REPLACEMENT_DID_NOT_HELP))
@@ -365,7 +401,11 @@ class _MissingKeyAdvice:
         return purchase.began >= began or situation.has_spare(self._faulty_ids)
 
     def _has_replacement(self) -> bool:
-        """Return whether an HSM has joined, and the cluster is large enough without the faulty HSMs."""
+        """Return whether an HSM has joined, and the cluster is large enough without the faulty HSMs.
+
+        It is large enough if it keeps its original number of HSMs, or if `has_spare` holds: two working HSMs remain,
+        and no AZ has more of them than the AZ of a faulty HSM.
+        """
         has_old_size = len(self._remaining_hsms) >= len(self._original_ids)
         return bool(self._joined_ids) and (has_old_size or self._situation.has_spare(self._faulty_ids))
 
@@ -387,7 +427,11 @@ class _MissingKeyAdvice:
         )
 
     def _why_reading_is_useless(self) -> str:
-        """Return why reading each HSM again would not help; empty if it may."""
+        """Return why reading each HSM again would not help; empty if it may.
+
+        Either the last recent reading failed, or all present HSMs were read since the problem began. In the second case
+        the location of this key is known, so the reason given is another last copy on the faulty HSM.
+        """
         situation = self._situation
         if situation.reading_failure:
             return f"Neither the counts nor a reading of each HSM can show the key ({situation.reading_failure})."
