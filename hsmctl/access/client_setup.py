@@ -1,9 +1,12 @@
 """Plans the changes of `client configure`, `client fix`, `client install-ca` and `client add`.
 
-Each method reads a client host, compares it with the cluster, and returns a `Plan` whose steps `client_steps.py` builds
-and runs. A host has several *components* of the SDK, such as cloudhsm-cli or the PKCS#11 library. Each has its own
-configuration file, which AWS's *configure tool* for that component writes (`own_tool` is false for a file that no tool
-writes).
+Each method reads a client host into a `ClientState`, compares it with the cluster, and returns a `Plan` whose steps
+`client_steps.py` builds and runs.
+
+A host has several *components* of the SDK, such as cloudhsm-cli or the PKCS#11 library. Each has its own configuration
+file, which AWS's *configure tool* for that component writes (`own_tool` is false for a file that no tool writes). The
+file has an *entry* for each cluster, with its HSM addresses and perhaps its id. A host *serves* the clusters that it is
+configured for.
 
 Throughout, `pair` is a client certificate with its key for mutual TLS, and `ca` is the path of the customer CA's file,
 or empty for the configured one. A host with a *tunnel* reaches the HSMs through a forwarded port instead of their own
@@ -106,10 +109,14 @@ class ClientSetups(Service):
         return replace(plan, warnings=(*plan.warnings, untrusted))
 
     def plan_set_up(self, cluster: Cluster, host: str, ca: str = "", pair: CertificatePaths | None = None) -> Plan:
-        """Plan what a host lacks to be a client: the CA first, as in AWS's guide, then the addresses. It may be empty.
+        """Plan what a host lacks to be a client: the CA first, as in AWS's guide, then the addresses.
 
-        Raises:
-            Conflict: the host serves another cluster, or for the reasons of `plan_configure` and `plan_install_ca`.
+        The CA is written to each configured path that does not hold it yet. The addresses are written if a client
+        certificate is given, or if `client check` finds a fault that writing them repairs (`FIXED_BY_ADDRESSES`). If
+        nothing is needed, the plan has no steps, and the host's files need not be writable.
+
+        Raises Conflict if the host serves another cluster, if addresses are needed and it uses a tunnel, or for the
+        reasons of `plan_configure` and `plan_install_ca`.
         """
         state = self.connection.clients.inspect(host)
         owners = self.ownership()
@@ -385,7 +392,13 @@ class ClientSetups(Service):
         steps: Sequence[Step],
         pair: CertificatePaths | None = None,
     ) -> Plan:
-        """Build the plan for one host from its steps, adding a final check and the warnings."""
+        """Build the plan for one host from its steps, adding a final check and the warnings.
+
+        There are up to three warnings, the gravest first. The host may lose other clusters: those that it serves
+        instead of this one, and those whose entry a step takes over (`replaces`). New addresses end its use of a
+        tunnel. And applications must be restarted, unless the steps only install packages. With the first warning come
+        the commands that move the host to this cluster in the settings.
+        """
         sets_addresses = any(map(writes_addresses, steps))
         addresses = _addresses_by_component(cluster, state) if sets_addresses else {}
         check = final_check_step(state.host, addresses, pair, cluster.cluster_id)
@@ -430,7 +443,10 @@ class ClientSetups(Service):
 
 
 def _check_changeable(state: ClientState) -> None:
-    """Raise Denied if hsmctl's login on the host cannot change the client's files."""
+    """Raise Denied if hsmctl's login on the host cannot change the client's files.
+
+    `state.locked` is then the reason, and `state.unlock` the fix.
+    """
     if state.locked:
         raise Denied(f"the CloudHSM client of {state.host}", state.locked, state.unlock)
 

@@ -1,9 +1,14 @@
 """Stores keys and certificates from files on a token, for `key import` and `key cert import`.
 
 `Imported` is the parsed content of a file, with a PKCS#11 template, and `ImportOptions` (`wanted`) has the operator's
-label, id and attributes. A key is first created from its plain value. If the token refuses that, or the key is to have
-a quorum, it is wrapped locally and unwrapped on the token with temporary *transport keys*. Exports are in
-`exporting.py`.
+label, id and attributes. Exports are in `exporting.py`.
+
+A key is normally created from its plain value. It is instead wrapped locally, and unwrapped on the token with temporary
+*transport keys*, in two cases: the token refuses plain values, or the key is to have a *quorum*, a number of approvals
+that its use needs.
+
+Tokens do not always apply a template, so `remove_excess_rights` clears any permission of a new key that the template
+denies. If that fails, it deletes the key and raises Conflict.
 """
 
 from __future__ import annotations
@@ -81,7 +86,11 @@ class KeyImportExport(Service):
     ) -> tuple[Key, ...]:
         """Import an object and its certificates, all or nothing; return them as the token lists them.
 
-        A secret is wrapped first if the token requires that.
+        CloudHSM's limits and the context's permission to write are checked first; `break_glass` is the operator's
+        reason for changing a protected context, and goes into the journal. On the token, the certificates are stored,
+        then the public key if one is needed, and the object itself last. If the token refuses a later part, the nested
+        `with` blocks delete the earlier ones. `track_creation_request` records whether the key exists, or may exist
+        after an uncertain error.
 
         Raises UsageError if the requested attributes contradict each other.
 
@@ -244,25 +253,33 @@ class KeyImportExport(Service):
     def _import_by_unwrapping(
         self, replica: Replica, token: Token, imported: Imported, template: Mapping[str, Value], access: KeyAccess
     ) -> Key:
-        """Wrap the key locally for a temporary key pair of the token, and unwrap it on the token."""
+        """Wrap the key locally for a temporary key pair of the token, and unwrap it on the token.
+
+        The token creates an RSA pair. Locally, the key is wrapped with an AES key (`wrapped_key`), and the AES key is
+        encrypted for that pair with OAEP (`encrypted_aes_key`). The token unwraps the AES key, and with it the imported
+        key.
+
+        Only cloudhsm-cli can set a quorum, so `NewKeyAccess` does the last unwrap with it if `access` has one.
+        Otherwise PKCS#11 does, with AES key wrap with padding under the token's own name for that mechanism.
+        """
         facts = token.objects.describe()
         transport = self.use(TransportKeys)
-        wrap = aes_key_wrap(facts)
+        wrap_mechanism = aes_key_wrap(facts)
         hash_name = oaep_hash(facts)
         # Leave out the key's values, which travel in the wrapped data; class and type must still be named.
         attributes = {
             name: value for name, value in template.items() if name not in imported.template or name in _TYPE_ATTRIBUTES
         }
         with transport.temporary(replica, token) as name:
-            values = transport.create_key_pair(token, name)
-            sealed, data = KeyFormats().seal(
-                values["modulus"], values["public_exponent"], hash_name, imported.wrapped_form
+            public_values = transport.create_key_pair(token, name)
+            encrypted_aes_key, wrapped_key = KeyFormats().seal(
+                public_values["modulus"], public_values["public_exponent"], hash_name, imported.wrapped_form
             )
-            aes_key = transport.unwrap_aes_key(token, sealed, hash_name, name)
+            aes_key = transport.unwrap_aes_key(token, encrypted_aes_key, hash_name, name)
             if access.has_quorum:
-                key = self.use(NewKeyAccess).unwrap(replica, token, aes_key, data, _KEY_WRAP, attributes, access)
+                key = self.use(NewKeyAccess).unwrap(replica, token, aes_key, wrapped_key, _KEY_WRAP, attributes, access)
             else:
-                key = token.uses.unwrap(aes_key, data, wrap, attributes)
+                key = token.uses.unwrap(aes_key, wrapped_key, wrap_mechanism, attributes)
             return remove_excess_rights(token, key, attributes)
 
 

@@ -3,6 +3,10 @@
 `Setup.run` goes through three parts: the account and its clusters (`account.py`), the client hosts (`hosts.py`), and
 the crypto users' passwords (`users.py`). It ends with a sync check of each cluster, which tests whether all HSMs hold
 the same keys. It only reads from AWS and from hosts; the answers are saved as a context in the configuration file.
+
+`Answers` are those that command-line options give in advance, and the `Dialog` asks for the rest. The `Draft` is the
+context as saved so far, with a connection on which settings can be tried out; `draft.drop()` returns that connection to
+the saved settings. An *omission* is something that stays unchecked: `omit` shows it and records it for the result.
 """
 
 from __future__ import annotations
@@ -95,6 +99,10 @@ class Setup:
     def run(self, flags: Flags, on_saved: Callable[[Connection], object]) -> SetupResult:
         """Set up the context that the options choose, and check its clusters.
 
+        The setup ends after the account if that part has recorded an omission, which means that it found no cluster or
+        could not list them. During the other parts, `cli_trial` passes the exchanges with cloudhsm-cli to a transcript,
+        so that an unexpected format can be reported.
+
         Raises Interrupted if the operator has ended the setup.
 
         Raises HsmctlError if no sign-in has worked, or the file cannot be written.
@@ -131,6 +139,7 @@ class Setup:
 
     def _usable_clusters(self, connection: Connection) -> list[Cluster]:
         """Return the selected clusters that can be checked, and report the others as omitted."""
+        # Cache AWS's responses during the questions; `_set_up` drops the cache before the checks.
         connection.account.keep_answers()
         selected_names = self._conversation.answers.clusters
         clusters = []
@@ -146,11 +155,16 @@ class Setup:
         return clusters
 
     def _set_up(self, draft: Draft, clusters: Sequence[Cluster]) -> list[FirstCheck]:
-        """Set up the hosts and the crypto users of the clusters, then check each cluster."""
+        """Set up the hosts and the crypto users of the clusters, then check each cluster.
+
+        Users are set up only for clusters with a connected host; that yields the users as whom the check may log in. A
+        failure there is an omission, and the cluster is still checked. A password source from the options that no
+        cluster has used makes the setup count as failed.
+        """
         conversation = self._conversation
         hosts = HostSetup(conversation, draft, clusters)
         hosts.run()
-        unused_answers = set(conversation.answers.password_sources)
+        unused_password_sources = set(conversation.answers.password_sources)
         allowed_users: dict[str, list[str]] = {}
         for cluster in filter(hosts.connected_host, clusters):
             users = UserSetup(conversation, draft, cluster, is_new=hosts.is_new(cluster))
@@ -160,8 +174,8 @@ class Setup:
                 raise
             except HsmctlError as error:
                 conversation.omit(f"The users of {title(cluster)} could not be set up: {error}", error.hint)
-            unused_answers -= users.used_answers
-        for user in sorted(unused_answers):
+            unused_password_sources -= users.used_answers
+        for user in sorted(unused_password_sources):
             conversation.dialog.tell(Mark.BAD, f"The password source of {user} was not saved: no such user was found")
             conversation.has_failed = True
         draft.connection.account.forget_answers()

@@ -1,8 +1,13 @@
 """Derives the settings of one cluster from those of its context.
 
-A context can differ by cluster in two ways. A TOML table `cluster.ID` or `cluster.NAME` overrides settings for one
-cluster, where NAME is its Name tag. And the placeholder `{cluster}` in a password's source or in `customer_ca` stands
-for each cluster's name. `for_cluster` applies both.
+A context, a named set of settings, can differ by cluster in two ways. A TOML table `cluster.ID` or `cluster.NAME`
+overrides settings for one cluster, where NAME is its Name tag; `context.cluster` holds these tables by ID or NAME. And
+the placeholder `{cluster}` in a password's source or in `customer_ca` stands for each cluster's name. `for_cluster`
+applies both.
+
+A `Source` says where a password is read. Its `where` holds the words of the location, such as a path, a secret's name,
+or a command with its arguments. For example, the path `vault/{cluster}/admin` becomes `vault/prod/admin` for the
+cluster named prod.
 """
 
 from __future__ import annotations
@@ -56,7 +61,11 @@ def placeholder_value(cluster_id: str, name: str) -> str:
 
 
 def depends_on_name(context: Context, cluster_id: str) -> bool:
-    """Return whether the settings of this cluster can only be known with its Name tag."""
+    """Return whether the settings of this cluster can only be known with its Name tag.
+
+    A table by id takes precedence, so with one only a placeholder needs the name. Without one, any table by name may be
+    this cluster's.
+    """
     if cluster_id in context.cluster:
         return has_placeholder(_apply_table(context, context.cluster[cluster_id]))
     return has_placeholder(context) or any(not key.startswith(ID_PREFIX) for key in context.cluster)

@@ -3,6 +3,10 @@
 They connect through AWS's JCE provider or through SunPKCS11, as `Integration.library` says. `files.py` adds the result
 to the files that `integration apply` writes on the host: an `OwnFile` is a whole file, and a `MarkedBlock` is inserted
 into an existing one. The set-up follows the CloudHSM user guide, page third-offload-linux-jsse.
+
+An `Integration` holds the settings of one such program. Its `module` is the path of the provider's jar or of the
+PKCS#11 library, and `home` is Tomcat's configuration folder. `path(name)` is a file in the integration's own folder on
+the host, where the script `run` starts a command with the program's environment variables.
 """
 
 from __future__ import annotations
@@ -97,7 +101,11 @@ def register_key_command(integration: Integration, key: ServiceKey) -> tuple[str
 def _provider_files(integration: Integration) -> Iterator[OwnFile]:
     """Yield the files that configure and register the security provider.
 
-    It is registered last, because with a higher priority it would take over work that belongs in software.
+    It is registered after the `java_providers` that the host's Java already has, because with a higher priority it
+    would take over work that belongs in software.
+
+    The key store file of the JCE provider starts empty, and `register_key_command` fills it. Its content does not
+    follow from the settings (`derived=False`), so it cannot be compared with them.
     """
     if integration.library is HsmLibrary.SUNPKCS11:
         slot = "slotListIndex = 0" if integration.token_slot is None else f"slot = {integration.token_slot}"

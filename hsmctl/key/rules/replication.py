@@ -2,8 +2,11 @@
 
 `KeyReplication` reads both clusters with cloudhsm-cli into `ClusterContent`, and puts the preconditions from here into
 the plan of `key copy --replicate`. A key has the same key reference on a cluster and its clones, and a key that the
-clone holds is never replaced. *Coverage* is cloudhsm-cli's word for whether every HSM has a key or user. See the user
-guide on key replicate and user replicate.
+clone holds is never replaced. See the user guide on key replicate and user replicate.
+
+A `ReportedKey` is one key as `key list --verbose` prints it. *Coverage* is cloudhsm-cli's word for whether every HSM
+has a key or user, and is FULL if so. A key's `owners` and `shared` map user names to such a coverage, and `differing`
+names the attributes on which the HSMs disagree.
 """
 
 from __future__ import annotations
@@ -53,7 +56,14 @@ def key_name(key: ReportedKey) -> str:
 
 
 def chosen_keys(keys: Sequence[ReportedKey], choose: Callable[[Sequence[Key]], Sequence[Key]]) -> list[ReportedKey]:
-    """Return the reports of the keys that `choose` selects, and of the public keys that belong to them."""
+    """Return the reports of the keys that `choose` selects, and of the public keys that belong to them.
+
+    A public key belongs to a selected private key if it has the same type, check value and owners. A private key
+    without a check value brings no public key along.
+
+    Args:
+        choose: Applies the operator's selection. It takes PKCS#11 `Key`s, so the reports are converted for it.
+    """
     keys_by_reference = {
         key.reference: _as_key(identity, key) for identity, reports in reports_of(keys).items() for key in reports
     }
