@@ -2,7 +2,11 @@
 
 The fleet screen, which lists all clusters, is always at the bottom of the stack. At most one other screen lies on it,
 and modal windows lie on that. A *noun* is the name of a screen, such as `key`; a `ScreenLocation` adds the cluster, row
-and token to show. The base class `SessionApp` reads and refreshes the data.
+and PKCS#11 token to show.
+
+A *context* is a named set of settings, such as an AWS account. A `ContextSession` is one open context in one region,
+and its `fleet` holds what was read there. `self.sessions` is the group of all open sessions. The base class
+`SessionApp` reads and refreshes their data, and publishes `changed` when new data has arrived.
 """
 
 from __future__ import annotations
@@ -211,6 +215,7 @@ class HsmctlApp(SessionApp):
     def action_new(self) -> None:
         """Open the wizard for a new cluster."""
         self.go(INITIALIZATION.name, None)
+        # Make the wizard's screen run its command `begin`.
         self.current_screen.post_message(HandedOver("begin", ""))
 
     def action_last(self) -> None:
@@ -386,6 +391,9 @@ class HsmctlApp(SessionApp):
 
         That is the only cluster or, in a context without AWS, the tokens. Nothing happens if the user is already typing
         or has opened another screen.
+
+        This is called for all new data, but acts only while `_start_on` names a screen. The start of the app and each
+        switch of contexts set that name; the first listing or any visit to a screen clears it.
         """
         clusters = self.sessions.fleet.clusters
         if not self._start_on or clusters is None:

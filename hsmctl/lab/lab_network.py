@@ -1,11 +1,12 @@
 """The emulated network of a running lab: what EC2 reports about it, and which client hosts can reach which HSMs.
 
-The network exists only as a "document": a dict with the rows that the describe operations of EC2 and Direct Connect
-return. It is rebuilt for each request from a `NetworkPlan` (addresses and ids), the injected network faults, and the
-changes that users made through the AWS API.
+The lab is hsmctl's local emulation of CloudHSM. Its network exists only as a "document": a dict with the rows that the
+describe operations of EC2 and Direct Connect return. It is rebuilt for each request from a `NetworkPlan` (addresses and
+ids), the network faults that were injected on purpose, and the changes that users made through the AWS API.
 
 If hsmctl's network analysis of that document says that a client host cannot reach an HSM, the HSM is told to refuse the
-host, so that probes agree with the analysis. The lab's own connections to the HSMs (`tls:`) are never blocked.
+host, so that connection tests agree with the analysis. The lab's own connections to the HSMs, whose addresses begin
+with `tls:`, are never blocked.
 """
 
 from __future__ import annotations
@@ -137,6 +138,11 @@ class LabNetwork:
         return document
 
     def _update_hsms(self, hsm_id: str | None) -> None:
+        """Analyze the current network, and tell each HSM, or only `hsm_id`, which client hosts to refuse.
+
+        The inbound rules that users have added are held by moto, the EC2 emulator, and not by the document. They are
+        merged in here, so that the analysis sees them.
+        """
         plan = self.plan
         document = self._build_document(plan)
         added_rules = self.added_rules()
@@ -150,6 +156,9 @@ class LabNetwork:
 
     def _set_client_access(self, hsm_id: str, blocked_hosts: bytes | None, *, foreign: bool) -> None:
         """Tell an HSM which client hosts to refuse and which certificate to present, if that has changed.
+
+        Both are files in the HSM's folder: `closed` and `foreign_certificate`. Nothing is written if the folder has no
+        record of an HSM.
 
         Args:
             blocked_hosts: The names of the hosts, separated by spaces; empty blocks all hosts, and None blocks none.
@@ -197,9 +206,10 @@ def _hsm_interfaces(cluster: ClusterRecord) -> list[HsmInterface]:
 def _blocked_hosts(snapshot: Snapshot, plan: NetworkPlan, interface: HsmInterface) -> bytes | None:
     """Return the names of the client hosts that cannot reach an HSM: empty for all, None for none.
 
-    This is the content of the file `NodeFolder.closed`.
+    This is the content of the file `NodeFolder.closed`. A plan describes the network as seen from one client host,
+    whose number is its `host`; `plan.hosts` has such a plan for each of the `plan.clients` hosts.
     """
-    names = [host_name(host.host) for host in plan.hosts if _is_blocked(snapshot, host, interface)]
+    names = [host_name(host_plan.host) for host_plan in plan.hosts if _is_blocked(snapshot, host_plan, interface)]
     if not names:
         return None
     if len(names) == plan.clients:

@@ -1,8 +1,12 @@
 """Rewords the texts of a plan, which are written for the shell, for the UI's confirmation window.
 
-A plan describes a change as steps, safety checks and warnings. Here the cluster's id becomes its name, and advice about
-command-line options becomes advice about the window's fields and keys. A *waiver* is an option that overrides a failed
-check.
+A plan describes a change as steps, safety checks and warnings. A *waiver* is an option that overrides a failed check. A
+text can be an `Advice`, a string that remembers which of its parts are commands; `parts_of` splits it and `join_text`
+joins it again.
+
+Here the cluster's id becomes its name. `WindowWording.reword` then adapts the advice: an option becomes an instruction
+to fill in a field, a `config set` command becomes a field or a key to press where possible, and a waiver becomes a
+request for a reason.
 """
 
 from __future__ import annotations
@@ -46,7 +50,7 @@ def waiver_words(option: str) -> str:
 
 
 def failed_check_fixes(plan: Plan) -> list[str]:
-    """Return the next steps of the checks that a plan has failed."""
+    """Return the fixes of the checks that a plan has failed, including waived ones, each check once."""
     return [check.fix for check in fold_checks(summarize_plan(plan)).for_decision if not check.holds]
 
 
@@ -138,6 +142,7 @@ class PlanWording:
         return join_text("", map(self._part_with_cluster_name, parts_of(text)))
 
     def _part_with_cluster_name(self, part: str) -> str:
+        """Replace the id in one part of a text, unless that part is a command or the id follows an option."""
         if isinstance(part, Advice):
             return part
         words = part.split(" ")

@@ -1,9 +1,12 @@
 """The data of the Network screen: which client can reach which HSM.
 
 A *pair* or *path* is one client and one HSM. Its `PairResult` comes from analyzing the AWS configuration (routes,
-security groups, network ACLs). A *probe* is a real connection test from a client host, run now or stored earlier.
-`Reachability` combines both into a status symbol for each path and a verdict for the screen; `read_network.py` creates
-it.
+security groups, network ACLs). A *probe* is a real connection test from a client host: `answers` has those that this
+screen has run, and `past_tests` the stored ones. `Reachability` combines all this into a status symbol for each path
+and a verdict for the screen; `read_network.py` creates it.
+
+A symbol is a `Mark`, and a lower `rank` is worse. From worst to best, a path is BAD (blocked), UNREADABLE (unknown),
+PARTIAL (degraded), REPORTED (allowed by the configuration) or PROVED (reached by a probe).
 """
 
 from __future__ import annotations
@@ -64,6 +67,7 @@ class Reachability:
     links: Mapping[str, Sequence[Link]] = field(default_factory=dict)
     """The peerings, VPNs and other links on each client's paths, by the client's id or address."""
     histories: Histories = field(default_factory=Histories)
+    """The state of each link over the last day, from CloudWatch."""
     reach: ClientReach | None = None
     """The same paths in the form that the rules of `hsmctl status` take."""
     admissions: Mapping[str, tuple[str, str]] = field(default_factory=dict)
@@ -178,7 +182,13 @@ class Reachability:
         return _WORDS.get(mark, "allowed")
 
     def verdict(self, zones: Mapping[str, str]) -> tuple[Mark, str, str]:
-        """Return the sign, the word and the sentence for the worst client. `zones` has the zone of each HSM."""
+        """Return the mark, the word and the sentence of the screen's banner. `zones` has the zone of each HSM.
+
+        If even the worst path is open, the sentence covers all clients. Otherwise it is about the worst client and the
+        HSMs to which its paths have the worst mark, and only counts the other clients with problems. The HSMs are named
+        as exactly as possible: one id, all HSMs, all those of one zone, or else a count. An example is "app1 cannot
+        reach the 2 HSMs in eu-central-1a (and 1 more client with problems)".
+        """
         client_paths = self.client_paths
         hsms = self.hsms
         worst = self.worst(client_paths[0])

@@ -27,6 +27,11 @@ class SshAliases:
     """The `Host` entries of an SSH configuration file, by default the user's. An unreadable file has none."""
 
     def __init__(self, config: Path | None) -> None:
+        """Read the file into `_hostnames`, which maps each `Host` pattern to its HostName, or to "" if it has none.
+
+        For example, `Host app1 web*` followed by `HostName 10.0.0.5` maps both patterns to that address. As in ssh, the
+        first HostName of a pattern wins. Negated patterns and `*` are left out, because they identify no machine.
+        """
         self._hostnames: dict[str, str] = {}
         patterns: list[str] = []
         for keyword, words in _settings(config or Path.home() / ".ssh" / "config", _DEEPEST_INCLUDE):

@@ -1,8 +1,11 @@
 """`net explain`: show which clients can reach which HSMs, and where and why a path is blocked.
 
-The command analyzes a snapshot of the AWS network configuration and sends no packets. Each combination of client, HSM,
-port and address family is a "pair" with its own verdict and findings. The text output draws one path for each cause of
-failure, with its fix; `_monitoring_result` serves monitoring formats such as Nagios.
+The command analyzes a snapshot of the AWS network configuration and sends no packets. `load_inquiry` reads the snapshot
+from AWS or a file, together with the clients, HSMs and ports to check. `explained` analyzes that into a `NetReport`,
+and `document` converts the report to what is printed.
+
+Each combination of client, HSM, port and address family is a "pair" with its own verdict and findings. The text output
+draws one path for each cause of failure, with its fix; `_monitoring_result` serves monitoring formats such as Nagios.
 """
 
 from __future__ import annotations
@@ -133,6 +136,12 @@ def document(report: NetReport, names: Mapping[str, str]) -> NetExplained:
 
 
 def _lines(document: NetExplained, page: Page) -> Iterator[str]:
+    """Yield the text output.
+
+    If all pairs are reachable, that is one sentence and any remarks. Otherwise it is the verdict, a table of the pairs
+    if there are several causes, and one drawn path for each cause. `-o wide` always has the table, and draws every
+    pair.
+    """
     if document.verdict == NetVerdict.REACHABLE and not page.wide:
         clients = list(dict.fromkeys(row.client_label for row in document.pairs))
         hsms = pluralize(len({row.hsm for row in document.pairs}), "HSM")
@@ -214,6 +223,7 @@ def _monitoring_result(document: NetExplained) -> MonitoringResult:
 
 
 def _deciding_codes(row: PairRow) -> str:
+    """Return the codes of the findings that make a pair blocked, degraded or unknown, joined by `+`."""
     return "+".join(dict.fromkeys(finding.code for finding in row.deciding_findings))
 
 

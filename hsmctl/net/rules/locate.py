@@ -3,6 +3,10 @@
 This is the first step of `net explain`, which then follows packets between the two resulting `Endpoint`s. If an end
 cannot be found, findings say why. Other findings are about the end itself, such as a stopped instance. A `family` is
 the IP version, 4 or 6.
+
+The `Snapshot` holds what EC2's describe operations returned, by resource id. A section such as `interfaces` is None if
+it was not read, and `is_incomplete` if it may lack existing resources; a finding then reports missing data instead of a
+missing resource. A *hidden* VPC is one inside which no account that was read can see.
 """
 
 from __future__ import annotations
@@ -67,6 +71,9 @@ def locate_hsm(snapshot: Snapshot, hsm: Hsm, family: int, group_id: str = "") ->
 
 def locate_client(snapshot: Snapshot, client: Client, family: int, hsm: Endpoint | None) -> Located:
     """Find a client's interface, or its address outside AWS.
+
+    A client with an `address` is looked up by that: it is a single IP address, or stands for a part of a CIDR range.
+    Otherwise its `name` is the id of a network interface, or of an instance whose sending interface is chosen here.
 
     Args:
         hsm: The HSM that it connects to, which decides the interface of an instance that has several; None if it was

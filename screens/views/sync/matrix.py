@@ -4,9 +4,13 @@ A *replica* is an HSM or a PKCS#11 token whose keys can be read separately. Repl
 check and grouped by zone (`group`); a table column is one zone, and the *pitch* is the width of one replica in it. Keys
 that agree are combined into one row, which still shows the replicas that could not be read.
 
-The input is a `SyncCheck`, whose `judgement` holds the comparison so far. A `Cell` is the state of one key on one
-replica; HEALING means missing, but so new that AWS may still be copying it. A row's `cells` follow the order of
-`report.readings`, which has only the replicas that have answered; `_report_indexes` maps the check's order to that one.
+The input is a `SyncCheck`, the last or running comparison of the replicas' keys. Its `report` is the comparison so far,
+and its `judgement` wraps that report with summaries for the screen; both are None until there is a result. Lines are
+returned as `Spans`, tuples of (text, style role) pairs.
+
+A `Cell` is the state of one key on one replica; HEALING means missing, but so new that AWS may still be copying it. A
+row's `cells` follow the order of `report.readings`, which has only the replicas that have answered; `_report_indexes`
+maps the check's order to that one.
 """
 
 from __future__ import annotations
@@ -54,12 +58,16 @@ def replica_lines(check: SyncCheck, known_problems: KnownProblems, room: Size) -
     """Return a line for each replica with its key count, a chart of earlier checks, and its problem.
 
     The chart has one character for each check: `▁` for no wrong key, a higher bar for more, and a blank if the replica
-    was not checked. Tiles are returned instead if there is no earlier check, or if the lines do not fit.
+    was not checked. If there is no earlier check, or the lines do not fit, each replica gets a tile without a chart
+    instead.
+
+    A replica's symbol is the worse of its result in this check and its worst problem in `known_problems`, the problems
+    that the UI already knows. Its name takes the symbol's colour if that is a problem or still pending.
     """
-    marks_by_replica = {}
+    chart_by_replica = {}
     if len(check.past) > 1:
-        marks_by_replica = {spark.replica: spark.marks for spark in sparks(check.past)}
-    if not marks_by_replica or len(check.replicas) + 1 > room.height:
+        chart_by_replica = {spark.replica: spark.marks for spark in sparks(check.past)}
+    if not chart_by_replica or len(check.replicas) + 1 > room.height:
         return tile_lines(replica_tiles(check, known_problems), room)
     names = zone_names(replica.group for replica in check.replicas)
     width = max(len(replica.name) for replica in check.replicas)
@@ -68,12 +76,12 @@ def replica_lines(check: SyncCheck, known_problems: KnownProblems, room: Size) -
     if reasons:
         chart_room -= max(map(len, reasons.values())) + 2
     max_checks = max(_MIN_CHECKS_SHOWN, chart_room)
-    chart_width = min(max_checks, max(len(_CHECKS), *map(len, marks_by_replica.values())))
+    chart_width = min(max_checks, max(len(_CHECKS), *map(len, chart_by_replica.values())))
     lines: list[Spans] = [((f"      {_title(check.noun):<{width}}  AZ          Keys  {_CHECKS}", TextRole.MUTED),)]
     for number, replica in enumerate(check.replicas, 1):
         mark = sign_of(hsm_subject(replica.name), known_problems, replica_mark(replica.name, check))
-        marks = marks_by_replica.get(replica.name, "")[-max_checks:]
-        always_passed = marks.strip("▁ ") == ""
+        chart = chart_by_replica.get(replica.name, "")[-max_checks:]
+        always_passed = chart.strip("▁ ") == ""
         if rank(mark) <= rank(Mark.PENDING):
             name_role = role(mark)
         else:
@@ -86,7 +94,7 @@ def replica_lines(check: SyncCheck, known_problems: KnownProblems, room: Size) -
                 (f" {replica.name:<{width}}", name_role),
                 (f"  {names[replica.group]:<4}", TextRole.MUTED),
                 (f"  {key_count(check, replica.name):>10}  ", TextRole.PLAIN),
-                (f"{marks:<{chart_width}}", chart_role),
+                (f"{chart:<{chart_width}}", chart_role),
                 (f"  {reasons.get(replica.name, '')}", TextRole.PLAIN),
             )
         )
@@ -191,7 +199,10 @@ def _group_lines(cell: Cell, fingerprint: str, replicas: str, width: int) -> Ite
 
 
 def _fingerprint_text(held: Held, common_attributes: frozenset[str]) -> str:
-    """Return the fingerprint, its source, and attributes that not every replica has."""
+    """Return a key's fingerprint, what that was computed from, and attributes that not every replica has.
+
+    An example is `1a2b3c check-value +wrap`. The fingerprints of duplicates are joined by `+`.
+    """
     if not held:
         return ""
     digests = "+".join(map(_short_digest, held))
@@ -279,7 +290,15 @@ def _pitch(replicas: int, groups: int, width: int) -> int:
 def _replica_column(
     members: Sequence[tuple[int, Replica]], indexes: Sequence[int | None], zone: str, pitch: int
 ) -> TableColumn[Line]:
-    """Return the column for the replicas of one zone."""
+    """Return the column for the replicas of one zone.
+
+    The narrower the `pitch`, the less its heading says: numbers and names, only numbers, or numbers written downwards.
+    If the table is saved to a file, each replica gets its state as a word, or "asked" if it has not answered.
+
+    Args:
+        members: The zone's replicas, each with its position in the check, from 0.
+        indexes: For every position in the check, the position in the report; None without an answer.
+    """
     zone_indexes = tuple(indexes[number] for number, _ in members)
     numbers = [f"{number + 1:02}" for number, _ in members]
     if pitch >= _NAME_FROM_WIDTH:
