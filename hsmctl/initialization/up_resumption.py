@@ -146,6 +146,7 @@ class UpResumption(Service):
         check_preconditions(plan.with_waivers(waiver_reasons))
 
     def _is_signed_anew(self, operation: Operation, cluster: Cluster) -> bool:
+        """Return whether the signing step's offline CA has issued another certificate than the stored one."""
         choices = (step.inputs for step in operation.plan.steps if step.action == ClusterAction.SIGN_CSR)
         return self.use(Initializations).is_signed_anew(cluster.cluster_id, next(choices, {}))
 

@@ -431,7 +431,14 @@ class EvidenceChecks(Service):
         return replace(report, findings=with_next_steps(findings, situation))
 
     def _add_host_report(self, evidence: ClusterEvidence, console: CliConsole, *, anchors: bool) -> ClusterEvidence:
-        """Add connections, users, quorum values and trust anchors; hsm1.medium has no trust anchors."""
+        """Add the host's connections and configured addresses, and the users, quorum values and trust anchors.
+
+        `tokens` are the open quorum tokens. If the quorum values or the anchors cannot be read, the host's connections
+        and addresses and the users are kept, and the failure is added.
+
+        Args:
+            anchors: Whether to read the trust anchors of mutual TLS; hsm1.medium has none.
+        """
         retired_names = self.connection.context_of(evidence.cluster_id).retired_users
         connected = len(console.hsms())
         users = with_retired(console.users(), retired_names)

@@ -235,7 +235,10 @@ class ClientsScreen(BaseScreen):
         self.reload()
 
     def action_check_clients(self) -> None:
-        """Check all hosts again, and the cluster of the selected one."""
+        """Check all hosts again, and the cluster of the selected one.
+
+        If there is no such cluster, all clusters and their status are read again instead.
+        """
         self.reload()
         if self.cluster:
             self.hsmctl_app.check_without_prompt(self.cluster)

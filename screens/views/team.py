@@ -116,6 +116,10 @@ class TeamScreen(BaseScreen):
         self.locks.show(locks)
 
     def _verdict(self, locks: Sequence[TeamLock], width: int) -> list[Spans]:
+        """Return the banner, which says whether the state is shared and usable, and whether locks have expired.
+
+        The bucket's error is added only if there are locks, because an empty table shows that error itself.
+        """
         if self._status is None:
             return verdict_lines(Mark.REPORTED, "local", "Locks, holds and the journal are on this machine only", width)
         if self._error:

@@ -114,24 +114,24 @@ def _with_follow_ups(events: Sequence[TimelineEvent]) -> list[TimelineEvent]:
     older. Every other event stays in the result, and may get follow-ups itself. For example, CreateHsm at 10:00 and
     CN_INIT_TOKEN at 10:04 become one event at 10:00.
     """
-    top_level_events: list[TimelineEvent] = []
+    causes: list[TimelineEvent] = []
     follow_ups: defaultdict[int, list[TimelineEvent]] = defaultdict(list)
     newest_positions: dict[tuple[str, str], int] = {}
     """The position in `causes` of the newest event of each kind and key."""
     for event in events:
         positions = [newest_positions[kind] for kind in _cause_kinds(event) if kind in newest_positions]
-        if positions and event.at - top_level_events[max(positions)].at <= _SETUP_SPAN:
+        if positions and event.at - causes[max(positions)].at <= _SETUP_SPAN:
             follow_ups[max(positions)].append(event)
             continue
         if not event.failed:
-            newest_positions[event.what, event.subject] = len(top_level_events)
-        top_level_events.append(event)
+            newest_positions[event.what, event.subject] = len(causes)
+        causes.append(event)
     for position, parts in follow_ups.items():
-        cause = top_level_events[position]
-        top_level_events[position] = with_parts(cause, (cause, *parts))
+        cause = causes[position]
+        causes[position] = with_parts(cause, (cause, *parts))
         if cause.what == "CN_BACKUP_BEGIN":
-            top_level_events[position] = replace(top_level_events[position], title="backup made")
-    return top_level_events
+            causes[position] = replace(causes[position], title="backup made")
+    return causes
 
 
 def _cause_kinds(event: TimelineEvent) -> list[tuple[str, str]]:
