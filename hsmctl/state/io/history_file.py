@@ -1,11 +1,20 @@
 """Stores the history of checks in an SQLite file in the state folder, readable only by its owner.
 
-It has three things: the result of each sync check (a comparison of the keys on all HSMs), the time at which each key
-was first seen, and each cluster's `Memory`, the observations from which `status` derives unresolved problems. It
-contains labels, ids and counts, but no secret. Old checks are deleted.
+It contains labels, ids and counts, but no secret. Its tables are:
 
-A *scope* names what a check compared, usually a cluster id. A *replica* is an HSM or token whose keys were read
-separately. The table `troubles` has the keys that differed, and `sightings` the times at which keys were first seen.
+`checks`: a row for each sync check, a comparison of the keys on all HSMs. `scope` names what was compared, usually a
+cluster id. `says` is the result as a sentence, `exit` the exit code and `keys` the number of keys. Old rows are
+deleted.
+
+`replicas`: a row for each HSM or token that a check read separately. `keys` is its key count, or NULL if it could not
+be read. `wrong` counts its keys that differed.
+
+`troubles`: a row for each key that differed on a replica. `cell` says how, such as missing.
+
+`sightings`: when each key of a scope was first seen. A key is identified by its class, id and label.
+
+`observations`: each cluster's `Memory` as one blob. These are the stored findings of earlier commands, from which
+`status` derives unresolved problems.
 
 `PRAGMA user_version` is the version of the format. Older files are upgraded step by step, and newer ones are refused.
 """
@@ -32,7 +41,7 @@ from hsmctl.state.rules.past_check import Cell, PastCheck, PastDifference, PastR
 from hsmctl.token.rules.key import Identity, ObjectClass
 
 MEMORY = timedelta(days=400)
-"""How long checks are kept."""
+"""How long rows of `checks` are kept. It has nothing to do with the class `Memory`."""
 _WAIT_SECONDS = 1.0
 """How long to wait for another process that is writing."""
 _MIGRATIONS = (
@@ -73,7 +82,13 @@ class SqliteHistory:
         """Threads that check several clusters wait here, because SQLite would give up after a second."""
 
     def record(self, check: PastCheck, keys: frozenset[Identity]) -> None:
-        """Store a check, and the keys that it found. `keys` is ignored if the check read no replica separately."""
+        """Store a check, note which of its keys are new, and delete up to two expired checks.
+
+        Only the 1,000 oldest checks are searched for expired ones, so that the cost does not grow with the history.
+
+        Args:
+            keys: All keys that the check found. They are ignored if it read no replica separately.
+        """
         with self._transaction() as database:
             earlier_listing_query = "SELECT 1 FROM checks JOIN replicas ON check_id = id WHERE scope = ? LIMIT 1"
             was_listed_before = check.replicas and database.execute(earlier_listing_query, (check.scope,)).fetchone()

@@ -1,17 +1,19 @@
 """Derives a cluster's unresolved problems from its stored observations, for `status`, the UI and safety checks.
 
-An *observation* has what one command saw completely (its scope), what was wrong (findings), and what became of keys and
-users that were reported earlier (sightings). The observations are replayed in order.
+An *observation* is the stored result of one command, such as a sync check. Its `findings` are what was wrong, and its
+`sightings` say what became of keys and users that were reported earlier. Its `scope.subjects` are the parts of the
+cluster that it saw completely and on every HSM, such as the keys of one crypto user.
 
-Only a later observation that could have seen a problem closes it. A scope has only the subjects that were seen on every
-HSM, so what was not compared never counts as equal. Closing also needs evidence: the thing was seen in order or
-deleted, its owner or cluster is gone, or an operator dismissed the problem.
+The observations are replayed in the order of storage (`position`). A finding opens a problem. Only a later observation
+with evidence closes it: the thing was seen to be correct or deleted, its owner or cluster is gone, or an operator
+dismissed the problem. Age makes a problem unknown, never OK.
 
-A reported key or user that vanishes without such evidence is lost; until the audit logs were read, that is unknown. For
-example, a key is on one HSM only, and that HSM is replaced. All HSMs now agree, but the key is gone.
+For example, a key is reported to be on one HSM only, and that HSM is replaced. All HSMs now agree, but the key is gone,
+so the problem stays open. It is VANISHED at first, and LOST once the audit logs show no deletion.
 
-Age makes a problem unknown, never OK. A guess from cluster-wide reports never overrules a *reading* of each HSM, but a
-reading says nothing about HSMs that were added later.
+Most checks use reports about the whole cluster, and can only guess which HSM is at fault. A *reading*
+(`Method.READING`) asks each HSM separately, and knows. A guess never overrules a reading, but a reading says nothing
+about HSMs that were added later.
 """
 
 from __future__ import annotations
@@ -100,12 +102,19 @@ def unclosed_problems(observations: Iterable[Observation]) -> list[OpenProblem]:
 def _problem_when_found(finding: StoredFinding, observation: Observation, earlier: OpenProblem | None) -> OpenProblem:
     """Return the open problem after an observation has reported `finding`.
 
-    The new finding replaces the earlier one, with two exceptions. A key that was reported as missing on some HSM
-    (`is_partial`) does not go back to being copied (`is_new`). And an observation that did not see the finding's
-    subject on every HSM cannot change the cause, except to say that the key or user is missing.
+    A finding `is_partial` if its key or user is missing on some HSM. It also `is_new` if the key is probably just being
+    copied. The first of these cases that applies decides:
 
-    An earlier reading of each HSM is carried over if the new finding agrees with it: both say that the key or user is
-    missing, or both have the same cause. It is dropped if the key or user had vanished in between.
+    1. The key was reported as really missing, and now looks new. The earlier problem stays: a key does not get younger.
+
+    2. The observation did not see the subject completely, and names another cause than before, other than a missing key
+    or user. The earlier problem stays, because its cause may be on an HSM that was not reached.
+
+    3. The observation is a reading. Its finding replaces both the earlier finding and the earlier reading.
+
+    4. Otherwise the finding replaces only the earlier finding. The earlier reading is kept if it still describes the
+    same fault: both findings say that the key or user is missing, or neither does and their cause is the same. It is
+    dropped if the key or user had vanished in between.
 
     Args:
         earlier: The open problem with the same id before this observation, if any.
@@ -128,16 +137,18 @@ def _problem_when_found(finding: StoredFinding, observation: Observation, earlie
 def _problem_when_not_found(problem: OpenProblem, observation: Observation) -> OpenProblem | None:
     """Return the problem after an observation that did not report it, or None if that closes it.
 
-    An observation that began before the problem was stored (`follows`) changes nothing. Otherwise its sighting decides:
+    `observation.follows` is the newest position that was stored when its command began. A command that began before the
+    problem was stored may have read an older state, so it changes nothing. Otherwise its sighting decides:
 
     Without a sighting, the problem is closed if the observation covered its subject. That does not apply to one key or
     user (`can_be_lost`), whose absence may be a loss.
 
-    DELETION_SENT, a deletion by hsmctl, is only noted, because it may not have reached every HSM. IN_ORDER, DELETED and
-    DISMISSED close the problem.
+    DELETION_SENT, a deletion by hsmctl, is only noted, because it may not have reached every HSM. It is ignored if the
+    key or user had vanished before, since it cannot explain that. IN_ORDER, DELETED and DISMISSED close the problem.
 
-    ABSENT marks the key or user as vanished, and NO_DELETION also as lost. Both close the problem instead if the key
-    was only being copied, or if hsmctl had sent its deletion.
+    ABSENT (no longer listed) marks the key or user as vanished. NO_DELETION (no longer listed, and the audit logs have
+    no deletion) also marks it as lost. Both close the problem instead if the key was only being copied (`is_new`), or
+    if hsmctl had sent its deletion.
     """
     finding = problem.finding
     if observation.follows < problem.found_in.position:
@@ -156,6 +167,11 @@ def _problem_when_not_found(problem: OpenProblem, observation: Observation) -> O
 
 
 def _judge_standing(problem: OpenProblem, hsm_ids: set[str], now: datetime) -> ProblemStanding:
+    """Return the problem's standing, given the ids of the HSMs that the cluster has now.
+
+    A problem is HSM_GONE if its last finding names an HSM that has left. That finding may be a guess, so this does not
+    apply if a reading blamed only HSMs that are still there. A problem is OLD a day (`RECENT`) after its last report.
+    """
     if problem.lost_in:
         return ProblemStanding.LOST
     if problem.vanished_in:
@@ -169,14 +185,20 @@ def _judge_standing(problem: OpenProblem, hsm_ids: set[str], now: datetime) -> P
 
 
 def compact(memory: Memory) -> Memory:
-    """Drop what can no longer change an answer, so that the stored memory stays small.
+    """Return a cluster's stored observations (`Memory`) without what is no longer needed.
 
-    Two kinds of observation remain. The first are those that open problems rest on. The second is the newest of each
-    scope, for 30 days, or for ever if it has a key count or certificates. Only the newest of a scope keeps its
-    `details`.
+    A replay of the result gives the same open problems. An observation is kept for one of two reasons:
 
-    An observation keeps the findings of the open problems that rest on it. It also keeps a later finding of an open
-    problem that did not replace the earlier one, as described in `_problem_when_found`. Its other findings are dropped.
+    1. An open problem refers to it, in `found_in`, `read_in`, `deleted_in`, `vanished_in` or `lost_in`.
+
+    2. It is the newest of its kind (`_replacement_key`). It is then kept for 30 days, or without a limit if it has a
+    key count or certificates. Only the newest keeps its `details`, the bulky data for the next check.
+
+    A kept observation keeps the findings of the open problems that refer to it. It also keeps a finding that came after
+    an open problem's `found_in` and was overruled in `_problem_when_found`. Without that finding, a replay would take
+    the observation for one that no longer found the problem.
+
+    `check_times`, the times of past checks, are kept for 25 hours.
     """
     observations = sorted(memory.observations, key=lambda observation: observation.position)
     if not observations:
@@ -198,8 +220,10 @@ def compact(memory: Memory) -> Memory:
             if finding.problem_id in problem_ids
             or positions_by_problem.get(finding.problem_id, observation.position) < observation.position
         )
-        is_lasting = problem_ids or observation.key_count or has_certificates(observation)
-        if newest[_replacement_key(observation)] is observation and (is_lasting or now - observation.at <= _RETENTION):
+        never_expires = problem_ids or observation.key_count or has_certificates(observation)
+        if newest[_replacement_key(observation)] is observation and (
+            never_expires or now - observation.at <= _RETENTION
+        ):
             kept_observations.append(replace(observation, findings=findings))
         elif problem_ids:
             kept_observations.append(replace(observation, findings=findings, details={}))
@@ -210,7 +234,11 @@ def compact(memory: Memory) -> Memory:
 
 
 def _replacement_key(observation: Observation) -> object:
-    """Return a key that is equal for observations which replace each other. An operator's action is never replaced."""
+    """Return a value that is equal for observations of one kind, of which a newer replaces an older.
+
+    They have the same method, subjects and names of details, and either all or none are sync checks (have a `verdict`).
+    An operator's action is never replaced, so it gets its unique position.
+    """
     if observation.scope.method is Method.OPERATOR:
         return observation.position
     return (

@@ -74,7 +74,16 @@ def label_at(
 ) -> str:
     """Return the label of the key that had a handle at some moment; empty if no listing has shown that key.
 
-    The nearest listing is taken, unless a creation or deletion in between shows that it was of another key.
+    The keys that were listed under the handle are tried, nearest in time first. One is ruled out in three cases:
+
+    1. It is a later key: between `moment` and its first listing, the handle was given out again or its key was deleted.
+
+    2. It is an earlier key: between its last listing and `moment`, the handle was given out again.
+
+    3. It was gone: before `moment`, a complete listing already lacked it (`missed`).
+
+    Log times come from an HSM's clock and listing times from this machine's. `CLOCK_DIFFERENCE`, one minute, allows for
+    that, so that a key which is deleted right after a listing still gets its label.
 
     Args:
         moment: The time of a log entry about the handle.

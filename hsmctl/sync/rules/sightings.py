@@ -1,12 +1,16 @@
-"""Decides what became of a key or user about which an earlier check stored a problem.
+"""Decides what became of a key or user about which an earlier sync check stored a problem.
 
-The answer is a `Sighting`, which the new check stores in its observation. `IN_ORDER`: it is listed and consistent, so
-the problem is closed. `ABSENT`: it is no longer listed. For an absent one the audit logs decide between `DELETED`,
-which also closes the problem, and `NO_DELETION`, which means that it is lost.
+The result is a `Sighting`, which the new check stores in its *observation*, the record of what it saw. `key_sightings`
+first looks at the new listing of keys: a key is `IN_ORDER` (consistent, which closes the problem) or `ABSENT`. For an
+absent key or user, `logged_sighting` then searches the HSMs' audit logs: it is `DELETED`, which also closes the
+problem, or there is `NO_DELETION`, which means that it is lost.
+
+For example, a key is reported at 10:00 to be on one HSM only, and no HSM lists it at 11:00. It is `ABSENT`. If the
+complete logs still have no deletion at 11:15, it becomes `NO_DELETION`.
 
 The hard part is to recognize the same key, because labels repeat and key references (handles, in the logs) are reused.
-A subject is a part of the cluster that a check saw completely, such as the keys of one crypto user. In the logs,
-`INSERT` is an HSM receiving a copy of a key, and `TOMBSTONE` a deletion.
+A *subject* is a part of the cluster that a check can see completely, such as `keys_of(user)`. In the logs, `CREATES`
+are the opcodes that make a key, `INSERT` is an HSM receiving a copy of a key, and `TOMBSTONE` a deletion.
 """
 
 from __future__ import annotations
@@ -118,11 +122,13 @@ def key_sightings(
 ) -> dict[str, Sighting]:
     """Return what a listing of every HSM shows about the keys of open problems, by problem id.
 
-    A key that still differs gets no sighting, and neither does one that the listing could not have shown.
+    A key is `IN_ORDER` if it is listed and consistent, also if it was imported again under another reference. It is
+    `ABSENT` if it is not listed although the listing would have shown it. For that, the listing must cover the subject
+    under which the key was reported, or the keys of its owner. Any other key gets no sighting.
 
     Args:
         in_order: Each listed key, and whether it is consistent on all HSMs.
-        subjects: The crypto users' keys for which the listing is complete. Only such a key can be `ABSENT`.
+        subjects: The subjects for which the listing is complete.
     """
     listed_index = KeyIndex(in_order)
     sightings = {}
@@ -142,17 +148,22 @@ def key_sightings(
 def logged_sighting(problem: OpenProblem, logs: Mapping[str, HsmLog], observation: Observation) -> Sighting | None:
     """Return what the audit logs show about a key or user that a check no longer lists.
 
-    `DELETED` needs one logged deletion, also by an HSM that has left since.
+    1. If any HSM logged its deletion, even one that has left since, it is `DELETED`.
 
-    A private or secret key may only have become invisible if its owner's keys were not listed. The result is then None,
-    or `ABSENT` if an HSM has left.
+    2. If it is a private or secret key whose owner's keys were not listed, the owner may only have stopped sharing it.
+    The result is None, which leaves the problem as it is. But if an HSM has left since the report, the key may have
+    gone with it, and is `ABSENT`.
 
-    `NO_DELETION` needs complete logs of all HSMs of then and now, 15 minutes after the key or user was first missed
-    (`vanished_in`). A key must also have a reference to search for, and the logs must not be late. Anything else stays
-    `ABSENT`.
+    3. It is `NO_DELETION`, so lost, only if a deletion could not have been overlooked. The logs of all HSMs of then and
+    now must have no gaps, and no reading or parsing fault (`doubt`). It must have been absent for 15 minutes
+    (`vanished_in` is the check that first missed it). A key must also have a reference to search for, and the logs must
+    not be late.
+
+    4. Otherwise it stays `ABSENT`.
 
     Args:
         problem: The open problem. `found_in` is the observation that last reported it.
+        logs: The audit logs by HSM id.
         observation: The observation of the check that is running.
     """
     key = problem.finding.key
@@ -191,12 +202,18 @@ def _are_logs_late(logs: Mapping[str, HsmLog], problem: OpenProblem) -> bool:
 def _has_deletion(problem: OpenProblem, logs: Mapping[str, Sequence[AuditEntry]]) -> bool:
     """Return whether an HSM logged the deletion of the problem's key or user, or of the key's owner.
 
-    Each HSM's log is judged alone, by the entries with the key's handle and by those about `finding.owner`. That is the
-    key's owner, or the user whom the problem is about. If the handle was given to a new key since, the copies of that
-    key are ignored, so that they do not undo the deletion.
+    Each HSM's log is judged alone, from `CLOCKS_APART` before the last report on. Two series of its successful entries
+    are replayed: those with the key's handle, and those about the user `finding.owner`. That is the key's owner, whose
+    deletion removes the key too, or the user whom the problem is about. Three cases need care:
 
-    A key is half deleted if some HSMs (`finding.hsms`) logged its deletion and others kept it. Those deletions do not
-    count again: such an HSM must have received the key back and deleted it once more.
+    1. The handle was given to a new key after the last report. Copies from then on are of the new key, and are ignored
+    so that they do not undo the deletion. `CLOCK_DIFFERENCE`, one minute, allows for the HSM's clock.
+
+    2. The problem is `HALF_DELETED`: some HSMs (`finding.hsms`) logged the key's deletion and others kept it. Those
+    deletions are the problem, not its end. Such an HSM counts only if it got the key back and deleted it once more.
+
+    3. The problem is about a user. Deleting and creating a user again is how it is repaired, so a later creation is of
+    the same user. The replay therefore runs to the user's last entry, and only the final state counts.
     """
     finding = problem.finding
     last_seen = problem.found_in.at

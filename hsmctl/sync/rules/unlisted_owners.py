@@ -1,9 +1,11 @@
 """Finds the crypto users whose keys nobody has listed, and the HSMs that may have the only copy of such a key.
 
-The guard of an HSM's removal and the operator's next steps use both. An HSM that has missed or lost one key was out of
-step with the others, so it may also have a key that they lack. Counts cannot rule that out: one key too many and one
-too few leave the count as it was. So such an HSM is safe to remove only if every user's keys were listed. All of this
-is derived from observations, the stored results of earlier checks.
+Listing a crypto user's keys needs that user's login. Without it, a check has only CloudWatch's key count of each HSM.
+The safety check before an HSM's removal, and the advice to the operator, need to know where that is not enough.
+
+An HSM that has missed or lost one key was out of step with the others, so it may also have a key that they lack. Counts
+cannot rule that out: one key too many and one too few leave the count as it was. So such an HSM is safe to remove only
+if every user's keys were listed. All of this is derived from observations, the stored results of earlier checks.
 """
 
 from __future__ import annotations
@@ -16,15 +18,20 @@ from hsmctl.state.rules.observation import RECENT, Method, Observation, keys_of
 from hsmctl.state.rules.open_problems import OpenProblem
 
 UNLISTED_OWNERS = "unlisted_owners"
-"""The name of the stored detail that has these users, even if AWS counts no key beyond those listed."""
+"""The key in `Observation.details` of the names of all crypto users whose keys were not listed. The field
+`Observation.unlisted_users` can have fewer: it leaves users out if the listed keys add up to AWS's count."""
 
 
 def last_unlisted_owners(observations: Sequence[Observation], now: datetime) -> tuple[str, ...] | None:
-    """Return the crypto users whose keys the last check did not list; None if no check of the last day looked at keys.
+    """Return the crypto users whose keys the last check did not list.
 
-    The checks are the observations with a `verdict`. A check that read each HSM separately (`Method.READING`) does not
-    store all unlisted users. So it only removes the users whom it listed (those in its `scope.subjects`) from those of
-    the check before, and adds its own. Any other check replaces the earlier result.
+    The result is None if no sync check (an observation with a `verdict`) looked at keys in the last day.
+
+    A check of the cluster as a whole stores all unlisted users, so it replaces the earlier result. A check that read
+    each HSM separately (`Method.READING`) stores them only if AWS counts more keys than were listed. So it updates the
+    earlier result: it removes the users whose keys it saw completely (`scope.subjects`), and adds those that it stored.
+
+    For example, one check leaves alice and bob unlisted, and a later reading lists alice's keys. The result is bob.
 
     Args:
         observations: A cluster's stored results, oldest first.

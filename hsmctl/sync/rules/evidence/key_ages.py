@@ -1,10 +1,15 @@
 """Works out how old a key is that some HSM lacks, to tell a new key that is being copied from a lost one.
 
-AWS reports no age, and audit logs arrive minutes late. So each check stores digests of the keys that it listed, in the
-`details` of its observation, and the next check finds them in the cluster's `Memory` of observations.
+AWS reports no age, and audit logs arrive minutes late. So each sync check stores short digests of the keys that it
+listed (`listing_details`), and the next check compares its own keys with them (`key_ages`).
 
 For example, a check at 10:00 lists the key A on every HSM and does not list B. At 10:05 both are missing on one HSM. B
 was created after 10:00, so AWS may still be copying it. A had been everywhere, so it cannot be a copy in progress.
+
+`evidence` is all that the running check has read. Its `keys` are cloudhsm-cli's *listing*, made while logged in as the
+crypto users `as_users`; None if there is none. Its `missing_keys` are the token keys that some HSM lacks, and its
+`overdue_keys` those of them that are not new. `memory` has the stored results (*observations*) of earlier checks. A
+*detail* is a named JSON value in an observation.
 """
 
 from __future__ import annotations
@@ -52,7 +57,10 @@ class StoredKeyDigests:
     """The other keys, with the time after which they were made, if it is known."""
 
     def tells_age_of(self, key: ReportedKey, now: datetime) -> bool:
-        """Return whether this listing has the key, or is so recent that a key which it lacks must be new."""
+        """Return whether this listing has the key, or is so recent that a key which it lacks is new.
+
+        A key counts as new for 15 minutes (`SETTLED`).
+        """
         digest = _digest(key)
         return digest in self.complete or digest in self.others or now - self.at < SETTLED
 
@@ -92,7 +100,15 @@ class StoredKeyDigests:
 def key_digests(evidence: ClusterEvidence, began: datetime) -> StoredKeyDigests | None:
     """Return the digests of the keys that a check has listed; None if it may have missed keys of its users.
 
-    An incomplete listing must not be stored: the next check would take the keys that it missed for new ones.
+    An incomplete listing must not be stored: the next check would take the keys that it missed for new ones. It may be
+    incomplete if the query of the client host failed (`EvidenceLevel.HOST`), if cloudhsm-cli announced more keys
+    (`total`) than it returned, or if the host was `connected` to fewer HSMs than are ACTIVE or DEGRADED.
+
+    A key is stored as `complete` if it is on every HSM (its `coverage` is FULL), or was so earlier. Any other token key
+    is stored with the time after which it was made, so that later checks still know that time.
+
+    Args:
+        began: When the check began to read.
     """
     if evidence.keys is None or EvidenceLevel.HOST in evidence.failures:
         return None
@@ -120,8 +136,12 @@ def key_digests(evidence: ClusterEvidence, began: datetime) -> StoredKeyDigests 
 def listing_details(evidence: ClusterEvidence, began: datetime, now: datetime) -> dict[str, object]:
     """Return the details to store, from which the next check tells a key's age and how long it has been missing.
 
-    One detail has the digests of all keys, if the listing is complete. The other has, as `keys`, a digest of the
-    missing keys that are not new (`overdue_keys`), and as `times` when checks found exactly those keys missing.
+    `_KEY_DIGESTS_DETAIL` has the result of `key_digests`, if there is one.
+
+    `_MISSING_TIMES_DETAIL` is `{"keys": digest, "times": [...]}`. The digest stands for the set of overdue keys, and
+    the times are those at which checks found exactly that set. `evidence.listed_at` has the earlier times, as returned
+    by `earlier_listing_times`. `now` is added if there are overdue keys, unless the last time is under five minutes
+    old.
     """
     if evidence.keys is None:
         return {}
@@ -145,11 +165,22 @@ def earlier_listing_times(evidence: ClusterEvidence, memory: Memory) -> tuple[da
 def key_ages(
     evidence: ClusterEvidence, memory: Memory, logs: Mapping[str, Sequence[AuditEntry]]
 ) -> Mapping[str, KeyPast]:
-    """Return the age of each key that is not on every HSM, by key reference.
+    """Return what is known about the age of each key that is not on every HSM, by key reference.
 
-    The previous listing tells whether the key had been on every HSM, or after which time it was made. The audit logs
-    give its creation time; a log with missing entries is still used, because it can show a creation. The open problems
-    tell whether the key was reported before as more than being copied, and whether that was 15 minutes ago or more.
+    Each `KeyPast` is filled from three sources:
+
+    1. The previous check's listing gives `was_everywhere` or `made_after`; see `_age_from_previous_listing`.
+
+    2. The audit logs give the creation time, `made_at`. A log with gaps is still used, because it can show a creation.
+
+    3. The unresolved problems of earlier checks give `was_reported`: the key has a problem other than being copied. If
+    that problem is at least 15 minutes old, longer than a copy takes, the key `is_overdue`.
+
+    The first source drops `was_everywhere` if an HSM has joined since, which may not have received the key yet. A key
+    that was already reported keeps it, so that adding an HSM does not hide a known loss.
+
+    Args:
+        logs: The entries of each HSM's audit log, by HSM id.
     """
     previous_listing = last_key_digests(evidence, memory)
     ages = {key.reference: _age_from_previous_listing(key, evidence, previous_listing) for key in evidence.missing_keys}
@@ -204,13 +235,17 @@ def _missing_digest(evidence: ClusterEvidence) -> str:
 def _age_from_previous_listing(
     key: ReportedKey, evidence: ClusterEvidence, previous_listing: StoredKeyDigests | None
 ) -> KeyPast:
-    """Return what the previous listing alone tells about a key's age.
+    """Return what the previous listing alone tells about a key's age; an empty `KeyPast` if nothing.
 
     A key that was on all HSMs then `was_everywhere`, unless an HSM has joined since. A key that was already missing
-    somewhere keeps the time that was stored with it. A key that the listing lacks was made after it, provided that the
-    listing would have shown the key: its user took part, and sees the key not just through sharing.
+    somewhere keeps the time that was stored with it.
 
-    Nothing is known of a key without a check value that was only inferred from a refused listing (`unavailable_keys`).
+    A key that the listing lacks was made after it, provided that the listing would have shown the key. So the user who
+    lists the key now must have listed keys then, too. And the key must not be merely `shared` with that user, because
+    an old key may have been shared since.
+
+    `unavailable_keys` are the keys because of which cloudhsm-cli refused a whole listing. If such a key's check value
+    is unknown, its digest cannot be computed, and nothing is known.
     """
     if previous_listing is None or (key in evidence.unavailable_keys and not key.check_value):  # its digest is unknown
         return KeyPast()

@@ -1,8 +1,12 @@
-"""Keeps a comparison from reporting differences that are only a matter of timing.
+"""Keeps a comparison of keys from reporting differences that are only a matter of timing.
 
-Replicas (HSMs or tokens) are read at different moments, so a key that is created or deleted in between looks missing on
-some. A difference is therefore reported only if the replica shows it again in a second reading, and if another replica,
-read after that, still holds the key. Otherwise its `Cell` becomes `CHANGING`. `replica_check.py` does the reading.
+A `Report` is a table. It has a column for each *replica* (an HSM or token), in the order of `readings`, and a row for
+each key. A `Cell` is the key's state on one replica; the `ERRORS` are missing, another value and other attributes.
+`differences` are the rows with an error. An `Identity` is a key's class, id and label.
+
+Replicas are read at different moments, so a key that is created or deleted in between looks missing on some. A
+difference is therefore reported only if the replica shows it again in a second reading, and if another replica, read
+after that, still holds the key. Otherwise its cell becomes `CHANGING`. `replica_check.py` does the reading.
 
 A key that really is missing may also be new, so that AWS is still copying it. If earlier checks show that, its cell
 becomes `HEALING`. Neither state is an error; both make the check incomplete.
@@ -97,6 +101,10 @@ def find_lost_keys(
     report: Report, first_seen_at: Mapping[Identity, datetime], checks: Sequence[PastCheck]
 ) -> set[Identity]:
     """Return the keys that one of these checks found on a replica which lacks them now. They are lost, not new.
+
+    A stored check does not say which keys each replica had, so that is inferred. A replica had the key if the key was
+    already known then, the replica could be read (its key count, `keys`, is not None), and the check's differences
+    (`troubles`) do not name the key on that replica.
 
     Args:
         first_seen_at: When the history first saw each key.
