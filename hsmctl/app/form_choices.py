@@ -52,9 +52,11 @@ _USUAL_SIZES = {KeyKind.RSA: ("2048", "3072", "4096"), KeyKind.GENERIC: ("256", 
 def choice_words(field: Field, value: str) -> tuple[str, str]:
     """Return the name of a choice and its meaning, which may differ for the same option of another command.
 
-    Names that the field brings along (`picks`) come first, then `_NAMES`, then the raw value. The names for "purpose"
-    apply only if each choice of the field is a key purpose or one of `USE_WORDS`; otherwise the option means something
-    else.
+    Names that the field brings along (`picks`) come first, then `_NAMES`, then the raw value. The empty value is called
+    "Default"; for the field "mode", its meaning is the field's own description of its default (`usual`).
+
+    The names for "purpose" apply only if each choice of the field is a key purpose or a single use such as "wrap"
+    (`USE_WORDS`); otherwise the option means something else.
     """
     for pick in field.picks:
         if pick.value == value:
@@ -73,13 +75,17 @@ def narrow_choices(
 ) -> Form:
     """Return the form with only the choices that these values and this cluster allow.
 
+    `--via lab-node`, which reads emulated HSMs directly, is offered only in the lab.
+
     For `key generate`, the key types are those that the cluster and the token can create, and the sizes and purposes
-    are those of the chosen type. If the field "replica" names an HSM or token, the cluster does not limit the types.
+    are those of the chosen type. If the field "replica" names an HSM or token, the cluster does not limit the types. If
+    the token can create none of the remaining types, it does not limit them either.
 
     A purpose can also be given as a single use, such as "wrap" (`USE_WORDS`). Such a word stays among the choices only
     if it is selected already.
 
     Args:
+        values: What is filled in so far: a list of texts for each field name.
         cluster: None if the form is for any token, so that no cluster limits the choices.
         lab: Whether the cluster is emulated.
         token_kinds: The key types that the token can create; empty if they are unknown.
@@ -122,7 +128,11 @@ def _with_choices(field: Field, choices: Iterable[str]) -> Field:
 
 
 def _can_generate(cluster: Cluster | None, kind: KeyKind, *, lab: bool) -> bool:
-    """Return whether the cluster's HSM type and mode can generate this type of key; True without a cluster."""
+    """Return whether the cluster's HSM type and mode can generate this type of key; True without a cluster.
+
+    Nothing is contacted. A made-up token and key are put to `generate_limit`, which returns the reason why CloudHSM
+    would refuse, or None. It recognizes an emulated HSM by an address that begins with `tls:`.
+    """
     if cluster is None:
         return True
     replica = Replica(name=cluster.cluster_id, hsm_type=cluster.hsm_type, address="tls:" if lab else "")

@@ -1,9 +1,16 @@
 """Checks before each login which cluster CloudHSM's PKCS#11 library on a client host is configured for.
 
-PKCS#11 does not tell which cluster has answered, so the library's configuration file is read on its host and compared
-with the HSM addresses from AWS. A host "serves" a cluster if they match. A `Replica` here is the token to open: either
-one from the settings, or an "implied" one, which is just the cluster, and for which `search` finds a host with the
-library. The result is a `LibrarySetup`, with which the library is started.
+PKCS#11 does not tell which cluster has answered, so a misconfigured host would silently use the keys of another
+cluster. The library's configuration file is therefore read on its host, and compared with the HSM addresses from AWS. A
+host *serves* a cluster if they match; otherwise the error is `NotServing`. The result is a `LibrarySetup`, with which
+the library is started.
+
+A `Replica` here is the token to open. `check` is for a token from hsmctl's settings (the *context*), which name its
+host and library. `search` is for an *implied* token, of which only the cluster is known, and tries that cluster's
+hosts.
+
+A configuration file can have several clusters. `entry_for` returns the part with a cluster's id, or else the file's
+only part if that has no id. So such an entry may be for the cluster, but does not prove it.
 """
 
 from __future__ import annotations
@@ -225,15 +232,20 @@ class LibraryCheck:
         Normally AWS is asked: one configured address must be an HSM of the cluster, none an HSM of another, and the CA
         file must be the cluster's.
 
-        The addresses stay unchecked, and None is returned, only if the token's settings name the cluster and the
-        configuration has an entry that may be for it. That happens if the context sets nothing about AWS (no clusters,
-        account, region or profile), or if AWS cannot be asked. For any other token, a failure of AWS is an error.
+        Keys must stay usable without AWS's API. So the operator's word is taken if the token's settings name the
+        cluster (`names_cluster`) and the configuration has an entry that may be for it. The addresses then stay
+        unchecked, and None is returned, in two cases: the context sets nothing about AWS (no clusters, account, region
+        or profile), or AWS cannot be asked. AWS gets only half of the remaining time for such a token, to leave the
+        rest for the login.
+
+        If AWS cannot be asked about any other token, the error is NotServing if the configuration has no entry for the
+        cluster, and otherwise that of AWS.
         """
         cluster_id = replica.known_cluster_id
-        has_entry = any(entry.name == replica.name for entry in self._context.tokens)
-        library = f"token {replica.name}" if has_entry else installation.host
+        is_in_settings = any(entry.name == replica.name for entry in self._context.tokens)
+        library = f"token {replica.name}" if is_in_settings else installation.host
         what = f"cannot read {cluster_id} through {library}"
-        names_cluster = has_entry and bool(replica.cluster_id)
+        names_cluster = is_in_settings and bool(replica.cluster_id)
         if names_cluster and configuration.entry_for(cluster_id) is not None and not names_aws(self._context):
             _logger.info("the addresses of %s were not checked, because the context names no AWS account", library)
             return None
@@ -309,7 +321,12 @@ def _usable_configuration(replica: Replica, installation: _Installation) -> Clie
 
 
 def _joined_error(cluster_id: str, errors: Sequence[HsmctlError]) -> HsmctlError:
-    """Combine the hosts' errors, with the hint of the most promising host; those of other clusters come last."""
+    """Combine the errors of all hosts into one, with the hint of the host that is closest to working.
+
+    A host that only lacks the library (NoLibrary) comes first, and one that is configured for another cluster
+    (NotServing) last. If the first is NoLibrary, so is the result, which tells callers that cloudhsm-cli may still
+    work.
+    """
     if len(errors) == 1:
         return errors[0]
     ranked = sorted(errors, key=lambda error: (not isinstance(error, NoLibrary), isinstance(error, NotServing)))

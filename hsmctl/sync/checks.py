@@ -1,12 +1,17 @@
 """The entry point of a sync check, which finds out whether all HSMs hold the same keys.
 
-Commands and screens build a `SyncRequest`, call `SyncChecks.check` and show what it returns. The service chooses the
-sources, reads them and joins their results. A real cluster is judged by evidence: CloudWatch's counts and
-cloudhsm-cli's reports, which give an `EvidenceResult`. Replicas, that is tokens or single HSMs, are read directly and
-compared, which gives a `ComparisonResult`.
+Commands and screens build a `SyncRequest`, call `SyncChecks.check` and show what it returns. There are two methods:
 
-Each check is stored twice: as an `Observation` of what it could see and what was wrong, which `status` and the guards
-of a removal use, and as a line of `sync history`. A `Memory` holds a cluster's earlier observations.
+1. PKCS#11 shows a real cluster as one token, so the cluster is normally judged by indirect *evidence*, which gives an
+`EvidenceResult`. Evidence has three *levels*: `control` (CloudWatch's counts), `host` (users and policies from
+cloudhsm-cli on a client host) and `login` (also the keys of crypto users).
+
+2. A *comparison* reads *replicas*, that is tokens or single HSMs, one by one and compares their keys. It gives a
+`ComparisonResult`.
+
+Each check is stored twice: as an `Observation` of what it could see and what was wrong, which `status` and the safety
+checks before an HSM's removal use, and as a line of `sync history`. A `Memory` holds a cluster's earlier observations.
+The *context* is the named set of settings in use.
 """
 
 from __future__ import annotations
@@ -124,14 +129,18 @@ class SyncChecks(Service):
     ) -> SyncResult:
         """Check the target: by its evidence, by comparing its HSMs or tokens, or both, as the request asks.
 
-        `choose_sources` says which. `each_hsm` reads a real cluster's HSMs one by one, `compares` reads replicas over
-        PKCS#11, and `levels` is the evidence to read: `control` (CloudWatch's counts), `host` (users and policies from
-        cloudhsm-cli on a client host) and `login` (also the keys).
+        `choose_sources` derives one of three ways from the options and the context:
 
-        A comparison is followed by the evidence of its clusters if `levels` is not empty. Otherwise that evidence is
-        read only if `--min-copies` demands more copies than there are replicas, because one cluster's token then has to
-        count for each of its HSMs. The request's requirements are applied last, and can make the exit code worse;
-        `listed_keys` is `--require-keys`.
+        1. `each_hsm`: a real cluster's HSMs are read one by one with cloudhsm-cli, and compared.
+
+        2. Neither `each_hsm` nor `compares`: only the evidence of the `levels` is read.
+
+        3. `compares`: replicas are compared over PKCS#11. If there are `levels` too, the evidence of their clusters is
+        added. Otherwise it is added only if `--min-copies` demands more copies than there are replicas, because a
+        cluster's token then has to count for each of its HSMs.
+
+        The request's `requirements` are applied last, and can make the exit code worse. `copies` is `--min-copies`.
+        `listed_keys` is `--require-keys`, which demands that keys were listed and not just counted.
 
         Raises UsageError if the options do not fit each other or the context, and HsmctlError if no source answered.
 
@@ -218,12 +227,16 @@ class SyncChecks(Service):
     ) -> CoverageReport:
         """Check a cluster by these levels of evidence, and store the outcome.
 
-        The report includes keys and users that an earlier check reported and that no HSM lists any more. A cluster that
-        is parked, so has no HSM on purpose, is reported as such and not read.
+        The evidence is read, merged with the results of earlier checks, and stored together with the certificates that
+        it showed. Then each finding gets the operator's next steps. The report includes keys and users that an earlier
+        check reported and that no HSM lists any more.
+
+        A cluster that is parked, so has no HSM on purpose, is reported as such and not read.
 
         Args:
             host: The client host to use; None for the first that serves the cluster.
             deadline: The monotonic time by which the evidence must be read.
+            may_prompt: Whether the operator may be asked for passwords.
             absent_users: Crypto users whom the context may name but the cluster is known to lack. Their errors are
                 ignored.
         """

@@ -1,9 +1,12 @@
-"""Carries out the key `f`, which opens the suggested next step for a problem.
+"""Carries out the terminal UI's key `f`, which opens the suggested next step for a problem.
 
-Rules state that step as a `Fix`: a shell command, a sentence, or both. `fix_action` translates it into a `FixAction`,
-usually a `:` line that opens a screen or a filled-in form, and `open_fix` runs that. For a few shell commands, such as
-`sync check`, the UI has a command of its own instead of a form. A step that the UI cannot run, such as an `aws`
-command, is shown and copied to the clipboard.
+Rules state that step as a `Fix`: a shell `command`, a sentence (`says`), or both. `fix_action` translates it into a
+`FixAction`, and `open_fix` runs that. Most actions are a *line*: what the operator could type at the UI's `:` prompt to
+open a screen or a filled-in form. A step that the UI cannot run, such as an `aws` command, is shown and copied to the
+clipboard.
+
+The constants in `commands` are the UI's own commands. A *hold* is the operator's block on deletions in a cluster, and
+the *lab* is the local emulation of CloudHSM.
 """
 
 from __future__ import annotations
@@ -73,10 +76,20 @@ class FixAction(NamedTuple):
 def fix_action(fix: Fix) -> FixAction | None:
     """Return what `f` does with a fix; None if its text does not begin with a command.
 
-    A command of the AWS CLI is copied. A command of hsmctl that only shows something, such as `hsm list` without
-    options, opens the matching screen. One in `UI_EQUIVALENTS` runs the UI's own command, with the operation's id or
-    the reason as its argument, unless it has `--local`. Any other opens its form, filled in with its `known_words`: the
-    arguments and options that are not placeholders.
+    `parts_of` splits the text into commands and prose. If the first part is a command of the AWS CLI, it is copied. If
+    it is a `Command` of hsmctl, whose `verb` is its name, such as `sync check`, the first matching case decides:
+
+    1. A command in `_SCREENS` opens its screen, and `status` reloads the data, unless they have options. `client check
+    HOST` opens the clients' screen with that host selected.
+
+    2. `cluster up --signed-cert` continues in the wizard.
+
+    3. A command that has no counterpart in the UI (`UI_EQUIVALENTS`), or that is to probe from this machine
+    (`--local`), opens its form. The form is filled in with the `known_words`: the arguments and options that are not
+    placeholders.
+
+    4. Otherwise the UI's counterpart runs. A sync check gets the fix's options, `operation resume` the operation's id,
+    and any other the value of `--reason`.
     """
     text = fix.command or fix.says
     suggested = parts_of(text)[0]

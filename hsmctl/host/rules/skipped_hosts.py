@@ -1,7 +1,15 @@
 """Classifies the error of a client host that hsmctl had to skip when it looked for one to reach a cluster.
 
-`HostChoice` passes each error to `skipped_host`. The resulting `SkippedHost` says whether the host is broken, cut off
-from the HSMs or perhaps only stopped, and has the message and the fix for the operator.
+`HostChoice` passes each error to `skipped_host`. The resulting `SkippedHost` has the message (`says`) and the fix for
+the operator, and flags that decide who hears of it:
+
+`is_broken`: the host has a fault, so the operator gets a notice. Other skipped hosts may be as they are intended.
+
+`may_be_stopped`: the host itself did not answer. `status` does not count that as a problem if another host works.
+
+`is_cut_off`: the host answers and has the cluster's addresses, but did not connect to the HSMs. This is stored.
+
+`is_stranded`: the host is meant for the cluster, but none of its configured addresses is an HSM any more.
 """
 
 from __future__ import annotations
@@ -30,17 +38,22 @@ def skipped_host(
 ) -> SkippedHost | None:
     """Describe why a host was skipped; None if it is not a host of this cluster.
 
-    NotServing means that the host's client configuration was read and is not for the cluster. The result is None if the
-    error has no `verdict`, or if the configuration is for other clusters. Otherwise the host is broken if it is
-    *stranded* (meant for the cluster, but none of its addresses is an HSM any more) or has no address yet.
+    The first of these cases that applies decides:
 
-    An overtaken host is broken. It may only be stopped, unless it had answered before (`serves`).
+    1. `NotServing`: the host's client configuration was read and is not for the cluster; `verdict` says why. The result
+    is None without a verdict, or if the configuration is for other clusters. Otherwise the host is broken if it is
+    stranded or has no address yet.
 
-    A host that has the cluster's addresses and then gets no connection or a device error is *cut off* from the HSMs.
+    2. `Overtaken`: the host is broken. It may also just be stopped, unless it had answered before (`serves`).
 
-    After any other error the host is broken if it serves the cluster, or if the error is about its connection, access
-    or settings. `Unprepared` never makes a host broken or cut off: it only lacks something that hsmctl's key operations
-    need, such as Python.
+    3. The host has the cluster's addresses, which `WrongCa` implies too, and then gets no connection or a device error.
+    It is broken and cut off.
+
+    4. After any other error the host is broken if it serves the cluster, or if the error is about its connection,
+    access or settings.
+
+    `Unprepared` never makes a host broken or cut off: it only lacks something that hsmctl's key operations need, such
+    as Python.
 
     Args:
         name: The name of the client host, a machine through which hsmctl reaches the HSMs.

@@ -1,13 +1,19 @@
 """Decides which cluster, HSM or token a key command works on, from --cluster, --on, --client and --crypto-user.
 
-`with_token_options` adds the options to a command and passes them as a `TokenChoice`. The command asks that for
-*replicas*, the HSMs or tokens to try in turn, and gives them to a service. An *entry* is a token that is configured in
-the context's settings (`context.tokens`). An *implied* token has no entry: it is a cluster reached through a client
-host. The context managers of `TokenChoice` add explanations to the command's errors.
+`with_token_options` adds the options to a command and passes them as a `TokenChoice`. The command calls `replicas()` or
+`single_token()` on that, and gives the result to a service. The context managers of `TokenChoice` add explanations to
+the command's errors.
 
-PKCS#11 shows a real cluster as one token. Only in a lab can each HSM be opened as a token of its own; the context then
-has `hsms_are_tokens`, and each such replica `is_single_hsm`. `session.hand_over` is set when a form of the terminal UI
-runs the command to get its plan. `is_id` says whether a text is a cluster id.
+A *replica* is one PKCS#11 token to open; several are tried in turn. There are three kinds:
+
+1. An *entry* is a token that is configured in the *context*, the named settings in use (`context.tokens`). For example,
+`--on softhsm` selects the entry of that name.
+
+2. An *implied* token has no entry. It is a real cluster, which PKCS#11 shows as one token, reached through a client
+host. `--cluster` or `--on` selects it by the cluster's name or id.
+
+3. A single HSM (`is_single_hsm`) can be opened only in the *lab*, hsmctl's emulation of CloudHSM. A lab's context has
+`hsms_are_tokens`.
 """
 
 from __future__ import annotations
@@ -68,7 +74,10 @@ class TokenChoice:
     client: str | None = None
     """The only client host that may be used."""
     used: list[Replica] = field(default_factory=list, compare=False)
-    """The tokens that hsmctl chose because the operator named none. The last one is reported to the operator."""
+    """The tokens to report after the command; empty if there is nothing to report. The list starts empty. `replicas`
+    adds its first result if the operator named neither a cluster nor a token, and `_find_replicas` adds an entry that
+    overrides --cluster. `note_answer` then adds the token that really answered, and `report_used_token` prints the last
+    one."""
 
     @property
     def seconds(self) -> float:
@@ -139,7 +148,11 @@ class TokenChoice:
         return None
 
     def advice_to_act_as(self, users: Sequence[str]) -> str:
-        """Return how to repeat the command as one of these crypto users; of several, the operator must choose."""
+        """Return how to repeat the command as one of these crypto users; of several, the operator must choose.
+
+        This is the typed command line with `--crypto-user` and without `--owner`. Only the option is named if no line
+        was typed, or if a form of the terminal UI runs the command (`hand_over`).
+        """
         user = users[0] if len(users) == 1 else Blank("USER")
         typed_command = self.session.typed_command
         if typed_command is None or self.session.hand_over:
@@ -161,7 +174,10 @@ class TokenChoice:
 
     @contextmanager
     def report_used_token(self) -> Iterator[None]:
-        """After the block, print on standard error which cluster or token was used, if hsmctl chose it."""
+        """After the block, print on standard error which cluster or token was used, if hsmctl chose it.
+
+        Nothing is printed for an HSM of the lab, or if a form of the terminal UI runs the command (`hand_over`).
+        """
         yield
         context = self.session.connection.context
         if not self.used or self.used[-1].is_single_hsm or self.session.hand_over:
@@ -183,12 +199,12 @@ class TokenChoice:
             self.used.append(replica)
 
     def narrow_to_uri(self, uri: Uri) -> TokenChoice:
-        """Return the choice with the token that a URI names, if it names one.
+        """Return the choice with the token that a key's PKCS#11 URI names, if it names one.
 
-        Without --on, the URI selects the token. With --on, the choice stays as it is, and the URI is only checked: it
-        must not match only other entries, or have another label than the selected entry.
+        Without --on, the URI selects the token. With --on, the choice stays as it is, and the URI is only checked. It
+        passes if it matches the selected entry, or if nothing shows that it means another token.
 
-        Raises UsageError if another token of the context was already chosen.
+        Raises UsageError if the URI matches only other entries, or has another label than the selected entry.
         """
         context = self.session.connection.context
         if not uri.names_token or self._means_any_cluster(uri):
@@ -209,10 +225,16 @@ class TokenChoice:
         return self
 
     def replicas(self, uri: Uri | None = None) -> tuple[Replica, ...]:
-        """Return the replicas to read keys from: the selected HSM or token, or all.
+        """Return the replicas to read keys from, limited to --client and logging in as --crypto-user.
 
-        Raises:
-            Conflict: The named token does not exist.
+        If --on or the URI names a token, HSM or cluster, they are its replicas. Otherwise they are those of
+        `_cli_only_replicas`, if any, or else of `key_replicas`: the replicas of --cluster, or without that option the
+        context's entries or the replicas of its only cluster.
+
+        Raises Conflict if the named token does not exist.
+
+        Args:
+            uri: The PKCS#11 URI by which the operator named a key, if any.
         """
         selected_name = self.name
         if uri:
@@ -238,10 +260,11 @@ class TokenChoice:
         return on_host
 
     def _means_any_cluster(self, uri: Uri) -> bool:
-        """Return whether a URI selects nothing, because it has only the label that all clusters' tokens share.
+        """Return whether a URI selects nothing, because it has only the label that all clusters share.
 
-        The label is taken literally in a lab, if the context has entries and --cluster is not given, and if an entry
-        matches the URI.
+        For example, `pkcs11:token=hsm1;object=db` fits every cluster, so the other options must choose one. The label
+        does select a token, and the result is False, in each of three cases: in a lab, in a context with entries when
+        --cluster is not given, and when an entry matches the URI.
         """
         context = self.session.connection.context
         if (
@@ -253,11 +276,22 @@ class TokenChoice:
         return uri.token == _CLUSTER_LABEL and uri.serial is None and uri.slot_id is None
 
     def _find_replicas(self, name_or_uri: str) -> tuple[Replica, ...]:
-        """Return the token, HSM or cluster of this name or URI.
+        """Return the replicas of the token, HSM or cluster with this name or URI.
 
-        In a lab, the name is looked up among its HSMs and entries. Elsewhere an entry of that name comes first; one
-        that is a CloudHSM token is looked up among the replicas of --cluster. Next comes a cluster with that name or
-        id. Any other name must be one of the selected cluster's replicas.
+        The first of these cases that applies decides:
+
+        1. In a lab, the name is looked up among its HSMs and entries. `NAME=ADDRESS`, which stands for a token that the
+        context does not list, skips this case.
+
+        2. An entry that is not a CloudHSM cluster, such as SoftHSM, is returned whatever --cluster says.
+
+        3. An entry that is a CloudHSM cluster must be among the replicas of --cluster, if that is given.
+
+        4. The name of a client host is refused, with a hint at --client.
+
+        5. A cluster's name or id (`is_id`) gives that cluster's replicas, unless --cluster names another.
+
+        6. Any other name must be that of one of the selected cluster's replicas.
         """
         session = self.session
         context = session.connection.context
@@ -285,8 +319,9 @@ class TokenChoice:
     def _cli_only_replicas(self) -> tuple[Replica, ...]:
         """Return the cluster as reached through cloudhsm-cli alone, for a command that needs no PKCS#11 token.
 
-        The result is empty if the command needs a token, if the user of a token entry is to log in, or if no crypto
-        user is known.
+        The result is empty, so that the usual replicas apply, in three cases: the command needs a token; an entry or
+        the lab provides a token and --crypto-user does not ask for another login; or neither that option nor the
+        settings name a crypto user.
         """
         connection = self.session.connection
         context = connection.context
