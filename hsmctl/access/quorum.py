@@ -1,9 +1,13 @@
 """The service behind the `quorum` commands: reads the quorum, registers approvers and sets values.
 
 A quorum *service* is a group of HSM commands, such as user management, and its *value* is the number of approvals that
-they need. An *approver* is a user who has registered a signing key. The `plan_…` methods change nothing and return a
-`Plan`; `playbook` supplies the methods that perform its steps with cloudhsm-cli on a client host. Collecting the
-approvals for a change is done in `cluster/approvals.py`.
+they need. An *approver* is a user who has registered a signing key. A quorum *token* is a pending request for
+approvals.
+
+The `plan_…` methods change nothing and return a `Plan`. Their `access` names the admin who logs in and the client host
+to use. After confirmation, the methods in `playbook` perform the plan's steps with cloudhsm-cli on that host, and yield
+progress messages. They call `Admins.act`, which logs in, collects the approvals of the given service (none for None),
+and then calls the given function.
 """
 
 from __future__ import annotations
@@ -86,7 +90,12 @@ class Quorums(AdminPlans):
     noun = "quorum"
 
     def playbook(self) -> Playbook:
-        """Return the runners for the steps of quorum plans, and the functions that recheck preconditions."""
+        """Return the runners for the steps of quorum plans, and the functions that recheck preconditions.
+
+        A runner's first function performs the step. Its second is asked after an interruption: it returns the step's
+        results if the step has happened, or None to run it again. `uses` and `secrets` name the files, hosts and
+        credentials that the step needs.
+        """
         # A registration does not show its key, so register and delete are simply repeated after an interruption.
         admin_secrets = self.use(Admins).secrets
         runners: dict[str, Runner] = {
@@ -124,8 +133,13 @@ class Quorums(AdminPlans):
     def plan_register(self, cluster: Cluster, access: AdminAccess, key: str) -> Plan:
         """Plan to register the user who logs in as an approver with this key. It replaces an earlier key.
 
-        Raises:
-            Conflict: there is no such user, or it has another key for MFA.
+        CloudHSM uses one key for a user's approvals and MFA. So if an admin has MFA, or hsmctl's setting `admin_keys`
+        already names a key for that admin, the plan also points that setting to this key.
+
+        Raises Conflict if there is no such user, or the user has another key for MFA.
+
+        Args:
+            key: The path or `pkcs11:` URI of the signing key.
         """
         with self.connection.console.open(cluster.cluster_id, access.host) as console:
             user = find(console.users(), access.admin)

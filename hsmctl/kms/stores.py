@@ -1,12 +1,17 @@
 """Plans and runs the creation, connection, disconnection, repair and deletion of KMS key stores.
 
 A key store keeps its keys in a CloudHSM cluster, where KMS logs in as the crypto user kmsuser. The `kms store` commands
-get a `Plan` from `KeyStores`, and after confirmation a `Runner` performs each step. A runner's second function serves
-to resume after a crash: it returns the step's results if the step has already happened, and None if it must run again.
+get a `Plan` from `KeyStores`: steps, and preconditions that must hold. A precondition is `unknown` if it could not be
+checked, and its `waiver` is the option that overrides it. KMS checks its own requirements too, so an unknown one is
+only a warning: it must not prolong an outage.
 
-KMS checks its requirements itself, so one that hsmctl cannot read is only a warning: it must not prolong an outage.
-Unless the context stores it, a new password of kmsuser exists only in memory, between the step that sets it and the
-step that gives it to KMS. If an operation is resumed between the two, the password is set again.
+After confirmation a `Runner` performs each step. Its first function is a generator of progress messages that returns
+the step's results; `yield from ()` makes it one if it has no message. Its second function serves to resume after a
+crash: it returns the step's results if the step has already happened, and None if it must run again.
+
+The *context*, hsmctl's settings, can name a *place* that stores the password of kmsuser, such as a file or a secret.
+Otherwise a new password exists only in memory, between the step that sets it and the step that gives it to KMS. If an
+operation is resumed between the two, the password is set again.
 """
 
 from __future__ import annotations
@@ -124,9 +129,13 @@ class KeyStores(Service):
     def create(self, name: str, cluster: Cluster, access: AdminAccess, password: KmsPassword, ca: str) -> Plan:
         """Plan to create a key store and, unless the operator supplies its password, to set up kmsuser.
 
+        The cluster needs ACTIVE HSMs in two zones. With `KmsPassword.ASK` the operator types the current password, so
+        kmsuser must already be able to log in. Otherwise a first step creates kmsuser or sets its password.
+
         Raises UsageError if KMS does not accept the name, and Conflict if a key store has it already.
 
         Args:
+            access: The admin and the client host through which kmsuser is changed.
             ca: The file with the customer CA's certificate; empty for that of the context.
         """
         check_store_name(name)
@@ -140,6 +149,7 @@ class KeyStores(Service):
         login_checks = (preflight.user_can_log_in(facts, "omit --ask-password"),) if is_typed else ()
         required = _make_waivable((*preflight.cluster_requirements(facts, 2), *login_checks))
         password_steps = () if is_typed else (self._password_step(access),)
+        # The password step has chosen a client host, which the next step must use too.
         access = AdminAccess.of(password_steps[0].inputs) if password_steps else access
         steps = (*password_steps, create_step(name, anchor, access, typed=is_typed))
         plan = self._build_plan(
@@ -205,6 +215,7 @@ class KeyStores(Service):
         safety_checks = (*self._outage_preconditions(store), *(self._move_preconditions(store, to) if to else ()))
         warnings = list(_repair_warnings(error_code, to))
         if storage_to_renew:
+            # No other cluster may read its password from the place that is overwritten; `word` names that place.
             safety_checks += (self.use(PasswordPlaces).sole_use(cluster, KMS_USER, storage_to_renew.word),)
             warnings += storage_to_renew.replacement_warnings()
         elif wants_new_password and self.use(Passwords).place(KMS_USER, "", cluster) == FROM_CONTEXT:
@@ -282,8 +293,14 @@ class KeyStores(Service):
         password: KmsPassword | None,
         storage_to_renew: PasswordStorage | None,
     ) -> Iterator[Step]:
-        """Yield the steps of a repair: disconnect, move, set the password and give it to KMS as needed, and connect."""
+        """Yield the steps of a repair: disconnect, move, set the password and give it to KMS as needed, and connect.
+
+        `access.cluster_id` is the cluster to use afterwards; if it is another than now, the key store is moved. Before
+        a connected key store is disconnected for a new password, the admin's login is tested, so that a wrong admin
+        password causes no outage.
+        """
         password_steps = (self._password_step(access, storage_to_renew),) if password is KmsPassword.NEW else ()
+        # The password step has chosen a client host, which the other steps must use too.
         access = AdminAccess.of(password_steps[0].inputs) if password_steps else access
         if store.state == CONNECTED and password_steps:
             yield login_step(access)

@@ -2,7 +2,8 @@
 
 A *parked* cluster was scaled to zero HSMs on purpose. Its keys are in its last backup, and its clients keep the old
 addresses. AWS does not say why a cluster has no HSMs, or which addresses they had, so both are derived from the setting
-`min_hsms` and from the operations in the journal.
+`min_hsms` and from the *journal*. That is hsmctl's log of its own changes; an `Operation` is one change with its steps,
+and operations are passed oldest first.
 
 Checks use `find_parking` to avoid a false alarm. Plans that add HSMs again use `old_addresses` and `address_advice`.
 """
@@ -80,7 +81,12 @@ def find_parking(
 
 
 def _judge_last_backup(cluster: Cluster, backups: Sequence[Backup], now: datetime) -> Parking:
-    """Judge the newest backup. Only it has every key, so an older one does not make up for its deletion."""
+    """Return where the keys of a parked cluster are, and what threatens them.
+
+    Only the newest backup has every key, so an older one does not make up for its deletion. The keys are at risk if
+    there is no backup, if the newest is pending deletion, or if its retention ends within seven days. For a retention
+    under 14 days, the warning begins at half of it, so that a fresh backup causes none.
+    """
     restorable = [backup for backup in backups if backup.state in _RESTORABLE]
     last = max(restorable, key=lambda backup: str(backup.created), default=None)
     if last is None:
@@ -100,22 +106,30 @@ def _judge_last_backup(cluster: Cluster, backups: Sequence[Backup], now: datetim
 
 
 def _is_parked_by_hsmctl(cluster: Cluster, operations: Sequence[Operation], backups: Sequence[Backup]) -> bool:
-    """Return whether the journal has the deletion of the last HSM, and the backup of that HSM still exists.
+    """Return whether hsmctl deleted the cluster's last HSM, and the cluster has stayed without HSMs since.
 
-    The operation that deleted the last HSM has that backup's id among its results (`found`). If a later operation has
-    created an HSM, the cluster is no longer parked. A later backup means that the cluster has had HSMs again, and that
-    something else removed them.
+    The journal must have that deletion, and three things must hold:
+
+    1. No later operation has created an HSM. An unfinished (OPEN) operation is disregarded while its HSM is still being
+    created, because the keys are only in the backup until then.
+
+    2. The backup of the deleted HSM can still be restored. The operation has its id among its results (`found`).
+
+    3. No backup is newer than both that backup and the operation's last update. A newer one means that the cluster has
+    had HSMs again, and that something else removed them.
     """
-    parking, later_operations = _last_parking(cluster, operations)
+    parking_operation, later_operations = _last_parking(cluster, operations)
     if existing_hsms(cluster):  # it stays parked while its first HSM is being created
         later_operations = [later for later in later_operations if later.state is not OperationState.OPEN]
-    if parking is None or _creations(later_operations):
+    if parking_operation is None or _creations(later_operations):
         return False
-    backup = next((candidate for candidate in backups if candidate.backup_id == parking.found.get("backup_id")), None)
+    backup = next(
+        (candidate for candidate in backups if candidate.backup_id == parking_operation.found.get("backup_id")), None
+    )
     if backup is None or backup.state not in _RESTORABLE:
         return False
-    known_until = max(filter(None, (backup.created, parking.updated_at)), default=None)
-    has_later_backup = any(known_until and other.created and other.created > known_until for other in backups)
+    parked_at = max(filter(None, (backup.created, parking_operation.updated_at)), default=None)
+    has_later_backup = any(parked_at and other.created and other.created > parked_at for other in backups)
     return not has_later_backup
 
 

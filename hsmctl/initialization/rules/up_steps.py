@@ -115,7 +115,8 @@ class UpTarget:
     new: NewCluster
     """Used if the cluster does not exist."""
     authority: Mapping[str, str]
-    """The selected CA; the key `ca` is its kind."""
+    """The selected CA. The key `ca` is its kind: `file`, `new`, `token` or `offline`, for example. For an offline CA,
+    the key `signed` is present once the operator has given the signed cluster certificate."""
     authority_words: str
     """A description of the CA for the plan's text."""
     identity: Mapping[str, str] = field(default_factory=dict)
@@ -230,6 +231,12 @@ def new_zones(steps: Iterable[Step]) -> set[str]:
 
 
 def _cluster_steps(cluster: Cluster, target: UpTarget) -> Iterator[Step]:
+    """Yield the steps that come before the first HSM, as far as they are needed.
+
+    They create the cluster, wait for it, and open its security group to the client hosts. A cluster that is restored
+    from a backup keeps its old CA. If AWS does not show its certificate yet, the CA that the operator gave (`pem`)
+    cannot be checked while planning, so a step does that.
+    """
     if not cluster.cluster_id:
         yield create_cluster_step(target.new)
     if cluster.state is ClusterState.CREATE_IN_PROGRESS:
@@ -266,6 +273,16 @@ def _first_hsm_steps(cluster: Cluster, first_hsm: list[tuple[Step, Step]]) -> It
 
 def _initialization_steps(cluster: Cluster, target: UpTarget, *, cluster_changes: bool) -> Iterator[Step]:
     """Yield the steps from the first HSM to an ACTIVE cluster that the client host trusts.
+
+    Each is left out if the cluster or host is past it, so that a second `cluster up` continues where the first stopped:
+
+    1. Fetch the CSR, verify the hardware's certificates, and sign the CSR.
+
+    2. Set the client host up.
+
+    3. Call InitializeCluster (`submit_step`), after testing that the host reaches the HSM, and wait for INITIALIZED.
+
+    4. Activate the cluster, by setting the first admin's password.
 
     Args:
         cluster_changes: Whether earlier steps create, change or wait for the cluster or an HSM. The host is then set up

@@ -54,7 +54,11 @@ class ClientFaults:
         return replace(fault, detail={"files": files})
 
     def apply(self, fault: Fault) -> None:
-        """Edit the files if the fault is active, or else restore them. Skip files that someone else changed."""
+        """Edit the files if the fault is active, or else restore them.
+
+        `fault.detail["files"]` has the `Files` that `prepare` stored. A file is replaced only if it has exactly the
+        other of its two texts. So a second call does nothing, and a file that someone else changed is left alone.
+        """
         is_active = any(active_fault.fault_id == fault.fault_id for active_fault in self.active.all())
         for name, (before, after) in fault.detail["files"].items():
             path = self.installation.root / name
@@ -92,7 +96,11 @@ class ClientFaults:
         return files
 
     def _strict_listing_edits(self) -> Files:
-        """Return the edit that makes `key list` fail as a whole if a key is on only one HSM."""
+        """Return the edit that makes `key list` fail as a whole if a key is on only one HSM.
+
+        `lab.json` has the settings of the emulated cloudhsm-cli. The value "named" makes the error name that key. A
+        value that the file already has is kept.
+        """
         path = self.installation.etc / "lab.json"
         if not path.exists():
             path.write_text("{}")

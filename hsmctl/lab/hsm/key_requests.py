@@ -1,9 +1,16 @@
 """Handles the key requests that the emulated cloudhsm-cli sends to one emulated HSM.
 
 `connection.py` finds the handler in `OPERATIONS`, and calls it with the HSM, the connection's login and the request's
-JSON arguments. A handler returns the JSON answer or raises Refused with cloudhsm-cli's message. Requests identify a key
-by its key reference; inside the HSM, its `name` is that of its SoftHSM object file. Permissions follow the user guide
-(cloudhsm_cli-key and its pages).
+JSON arguments. A handler returns the JSON answer or raises Refused with cloudhsm-cli's message. Permissions follow the
+user guide (cloudhsm_cli-key and its pages); UNCONFIRMED marks what was not verified against real CloudHSM.
+
+The HSM stores its keys in SoftHSM. The handlers edit SoftHSM's object files directly, through `hsm.node.keyring`. So
+they hold `hsm.node.lock`, which keeps SoftHSM out, and call `force_rescan` after a change to make it read the files
+again. Requests identify a key by its key reference; inside the HSM, its `name` is that of its object file.
+
+A key can have a *quorum*: a number of approvals that its management or its use needs. These two are the quorum's
+*services*. The client gets a *quorum token*, a random value for approvers to sign, and sends the signatures as
+`approval`.
 """
 
 from __future__ import annotations
@@ -131,12 +138,15 @@ def _guarded_key(hsm: Administration, key: HsmKey, service: str) -> GuardedKey:
 
 
 def _check_approvals(hsm: Administration, client: ClientLogin, key: HsmKey, service: str, args: Arguments) -> None:
-    """Check the approvals that the key's quorum value asks for, and use up the token."""
+    """Check the approvals that the key's quorum value asks for, and use up the quorum token."""
     hsm.quorum.approve(client.user, service, args.get("approval"), hsm.users, _guarded_key(hsm, key, service))
 
 
-def _open_token(hsm: Administration, client: ClientLogin, args: Arguments) -> Answer:
-    """Issue a quorum token for managing or using a key, and return its random value."""
+def _issue_quorum_token(hsm: Administration, client: ClientLogin, args: Arguments) -> Answer:
+    """Issue a quorum token for managing or using a key, and return its random value as `number`.
+
+    The quorum token is tied to this connection, whose serial number is `client.number`.
+    """
     service = str(args["service"])
     with hsm.node.lock:
         key = _guarded_key(hsm, hsm.node.keyring.find(str(args["reference"]), client.user), service)
@@ -341,7 +351,7 @@ OPERATIONS: Mapping[str, Operation] = {
     "key set": (USERS, _set_attribute),
     "key share": (_CRYPTO_USERS, _share),
     "key unshare": (_CRYPTO_USERS, _unshare),
-    "key token": (_CRYPTO_USERS, _open_token),
+    "key token": (_CRYPTO_USERS, _issue_quorum_token),
     "key use": (_CRYPTO_USERS, _use),
     "key read": (USERS, _read),
     "key write": (USERS, _write),

@@ -3,6 +3,9 @@
 The emulated PKCS#11 library and the key requests of cloudhsm-cli search here. SoftHSM decrypts every object for each
 search, which takes a third of a second with 10,000 keys; with this index, finding one key costs about as much as in a
 small HSM. Callers must hold the HSM's module lock (`Node.lock`).
+
+Each crypto user has a SoftHSM token: a folder named after the user, with a file for each object. A shared key is a copy
+under the same file name in the other user's folder. `token_key` is the key with which SoftHSM encrypts attributes.
 """
 
 from __future__ import annotations
@@ -98,6 +101,12 @@ class ObjectNames:
         return list({named.file_name: named for named in copies}.values())
 
     def _index(self, user: str) -> _TokenIndex:
+        """Return the index of a user's token, updated if the token has changed.
+
+        A change shows in the folder's modification time or in `generation`, SoftHSM's change counter. The keyring
+        returns the identical `StoredObject` for a file that has not changed, so only the other files are decrypted
+        again.
+        """
         token = self._tokens / user
         state = (token.stat().st_mtime_ns, read_file(token, "generation"))
         previous_index = self._indexes.get(user) or _TokenIndex(None, {})

@@ -1,8 +1,15 @@
-"""Writes the fixes that the posture rules about the account (IA) suggest for IAM users, roles and client hosts.
+"""Writes the fixes that hsmctl's security audit suggests for IAM users, roles and client hosts.
 
-A `way` says how a user or role can do a dangerous action: by its own policies, or by first using the action `way.means`
-to get more permissions. A fix is a command only if it locks out nobody who could use MFA. Services and federated
-sessions never can, so their roles get advice in words.
+A `Principal` is an IAM user or role with its policies. `grants(principal, action)` returns its statements that allow
+the action.
+
+An `AccessPath` says how a principal can do dangerous `actions`. If `means` is empty, its own policies allow them.
+Otherwise `means` is the IAM or STS action by which it first gets more permissions, and `through` the principal whose
+permissions it takes over, if any. For example, a user can delete HSMs by means of `sts:AssumeRole`, through an admin
+role.
+
+A fix is a command only if it locks out nobody who could use MFA. Services and federated sessions never can, so their
+roles get advice in words.
 """
 
 from __future__ import annotations
@@ -40,11 +47,13 @@ _ESCALATION_ACTIONS = (
 2,048 characters."""
 
 
-def user_fix(user: Principal, way: AccessPath, actions: Sequence[str], resources: Sequence[str]) -> str:
+def user_fix(user: Principal, path: AccessPath, actions: Sequence[str], resources: Sequence[str]) -> str:
     """Return the commands that deny a user the actions without MFA, and also any means to remove that denial.
 
-    The second denial is added if the user got the actions by escalation (`way.means`), or if its policies allow one of
-    `_ESCALATION_ACTIONS`.
+    The second denial is added if the user got the actions by escalation (`path.means`), or if its policies allow one of
+    `_ESCALATION_ACTIONS`. Both sides can have wildcards, so that is tested in both directions. A granted
+    `iam:PutRolePolicy` matches the pattern `iam:Put*Policy`. A granted `iam:*` is found by asking for a sample of each
+    pattern, such as `iam:PutUserPolicy`.
 
     Args:
         resources: The ARNs for which the actions are denied.
@@ -61,7 +70,7 @@ def user_fix(user: Principal, way: AccessPath, actions: Sequence[str], resources
         matches_wildcards(name, pattern.lower()) for name in iam_actions for pattern in _ESCALATION_ACTIONS
     )
     if (
-        way.means
+        path.means
         or has_escalation_action
         or any(grants(user, pattern.replace("*", "User")) for pattern in _ESCALATION_ACTIONS)
     ):
@@ -69,7 +78,7 @@ def user_fix(user: Principal, way: AccessPath, actions: Sequence[str], resources
     return join_text(" && ", steps)
 
 
-def role_fix(role: Principal, way: AccessPath, reach: PrincipalReach) -> str:
+def role_fix(role: Principal, path: AccessPath, reach: PrincipalReach) -> str:
     """Return the command that demands MFA in a role's trust policy, or advice if that could lock somebody out.
 
     It could if the role trusts a service, an identity provider or another account, if another role may need to assume
@@ -88,7 +97,7 @@ def role_fix(role: Principal, way: AccessPath, reach: PrincipalReach) -> str:
             who = dependent.name
         else:
             who = "its caller"
-        return f"{narrowing_advice(role, way)}; requiring MFA could lock out {who}"
+        return f"{narrowing_advice(role, path)}; requiring MFA could lock out {who}"
     statements = [_with_mfa(statement) for statement in as_list(role.trust_policy["Statement"])]
     document = _quote_json({**role.trust_policy, "Statement": statements})
     return AwsCommand(
@@ -96,20 +105,20 @@ def role_fix(role: Principal, way: AccessPath, reach: PrincipalReach) -> str:
     )
 
 
-def narrowing_advice(principal: Principal, way: AccessPath) -> str:
+def narrowing_advice(principal: Principal, path: AccessPath) -> str:
     """Return advice to narrow the policies of a role or a program's user, whose needs only its owner knows.
 
-    The advice is to remove the means of escalation if there is one, and otherwise the actions themselves. `way.through`
-    is the principal whose permissions are taken over. If no policy of this principal grants that, only the trust policy
-    of `through` can, so that is the one to change.
+    The advice is to remove the means of escalation if there is one, and otherwise the actions themselves. If the
+    principal takes over a role (`path.through`) although none of its own policies grants that, the role's trust policy
+    must be what allows it, so that is the one to change.
     """
-    actions = (way.means,) if way.means else way.actions
+    actions = (path.means,) if path.means else path.actions
     policy_names = sorted({statement.policy for action in actions for statement in grants(principal, action)} - {""})
-    if way.through and not policy_names:
-        return f"remove {principal.name} from the trust policy of {way.through.name} if it does not need that role"
+    if path.through and not policy_names:
+        return f"remove {principal.name} from the trust policy of {path.through.name} if it does not need that role"
     where = f"the policy {', '.join(policy_names)}" if policy_names else "the policies"
     limit = "the resources that it needs"
-    if not way.means and actions[0].startswith(("cloudhsm:", "ec2:")):
+    if not path.means and actions[0].startswith(("cloudhsm:", "ec2:")):
         limit = "your network (aws:SourceIp), as the option --from of iam policy does"
     return f"in {where} of {principal.name}, remove {', '.join(actions)} or limit it to {limit}"
 
