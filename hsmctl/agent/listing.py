@@ -1,8 +1,13 @@
-"""Lists all objects of a token through several parallel sessions, for the token agent's request `inventory`.
+"""Lists all objects of a token through several parallel sessions.
+
+The *token agent* is the process that loads a PKCS#11 library and answers hsmctl's requests. A *listing* is a request
+whose answer is sent in batches, and this file implements the one named `inventory`.
 
 CloudHSM answers every C_GetAttributeValue with a request to an HSM and caches nothing, so 16,000 keys in one session
-mean 16,000 round trips in a row. SoftHSM's sessions would only wait for each other, so it is read with one. Do not use
-this in a process that lists many tokens.
+mean 16,000 round trips in a row. SoftHSM's sessions would only wait for each other, so it is read with one.
+
+It is meant for an agent that serves a single connection. Do not use it in a process that lists many tokens; the lab's
+HSM processes take their listings from `proof.py` instead.
 
 Python 3.9 and the standard library only: this file is sent to client hosts.
 """
@@ -52,15 +57,17 @@ def inventory(
 
 
 LISTINGS: Mapping[str, Listing] = {"inventory": inventory, "prove": prove}
-"""The listings, by request name, of an agent that does not share its library with other conversations. `prove` also
-uses each key on a challenge, so that its value can be compared across HSMs."""
+"""The listings, by request name, of an agent that does not share its library with other connections. `prove` also uses
+each key on a challenge, so that its value can be compared across HSMs."""
 
 
 @contextmanager
 def _parallel_reader(module: Module, session: ModuleSession, few: int, read_page: _ReadWith) -> Iterator[ReadPage]:
     """Provide a function that reads a page of handles, divided among several sessions.
 
-    The additional sessions are opened for the first long page, and closed at the end.
+    Each session reads one consecutive part in its own thread, so the results keep the order of the handles. The
+    additional sessions are opened for the first page with more than `few` handles, and closed at the end. `Refused` is
+    an error of the PKCS#11 library.
     """
     from concurrent.futures import ThreadPoolExecutor  # it imports logging, which SoftHSM's listing does not need
 

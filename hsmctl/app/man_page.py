@@ -82,11 +82,13 @@ def _command_lines(command: click.Command | None, parent: click.Context) -> Iter
         yield from [".PP"] if index else []
         yield _escape(" ".join(paragraph.split()))
     options = [parameter for parameter in command.get_params(context) if isinstance(parameter, click.Option)]
+    # The last option is --help. It and the `Shared` options, which every command has, are not repeated here.
     yield from _option_lines([option for option in options[:-1] if not isinstance(option, Shared)], context)
     yield from _example_lines(command.examples)
 
 
 def _option_lines(options: Sequence[click.Option], context: click.Context) -> Iterator[str]:
+    """Yield a paragraph for each option that is not hidden, without its old names (`named_for_help`)."""
     for option in options:
         record = named_for_help(option).get_help_record(context)
         yield from _item_lines(*record) if record else ()

@@ -4,6 +4,10 @@ Logins read a password here, and commands that create users or change passwords 
 as *pending*, so that a crash cannot lose it while the HSMs are changed, and the replaced one can be kept. These extra
 values are addressed by a suffix: in Parameter Store it extends the name, and in Secrets Manager it selects a staging
 label.
+
+A stored value is JSON such as `{"username": …, "password": …}`, or `user:password`, or the password alone.
+`password_in` parses it, and `with_password` puts a new password into the format of an old value, or into JSON if there
+is none.
 """
 
 from __future__ import annotations
@@ -93,11 +97,11 @@ class AwsPassword:
         return password
 
     def read(self) -> Secret | None:
-        """Return the password; None if the place does not exist or has no value.
+        """Return the password; None if the secret or parameter does not exist or has no value.
 
-        Raises:
-            UsageError: it holds no password, or that of another user.
-            Denied: IAM or KMS refused.
+        A pending password that equals the current one is None too, because its change is complete.
+
+        Raises UsageError if the value holds no password, or that of another user, and Denied if IAM or KMS refused.
         """
         value, version = self._value_and_version()
         # A rotation can leave its label on the version that has become the current one.
@@ -127,6 +131,7 @@ class AwsPassword:
             self.replace(secret)
         elif self._is_parameter:
             self._call("PutParameter", Name=self._name_to_write(), Value=value, Type="SecureString", Overwrite=False)
+        # A secret cannot be created by its ARN, and `_call` returns None if CreateSecret finds the name taken.
         elif self._name.startswith("arn:") or not self._call("CreateSecret", Name=self._name, SecretString=value):
             self.check_free()
             if not self._call("PutSecretValue", SecretId=self._name, SecretString=value):
@@ -169,9 +174,11 @@ class AwsPassword:
         return AwsPassword(self._aws, self._source, self._user, suffix=self._suffix + suffix)
 
     def version_suffix(self) -> str:
-        """Return the suffix that reads a parameter's current version after it was replaced, such as `:3`.
+        """Return the suffix, such as `:3`, by which a parameter's present value can be read after it is replaced.
 
-        It is empty for a secret, and for a pending parameter, whose versions are deleted with it.
+        Parameter Store keeps old versions as `NAME:VERSION`. A password change relies on that if IAM forbids a copy
+        under another name. The result is empty for a secret, and for a pending parameter, whose versions are deleted
+        with it.
         """
         if self._suffix or not self._is_parameter:
             return ""

@@ -132,12 +132,19 @@ class KeyChange(Service):
     """Plans and runs changes to keys."""
 
     def plan_delete(self, scope: ChangeScope, choose: ChooseKeys, *, waiver_reason: str, seconds: float) -> Plan:
-        """Plan to delete objects. A private or secret key must have been disabled for a week.
+        """Plan to delete objects, with one step for each.
 
-        `waiver_reason` is the operator's reason for deleting keys without that week; it may be empty.
+        The only key that can unwrap is refused at once, because all that it wrapped would be lost. Otherwise the plan
+        gets three kinds of preconditions: no other crypto user owns a key, the cluster has no hold (an operator's block
+        on deletions), and each private or secret key has been disabled for a week.
 
-        Raises:
-            Conflict: No key was chosen, or one is the only key that can unwrap.
+        Warnings do not stop the plan. They say whether a backup has the keys, which KMS keys were imported from them,
+        which halves and certificates stay behind, and which users lose a shared key.
+
+        Raises Conflict if no key was chosen, or one is the only key that can unwrap.
+
+        Args:
+            waiver_reason: The operator's reason for deleting keys without that week; it may be empty.
         """
         replica, token, keys, selected = self.select_keys(scope, choose, seconds, _find_other_unwrapper)
         to_delete = set(selected)
@@ -233,9 +240,9 @@ class KeyChange(Service):
         name_for = plan_names(keys)
         disabling_record = self._records_for_enabling(token)
         was_disabled = [key for key in selected if disabling_record(key)]
-        never_disabled = set(other_halves(was_disabled, keys))
+        halves_to_skip = set(other_halves(was_disabled, keys))
         for key in selected:
-            if key in never_disabled:
+            if key in halves_to_skip:
                 continue
             record = disabling_record(key)
             if record is None:
@@ -276,35 +283,57 @@ class KeyChange(Service):
     ) -> Plan:
         """Plan to set the `wanted` attributes, label or id. Each half of a pair gets the attributes that it can have.
 
-        Raises:
-            Conflict: No object matches, or several do.
-            UsageError: cloudhsm-cli cannot be given the label.
+        A CloudHSM token without a cluster setting cannot use cloudhsm-cli, so it can only rename certificates. Any
+        change but a new label is therefore refused there before the search, and a new label as soon as a selected
+        object turns out to be a key.
+
+        The search also finds the objects that already have the new label or id. An id that an unrelated key has is
+        refused, and such a label is only a warning.
+
+        A single object gets all of `wanted`. In a pair, `verify` for example goes to the public key, `sign` to the
+        private key, and a label to both; a half that gets nothing has no step.
+
+        Last, `LabelChecks` adds a failed precondition if the new label belongs to a key that only some HSMs have. That
+        can need cloudhsm-cli, and is skipped if another precondition has already failed without a waiver (is not
+        `met`).
+
+        Raises Conflict if no object matches, several do, or the id is taken. Raises UsageError if the token cannot make
+        the change, or cloudhsm-cli cannot be given the label.
+
+        Args:
+            wanted: The new values by attribute name: bytes for `label` and `id`, and booleans for the others, such as
+                `{"label": b"web", "sign": False}`.
         """
         if wanted.keys() != {"label"}:  # CloudHSM's library does rename certificates
             self._check_changeable(scope)
-        new_names: list[Template] = [{name: wanted[name]} for name in ("label", "id") if name in wanted]
+        namesake_searches: list[Template] = [
+            {name_for: wanted[name_for]} for name_for in ("label", "id") if name_for in wanted
+        ]
         replica, token, keys, selected = self.select_keys(
-            scope, choose, seconds, lambda search: search.find_each(new_names)
+            scope, choose, seconds, lambda search: search.find_each(namesake_searches)
         )
         if any(key.identity.object_class is not ObjectClass.CERTIFICATE for key in selected):
             self._check_changeable(scope)
         if isinstance(key_id := wanted.get("id"), bytes):
             self._check_new_id(scope, key_id, selected, keys)
-        name = plan_names(keys)
+        name_for = plan_names(keys)
         if len(selected) > 1:
-            settings = {key: attributes_of_half(key, wanted) for key in selected}
+            values_by_key = {key: attributes_of_half(key, wanted) for key in selected}
         else:
-            settings = {key: dict(wanted) for key in selected}
-        changed = [key for key in selected if settings[key]]
+            values_by_key = {key: dict(wanted) for key in selected}
+        changed = [key for key in selected if values_by_key[key]]
         steps = tuple(
             change_step(
-                key, token, settings[key], f"set {_as_text(settings[key])} of {key.identity.object_class} {name(key)}"
+                key,
+                token,
+                values_by_key[key],
+                f"set {_as_text(values_by_key[key])} of {key.identity.object_class} {name_for(key)}",
             )
             for key in changed
         )
         unchanged_halves = [half for half in other_halves(selected, keys) if attributes_of_half(half, wanted)]
         warnings = (
-            _lost_uses_warning(settings),
+            _lost_uses_warning(values_by_key),
             _irreversible_warning(wanted),
             _trusted_key_advice(wanted) if replica.cluster_id else "",
             _old_id_warning(wanted, selected, keys),
@@ -329,11 +358,13 @@ class KeyChange(Service):
         replica = scope.replicas[0]
         keys = [key_of_inputs(step.inputs) for step in plan.steps]
         reports = [report for report in self._reports(replica, keys, seconds) if report]
-        labels = {user: [text(label)] for report in reports for user in report.shared}
+        new_labels_by_user = {user: [text(label)] for report in reports for user in report.shared}
         own_references = [report.reference for report in reports]
-        failures, unchecked = self.use(SharedLabels).clashes(replica.cluster_id, labels, "", own_references)
-        in_use = (f"{failure.problem}; {failure.why}" for failure in failures)
-        return replace(plan, warnings=(*plan.warnings, *in_use, *unchecked))
+        failures, unchecked_user_warnings = self.use(SharedLabels).clashes(
+            replica.cluster_id, new_labels_by_user, "", own_references
+        )
+        clash_warnings = (f"{failure.problem}; {failure.why}" for failure in failures)
+        return replace(plan, warnings=(*plan.warnings, *clash_warnings, *unchecked_user_warnings))
 
     def owner_checks(self, replica: Replica, keys: Sequence[Key], seconds: float) -> tuple[Precondition, ...]:
         """Return a failed check for each key that another user owns.
@@ -343,7 +374,11 @@ class KeyChange(Service):
         return owner_checks(self._reports(replica, keys, seconds), self.connection.login(replica).user.lower())
 
     def _reports(self, replica: Replica, keys: Sequence[Key], seconds: float) -> Sequence[ReportedKey | None]:
-        """Return what cloudhsm-cli reports about these objects; nothing if it cannot be asked."""
+        """Return cloudhsm-cli's report on each key, with its owners and the users that it is shared with.
+
+        PKCS#11 shows neither. Only secret, private and public keys (`HALVES`) are asked about. The result is empty for
+        a token without a cluster or client host, and if cloudhsm-cli fails.
+        """
         keys = [key for key in keys if key.identity.object_class in HALVES]
         if not (keys and replica.cluster_id and self.connection.host_names(replica.cluster_id)):
             return ()
@@ -400,6 +435,9 @@ class KeyChange(Service):
     ) -> ChosenKeys:
         """Search the first replica that answers, and select the objects to change with `choose`.
 
+        The search uses PKCS#11, or cloudhsm-cli for a cluster that nothing else reaches (`is_cli_only`). The `token` of
+        the result has the inputs by which each step later recognizes the same token.
+
         Raises Conflict if nothing is selected, or a selected key backs a KMS key.
 
         Args:
@@ -439,9 +477,10 @@ class KeyChange(Service):
             return ChosenKeys(replica, changed_token, collect(KeySearch(source)), ())
 
     def _sole_copies(self, scope: ChangeScope, replica: Replica, selected: Sequence[Key], seconds: float) -> set[Key]:
-        """Return the chosen keys that no other replica of the scope has.
+        """Return the selected keys that no other replica of the scope has.
 
-        The result is empty if another replica cannot be read, and for a cluster that is reached as one token.
+        The step that deletes such a key names the replica, to show that it has the only copy. The result is empty if
+        that cannot be told: if another replica cannot be read, and for a cluster that is reached as one token.
         """
         others = [other for other in scope.replicas if other != replica]
         if scope.cluster_id and not others:
@@ -492,6 +531,7 @@ class KeyChange(Service):
         origins = {}
         if not isinstance(recorded, Doubt):
             # A record cannot be tied to one of several keys with the same name.
+            # `fingerprints_for_uris` has entries for the objects that class, id and label do not single out.
             ambiguous = {identity for identity, _ in fingerprints_for_uris(keys)}
             origins = {identity: origin for identity, origin in recorded.items() if identity not in ambiguous}
         return tuple(backup_warnings(scope.backups, scope.retention_days, selected, origins))
@@ -557,7 +597,13 @@ class KeyChange(Service):
     def _attribute_plan(
         self, title: str, scope: ChangeScope, replica: Replica, steps: tuple[Step, ...], *warnings: str
     ) -> Plan:
-        """Return a plan that changes attributes: over PKCS#11, or for a cluster's keys with cloudhsm-cli."""
+        """Return a plan that changes attributes: over PKCS#11, or for a cluster's keys with cloudhsm-cli.
+
+        On a cluster, each step for a key gets the `reference`, cloudhsm-cli's number for that key. The preconditions
+        then say whether cloudhsm-cli works and may change the keys, given their owners and quorums. Certificates get no
+        reference, so they are changed over PKCS#11 there too. For any other token, the only precondition always holds,
+        and just shows how the change is made.
+        """
         if replica.cluster_id:
             certificate_steps = tuple(step for step in steps if _is_certificate(key_of_inputs(step.inputs)))
             key_steps = tuple(step for step in steps if step not in certificate_steps)
@@ -825,6 +871,7 @@ def _as_text(wanted: Mapping[str, bool | bytes]) -> str:
 
 
 def _count_or_name(keys: Sequence[Key]) -> str:
+    """Name the keys for a title or message: "web", "both halves of web" or "3 keys"."""
     first, *others = group_pairs(keys)
     if others:
         return f"{len(keys)} keys"

@@ -4,12 +4,13 @@ A plan can be resumed later with another configuration, where the same name mean
 service makes a plan, it therefore stores the token's identity in each step's inputs. When the step runs, it opens the
 token through this file, which compares that identity first.
 
-The *permanent* identity is the token's cluster id, or else its serial number, or else its name. The *exact* identity is
-the same, except that it has a digest of the token's address instead of the name.
+The *permanent* identity is the token's cluster id, or else its serial number, or else its name. A name proves nothing
+here, so the *exact* identity has a digest of the token's address in its stead, and is otherwise the same.
 
-The inputs are strings. The token's name is under `on`, or for a copy under `from` and `to`. Beside it, `on_token` is
-the exact identity, `on_user` the user who logged in, `on_chosen_user` a crypto user that the command named, and
-`on_client` the value of --client. Steps that change attributes also have the permanent identity, under `place`.
+A step's inputs are strings, which `TokenInputs` reads and writes. The token's name is under `on`; a step that copies a
+key has two tokens, under `from` and `to`. Beside the name, `on_token` is the exact identity, `on_user` the user who
+logged in, `on_chosen_user` a crypto user that the command named, and `on_client` the value of --client. Steps that
+change attributes also have the permanent identity, under `place`.
 """
 
 from __future__ import annotations
@@ -80,8 +81,10 @@ class PlannedTokens(Service):
     def replica(self, inputs: Mapping[str, str], cluster_id: str | None, end: str = "on") -> Replica:
         """Return the replica of a step; it is not contacted.
 
-        Raises:
-            Conflict: The context has no such replica, or logs in as another user, who has other keys.
+        The planned user is empty for a token without users, and is compared all the same. It is None only in a plan of
+        an earlier version, which recorded no user and passes with any.
+
+        Raises Conflict if the context has no such replica, or logs in as another user, who has other keys.
         """
         planned = TokenInputs.at(inputs, end)
         # `cli_inputs` stores this marker instead of an identity.
@@ -100,6 +103,9 @@ class PlannedTokens(Service):
     ) -> Iterator[tuple[Replica, Token]]:
         """Open the token that the inputs of a step name, and check that it is still the planned one.
 
+        Each identity that the step has stored, exact or permanent, must equal that of the opened token. A step that has
+        stored neither is trusted by the token's name.
+
         Raises Conflict if the context has no such token, logs in as another user, or the name now means another token.
         """
         with self.connection.token_opener.open_first([self.replica(inputs, cluster_id, end)], seconds) as (
@@ -109,10 +115,10 @@ class PlannedTokens(Service):
             # Plans of earlier versions have the permanent identity, or only the name.
             exact = TokenInputs.at(inputs, end).token
             permanent = inputs.get("place")
-            for planned, identity in ((exact, exact_identity), (permanent, permanent_identity)):
+            for planned, read_identity in ((exact, exact_identity), (permanent, permanent_identity)):
                 if planned is None:
                     continue
-                current = identity(replica, token)
+                current = read_identity(replica, token)
                 if current != planned:
                     why = f"the plan was made for {planned}, but it is now {current}"
                     raise Conflict(f"{replica.name} now refers to a different cluster or token", why, _RESUME_HINT)

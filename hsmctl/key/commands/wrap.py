@@ -2,6 +2,11 @@
 
 `KeyWrapping` does the work on the token. This file has the options, reads and writes the files, and prints how a
 *partner*, the holder of the RSA public key given with --to, can unwrap the result.
+
+Decorators bundle options into parameters. `choice` is the cluster or token that the options select, with the time limit
+in `seconds`. A key can be named by a PKCS#11 URI, which may select the token too (`narrow_to_uri`). `single_token`
+returns the HSMs or token to try, and refuses a choice of several unrelated ones. `wanted` has the label, attributes and
+sharing (`access`) of an imported key, and `break_glass` is the operator's reason for a change in a protected context.
 """
 
 from __future__ import annotations
@@ -136,6 +141,11 @@ def wrap_key(
 
 
 def _wrap_for_partner(choice: TokenChoice, key: str, file: str, options: WrapOptions, out: Path) -> int:
+    """Wrap a key with the RSA public key in `file`, write it to `out`, and say how to unwrap it.
+
+    If --hash was not typed (`any_hash`), SoftHSM may use SHA-1, its only hash for OAEP. A warning then names the hash
+    that was used, because the partner needs the same.
+    """
     session = choice.session
     if options.algorithm not in (None, *RSA_WRAPS):
         raise UsageError(f"--algorithm {options.algorithm}", "it needs an AES key, not a public key", "omit it")
@@ -204,6 +214,7 @@ def unwrap_key(
         choice.single_token(), data, unwrapping, options, KeyKind(kind), wanted, seconds=choice.seconds
     )
     source = f"{kind} under {unwrapped.algorithm}"
+    # `measured` is the key with its size and check value, for a token that does not list those.
     return show_imported(
         session,
         choice,

@@ -1,8 +1,11 @@
 """The values that describe keys and other objects on a PKCS#11 token, and keys that are to be created.
 
 A `Key` is what a listing shows of one object on one *replica*, which is an HSM or a token. Its `Identity` says which
-objects of different replicas correspond. Its `Material`, a fingerprint, and its `Proof`, the result of using the key on
-a challenge, say whether they hold the same value.
+objects of different replicas correspond.
+
+Two things show whether corresponding keys hold the same value. The `Material` is a fingerprint from readable
+attributes, such as the check value. The `Proof` needs the key to be used: each replica encrypts or signs the same
+random input, the *challenge*, and the results are compared.
 
 Numbers are those of PKCS#11 3.1 (CKO_*, CKK_*). Labels and ids are raw bytes, because replicas are compared by their
 bytes; only `text` converts them for display.
@@ -160,14 +163,18 @@ class Key:
     """Whether the key exists in one session only, and so on one HSM."""
     material: Material | None = None
     pair_hint: bytes = field(default=b"", compare=False)
-    """For an EC key, the fingerprint of the other half of its pair, if the token shows it."""
+    """For an EC key, the fingerprint that the other key of its pair has; empty if the token does not show it. It
+    matches a private key with its public key. CloudHSM shows the point and the check value on both."""
     proof: Proof | None = None
     """The result of a challenge, in addition to the fingerprint, if keys were used."""
     owner: str = ""
     """The crypto user that owns it, in a listing of a whole cluster; PKCS#11 does not show it."""
 
     def with_proof(self, proof: Proof | None) -> Key:
-        """Return a copy with this proof. A large check makes 50,000, and `replace` is ten times slower."""
+        """Return a copy with this proof, and without the `owner`.
+
+        The fields are copied one by one, because a large check makes 50,000 copies and `replace` is ten times slower.
+        """
         return Key(
             identity=self.identity,
             key_type=self.key_type,
@@ -220,7 +227,7 @@ PAIRED = frozenset({KeyKind.RSA, KeyKind.EC, KeyKind.ED25519, KeyKind.X25519, Ke
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class KeySpec:
-    """A key to be created: a private token key; by default sensitive and not extractable."""
+    """A key to be created, with CKA_TOKEN and CKA_PRIVATE set; by default sensitive and not extractable."""
 
     kind: KeyKind
     size: str

@@ -65,7 +65,10 @@ Spread = Callable[[Callable[[Inventory], tuple[Key, ...]], Iterable[Inventory]],
 
 
 def challenge(nonce: bytes, identity: Identity) -> bytes:
-    """Return the input for this key in the run with this nonce; the agent computes the same value."""
+    """Return the input that this key processes in the run with this nonce.
+
+    The agent, the program that calls the PKCS#11 library and uses the keys, computes the same value.
+    """
     number = _CLASSES[identity.object_class].to_bytes(4, "big")
     name = number + len(identity.key_id).to_bytes(4, "big") + identity.key_id + identity.label
     return hashlib.sha256(b"hsmctl proof v1" + nonce + name).digest()
@@ -205,9 +208,13 @@ def _public_halves(inventories: Sequence[Inventory], certify: Certify) -> _Halve
 def _pairs_with_other_names(inventory: Inventory, named: Container[object]) -> list[tuple[Key, Key]]:
     """Return (private key, possible public key) for each signing key whose name has no public point.
 
-    The public key is the one that `group_pairs` links to it, by a similar label or an equal value. Without one, up to
-    `_MOST_GUESSES` unpaired public keys are guessed, whose type and values do not rule them out. A key with neither id
-    nor label is skipped.
+    A key with neither id nor label (`identity[1:]`) is skipped. For the others, `group_pairs` is asked. It returns a
+    group (key, public keys, evidence) for each private key with the public keys that it links to it, by a similar label
+    or an equal value, and a group without public keys for every other object.
+
+    If the key's group has public keys, those are its partners. Otherwise up to `_MOST_GUESSES` unpaired public keys are
+    guessed, whose type and values do not rule them out. A wrong guess does no harm, because the signature will not
+    match it.
 
     Args:
         named: The id and label combinations under which a public point is known.
@@ -220,9 +227,9 @@ def _pairs_with_other_names(inventory: Inventory, named: Container[object]) -> l
     unpaired = [group.key for group in groups if group.key.proof and group.key.proof.kind is ProofKind.PUBLIC]
     return [
         (key, half)
-        for key, public, _ in groups
+        for key, linked_halves, _ in groups
         if key.identity in unmatched
-        for half in public
+        for half in linked_halves
         or islice((candidate for candidate in unpaired if may_be_pair(key, candidate)), _MOST_GUESSES)
     ]
 
@@ -248,7 +255,12 @@ def _lookup_names(identity: Identity) -> list[tuple[bytes | None, bytes | None]]
 
 
 class _SignatureVerification:
-    """Replaces signatures by digests, replica by replica, then decides about those that matched no public key."""
+    """Replaces ECDSA signatures by digests, in two passes over the keys of all replicas.
+
+    `verify` handles the signatures that match a public key, and notes their identities in `_verified`. `conclude`
+    decides about the rest. It must wait until `verify` has seen every replica, because a signature that fails proves a
+    different key only if another replica's has matched.
+    """
 
     def __init__(self, nonce: bytes, fits: Fits, halves: _Halves) -> None:
         self._nonce = nonce
@@ -261,7 +273,7 @@ class _SignatureVerification:
         if key.proof is None or key.proof.kind is not ProofKind.SIGNATURE or not key.curve:
             return key
         digest = challenge(self._nonce, key.identity)
-        if default_hash(key.curve) != "sha256":  # as the agent's `ecdsa_input`
+        if default_hash(key.curve) != "sha256":  # the agent hashes it again for P-384 and P-521
             digest = hashlib.new(default_hash(key.curve), digest).digest()
         for point in self._candidates(key.identity):
             if self._fits(key.curve, point, digest, key.proof.value):
