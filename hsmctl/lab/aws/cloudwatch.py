@@ -1,7 +1,8 @@
 """Copies the metrics and audit logs of the lab's HSMs into CloudWatch and CloudWatch Logs.
 
-The library moto emulates both services, but knows nothing of the HSMs. So `MotoService` calls a "mirror" before each
-request, which writes the latest data straight into moto's backend.
+The lab is hsmctl's local emulation of CloudHSM. The library moto emulates both CloudWatch services for it, but knows
+nothing of the HSMs. So `MotoService` calls a "mirror" before each request, which writes the latest data straight into
+moto's backend.
 """
 
 from __future__ import annotations
@@ -36,11 +37,15 @@ class MetricMirror:
     def __call__(self, region: str) -> None:
         """Add the measurements that have reached CloudWatch since the last request, and drop old ones.
 
-        The sampler `is_regular`, and measures once a minute, while the lab's sample applications run or an injected
-        fault distorts the metrics. Its measurements are then added, and only one that `is_repeated` replaces the stored
-        values of its minute.
+        The sampler holds each measurement back until its delivery is due, and `take_arrived` hands it over once. There
+        are two modes.
 
-        Any other lab is measured now, and the result replaces that of the last full minute.
+        While the lab's sample applications run, or an injected fault distorts the metrics, the sampler measures once a
+        minute by itself (`is_regular`). Its measurements are added to the stored ones. A second measurement of the same
+        minute (`is_repeated`) replaces that minute's stored values instead.
+
+        An idle lab is not measured in the background. So it is measured now, and the result is stored under the last
+        full minute. It replaces the values of that minute, so that repeated requests leave only one.
         """
         if region != self._vpc.region:
             return

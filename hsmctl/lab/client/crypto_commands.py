@@ -1,8 +1,12 @@
 """The commands of the lab's emulated cloudhsm-cli that use keys: sign, verify, wrap and unwrap.
 
 `cloudhsm_cli.py` calls a handler with the running tool (`session`) and the parsed command line (`asked`), and prints
-the result as the `data` of the JSON answer. Each handler selects its keys by filter, and has one HSM do the
-cryptography. See the user guide: cloudhsm_cli-crypto, cloudhsm_cli-key-wrap and -unwrap.
+the result as the `data` of the JSON answer. The algorithm is the last word of the command, as in `crypto sign ecdsa`.
+See the user guide: cloudhsm_cli-crypto, cloudhsm_cli-key-wrap and -unwrap.
+
+Each handler turns its filters into key references with `select_key`. `ask_one` then sends the request `key use` to one
+random HSM of the cluster, which does the cryptography and returns base64 in `result`; a refusal raises CommandError.
+`session.approval` adds the signed quorum token of `--approval` to a request, if that option is given.
 """
 
 from __future__ import annotations
@@ -59,7 +63,11 @@ def unwrap(session: ToolSession, asked: ParsedCommand) -> Data:
     """Unwrap a key and store it as a new key.
 
     This takes two requests: an HSM returns the plain value, which only an emulation can do, and the value is then
-    imported like a new key. The new key allows no use unless `--attributes` says so.
+    imported like a new key.
+
+    The key starts with the attributes `UNWRAPPED`: sensitive, not local, and with no use allowed. `--attributes`
+    overrides them. Its `id` and `extractable` must be set when the key is created, so they go with the label
+    (`identity_arguments`), and all others are set afterwards.
     """
     cluster = session.connect_logged_in(asked)
     kind = asked.text("key-type-class")

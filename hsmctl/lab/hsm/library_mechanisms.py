@@ -2,8 +2,14 @@
 
 `library.py` uses this file to list them, to map them to SoftHSM's, and to compute those that SoftHSM lacks. SoftHSM has
 OAEP only with SHA-1, wraps with neither AES-GCM nor RSA-AES, and pads a wrapped key with zeros. For those cases, the
-key is moved out of or into SoftHSM under a temporary session key whose value is known here. The constants are CKM_*
-numbers unless marked otherwise. `cryptography` is imported on first use.
+key is moved out of or into SoftHSM under a temporary session key whose value is known here.
+
+The constants are CKM_* numbers unless marked otherwise, and those with `_VENDOR` are CloudHSM's own. It has three AES
+key wraps: `_NO_PAD` is RFC 3394, `_PKCS5_PAD` the same after PKCS#5 padding, and `_ZERO_PAD` RFC 5649. `_KW` and `_KWP`
+are the standard numbers of the two RFCs.
+
+A `RawMechanism` is a CK_MECHANISM, and its `fields(n)` splits the parameter structure into its n numbers and pointers.
+`cryptography` is imported on first use.
 """
 
 from __future__ import annotations
@@ -66,6 +72,7 @@ _KEY_WRAP_IV = b"\xa6" * 8
 _HASHES = {0x220: ("sha1", 1), 0x255: ("sha224", 5), 0x250: ("sha256", 2), 0x260: ("sha384", 3), 0x270: ("sha512", 4)}
 """Name and CKG_MGF1_* by CKM_SHA*."""
 _PSS = (0xD, 0xE, 0x43, 0x44, 0x45)
+"""CKM_RSA_PKCS_PSS, and its forms that hash with SHA-1, SHA-256, SHA-384 and SHA-512."""
 
 
 class Info(NamedTuple):
@@ -101,9 +108,10 @@ LISTED: dict[int, Info] = {
     _VENDOR | 0x1C: Info(1312, 2592, _CKF_GENERATE_KEY_PAIR),
     **dict.fromkeys((_VENDOR | 0x1D, _VENDOR | 0x1E), Info(1312, 2592, _CKF_SIGN_VERIFY)),
 }
-"""The mechanisms that the library lists, by CKM_* number. It lists the standard key wraps but refuses them. These are
-not emulated, so SoftHSM refuses them: ML-DSA, the KDF of SP 800-108, ECDSA with hashing, and CloudHSM's own GCM for
-data."""
+"""The mechanisms that the library lists, by CKM_* number. The bare numbers are, in order: RSA PKCS#1 v1.5 signatures
+with hashing; ECDSA with SHA-2; AES-CBC, AES-CBC-PAD and AES-CTR; AES-CMAC; the KDF of SP 800-108; DES3-ECB; the SHA
+digests; the HMACs; and ML-DSA. The library lists the standard key wraps but refuses them. These are not emulated, so
+SoftHSM refuses them: ML-DSA, the KDF, ECDSA with hashing, and CloudHSM's own GCM for data."""
 LONGEST_INPUT = {
     **dict.fromkeys((0x1082, 0x1085), 16_272),
     **dict.fromkeys((GCM, 0x261, 0x271), 16_224),
@@ -218,9 +226,15 @@ class KeyWraps:
     ) -> None:
         """Unwrap `data` into a new key with this template, and write its handle to `handle_address`.
 
-        There are three ways. SoftHSM unwraps directly if it has the mechanism (`_NATIVE`), except for AES keys and
-        unpadded secrets. Otherwise the plain value is recovered first, and a secret key is created from it. A private
-        key is wrapped again under a temporary key, so that SoftHSM parses its PKCS#8 while it unwraps it.
+        SoftHSM can unwrap the `_NATIVE` mechanisms itself, but it accepts a key of any length, and gives it neither
+        CKA_VALUE_LEN nor a check value. It is better to recover the plain value and create the key from that. With
+        those mechanisms, however, the value comes only in whole blocks, which is exact just for an AES key and for a
+        secret that was wrapped without padding (`is_whole_blocks`). Any other key under them is therefore left to
+        SoftHSM.
+
+        In all other cases the plain value is recovered, and an AES key of an invalid size is refused. A secret key is
+        created from the value. A private key is wrapped again under a temporary key, so that SoftHSM parses its PKCS#8
+        while it unwraps it.
         """
         from cryptography.hazmat.primitives.keywrap import aes_key_wrap_with_padding
 

@@ -99,6 +99,20 @@ def new_objects(spec: KeySpec, token_key: bytes) -> tuple[StoredObject, ...]:
 def _build_object(
     spec: KeySpec, object_class: int, size: Mapping[int, int], values: Values, token_key: bytes
 ) -> StoredObject:
+    """Build a secret key, or one key of a pair, with all attributes that SoftHSM would give it.
+
+    The allowed uses come from `spec`, or else from the defaults for its kind. Both have them under `secret`, `public`
+    and `private`, the names that `HALVES` gives the classes.
+
+    `stored_values` encrypts the byte strings if the object has CKA_PRIVATE, so it is first given the object without
+    them. The 1 in `StoredObject` is the file's generation, SoftHSM's count of writes.
+
+    Args:
+        object_class: The CKO_* number.
+        size: The numeric attribute with the key's size, by CKA_* number; empty if the object has none.
+        values: The plain key material, such as CKA_VALUE or CKA_MODULUS, by CKA_* number.
+        token_key: The key with which SoftHSM encrypts the private objects of this token.
+    """
     uses = (spec.attributes or attributes_for(spec.kind))[HALVES[CLASSES[object_class]]]
     attributes = {
         CKA_CLASS: number_attribute(object_class),

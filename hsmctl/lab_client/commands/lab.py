@@ -71,6 +71,7 @@ def down(session: Session) -> int:
 def status(session: Session) -> int:
     """Show the state of the lab; exit code 1 if a part is not running."""
     lab_status = session.without_context.use(LabRunner).status()
+    # A lab that another version of hsmctl has started needs a restart.
     if outdated := outdated_lab_error(session.without_context.settings.lab_home):
         session.out.say(f"{outdated}: {outdated.hint}")
     return session.show_local(
@@ -172,6 +173,7 @@ def _build_report(status: LabStatus) -> LabReport:
 
 
 def _status_lines(lab: LabReport, page: Page) -> Iterator[str]:
+    """Yield the text of `lab status`. Memory is the smallest, median and largest use of the HSM processes."""
     if lab.healthy:
         mark = Mark.REPORTED
     elif lab.running:
@@ -207,6 +209,11 @@ def _describe_client_host(client: LabClientHost) -> str:
 
 
 def _node_table(nodes: Sequence[LabNode], page: Page) -> list[str]:
+    """Return the table of the emulated HSMs.
+
+    PENDING counts the changes on other HSMs that are not yet replicated to this one. QUARANTINE counts the objects that
+    a killed process left unfinished, which were set aside at the next start. FAULTS names the injected faults.
+    """
     columns: tuple[Column[LabNode], ...] = (
         Column(title="", cell=lambda row: _NODE_MARKS.get(row.state, Mark.BAD).glyph),
         Column(title="HSM", cell=lambda row: row.hsm_id, shrinks=True),
