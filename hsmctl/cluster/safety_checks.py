@@ -1,7 +1,16 @@
 """Reads the data for the safety checks and runs them, when a change is planned and again before each step.
 
-The checks themselves are in `rules/safety_checks.py`. Each returns a `Precondition`, which a plan stores. A *reader*
-is the function that repeats a stored precondition with new data.
+The checks themselves are in `rules/safety_checks.py`, and each is named by a `SafetyCheck`, here called its `key`. Each
+returns a `Precondition`, which a plan stores. A *reader* is the function that repeats a stored precondition with new
+data. The operator can *waive* a failed check with an option and a reason.
+
+Deleting an HSM may destroy the *last copy* of a key that was not replicated. Two checks look for that in CloudWatch's
+key counts: `COUNTS` needs equal counts on all ACTIVE HSMs, and `MOST_KEYS` needs the remaining HSMs to hold at least as
+many keys as those to be removed. A failure that shows a last copy names the option --allow-last-copy
+(`LAST_COPY_WAIVER`) as its waiver.
+
+A `Removal` has the HSMs to delete, and how many each zone keeps. An `Outcome` is `Ok` with a value or `Failed` with an
+error, so that a failed read is passed to the check instead of being raised.
 """
 
 from __future__ import annotations
@@ -53,8 +62,11 @@ class SafetyChecks(Service):
         """Run the checks for deleting HSMs.
 
         Every removal is checked for HSMs that are still joining or leaving, for a KMS key store, and for the HSMs and
-        zones that remain. On an activated cluster (`has_keys`), the key counts are compared too. If no ACTIVE HSM
-        remains of such a cluster, it also needs a recent backup and the CA's certificate.
+        zones that remain. On an activated cluster (`has_keys`), the key counts are compared too.
+
+        If no ACTIVE HSM remains of such a cluster, it also needs a recent backup and the CA's certificate, to be
+        restored later. That is not asked if AWS failed to create all of its HSMs, because they hold no keys
+        (`has_keys_on_hsms`).
         """
         checks = list(_ALWAYS)
         samples: Outcome[Samples] = Ok({})
@@ -112,13 +124,14 @@ class SafetyChecks(Service):
     def _recheck(self, started: datetime, precondition: Precondition, results: StepResults) -> Precondition:
         """Check a precondition again with new data, and apply the operator's waiver if it still fits.
 
+        Key counts are read only for the two checks that compare them, and only if the cluster has several HSMs. A
+        precondition with the input `AWAITS_COUNTS` first waits for counts that are newer than `started`, the time at
+        which the operation was started or resumed. If some stay older, `with_old_counts` turns a pass into unknown.
+
         A precondition's `waiver` is the option that can override it, and `waived` is the reason that the operator gave.
         That reason carries over to the new result, except if the counts now show a last copy of a key and the reason
-        was not given for that.
-
-        A precondition with the input `AWAITS_COUNTS` first waits for key counts that are newer than `started`, the time
-        at which the operation was started or resumed. The value of that input is the operator's reason, if any, for
-        going on with an unknown result.
+        was not given for that. For an unknown result there is a second source: the value of `AWAITS_COUNTS` is the
+        operator's reason, if any, for going on with one.
         """
         clusters = self.plane.clusters([results["cluster_id"]])
         if not clusters:

@@ -75,6 +75,11 @@ class HeldLease:
                 self._write()
 
     def _write(self) -> None:
+        """Write the lease with a conditional put, and remember its new version.
+
+        `put` returns None if the object no longer has the expected version. The object is then read again, and the
+        write is repeated unless `_version_to_replace` raises Conflict because the lease is lost or held elsewhere.
+        """
         key = lease_key(self._target)
         self._lease = replace(self._lease, renewals=self._lease.renewals + 1)
         version = self._version or self._version_to_replace(self._bucket.get(key))
@@ -151,9 +156,15 @@ class SharedLocks:
 
     @contextmanager
     def hold(self, name: str) -> Iterator[None]:
-        """Hold the lock during the `with` block.
+        """Hold both locks on the target `name` during the `with` block.
 
-        The journal is synchronized once the lock is taken, so the block sees all that earlier holders have sent.
+        The journal, the team's log of changes, is synchronized once the lease is taken, so the block sees all that
+        earlier holders have sent. `running_change` only postpones saving the journal's summary until the end.
+
+        A failure of the bucket is raised, unless the operator has run `team offline`. `unless_offline` then turns it
+        into a warning, and the block runs with this machine's lock alone.
+
+        Raises Conflict if another machine holds the lease.
         """
         held_lease = HeldLease(name, self._new_lease(), self.bucket, self.clock)
         with self.journal.log.running_change(), self.local.hold(name), held_lease.keep_renewing():
@@ -164,7 +175,7 @@ class SharedLocks:
             yield
 
     def confirm(self, name: str) -> None:
-        """Renew the lease; raise Conflict if this process has lost it."""
+        """Renew the lease; raise Conflict if this process has lost it. Call it only inside `hold`."""
         with self.bucket.unless_offline():
             self._held[name].renew()
 

@@ -57,8 +57,15 @@ def reach_by_paths(
 ) -> ClientReach:
     """Reduce the results of a network analysis to the worst verdict of each client in `entries`.
 
-    An HSM counts as reached unless a path to it is blocked or unknown. A client host is `unassigned` if it reaches no
-    HSM, a path is blocked, and nothing says which of several clusters it serves; it may then be meant for another.
+    A client has two names. The result uses its name in the settings (`entry.name`), while `pairs` and `links` use the
+    id or address from its source (`client.name`).
+
+    An HSM counts as reached unless a path to it is blocked or unknown. A client host, which is another machine that
+    hsmctl can log in to (`remote`), is `unassigned` if it reaches no HSM, a path is blocked, and nothing says which of
+    several clusters it serves; it may then be meant for another.
+
+    In the result, `links` says what the worst path goes through, such as "VPN", and `link_states` has all the client's
+    links.
 
     Args:
         entries: The clients as the settings describe them; those without a source are ignored.
@@ -94,7 +101,7 @@ def _hsms_with(pairs: Sequence[PairResult], *verdicts: NetVerdict) -> list[str]:
 
 
 def _deciding_finding(pair: PairResult) -> NetFinding | None:
-    """Return the first finding that blocks the path, or else the first that decides its verdict."""
+    """Return the first finding that blocks the path, or else the first that makes it unknown or degraded."""
     deciding = [finding for finding in pair.findings if finding.decides]
     blocking = [finding for finding in deciding if finding.blocks]
     return next(iter(blocking or deciding), None)

@@ -1,11 +1,13 @@
 """Builds the plan steps that add HSMs to a cluster and remove them, and checks their outcome.
 
-A step is only data: an action, a sentence for the operator, IAM permissions, and inputs that the journal stores as
-strings. `Hsms` in `cluster/hsms.py` puts these steps into plans and runs them. Each step that has run adds named
+A step is only data: an action, a sentence for the operator, IAM permissions, the cluster `states` in which it may run,
+and inputs that the journal stores as strings. The `Inputs` classes convert to those strings with `stored`, and back
+with `of`. `Hsms` in `cluster/hsms.py` puts these steps into plans and runs them. Each step that has run adds named
 *results*, such as a new HSM's id, which later steps can read.
 
 Each step states how many HSMs its zone has afterwards, so it can be repeated safely: an HSM that CloudHSM replaced
-under a new id, and one whose creation got no answer, count like any other.
+under a new id, and one whose creation got no answer, count like any other. The counts are of `existing_hsms`, which
+includes HSMs that are being created, but not those being deleted.
 """
 
 from __future__ import annotations
@@ -52,13 +54,18 @@ class HsmCreation(Inputs):
     name: str
     """The name of the result that holds the new HSM's id."""
     address: str | None = None
+    """The IP address that the HSM must get; None for any."""
     old_address: str | None = None
     """An address to ask for; unlike with `address`, any other will do if AWS refuses it."""
 
 
 @dataclass(frozen=True, kw_only=True)
 class HsmDeletion(Inputs):
-    """The inputs of the steps that delete an HSM and wait until it is gone."""
+    """The inputs of the steps that delete an HSM and wait until it is gone.
+
+    CloudHSM may replace the HSM before the step runs. The step then deletes the replacement: the HSM of that zone with
+    the same `address`, or else the only one that is not `known`.
+    """
 
     hsm: str
     zone: str
@@ -67,8 +74,9 @@ class HsmDeletion(Inputs):
     known: tuple[str, ...] = ()
     """The ids of the cluster's HSMs when the change was planned."""
     last: str | None = None
-    """Set if no HSM remains."""
+    """"yes" if no HSM remains, which later shows that this operation emptied the cluster; else None."""
     address: str | None = None
+    """The HSM's IP address when the change was planned."""
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -101,11 +101,12 @@ ATTEMPTS = 5
 
 
 def log_in(transport: SshTransport, settings: SshSettings, deadline: float) -> None:
-    """Log in to the server.
+    """Log in to the server, by offering at most `ATTEMPTS` keys in turn.
 
-    Raises:
-        LoginRefused: the server accepted no key.
-        Unreachable: the server did not answer in time.
+    All attempts together get 30 seconds, or the rest of a longer --timeout, but never go past `deadline`, a value of
+    `time.monotonic`.
+
+    Raises LoginRefused if the server accepted no key, and Unreachable if it did not answer in time.
     """
     login_deadline = deadline_for_answer(deadline)
     candidates = _KeyCandidates(settings)
@@ -168,10 +169,14 @@ class _KeyCandidates:
     """The reason for each key that could not be offered."""
 
     def keys_in_order(self, agent: UserAgent) -> Iterator[paramiko.PKey]:
-        """Yield the configured keys, from the agent if it has them, then the other keys of the agent.
+        """Yield the keys of the IdentityFile settings, then the other keys of the agent.
 
         OpenSSH offers the agent's other keys before the files. hsmctl limits the attempts, so it tries the files first.
-        A certificate comes before its plain key.
+        A file's key is taken from the agent if that has it, because the file may be encrypted or only a public key. A
+        certificate comes before its plain key.
+
+        With IdentitiesOnly, the agent's other keys are left out, except for those that a CertificateFile certifies:
+        that setting names an identity too.
         """
         agent_keys = agent.held_keys()
         configured_keys: set[bytes] = set()
@@ -244,7 +249,10 @@ class _KeyCandidates:
         return None
 
     def _certificates(self, file: Path | None = None) -> list[bytes]:
-        """Return the certificates in CertificateFile, and the one beside an identity file."""
+        """Return the certificates in CertificateFile, and the one beside the identity file `file`.
+
+        They are in SSH's wire format, where a certificate's type ends in `-cert-v01@openssh.com` (`SUFFIX`).
+        """
         files = list(self.settings.certificate_files)
         if file:
             files.append(Path(f"{file}-cert.pub"))

@@ -3,6 +3,11 @@
 A link is a VPC peering, a transit gateway peering, a VPN tunnel or a Direct Connect virtual interface. The links and
 their state come from a snapshot of the AWS network configuration. Their history of the last day comes from CloudWatch,
 and is left out when the snapshot is read from a file.
+
+The command loads an *inquiry*, which is the snapshot with the clients and HSMs to check. `explain` follows the path of
+each *pair* of a client and an HSM, and `client_links` collects the links of each client. A client without links either
+needs none, as in the HSMs' own VPC, or its path could not be read or found. `why_no_links` returns a finding only in
+the latter case, and the client is then listed as unknown.
 """
 
 from __future__ import annotations
@@ -124,6 +129,11 @@ def links(session: Session, *, cluster: str | None, typed_clients: tuple[str, ..
 
 
 def _rows(links_by_client: Mapping[str, Sequence[Link]], histories: Histories, accounts: Accounts) -> list[LinkRow]:
+    """Return a row for each link, with the clients that depend on it.
+
+    Args:
+        accounts: Knows which AWS account owns each resource of the snapshot.
+    """
     clients_by_link: dict[Link, list[str]] = {}
     for client, links_of_client in links_by_client.items():
         for link in links_of_client:

@@ -46,7 +46,8 @@ class SeenCertificate:
     name: str
     """The reference of a trust anchor, the path of a client's file, a label, or the name of an integration."""
     part: str = ""
-    """The client's component, the crypto user who listed it, or the integration's product."""
+    """What tells apart the certificates within one reading, depending on its kind. That is the SDK component of a
+    client certificate, the crypto user who listed a stored one, or the product of an integration."""
     subject: str
     issuer: str
     not_before: datetime
@@ -73,7 +74,11 @@ class CertificateReading:
     """False if some of a host's certificates have never been read."""
 
     def as_observation(self, *, is_private: bool = False) -> Observation:
-        """Return the observation that stores this reading."""
+        """Return the observation that stores this reading, with no findings and an empty scope.
+
+        Args:
+            is_private: Whether it is about this machine, and so must not be sent to the team's shared history.
+        """
         fields = {
             "kind": self.kind,
             "host": self.host,
@@ -92,7 +97,11 @@ class CertificateReading:
         return replace(self, certificates=certificates)
 
     def adds_to(self, earlier: CertificateReading | None) -> bool:
-        """Return whether this reading is worth storing: it differs from the earlier one, or that is 12 hours old."""
+        """Return whether this reading is worth storing after the `earlier` one of its kind and host.
+
+        It is if there is none, or if they differ. An unchanged reading is stored again after 12 hours so that its age
+        is right, unless it has no certificates.
+        """
         if earlier is None or (earlier.certificates, earlier.is_complete) != (self.certificates, self.is_complete):
             return True
         return bool(self.certificates) and self.at - earlier.at > _REFRESH_AFTER

@@ -1,12 +1,16 @@
 """The rules of `sync check --require-keys`, the option for scheduled checks.
 
-It changes the exit code in two directions. It is stricter about scope: the check fails unless every crypto user's keys
-were listed, apart from accepted users, whose keys may be compared by count alone (`kmsuser` and the setting
-`count_only_users`). It is more lenient about time: keys that are being copied and HSMs that are joining pass, so that a
-busy cluster raises no false alarm.
+A sync check finds out whether all HSMs of a cluster hold the same keys. Each crypto user can list only the keys that
+they own or share, so the keys of users who do not log in show only in CloudWatch's counts.
 
-A `CoverageReport` is the result for a real cluster, and a `Report` compares HSMs or tokens directly. A gap here is a
-finding that says whose keys were not listed.
+The option changes the exit code in two directions. It is stricter about scope: the check fails unless every crypto
+user's keys were listed, apart from *accepted* users, whose keys may be compared by count alone (`kmsuser` and the
+setting `count_only_users`). It is more lenient about time: keys that are being copied and HSMs that are joining pass,
+so that a busy cluster raises no false alarm.
+
+A `CoverageReport` is the result for a real cluster, and a `Report` compares HSMs or tokens directly. A *gap* is a
+finding that says whose keys were not listed. A finding's `NextStep`s are advice for the operator, who chooses one of
+those that are `due`.
 """
 
 from __future__ import annotations
@@ -117,6 +121,10 @@ def listing_gap(scope: KeyScope | None, required: RequiredUsers) -> SyncFinding 
 
 
 def _gap_finding(says: str) -> SyncFinding:
+    """Return a finding that something could not be checked (UNSEEN) for lack of a crypto user's login.
+
+    The level LOGIN serves both as the name of what the finding is about, and as its source.
+    """
     level = EvidenceLevel.LOGIN
     return SyncFinding(EvidenceKind.CONNECTION, level, says, SyncSeverity.UNSEEN, level, headline=says)
 
@@ -143,7 +151,9 @@ def require_keys(report: CoverageReport, required: RequiredUsers) -> CoverageRep
 def offer_counting(report: CoverageReport, section: ClusterSection) -> CoverageReport:
     """Return the report with a step that sets `count_only`, if its worst finding is about a host or a login.
 
-    This is for a cluster without a client host, where only counts can be compared.
+    This is for a cluster without a client host, where only counts can be compared. The report must have findings, the
+    worst first. A CONNECTION finding whose source is CONTROL is about AWS's API instead, and the setting would not
+    help.
     """
     worst_finding, *other_findings = report.findings
     if worst_finding.kind is not EvidenceKind.CONNECTION or worst_finding.source is EvidenceLevel.CONTROL:
@@ -154,7 +164,10 @@ def offer_counting(report: CoverageReport, section: ClusterSection) -> CoverageR
 
 
 def settled_exit(report: CoverageReport) -> ExitCode:
-    """Return the exit code, ignoring keys that are being copied and counts that cannot be compared yet."""
+    """Return the exit code, ignoring keys that are being copied and counts that cannot be compared yet.
+
+    So an INCOMPLETE report is OK if all its problems are of those two kinds. Any other report keeps its exit code.
+    """
     only_needs_time = all(problem.cause == COPYING or problem.kind is EvidenceKind.COUNT for problem in report.problems)
     if report.verdict is SyncVerdict.INCOMPLETE and only_needs_time:
         return ExitCode.OK

@@ -1,8 +1,10 @@
 """Makes a finding for each key of a real cluster that is missing or different on an HSM.
 
-cloudhsm-cli marks a key's coverage, an attribute or a sharing as `inconsistent`, but does not say on which HSM. For a
-missing key, the `KeyLocator` infers the HSM from CloudWatch's counts and the audit logs. This file words the result
-with no more certainty than it has, and adds the evidence (`Clue`s) and the possible repairs.
+cloudhsm-cli lists each key with its `reference` (its number in the cluster) and its `coverage`: `full` if every HSM has
+it, `session` for a session key, or `inconsistent`. It marks an attribute or a user's access as `inconsistent` too, but
+never says on which HSM. For a missing key, the `KeyLocator` infers the HSM from CloudWatch's counts and the audit logs.
+This file words the result with no more certainty than it has, and adds the evidence (`Clue`s) and the possible repairs.
+For example: "Key web is missing, probably on hsm-a".
 
 A key's `location` has the HSMs that lack it (`hsms`), that may lack it (`candidates`) and that have it (`holders`). Its
 `cause` is *half deleted* if some HSMs logged the key's deletion and others still have it, *lost* if the HSMs that lack
@@ -92,7 +94,10 @@ def _merge_pair(first: SyncFinding, second: SyncFinding) -> SyncFinding:
 
 
 def _base_finding(key: ReportedKey, evidence: ClusterEvidence, says: str, severity: SyncSeverity) -> SyncFinding:
-    """Return what all findings about a key have in common; `says` completes "Key NAME"."""
+    """Return what all findings about a key have in common; `says` completes "Key NAME".
+
+    The finding names the crypto user who listed the key, or else the first that logged in (`as_user`).
+    """
     user = evidence.listed_by.get(key.reference, evidence.as_user)
     name = key.label or key.reference or f"of {user}"
     uses = ", ".join(use for use in _USES if key.attributes.get(use) is True)
@@ -191,7 +196,11 @@ def _new_key_finding(key: ReportedKey, age: KeyPast, location: KeyLocation, evid
 
 
 def _listing_clue(key: ReportedKey, age: KeyPast, evidence: ClusterEvidence) -> Clue:
-    """Return what cloudhsm-cli itself reported, which is the first piece of a missing key's evidence."""
+    """Return what cloudhsm-cli itself reported, which is the first piece of a missing key's evidence.
+
+    That is usually the key's coverage. But the SDK's key availability check can refuse a whole listing because of one
+    key (`unavailable_keys`), and the other keys of that listing are then unknown.
+    """
     connection_sentence = f"{evidence.host} was connected to {evidence.connected} of {len(evidence.active)} HSMs."
     says = f'Its cluster-coverage is "{key.coverage}". {connection_sentence}'
     if key in evidence.unavailable_keys:
@@ -252,7 +261,9 @@ def _conclusion_clue(location: KeyLocation, evidence: ClusterEvidence) -> Clue:
 def _present_key_finding(key: ReportedKey, evidence: ClusterEvidence) -> SyncFinding | None:
     """Return the finding about a key that no HSM is known to lack; None if the key is consistent.
 
-    Its value, attributes or sharing may still differ. Counts and logs cannot show on which HSM.
+    The first case that applies decides. A differing key value is DRIFT, and has no repair. Differing attributes, or an
+    owner or shared user whose access is not the same on every HSM, can be repaired. A key that was listed without its
+    coverage cannot be judged. Counts and logs cannot show on which HSM something differs.
     """
     if differing_values := _differing_value_attributes(key):
         finding = _base_finding(
