@@ -46,6 +46,9 @@ class KeyExport(Service):
         Return the first object, that content, and warnings about certificates for which a newer one is stored.
 
         Raises UsageError if an object is secret, or cannot be written in this format.
+
+        Args:
+            encoding: The file's format: "pem", "der" or "ssh".
         """
 
         def encode_objects(replica: Replica, token: Token) -> tuple[Key, bytes, tuple[str, ...]]:
@@ -86,8 +89,11 @@ class KeyExport(Service):
     def reference_pem(self, replicas: Sequence[Replica], name: KeyName, *, seconds: float) -> tuple[Key, bytes]:
         """Return a private key, and the file by which CloudHSM's OpenSSL engine and provider find it.
 
-        Raises:
-            Conflict: The token is no cluster, or cloudhsm-cli does not list the key once.
+        The file holds no secret, and cloudhsm-cli writes it. That tool addresses a key by its own key reference, so the
+        key is first found through PKCS#11, and then matched with the keys that cloudhsm-cli lists (`reports`). RSA and
+        ECDSA keys use its encoding `reference-pem`, and all others, such as Ed25519, `cloudhsm-reference-pem`.
+
+        Raises Conflict if the token is no cluster, or cloudhsm-cli does not list the key exactly once.
         """
         from hsmctl.key.cluster_keys import ClusterKeys, matching_reports  # slow to import
 
@@ -99,8 +105,8 @@ class KeyExport(Service):
             why = f"only CloudHSM has them, and the token {replica.name} has no cluster setting"
             hint = f"OpenSSL's PKCS#11 engine and provider take the key's URI: {shell_word(uri_of(key.identity))}"
             raise Conflict("cannot write a reference PEM file", why, hint)
-        is_classic = key.key_type in ("RSA", "EC") and key.curve != "Ed25519"
-        encoding = "reference-pem" if is_classic else "cloudhsm-reference-pem"
+        is_rsa_or_ecdsa = key.key_type in ("RSA", "EC") and key.curve != "Ed25519"
+        encoding = "reference-pem" if is_rsa_or_ecdsa else "cloudhsm-reference-pem"
         with self.use(ClusterKeys).session(replica, seconds) as (_console, session):
             reports = matching_reports(key, reports_of(reported_keys(session, key.identity)))
             if len(reports) != 1:

@@ -87,12 +87,15 @@ class Keys(Service):
     def list(self, replicas: Sequence[Replica], *, seconds: float, skip_unreadable: bool = False) -> ReplicaListing:
         """List the keys of the first replica that answers; PKCS#11 shows a cluster as one token.
 
-        Each replica gets half of the remaining time, so that one that hangs does not use all of it. A caller
-        that asks to `skip_unreadable` objects must show the inventory's `gap`.
+        Each replica gets half of the remaining time, so that one that hangs does not use all of it. Any certificates in
+        a cluster's listing are also recorded for `hsmctl status`.
 
-        Raises:
-            Denied: A replica refused the login; the PIN is not tried on another.
-            HsmctlError: No replica answered; this is the last one's error.
+        Raises Denied if a replica refused the login; the PIN is not tried on another. If no replica answered, the last
+        one's error is raised.
+
+        Args:
+            skip_unreadable: Whether to leave out objects that the library refuses to read. The caller must then show
+                the inventory's `gap`, the sentence that says how many those are.
         """
 
         def read(replica: Replica, token: Token) -> ReplicaListing:
@@ -166,13 +169,20 @@ class Keys(Service):
     ) -> CreatedKeys:
         """Create a key on the first replica, and wait until all replicas list it, as `wait_for_replicas` does.
 
-        It gets the quorum of `access`; sharing it is left to `NewKeyAccess.share`.
+        Unless `allow_duplicate` is set, the label and id must be free. The journal gets one entry before the request
+        and one after it. Two things are then awaited at once: that each replica lists the key, and that cloudhsm-cli
+        reports it on every HSM (`watch.ask`). A key that arrives late is no error; the result says so.
 
-        Raises:
-            UsageError: CloudHSM does not support such a key.
-            Denied: The context does not allow changes, or the login was refused.
-            Conflict: An object with this label or id exists, there is no replica, or the key got more rights.
-            HsmctlError: An HSM or the token could not be read, so the label may be in use.
+        Raises UsageError if CloudHSM does not support such a key, and Denied if the context does not allow changes or
+        the login was refused.
+
+        Raises Conflict if an object with this label or id exists, there is no replica, or the token gave the key a
+        right that `spec` denies and that cannot be removed. Such a key is deleted again.
+
+        Raises HsmctlError if an HSM or the token could not be read, so that the label may be in use.
+
+        Args:
+            access: Its quorum is given to the key; sharing the key is left to `NewKeyAccess.share`.
         """
         check_spec(spec)
         break_glass = self.connection.check_may_write()

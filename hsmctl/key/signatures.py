@@ -80,6 +80,7 @@ class KeySignatures(Service):
         """
         self._check_mask(replicas, "sign", options)
         with self.connection.token_opener.open_first(replicas, seconds) as (replica, token):
+            # `options.signers` are the object classes to search, by default private and secret keys.
             key = find_one(token, name, options.signers, replica.name)
             signing = options.method(key)
             token_input = _token_input(token, signing, parts, options)
@@ -104,7 +105,16 @@ class KeySignatures(Service):
         *,
         seconds: float,
     ) -> str | None:
-        """Return why a signature, which may be hex or base64 text, is not valid for the data; None if it is valid."""
+        """Return why a signature, which may be hex or base64 text, is not valid for the data; None if it is valid.
+
+        A signature of the wrong length is rejected without verifying it. For RSA, the public key also reveals the
+        padding and hash with which the signature was made (`forms`). With `options.salt` set to "auto", the PSS salt
+        length is taken from there.
+
+        If verification fails, the forms tell the causes apart. If none is the expected one, the signer used other
+        options. If one is, key and options are right, so the data differs. Without forms, the cause cannot be narrowed
+        down.
+        """
         self._check_mask(replicas, "verify", options)
         signature = binary_of(signature)
         with self.connection.token_opener.open_first(replicas, seconds) as (replica, token):
@@ -173,7 +183,9 @@ def _token_input(
 ) -> bytes | Iterator[bytes]:
     """Return the input for the token: the digest, the whole data, or for a large MAC an iterator of chunks.
 
-    A single piece is preferred, because every token supports that.
+    RSA and ECDSA get a digest. For EdDSA and MACs the token needs the data itself (`token_hashes`), which is read whole
+    if it has a known size limit. Otherwise it is streamed, unless there is only one chunk: a single piece is preferred,
+    because every token supports that.
 
     Raises UsageError if the data is too long for the algorithm or the token.
     """

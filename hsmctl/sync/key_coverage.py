@@ -126,7 +126,10 @@ class CoverageWatch:
     def ask(self, keys: Sequence[Identity], deadline: float) -> Callable[[], KeyPresence | None]:
         """Start to poll until every HSM has the keys, and return a function that waits for the result.
 
-        The result is None if no token stands for a cluster.
+        Polling ends at the monotonic `deadline`. The function waits longer for an answer that is on its way: until
+        `_LAST_ANSWER_SECONDS` after the later of `deadline` and the end of the command's time limit.
+
+        Its result is None if no token stands for a cluster. An error is not raised, but gives the result "unknown".
         """
         if self.session is None:
             return lambda: self._without_asking
@@ -183,7 +186,11 @@ def _name_filter(identity: Identity) -> dict[str, str]:
 
 
 def _keys_with_identity(keys: Sequence[ReportedKey], identity: Identity) -> list[ReportedKey]:
-    """Return the keys with this identity, among those that pass its `_name_filter`."""
+    """Return the keys with this identity, among those that pass its `_name_filter`.
+
+    The filter has tested either the id or the label, and this tests the other. An identity without an id matches only
+    keys that have none.
+    """
     with_label = [key for key in keys if key.label.encode(errors="surrogateescape") == identity.label]
     if identity.key_id:
         return with_label

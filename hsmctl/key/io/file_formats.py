@@ -70,7 +70,9 @@ _SHAPES = {
     (_INTEGER, _SEQUENCE, _SEQUENCE): Content.PKCS12,
     (_INTEGER, _SEQUENCE): Content.PKCS12,
 }
-"""The kind of object, by the ASN.1 tags of the first three members of its outer SEQUENCE."""
+"""The kind of object, by the ASN.1 tags of the first three members of its outer SEQUENCE. In order, the formats are:
+SubjectPublicKeyInfo, a PKCS#1 public key, encrypted PKCS#8, plain PKCS#8, a traditional RSA (PKCS#1) or DSA private
+key, an EC private key (SEC 1; 0 is the context tag of its curve), and PKCS#12 with and without a MAC."""
 _TIME_TAGS = {23, 24}
 """The ASN.1 tags of UTCTime and GeneralizedTime."""
 _SSH_KEY = re.compile(r"(?<!\S)((?:ssh|ecdsa|sk)-\S{1,60})[ \t]+(AAAA\S+)")
@@ -99,6 +101,12 @@ _OTHER_TEXTS = (
 
 def file_parts(data: bytes) -> list[FilePart]:
     """Return the objects in a file; an empty list if its format is unknown.
+
+    JSON is returned whole, as one part. It is recognized by its look and not parsed here, so that damaged JSON, as with
+    curly quotes, still reaches the parser that can say what is wrong.
+
+    Any other text gives its PEM blocks and its OpenSSH public keys, without repetitions and without keys on lines that
+    begin with `#`. A file that has neither is read as DER, which may be written in hex or base64.
 
     Raises UsageError if the file is damaged, or has a known format that hsmctl does not read.
     """
@@ -138,6 +146,12 @@ def _refuse_other_formats(data: bytes, text: str) -> None:
 
 
 def _pem_parts(block: PemBlock) -> list[FilePart]:
+    """Return the objects in one PEM block; a PKCS#7 block can hold several certificates.
+
+    A block with headers is an encrypted key in OpenSSL's traditional format. It stays PEM, because the headers say how
+    to decrypt it. So does an OpenSSH private key, which is not ASN.1. For any other key or certificate, the label
+    decides only if the structure is not recognized.
+    """
     if block.label == "EC PARAMETERS":  # `openssl ecparam` writes them before the key, which has them too
         return []
     if block.label.endswith("PARAMETERS"):

@@ -114,7 +114,16 @@ def _secret_kind(jwk: Mapping[str, Any], kind: str) -> str:
 
 
 def _purpose(jwk: Mapping[str, Any]) -> Purpose | None:
-    """Return the purpose that `use`, `key_ops` or `alg` imply; None for the default of the key's type."""
+    """Return the purpose that `use`, `key_ops` or `alg` imply; None for the default of the key's type.
+
+    The purpose selects the PKCS#11 uses of the imported key: KEK wraps and unwraps, DATA encrypts and decrypts, and
+    AGREE derives. A secret key is a KEK if its `alg` wraps keys, as A256KW does.
+
+    An RSA or EC key gets a purpose only if the JWK says that it is not for signatures: by `use`, by an `alg` such as
+    RSA-OAEP or ECDH-ES, or by any other operation than sign and verify. An EC key is then for key agreement. An RSA key
+    is a KEK if its operations only wrap and unwrap, and otherwise for data. The curve of an OKP key already decides its
+    use.
+    """
     operations = set(jwk.get("key_ops") or ())
     algorithm = str(jwk.get("alg"))
     encrypts = jwk.get("use") == "enc" or algorithm.startswith(("RSA", "ECDH")) or operations - {"sign", "verify"}

@@ -1,12 +1,17 @@
 """Presents a repair as a numbered checklist, such as "step 4 of 8", for `status` and the screens.
 
-`next_steps.py` decides which step is due, but its list of steps changes as the repair proceeds. This file maps the due
-step to a row of a fixed list: eight rows for a key that an HSM lacks, and three for a failed HSM. Other problems get
-one row for each step.
+A sync check reports each problem as a finding, and `next_steps.py` gives the finding its steps. A step is *due* if it
+can be taken now. That list of steps changes as the repair proceeds, so this file maps the due step to a row of a fixed
+list: eight rows for a key that an HSM lacks, and three for a failed HSM. Other problems get a *plain list*, with one
+row for each step.
+
+A key that an HSM lacks is repaired by replacing that HSM. The eight rows are: set a hold (the mark that blocks
+deletions on a cluster), wait 15 minutes for AWS to copy the key, find the faulty HSM, add an HSM, verify that it has
+the key, release the hold, remove the faulty HSM, and check the cluster.
 
 A row is ticked only if what it says is true. So a row before the current one may have no tick: it was skipped, or was
-not needed. A hold is the mark that blocks deletions on a cluster. The `Situation` holds the cluster, its hold, its
-stored checks, and its purchases, which are the HSMs that hsmctl has ordered.
+not needed. The `Situation` holds the cluster, its hold, its stored checks, and its purchases, which are the HSMs that
+hsmctl has ordered.
 """
 
 from __future__ import annotations
@@ -39,6 +44,7 @@ from hsmctl.sync.rules.situation import Situation
 _HOLD, _WAIT, _FIND, _ADD, _VERIFY, _RELEASE, _REMOVE, _CHECK = range(8)
 """The rows for a missing key."""
 _ROWS_BY_VERB = {"sync hold set": _HOLD, "hsm add": _ADD, "sync hold release": _RELEASE, "hsm remove": _REMOVE}
+"""The row that is current while this command is due. Checks and waits are due in several rows."""
 
 
 class RepairRow(NamedTuple):
@@ -111,7 +117,11 @@ class FinishedRepair(NamedTuple):
 def finish_repair(repair: Repair, situation: Situation, began: datetime, now: datetime) -> FinishedRepair | None:
     """Return the final state of a repair whose problem has disappeared; None unless it is shown to be solved.
 
-    A missing key needs a sync check that passed after `began`. A failed HSM must have been replaced and removed.
+    A failed HSM must have been replaced and removed, and its last row is then ticked.
+
+    A missing key needs a sync check that covered the keys and passed after `began`. That ticks the last row, and also
+    the verification if an HSM was added. The release and the removal are ticked only if they took place, because AWS
+    may have copied the key by itself.
     """
     is_removed = repair.is_hsm_removed(situation)
     if not repair.is_of_keys:  # the repair of a failed HSM ends with its removal
@@ -157,7 +167,15 @@ def checklist_of_steps(steps: Sequence[NextStep]) -> Repair | None:
 
 
 def repair_of_finding(finding: SyncFinding, situation: Situation) -> Repair | None:
-    """Return the checklist for a finding whose steps have been derived; None if no step is due."""
+    """Return the checklist for a finding whose steps have been derived; None if no step is due.
+
+    A finding about an HSM of the cluster goes to `repair_of_hsm`.
+
+    Two findings can get the eight rows. One is a key that an HSM lacks (MISSING), or had before and no longer has
+    (LOST). The other is an HSM whose number of keys in CloudWatch (`KEY_METRIC`) stays behind the others
+    (`LASTING_GAP`), which is how a missing key shows if hsmctl cannot log in as its owner. While the cluster has a
+    failed HSM, both get the plain list, as does every other finding.
+    """
     repair = checklist_of_steps(finding.steps)
     if repair is None:
         return None
@@ -260,12 +278,21 @@ class _MissingKeyRows:
         return replace(checklist, rows=rows, current=current, due=due, is_running=is_running)
 
     def _first_step_time(self) -> datetime | None:
+        """Return when the hold was set or an HSM was first ordered since the problem began; else None."""
         actions = self._situation.actions
         times = (actions.held_at, *(purchase.began for purchase in actions.purchases))
         return min((time for time in times if time and time >= self._since), default=None)
 
     def _current_row(self) -> int:
-        """Return the index of the current row: by the due command, or else by how far the cluster has come."""
+        """Return the index of the current row: by the due command, or else by how far the cluster has come.
+
+        A command in `_ROWS_BY_VERB` names its row. Any other step, such as `sync check` or `hsm wait`, could belong to
+        several rows, so the latest stage that the cluster shows decides. If a faulty HSM is being deleted, that is the
+        removal. If an HSM is being created, it is the addition, and if one has joined, its verification.
+
+        If the HSMs have not changed yet, the 15 minutes' wait comes first. After it, the row is the addition if the
+        faulty HSM is known, and else the search for that HSM.
+        """
         plain_list = self._plain_list
         if (position := _ROWS_BY_VERB.get(_row_verb(plain_list.due, self._finding.steps))) is not None:
             return position
@@ -281,7 +308,12 @@ class _MissingKeyRows:
         return _ADD if self._is_located() else _FIND
 
     def _rows(self, current: int) -> list[tuple[str, bool]]:
-        """Return the title of each row, and whether it is done."""
+        """Return the title of each of the eight rows, and whether it is done.
+
+        The hold counts as set even if it was released since. The faulty HSM is named once it is known, with "probably"
+        if the evidence is not certain and the HSM has not been removed. The addition names the zones of the HSMs that
+        have joined or, before any has, those of the faulty HSMs. It is done when all new HSMs are ACTIVE.
+        """
         situation = self._situation
         held_at = situation.actions.held_at
         was_held = situation.hold is not None or (held_at is not None and held_at >= self._since)
@@ -315,7 +347,10 @@ class _MissingKeyRows:
         return self._situation.now >= self._since + SETTLED and not is_awaited
 
     def _is_located(self) -> bool:
-        """Return whether the HSM is known well enough to be replaced."""
+        """Return whether the faulty HSM is known well enough to be replaced.
+
+        It must be named, and its replacement must be among the advised steps or have joined already.
+        """
         is_replaceable = any(_verb(step) == "hsm add" for step in self._finding.steps)
         return bool(self._faulty_ids) and (is_replaceable or bool(self._joined_hsms))
 

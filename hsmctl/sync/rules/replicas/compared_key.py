@@ -26,7 +26,8 @@ from hsmctl.token.rules.key_purpose import POSSIBLE_USES, possible_uses
 ERRORS = (Cell.MISSING, Cell.DIFFERENT, Cell.ATTRIBUTES)
 """The states that are errors."""
 UNSETTLED = (Cell.CHANGING, Cell.HEALING)
-"""The states that can still change by themselves."""
+"""The states that can still change by themselves. CHANGING: the key differed in only one of two readings. HEALING: it
+is missing, but so new that CloudHSM may still be copying it."""
 PROVENANCE = frozenset(("local", "always_sensitive", "never_extractable"))
 """Attributes that show how a key was created. They differ between the original and an imported copy."""
 FIXED_ON_CLOUDHSM = frozenset(("private", "copyable"))
@@ -173,7 +174,14 @@ def row_sort_key(row: ComparedKey) -> str:
 
 
 def _judge_holdings(holdings: Sequence[Holding], ignored: frozenset[str]) -> tuple[list[Cell], tuple[str, ...]]:
-    """Return the cell of each holding of one identity, in order, and the attributes in which they differ."""
+    """Return the cell of each holding of one identity, in order, and the attributes in which they differ.
+
+    Each holding is compared with what most replicas have. It is DIFFERENT if its form (key type, length and curve), its
+    fingerprint or its proof deviates. Otherwise it is ATTRIBUTES if its attributes deviate, and else equal.
+
+    The result for a fingerprint or proof is None if it cannot be compared, as with unequal check values of different
+    vendors. That is no difference, but no evidence that the keys are equal either.
+    """
     forms = usual_forms(holdings)
     materials = usual_materials(holdings)
     proofs = usual_proofs(holdings)
@@ -197,7 +205,11 @@ def _equal_cell(holding: Holding, *, material: bool, proof: bool) -> Cell:
 
 
 def _key_cell(key: Key, *, material: bool, proof: bool) -> Cell:
-    """Return how well an equal key is known: PROVED by a use or by its public bytes, else REPORTED or UNPROVEN.
+    """Return how well a key without differences is known to be the same on all replicas.
+
+    It is PROVED if its use gave an equal output, of which a DIGEST proof is the digest, or if its public key is equal.
+    It is REPORTED if only another kind of fingerprint agrees, such as a check value. It is UNPROVEN if its value was
+    not compared, so that only its name, type and attributes are known to agree.
 
     Args:
         material: Whether its fingerprint was compared and is equal.
