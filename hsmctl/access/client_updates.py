@@ -253,6 +253,7 @@ class ClientUpdates(Service):
         ]
         if section_names != [cluster.cluster_id] or owners.configured_cluster_ids(state):
             return owners
+        # `former` maps an address that no HSM has now to the cluster that had it last.
         return replace(owners, former=dict.fromkeys(_configured_addresses(state), cluster.cluster_id))
 
     def _update(self, step: Step, results: StepResults) -> Wait[StepResults]:
@@ -283,7 +284,10 @@ class ClientUpdates(Service):
     def _update_host(self, cluster: Cluster, hsms: Sequence[Hsm], owners: Ownership, host: str) -> None:
         """Write the addresses of these HSMs into the host's entries for the cluster, and read them back.
 
-        Whether a configure tool keeps the client certificate when it gets addresses is UNCONFIRMED.
+        Whether a configure tool keeps the client certificate when it gets addresses is UNCONFIRMED. So if an entry had
+        a certificate and has lost it, the certificate is configured again.
+
+        Raises Partial if an entry still has other addresses.
         """
         client_steps = self.use(ClientSteps)
         state = self.connection.clients.inspect(host)
@@ -529,7 +533,14 @@ def _deleted_before_last_key_check(plan: Plan) -> list[str]:
 
 
 def _with_update_steps(plan: Plan, hosts: _ClassifiedHosts) -> Plan:
-    """Add an update before the plan's first deletion, and one after its last creation if no deletion follows."""
+    """Add an update before the plan's first deletion, and one after its last creation if no deletion follows.
+
+    The first writes only the addresses of the HSMs that remain, so that a host never depends on an HSM that is about to
+    go. The second adds the new HSMs, whose addresses are known only once they exist. For example, "create, wait,
+    delete" becomes "create, wait, update, delete". A plan that only waits gets the second update.
+
+    A host that is locked or unreadable is not updated. It is a failed precondition only if the plan deletes an HSM.
+    """
     names = [host for host in hosts.serving if host not in hosts.locked]
     obstacles = tuple(_cannot_update_checks(hosts))
     if _deletions(plan):
@@ -586,7 +597,8 @@ def _cannot_update_checks(hosts: _ClassifiedHosts) -> Iterator[Precondition]:
 def _with_stale_host_warnings(plan: Plan, cluster: Cluster, hosts: _ClassifiedHosts) -> Plan:
     """Return the plan with warnings about the hosts that it leaves outdated or stranded.
 
-    Stranded hosts are also named in the title, which the operator confirms.
+    Stranded hosts are also named in the title, which the operator confirms. A new HSM that is created at a given
+    address (`reused_addresses`) makes that address valid, and such a plan has no warning about merely outdated hosts.
     """
     if _keeps_size(plan):
         return plan

@@ -1,8 +1,12 @@
 """Loads a PKCS#11 library and serves requests for it; shared by the local and the remote token agent.
 
-`__main__.py` and `remote.py` call `answer_requests`, which exchanges frames (JSON messages) with hsmctl over standard
-input and output. SoftHSM is used only while no other process on this machine is logged in to its folder, because two
-logins at once destroy a SoftHSM token.
+A token agent is a separate process that makes PKCS#11 calls for hsmctl, on this machine (`__main__.py`) or over SSH on
+a client host (`remote.py`). Both call `answer_requests`, which exchanges frames (JSON messages) with hsmctl over
+standard input and output. `Module` is the loaded library, and a `Conversation` answers the requests of one connection:
+a greeting, a login, then operations. `Refused` is an error that can be sent to hsmctl as a reply.
+
+SoftHSM is used only while no other process on this machine is logged in to its folder, because two logins at once
+destroy a SoftHSM token.
 
 Python 3.9 and the standard library only: this file is sent to client hosts.
 """
@@ -44,6 +48,7 @@ def answer_requests(
         with private_configuration():
             module = load()
     except Refused as refused:
+        # LOGIN_LIMIT is the maximum size in bytes of a frame before the login.
         request = read_frame(read_exactly, LOGIN_LIMIT)
         if request:
             write_frame(write, refused.reply(request.get("id")))
@@ -67,6 +72,7 @@ def private_configuration() -> Iterator[None]:
 
     Raises Refused if the file cannot be written.
     """
+    # This environment variable holds the configuration's text, not a path.
     text = os.environ.pop(PRIVATE_CONFIGURATION, "")
     with ExitStack() as stack:
         if text:

@@ -1,8 +1,8 @@
 """Looks up the caller, the clusters and the backups in the AWS account and region of one context.
 
-Commands reach it as `connection.account`, to turn what the operator typed into a `Cluster`. It can cache AWS's answers,
-so that a read-only command sends each request once. A *question* is the cache key of a request, such as `"caller"` or
-`("clusters", *ids)`.
+Commands reach it as `connection.account`, to turn what the operator typed into a `Cluster`. Requests go through
+`plane`, the region's control plane (the cloudhsmv2 API). The account can cache AWS's answers, so that a read-only
+command sends each request once. A *question* is the cache key of a request, such as `"caller"` or `("clusters", *ids)`.
 """
 
 from __future__ import annotations
@@ -188,6 +188,11 @@ class Account:
 
     def cluster_of_hsm(self, hsm_name: str | None, cluster_id: str | None) -> Cluster:
         """Return the cluster `cluster_id`, or else the context's cluster that has this HSM.
+
+        If the context has only one cluster, it is returned even without such an HSM, which is left to the caller to
+        report. If several clusters have the HSM, as with an address in two VPCs, `cluster_or_only` decides.
+
+        Raises Conflict if the context has several clusters and none has the HSM, or no single cluster can be chosen.
 
         Args:
             hsm_name: The HSM's id, address or network interface. Without it, the context must have only one cluster.

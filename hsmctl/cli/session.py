@@ -178,7 +178,11 @@ class Session:
         )
 
     def shell_context(self) -> ShellContext:
-        """Return what a suggested command needs to work in the context of this run."""
+        """Return what a suggested command needs to work in the context of this run.
+
+        It may call a cluster by its name only if a person reads the output now, as a table on a terminal
+        (`is_read_at_once`). Any other output gets ids.
+        """
         context = self.connection.context if "connection" in vars(self) else Context()
         names = self.cluster_names() if self.out.is_read_at_once else ClusterNames()
         return replace(shell_context_of(context, self.shell_flags), typed=self.typed_command, cluster_names=names)
@@ -267,7 +271,11 @@ class Session:
         self._account = account.caller().account
 
     def ask_for_mfa(self, context_names: Sequence[str]) -> None:
-        """Ask now for the MFA codes that these contexts need, or the current one; errors are left to the command."""
+        """Ask now for the MFA codes that these contexts need, or the current one; errors are left to the command.
+
+        A context needs none if it has its own `access_key_id`, which is the lab's, or if it has only tokens and names
+        no AWS profile or account.
+        """
         with suppress(HsmctlError):
             connections = [self.connection_to(name) for name in context_names] or [self.connection]
             for connection in connections:
@@ -375,8 +383,11 @@ class Session:
     def _find_replicas(self, cluster_id: str | None, names: Sequence[str]) -> tuple[Replica, ...]:
         """Return the replicas of these names, each once; AWS is asked only if a name can be an HSM or a cluster.
 
-        The context's tokens are searched first. Other names are looked for among the lab's HSMs or, outside the lab,
-        taken as cluster ids if they look like one.
+        The candidates are collected first, beginning with the context's tokens. If a name is not among those, the lab
+        adds the HSMs of `cluster_id`, or of all clusters. Outside the lab, a name that looks like a cluster id adds the
+        tokens through which that cluster is opened, unless the context already has one for it.
+
+        The names then select from the candidates. A `NAME=ADDRESS` is not looked up, but describes a token by itself.
         """
         connection = self.connection
         plain_names = [self.place(name) for name in names if "=" not in name]
@@ -458,12 +469,17 @@ class Session:
         return self.connection.use(PasswordPlaces).missing_place_command(prompt.cluster, prompt.owner)
 
     def _password_keys(self) -> dict[str, str]:
-        """Return the configuration key of each password that must be typed, by the name in its prompt."""
+        """Return the configuration key of each password that must be typed, by the name in its prompt.
+
+        That is `password` for the context's crypto user, and `tokens.NAME.password` for a token's. A password that can
+        be read without a prompt (`is_stored`) is left out. If its user is prompted all the same, a change is asking,
+        and a change takes its source from `passwords.USER`.
+        """
         if "connection" not in vars(self):
             return {}
         connection = self.connection
         keys = {}
-        if not is_stored(connection.context.password):  # otherwise a change asks, which reads `passwords`
+        if not is_stored(connection.context.password):  # a stored one is never typed for a read
             keys[connection.context.user] = "password"
         if connection.context.tokens:
             for replica in connection.token_replicas():

@@ -67,6 +67,7 @@ class ClientPathReader(Service):
             for probe in failed_probes:
                 if probe.client == entry.name and probe.hsm_id in paths_by_hsm:
                     paths_by_hsm[probe.hsm_id] = _path_from_failed_probe(probe)
+            # Why the client's network was not read completely; empty if it was.
             unchecked = unknown_path.why if client else _NO_SOURCE.why
             paths.append(
                 ClientPath(client=entry.name, ways=paths_by_hsm, blocked_zones=blocked_zones, unchecked=unchecked)
@@ -86,6 +87,7 @@ class ClientPathReader(Service):
             collection = self.use(NetCollector).collect(Endpoints(cluster=cluster, clients=clients, families=families))
         except HsmctlError as error:  # such as refused credentials; a missing permission is listed in `holes` instead
             return (), PathToHsm(NetVerdict.UNKNOWN, str(error), has_failed=True)
+        # `asked` would select one HSM for an extra result; only the results for all pairs are needed.
         pairs = explain(replace(load(collection.document), families=families, asked=None)).pairs
         # A hole is data that is missing; only that of a failed query has a region. Denials sort last.
         unanswered = sorted((hole for hole in collection.holes if hole.region), key=lambda hole: hole.denied)
@@ -96,6 +98,7 @@ class ClientPathReader(Service):
 
 
 def _families(client: Client) -> tuple[int, ...]:
+    """Return the client's IP versions, 4 or 6; IPv4 if it names none."""
     return client.families or (4,)
 
 
@@ -112,7 +115,8 @@ def _summarize_path(pairs: Sequence[PairResult], unknown_path: PathToHsm) -> Pat
     it is degraded.
 
     Args:
-        unknown_path: The value to return if the verdict is unknown. If it has no reason, a finding supplies one.
+        unknown_path: The value to return if the verdict is unknown. If it has no reason, it gets that of the first
+            finding that makes a result unknown or degraded (`decides`).
     """
     findings = [finding for pair in pairs for finding in pair.findings]
     for finding in findings:

@@ -1,11 +1,12 @@
 """Shares the results of checks between the machines of a team, through its S3 bucket.
 
 `SharedHistory` implements `History` for two kinds of data. Sync checks are queued locally and added to one file for
-each day and *scope* (what was compared, usually a cluster). *Observations*, from which `status` derives unresolved
-problems, are one object for each cluster; a machine merges its unsent ones into it with a conditional write.
+each day and *scope* (what was compared, usually a cluster). An *observation* is what one command saw of a cluster and
+what was wrong there; `status` derives unresolved problems from them. A cluster's observations are its `Memory`, which
+is one object in the bucket. A machine merges its unsent ones into it with a conditional write.
 
 Everything is stored on this machine first. While the bucket fails, commands warn and use the local data, and what is
-unsent goes out with a later command.
+unsent goes out with a later command. `with self._bucket.optional(...)` turns an error in its block into that warning.
 """
 
 from __future__ import annotations
@@ -52,6 +53,13 @@ class SharedHistory:
     """The checks of a team. A check is stored on this machine first, so a failing bucket fails no check."""
 
     def __init__(self, journal: SharedJournal, copy: StateCopy, local: History) -> None:
+        """Prepare the history; nothing is read yet.
+
+        Args:
+            journal: The team's journal, whose bucket and clock are used.
+            copy: This machine's cache of the bucket's files, with the queue of unsent checks.
+            local: This machine's own history.
+        """
         self._journal = journal
         self._bucket = journal.bucket
         self._copy = copy
@@ -220,6 +228,10 @@ class SharedHistory:
 
 def _merge_memories(team: Memory | None, local_memory: Memory) -> Memory:
     """Return the team's observations with this machine's unsent ones.
+
+    They are sorted by `position`, an observation's time moved past all that were stored before it, because the
+    machines' clocks differ. A local observation that is marked as sent is taken only from the team's copy. An unsent
+    one is skipped if the team has it already, with the same position, time and scope.
 
     If `team` is None, because its object is missing or damaged, all local observations are marked to be sent again.
     """

@@ -1,9 +1,16 @@
 """The third part of `config setup`: asks where the passwords of a cluster's crypto users are stored.
 
 `Setup` in `service.py` calls `UserSetup.run` for each cluster with a working client host. The operator names a source
-or place, such as `secretsmanager:NAME`, and never the password itself. It is tested by a login, and saved in the
-`Draft`, the context that is being set up, or in the context's section for this cluster. A skipped user becomes "count
-only": checks compare the number of its keys, but do not list them.
+or place, such as `secretsmanager:NAME`, and never the password itself. It is tested by a login and then saved. A
+skipped user becomes "count only": checks compare the number of its keys, but do not list them.
+
+The `Draft` is the context (the named set of settings) that is being set up. Its `try_out` applies settings without
+writing them, `drop` discards those, and `save` writes them. They go into the cluster's `section` of the context, or
+into the context itself if that is None, as for a context's only cluster.
+
+`checking_source` is the source from which a sync check would read a user's password under the present settings. A
+source `is_stored` if it can be read without a prompt. `omit` tells the operator that something stays unchecked, and
+records it.
 """
 
 from __future__ import annotations
@@ -61,8 +68,13 @@ class UserSetup:
     def run(self, host: str) -> list[str]:
         """Ask about the cluster's users, and return those that a check may log in as.
 
-        Raises:
-            HsmctlError: the users cannot be listed.
+        A user is asked about if the settings do not cover it, or if --password-source names it. The passwords of the
+        other users are only tested. The user that AWS KMS logs in as is left out.
+
+        Raises HsmctlError if the users cannot be listed.
+
+        Args:
+            host: The client host on which cloudhsm-cli runs.
         """
         cluster = self._cluster
         with self._connection.console.open(cluster.cluster_id, host) as console:

@@ -49,7 +49,11 @@ class LabData:
 
 
 def create_moto(folder: LabFolder, access_key_id: str, sources: LabData, clock: Callable[[], float]) -> MotoService:
-    """Create the service that answers with moto. `clock` returns seconds since the epoch."""
+    """Create the service that answers with moto. `clock` returns seconds since the epoch.
+
+    The mapping holds, by a service's signing name, the function that copies the lab's data into moto before a request
+    to that service. The journal stores the requests that changed moto, so that they can be replayed after a restart.
+    """
     vpc = sources.vpc
     clusters = sources.cloudhsm.clusters
     return MotoService(
@@ -75,6 +79,9 @@ def create_router(
     trail: EventHistory | None = None,
 ) -> Router:
     """Create the router for all AWS requests.
+
+    It passes a request to the first that applies: `services`, which the lab emulates as a whole; `gaps`, the handlers
+    for single operations that moto lacks or answers wrongly; and `rest`, which is moto.
 
     Args:
         before: Is called before each request, to apply the injected faults.

@@ -1,10 +1,15 @@
 """Parses a network snapshot, the collected describe_* responses, into resources indexed by id.
 
 All rules of the network analysis read this `Snapshot` instead of calling AWS. The JSON has one section for each
-resource kind. `missing_data.py` lists the sections; `DxConnections` and `VifRoutes` are optional.
+resource kind. `missing_data.py` lists the sections; `DxConnections` and `VifRoutes` are optional. Most are lists, as in
+`{"Vpcs": [{"VpcId": ...}]}`. Those that take one request for each resource, such as `TgwRoutes`, map its id to a list.
+`_collection` says how the snapshot was collected.
 
 A section that is null or absent was not read, whereas an empty section was read and has no resources. That is why a
 rule checks `snapshot.vpns is None` before it concludes anything from a missing resource.
+
+A `Row` wraps any JSON object of the document. Its `has` is false for null, and its `need` methods raise `IncompleteRow`
+if a required field is absent.
 """
 
 from __future__ import annotations
@@ -98,6 +103,7 @@ class Snapshot:
     unread_tables: frozenset[str] = frozenset()
     """The ids of the subnets, gateways and VPCs whose route table lacked required fields."""
     accounts: Accounts = field(compare=False, repr=False)
+    """The account that collected the snapshot (`home`), and all whose resources were read (`read`)."""
     listed: frozenset[str] = frozenset()
     """The security groups and subnets of which all interfaces were read."""
 
@@ -373,6 +379,10 @@ def _parse_cidr(text: str, place: str) -> Cidr:
 
 
 def _read_propagations(row: Row) -> Mapping[str, frozenset[str] | None] | None:
+    """Return the ids of the attachments that propagate to each transit gateway route table.
+
+    A table has None if its list was not read, and the result is None if the whole section was not.
+    """
     if not row.has("TgwPropagations"):
         return None
     lists_by_table = row.row("TgwPropagations")

@@ -2,7 +2,9 @@
 
 `vpc_path.py` calls one of the `enter_from_*` functions. They append hops and findings to `path`, and return the subnets
 of the VPC in which the packet may come out. A "site" is an on-premises network; `near` and `far` are the VPC
-attachments by which the packet enters and leaves.
+attachments by which the packet enters and leaves. A route's `attachments` are its next hops, each a tuple of attachment
+id, resource type and resource id. `new_routes` gives the commands that would create the missing static routes, which a
+finding offers as its fix.
 
 Each step uses the route table of the attachment through which the packet came in. If there is no usable route, the path
 continues as if there were one to the destination's VPC, so that the rest is checked too. Source: transit gateway guide,
@@ -198,7 +200,8 @@ def _look_up_route(path: PacketPath, gateway_id: str, attachment_id: str) -> Tra
 def _blackhole_findings(path: PacketPath, gateway_id: str, table_id: str, route: TransitRoute) -> Iterator[NetFinding]:
     """Yield the finding about a blackhole route, after any reasons why a narrower route to a site is missing.
 
-    The site's link may be down, or may not propagate its routes.
+    The site's link may be down, or may not propagate its routes. Those reasons are looked for only if no static route
+    can be suggested. The finding "no route" is left out, because the blackhole is a route.
     """
     narrower_routes = new_routes(path, gateway_id, table_id)
     if not narrower_routes and not path.destination.vpc_id:
@@ -256,6 +259,9 @@ def _exit_gateway(path: PacketPath, far: VpcAttachment, entrance: _Entrance) -> 
     """Check the attachment by which the packet leaves, and return the subnets in which it may come out.
 
     It stays in its own zone if the attachment has a subnet there. Otherwise, or in appliance mode, it may use any zone.
+
+    For a packet that came from a VPC, the path also records whether a security group rule can still name the other
+    end's group across this gateway (`limit_references`).
     """
     path.add_findings(*check_attachment(far, path.family, path.direction))
     subnets = path.snapshot.subnets
@@ -300,6 +306,11 @@ def _leads_to_appliance(path: PacketPath, far: VpcAttachment) -> bool:
 
 
 def _is_forwarding_device(path: PacketPath, route: Route) -> bool:
+    """Return whether a VPC route leads to a firewall endpoint, an appliance's interface or a NAT gateway.
+
+    A NAT gateway counts only for the request, not for the reply, and not if it is a public one that the path treats as
+    a dead end (`avoids`).
+    """
     if route.kind is TargetKind.NAT:
         return path.direction is Direction.FORWARD and not path.avoids(route)
     return route.kind in _MIDDLEBOXES
