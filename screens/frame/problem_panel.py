@@ -75,7 +75,11 @@ class ProblemPanel(Panel):
     def _explanation(self, problem: Problem, width: int) -> list[Spans]:
         """Return the lines below the selected problem.
 
-        They have the rest of its sentence and its effect, or else its next step, and then the line of keys.
+        They have the part of its sentence that did not fit in the row, then its effect and caution, and last the line
+        of keys. If there is none of those texts, the problem's next step takes their place.
+
+        An effect or caution is added only if the text stays within `most_lines`, or would otherwise be empty. That
+        limit is 5 on a terminal with 36 lines or more (`-tall`), 3 if the table shows only one problem, and else 2.
         """
         if self.is_attached and self.screen.has_class("-tall"):
             most_lines = 5
@@ -108,6 +112,7 @@ def whole_clauses(text: str, width: int, most_lines: int) -> str:
 
 
 def _short_title(problem: Problem) -> str:
+    """Return the problem's few words, after the client, object or HSMs that it concerns unless they name that."""
     subject = problem.client or problem.about or list_names(problem.hsms)
     if subject in problem.brief:
         return capital(problem.brief)
@@ -147,7 +152,12 @@ def show_problems(table: Table[Problem], problems: Sequence[Problem], columns: S
 
 
 def _is_successor(problem: Problem, earlier: Problem) -> bool:
-    """Return whether a new problem replaces an earlier one: by its repair, as its cause, or on the same HSMs."""
+    """Return whether a new problem replaces an earlier one: by its repair, as its cause, or on the same HSMs.
+
+    If both have a repair and the new one's replaces an HSM, they must have the same repair title or the same HSMs.
+    Otherwise the earlier problem must be among the new one's `consequences`, or both must have the same topic and name
+    the same HSMs.
+    """
     if problem.remedy.repair and earlier.remedy.repair and problem.remedy.repair.title:
         return problem.remedy.repair.title == earlier.remedy.repair.title or problem.hsms == earlier.hsms
     is_its_cause = any(part.identity == earlier.identity for part in problem.consequences)

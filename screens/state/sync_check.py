@@ -90,7 +90,12 @@ class SyncCheck:
 
     @property
     def login_refused(self) -> bool:
-        """Return whether a login was refused. Nothing then retries by itself: five wrong PINs lock a user."""
+        """Return whether a login was refused. Nothing then retries by itself: five wrong PINs lock a user.
+
+        `PinRefused` means that an HSM or token rejected the PIN. It can be in the logins of `coverage`, or in
+        `not_read`. A replica's reading can be refused too. If the whole check failed, every `Denied` counts, of which
+        `PinRefused` is one kind.
+        """
         readings = self.report.readings if self.report else ()
         login_errors = self.coverage.evidence.failed_logins.values() if self.coverage else ()
         return (
@@ -102,14 +107,21 @@ class SyncCheck:
 
     @property
     def needs_operator(self) -> bool:
-        """Return whether a login was refused or a password not entered, so that no check may start unasked."""
+        """Return whether a login was refused or a password not entered, so that no check may start unasked.
+
+        `LoginBlocked` means that hsmctl did not try a PIN because it was refused before. A `UsageError` is taken as a
+        password that was not entered.
+        """
         login_errors = self.coverage.evidence.failed_logins.values() if self.coverage else ()
         errors = (self.error, *login_errors)
         return self.login_refused or any(isinstance(error, LoginBlocked | UsageError) for error in errors)
 
     @property
     def may_be_repeated(self) -> bool:
-        """Return whether it failed or could not ask a source, and a new attempt would not try a refused PIN."""
+        """Return whether the check failed in whole or in part, and a new attempt would not try a refused PIN.
+
+        It failed in part if `coverage` could not ask one of its sources, such as CloudWatch or cloudhsm-cli.
+        """
         if self.error:
             return not isinstance(self.error, PinRefused | LoginBlocked)
         return bool(self.coverage and self.coverage.evidence.failures) and not self.login_refused

@@ -3,6 +3,9 @@
 A `SyncCheck` has one of two results, or none yet: `coverage`, the indirect evidence about a real cluster, or
 `judgement`, the comparison of *replicas* (HSMs or tokens that were read one by one). The functions return the banner's
 verdict, table cells, a sentence on what was checked, and a `Tile` for each HSM or replica.
+
+A `Mark` is a status symbol. `known_problems` are the problems that `hsmctl status` reports, and `sign_of` takes the
+worse of their mark and the check's own, so that a passed check does not hide a known problem.
 """
 
 from __future__ import annotations
@@ -162,6 +165,7 @@ def result_words(check: SyncCheck) -> str:
 
 def token_status(token: ShownToken) -> tuple[Mark, str] | None:
     """Return what the last comparison of tokens says of one; None if it was not compared."""
+    # Without a cluster, this is the check that compared the context's tokens.
     check = token.session.fleet.check(None)
     if check.judgement is None or not check.complete:
         return None

@@ -17,7 +17,8 @@ SCREEN_CSS = Path(__file__).parents[1] / "screen.tcss"
 WINDOW_CSS = Path(__file__).parents[1] / "window.tcss"
 """Styles that the first frame does not need."""
 COVER = "-cover"
-"""The CSS class of a window during which keys wait for the next window."""
+"""The CSS class of a window that only blocks the screen until the next window is ready. While the top window has it,
+the app holds back key presses and delivers them to that next window."""
 
 DARK = Theme(
     name="hsmctl",
@@ -88,7 +89,13 @@ def default_theme(colours: str | None) -> str:
 
 
 def mixed_colours(theme: Theme, variables: Mapping[str, str]) -> dict[str, str]:
-    """Return our variables for any theme, also Textual's. They are pale, so that coloured text stays readable."""
+    """Return hsmctl's CSS variables for any theme. They are pale, so that coloured text stays readable.
+
+    A value that the theme sets itself is kept. A theme of ANSI colours, which cannot be blended, gets the fallbacks.
+
+    Args:
+        variables: The theme's resolved CSS variables, such as `background` and `primary`.
+    """
 
     def blend(colour: str, share: float, ansi: str) -> str:
         background = variables["background"]

@@ -66,10 +66,15 @@ def key_lines(
 ) -> list[Spans]:
     """Return the detail pane's lines for a key or key pair.
 
+    Problems come first: a difference between the HSMs, then the violations, then the accepted ones. Pressing `f` runs
+    only one fix, so only the first problem shows a fix's title. A violation for which the UI has no fix shows its
+    advice as text. The key's facts follow, then the result of the sync check if it found no difference (`sync.says`,
+    with `sync.source` for how that is known), and last one digest, preferably that of the public key.
+
     Args:
         runnable: Adds the context's options to the commands in a text, so that they work in a shell.
-        checked: The age of the sync check, in words.
-        no_report: The reason to show if the key's owners are not known.
+        checked: The time of the sync check, as text; empty if it is not known.
+        no_report: The text for the Access section if cloudhsm-cli has not reported the key; empty omits the section.
     """
     key = row.key
     report = row.reports[0]
@@ -87,7 +92,7 @@ def key_lines(
         if not fix:
             says += " Next: " + runnable(violation.fix)
         if index > 0 or sync.differs:
-            fix = ""  # the key runs only the first fix
+            fix = ""  # pressing `f` runs only the first problem's fix
         title = f"This key {violation.saw}"
         lines += finding_lines(Mark.ATTENTION, title, says, width, fix=fix)
     if row.violations:
