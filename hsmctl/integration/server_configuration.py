@@ -3,6 +3,9 @@
 An integration adds a TLS site with HSM keys to NGINX, Apache, HAProxy or Tomcat. Planning, applying and checking it all
 call `other_sites`, whose result decides whether that site would take requests from another. The configuration is read
 as it will be once the integration's files are written.
+
+Each product has a parser, which is given a function to read files and returns `Listener`s. A `Listener` is one address
+and port of a site or of anything else that accepts connections, with the file and line that define it.
 """
 
 from __future__ import annotations
@@ -32,7 +35,16 @@ _ASSIGNMENT = re.compile(r"""^[ \t]*(?:export[ \t]+)?(\w+)=["']?([^"'$`\n]*)["']
 
 
 def other_sites(host: ServiceHost, integration: Integration, installed: Integration | None) -> OtherSites:
-    """Collect the server's listeners and the host's open ports; raise Conflict if the configuration is unreadable.
+    """Collect the server's listeners and the host's open ports.
+
+    Apache alone opens ports apart from its sites, so its parser also returns the `Listen` directives. The one in
+    hsmctl's own site file (`site_path`) is taken out of them, so that it is not mistaken for a port that is open
+    anyway. The result notes only whether it takes effect (`own_listen`).
+
+    The integration's start script `run` without a record shows that hsmctl has written files before (`wrote`). A socket
+    that is open on the site's port may then be the integration's own, and is not blamed on another program.
+
+    Raises Conflict if the configuration is unreadable.
 
     Args:
         integration: The integration whose site is checked; it need not be on the host yet.
@@ -42,23 +54,25 @@ def other_sites(host: ServiceHost, integration: Integration, installed: Integrat
     main_path = main_file(integration)
     if not files.read(main_path):
         raise unreadable_error(main_path, "it is missing")
-    listens: list[Listener] = []
+    listen_directives: list[Listener] = []
     if integration.product is Product.NGINX:
         listeners = list(nginx_listeners(main_path, files.read))
     elif integration.product is Product.APACHE:
-        listeners, listens = ApacheConfiguration(integration.home, files.read, files.variables()).listeners(main_path)
+        listeners, listen_directives = ApacheConfiguration(integration.home, files.read, files.variables()).listeners(
+            main_path
+        )
     elif integration.product is Product.HAPROXY:
         listeners = list(haproxy_listeners(files.read_haproxy_files(), files.variables()))
     else:
         listeners = list(tomcat_listeners(main_path, files.read))
-    own_listen = any(listen.file == site_path(integration) for listen in listens)
-    listens = [listen for listen in listens if listen.file != site_path(integration)]
+    has_own_listen = any(listen.file == site_path(integration) for listen in listen_directives)
+    listen_directives = [listen for listen in listen_directives if listen.file != site_path(integration)]
     has_files_without_record = installed is None and bool(host.files.read([integration.path("run")]))
     return OtherSites(
         one=integration,
         listeners=listeners,
-        listens=listens,
-        own_listen=own_listen,
+        listens=listen_directives,
+        own_listen=has_own_listen,
         sockets=host.sockets(),
         installed=installed,
         wrote=has_files_without_record,
@@ -108,7 +122,15 @@ class _ConfigurationFiles:
         return files
 
     def _read_uncached(self, pattern: str, depth: int) -> dict[str, str]:
-        """Read the matching files. A match without content may be a folder, so its entries are read too."""
+        """Read the files that match a pattern, as they will be once the integration is installed.
+
+        The `.conf` files that hsmctl would write (`parts_of`) count as matches too, whether or not they exist yet, and
+        their planned content replaces that on the host. A match without content may be a folder, so its entries are
+        read too.
+
+        Args:
+            depth: How many folders deep this call is; `MAX_DEPTH` ends the descent.
+        """
         files = self.host.files
         paths = files.find("", pattern.lstrip("/")) if re.search(r"[*?[]", pattern) else [pattern]
         texts = {path: file.content for path, file in files.read(paths).items()}

@@ -2,10 +2,12 @@
 
 A *plan* describes a change as steps and safety checks; once started it is an *operation*, which runs in the background
 whatever screen is shown. While the plan's window is open, the user can type the passwords it needs, or run the *fix* of
-a failed check, which may be another plan on top of this one.
+a failed check, which may be another plan on top of this one. An *offer* (`PlanOffer`) is all that this window shows:
+the checked plan, the passwords to ask for, and the fixes.
 
-A `WaitWindow` covers the screen throughout, so that keys typed early reach the next window and not the screen. Forms
-call `confirm_and_apply`; an interrupted operation goes through `confirm_and_resume`.
+A `WaitWindow` covers the screen throughout, so that keys typed early reach the next window and not the screen. Its
+`wait` awaits background work, and its `ask` opens a window on top; both return None if the user cancels. Forms call
+`confirm_and_apply`; an interrupted operation goes through `confirm_and_resume`.
 """
 
 from __future__ import annotations
@@ -139,6 +141,7 @@ async def confirm_and_apply(
         screen.warn(error_text(error))
         return False
     finally:
+        # Drop the secrets that the connection has remembered while the plan was made.
         session.connection.answers.forget()
     if confirmed_plan is None or not await changes_allowed(session, window):
         screen.notify(CANCELLED)
@@ -219,7 +222,11 @@ def _show_bring_up(screen: BaseScreen, window: WaitWindow, plan: Plan, cluster_i
 
 
 class _Review:
-    """The background work behind one plan's window: making the plan, testing passwords, running fixes."""
+    """The background work behind one plan's window: making the plan, testing passwords, running fixes.
+
+    `offer` or `offer_to_resume` must be called first, and sets `secrets`; each further call replaces them. `accept`
+    then tests the typed passwords, and `secrets.playbook` runs the confirmed plan's steps with the accepted ones.
+    """
 
     secrets: PlanSecrets
     """The passwords and other secrets for the plan that was offered last."""
@@ -372,7 +379,10 @@ def _start_in_background(
 async def _show_result(
     app: SessionApp, change: Coroutine[None, None, RunningChange], awaited: asyncio.Future[RunningChange] | None = None
 ) -> None:
-    """Wait for the change; pass its result to `awaited`, or show a notification if nothing waits for it."""
+    """Wait for the change; pass its result to `awaited`, or show a notification if nothing waits for it.
+
+    All screens then read their data again (`look_anew`).
+    """
     run = await change
     if awaited is None or awaited.cancelled():
         _notify_result(app, run)
@@ -382,6 +392,10 @@ async def _show_result(
 
 
 def _notify_result(app: SessionApp, run: RunningChange) -> None:
+    """Show how an operation has ended, as an error if it failed or has left a danger behind (`risk`).
+
+    The "x" in the text is a key that the user can press.
+    """
     result = "Done; x shows the result"
     if run.error is not None:
         result = capital(error_text(run.error))

@@ -1,8 +1,11 @@
 """The screen that lists hsmctl's Prometheus alert rules and shows which of them would fire now.
 
 It does not contact Prometheus. It matches each `FindingAlert` against the findings of `hsmctl status` in the shared
-state (`FleetState`), from which the exported metrics are also made. `FILES` are the commands that write the files for
-Prometheus and Grafana.
+state (`FleetState`), from which the exported metrics are also made. An alert matches findings by topic, severity and
+cause. In Prometheus a match must also last for the time `after`, which is shown here but not waited for.
+
+A `Mark` is a status symbol: BAD is critical, ATTENTION a warning, UNREADABLE unknown, and REPORTED good. `FILES` are
+the commands that write the files for Prometheus and Grafana.
 """
 
 from __future__ import annotations
@@ -148,7 +151,10 @@ class MetricsScreen(BaseScreen):
 
 
 def _evaluate_alert(alert: FindingAlert, fleet: FleetState) -> AlertCondition:
-    """Match an alert against the findings of all clusters, and unfinished work that none of them reports.
+    """Match an alert against the findings of all clusters, and against unfinished work.
+
+    Unfinished work means interrupted operations and the leftovers of restore tests. It is added only where no cluster's
+    status already reports it.
 
     The result is unknown if a cluster or its status was not read, or if a finding on one of the alert's topics is
     unknown.

@@ -1,8 +1,11 @@
 """Judges what was read from an integration's host: files, permissions, processes and limits.
 
-An integration is a server or program that hsmctl has set up to use keys on an HSM. Its `parts` are the files and blocks
-of lines that hsmctl would write for it, and `host_files` is what the host has, by path. Each function returns findings
-with a message and a fix, which `integration check` prints; plans use some as preconditions.
+An integration is a server or program that hsmctl has set up to use keys on an HSM. `integration.path()` is its folder
+on the host, and `integration.command("apply")` the command that writes its files again.
+
+Its `parts` are what hsmctl would write for it: each is a whole file (`OwnFile`), or a block of lines in a file of the
+server. `host_files` is what the host has, by path. Each function returns findings with a topic (the name under which it
+is reported), a message and a fix. `integration check` prints them, and plans use some as preconditions.
 """
 
 from __future__ import annotations
@@ -74,6 +77,7 @@ def _describe_difference(part: FilePart, file: HostFile | None) -> str:
 
 
 def _append_effect(message: str, *effect_keys: str) -> str:
+    """Add to the message the consequence that `_EFFECTS` has for the first of these keys that it knows."""
     return next(
         (f"{message}, so {_EFFECTS[effect_key]}" for effect_key in effect_keys if effect_key in _EFFECTS), message
     )
@@ -84,7 +88,9 @@ def rights_findings(
 ) -> list[Finding]:
     """Check that no other user can read a secret file or change any of the integration's files.
 
-    An ACL that grants access is noticed too, because it shows in the group bits of the mode.
+    A file is `secret` if hsmctl writes it as readable by its owner only. The integration's folder is checked too, and
+    so is `lab_folder`, its private copy of an emulated cluster's keys. Missing files are ignored here. An ACL that
+    grants access is noticed too, because it shows in the group bits of the mode.
     """
     own_files = [part for part in parts if isinstance(part, OwnFile)]
     own_files.append(OwnFile(path=integration.path(), topic="rights", mode=0o755))
@@ -99,6 +105,10 @@ def rights_findings(
 
 
 def _permission_problems(integration: Integration, part: OwnFile, file: HostFile) -> Iterator[Finding]:
+    """Yield a finding if the file's owner is neither the expected one nor root, or its mode is too open.
+
+    Group and others must have no access to a secret file, and no write access to any other.
+    """
     wrong_owner = file.owner not in (part.owner, "root")
     if wrong_owner or file.mode & (0o077 if part.secret else 0o022):
         message = f"other users can {'read' if part.secret else 'change'} {part.path} ({file.owner}, {file.mode:04o})"

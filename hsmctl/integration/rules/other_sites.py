@@ -1,14 +1,19 @@
 """Decides whether the site that hsmctl adds to a web server conflicts with the server's other sites.
 
-An integration adds one TLS site with HSM keys to NGINX, Apache, HAProxy or Tomcat. That site must not shadow (take
-requests from) a site or listener that hsmctl did not write, and clients must be able to reach it.
+An integration adds one TLS site with HSM keys to NGINX, Apache, HAProxy or Tomcat, in the file `site_path`. That site
+must not shadow (take requests from) a site or listener that hsmctl did not write, and clients must be able to reach it.
+For example, a new site on 10.0.0.5:443 takes that address away from an existing site on *:443.
+
 `server_configuration.py` builds `OtherSites` from the configuration on the host. The findings, each with a fix, become
 preconditions of `integration apply` and results of `integration check`.
 
-A `Listener` is one address with its ports, and prints as the file and line that define it. It is a `site` if it is a
-virtual host, which can share its port with others by name, and `default` if it is declared the default site. `rejects`
-means that it only refuses or redirects requests, `proxied` that it expects the PROXY protocol, and `conditional` that
-it depends on a condition that hsmctl cannot evaluate. `ANY` and `ANY6` are the addresses 0.0.0.0 and `::`.
+A `Listener` is one address with its ports, and prints as the file and line that define it. Its `ports` are a range:
+`EVERY_PORT` for an address such as 10.0.0.5:*, or None if an unresolved variable gives the port. `ANY` and `ANY6` are
+the addresses 0.0.0.0 and `::`.
+
+A listener is a `site` if it is a virtual host, which can share its port with others by name, and `default` if it is
+declared the default site. `rejects` means that it only refuses or redirects requests, `proxied` that it expects the
+PROXY protocol, and `conditional` that it depends on a condition that hsmctl cannot evaluate.
 """
 
 from __future__ import annotations
@@ -130,10 +135,10 @@ class OtherSites:
 
     @property
     def has_listen(self) -> bool:
-        """Whether Apache already opens the site's address and port without hsmctl's `Listen` directive.
+        """Whether Apache already opens the site's address and port, so that hsmctl writes no `Listen` directive.
 
         That takes an unconditional `Listen` on all addresses or on the site's own. For a site on all addresses, one on
-        127.0.0.1 counts too.
+        127.0.0.1 counts too: the site answers there, and Apache would refuse a second `Listen` that overlaps it.
         """
         covering_addresses = (ANY, self._address, "127.0.0.1" if self._address == ANY else ANY)
         return any(
@@ -341,7 +346,12 @@ class OtherSites:
         return f"repeat the command with --listen {shell_word(listen)}"
 
     def _conflict_fix(self, other: Listener) -> str:
-        """Return the advice to move hsmctl's site aside and, if possible, give the other site the HSM key."""
+        """Return the advice to move hsmctl's site aside and, if possible, give the other site the HSM key.
+
+        The operator may really want the existing site to use that key. The advice then has two steps: move hsmctl's
+        site to a free port on 127.0.0.1, where it takes no outside traffic, and edit the other site to use hsmctl's TLS
+        settings. If the other listener of NGINX or Apache is not a TLS site, only another port is suggested.
+        """
         integration = self.one
         file = printable(other.file)
         if integration.product is Product.NGINX and other.site and other.tls:
@@ -367,7 +377,11 @@ class OtherSites:
 
 
 def _may_match(expression: str, name: str) -> bool:
-    """Return whether a PCRE expression may match the name; one that Python cannot interpret counts as a match."""
+    """Return whether a PCRE expression may match the name; one that Python cannot interpret counts as a match.
+
+    That includes POSIX classes such as `[:alpha:]`, which Python would misread. A named group `(?<name>` is first
+    rewritten to Python's `(?P<name>`.
+    """
     try:
         return "[:" in expression or bool(re.search(re.sub(r"\(\?<(?=\w)", "(?P<", expression), name, re.IGNORECASE))
     except re.error:

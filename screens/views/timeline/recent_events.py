@@ -65,27 +65,32 @@ def group_recent_events(timeline: Timeline) -> RecentEvents:
     """Group repeated audit log events, such as key generation, so that they do not crowd out the others.
 
     Successful events about keys are grouped by their opcode (`what`), and other audit log events by title and user. An
-    event from any other source stays alone. Logins and logouts are dropped. The group with the newest event comes
-    first.
+    event from any other source stays alone, because its position in the timeline is its key. Logins, logouts and events
+    about session keys (`Importance.SESSION`) are dropped. The group with the newest event comes first, and the members
+    of a group are oldest first.
     """
-    by_kind: dict[Hashable, list[TimelineEvent]] = {}
-    for number, event in enumerate(timeline.happenings):
-        kind: Hashable = number
+    events_by_group: dict[Hashable, list[TimelineEvent]] = {}
+    for position, event in enumerate(timeline.happenings):
+        group_key: Hashable = position
         if event.source is EventSource.AUDIT and event.is_about_key and not event.failed:
-            kind = event.what
+            group_key = event.what
         elif event.source is EventSource.AUDIT:
-            kind = event.title, event.who
+            group_key = event.title, event.who
         if event.weight is not Importance.SESSION:
             # Inserting the group again moves it to the end, so the groups are ordered by their newest event.
-            by_kind[kind] = by_kind.pop(kind, [])
-            by_kind[kind].append(event)
-    groups = [EventGroup(tuple(members)) for members in reversed(by_kind.values())]
-    unread = dict.fromkeys(SOURCES[gap.source] for gap in timeline.unread)
+            events_by_group[group_key] = events_by_group.pop(group_key, [])
+            events_by_group[group_key].append(event)
+    groups = [EventGroup(tuple(members)) for members in reversed(events_by_group.values())]
+    unread = dict.fromkeys(SOURCES[failure.source] for failure in timeline.unread)
     return RecentEvents(timeline.cluster_id, groups, list(unread), timeline.until)
 
 
 def event_lines(events: RecentEvents | HsmctlError, room: Size) -> Iterator[Spans]:
-    """Show the sources that could not be read, then the newest changes and alarms."""
+    """Show the sources that could not be read, then one line for each group that fits into `room`.
+
+    A line has the time and title of the group's newest event on the left, and its caller and source on the right. The
+    "8" in the warning is the key that opens the Events tab.
+    """
     if isinstance(events, HsmctlError):
         yield SPACE, sign(Mark.UNREADABLE), (f" Could not read the events: {events}", TextRole.PLAIN)
         return
@@ -115,6 +120,9 @@ def _event_symbol(event: TimelineEvent) -> tuple[str, TextRole]:
 
 def _group_text(group: EventGroup[TimelineEvent], *, names_resource: bool) -> str:
     """Return the title of a group with its count, or that of a single event with its resource.
+
+    A group of successful key events concerns several keys, so it is titled by its opcode in words (`group.kind`), such
+    as "Key generated".
 
     `event.on` lists the resources that an event concerns. One is named if it is the only one besides the cluster that
     the title lacks, and if there is room (`names_resource`) or the event is an API call on an HSM, such as DeleteHsm.
