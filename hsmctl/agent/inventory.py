@@ -1,7 +1,11 @@
 """`Module`, a loaded PKCS#11 library with its slots, sessions, login and the listing of all objects.
 
 The token agent, the process that holds a library for hsmctl, creates one `Module` and passes it to every operation. The
-listing is called the inventory. Only the part of the C interface (PKCS#11 2.40, through ctypes) that it needs is used.
+listing is called the inventory. Each object in it is a dictionary of its public attributes, which is sent to hsmctl as
+JSON.
+
+Only the part of the C interface (PKCS#11 2.40, through ctypes) that it needs is used. `WORD` is CK_ULONG, which is as
+wide as a pointer. `Refused` carries a message and, in `ckr`, the name of a CKR_* value or an empty string.
 
 Python 3.9 and the standard library only: this file is sent to client hosts.
 """
@@ -54,7 +58,8 @@ class Batch(list[dict[str, Any]]):
 class Module:
     """A PKCS#11 library, loaded once for the whole process. Each session belongs to one thread.
 
-    Every method raises Refused if the library does not return CKR_OK.
+    `table` is the library's CK_FUNCTION_LIST, `functions` has its ctypes functions by name, and `call` runs one of them
+    by name and checks the result. Every method raises Refused if the library does not return CKR_OK.
     """
 
     def __init__(self, path: str, parameters: str = "") -> None:
@@ -69,7 +74,8 @@ class Module:
     def initialize(self) -> None:
         """Call C_Initialize with the operating system's locks; without them SoftHSM corrupts its memory and files.
 
-        Parameters are passed in pReserved. NSS's structure has one more field behind it.
+        The array is CK_C_INITIALIZE_ARGS: four null mutex callbacks, the flags, and pReserved, which points to the
+        parameters. The seventh word is there because NSS's structure has one more field.
         """
         reserved = ctypes.addressof(self._parameters) if self._parameters.value else 0
         try:
@@ -143,10 +149,12 @@ class Module:
     ) -> Iterator[list[dict[str, Any]]]:
         """Yield every token object that the session can see, `size` at a time.
 
-        Objects that are deleted in the meantime are left out. If some were missing, the search is repeated at the end.
+        The handles are searched first and read afterwards. An object that has disappeared in between is read as None
+        and left out. That may be an ordinary deletion, or the whole token may be going away, which must not look like a
+        short listing. So in that case the search is repeated at the end, only as a test.
 
-        Raises Refused if all objects were missing, or the listed ones are gone too, because the token itself is then
-        going away.
+        Raises Refused if some objects have disappeared, and either none could be read or one that was read is now gone
+        too.
 
         Args:
             read: Reads the objects for a list of handles; by default this session's reader.

@@ -1,7 +1,8 @@
-"""EC2's query protocol, for the EC2 operations that the lab answers itself.
+"""Reads requests and writes answers in EC2's query protocol, for the lab, hsmctl's emulation of AWS.
 
-A request is a URL-encoded form, and an answer is XML. The XML element names come from botocore's service model of EC2,
-in which a "shape" is the description of a type.
+A request is a URL-encoded form, and an answer is XML. The XML element names come from botocore's service model of EC2.
+In that model a *shape* is the description of a type, and a *member* is a field of a structure or the item of a list,
+which names its shape.
 """
 
 from __future__ import annotations
@@ -38,7 +39,12 @@ def parse_form(body: bytes) -> Form:
 
 
 def parse_request(form: Form) -> DescribeRequest:
-    """Extract the ids, filters and single-valued parameters from the form of a describe request."""
+    """Extract the ids, filters and single-valued parameters from the form of a describe request.
+
+    `VpcId.1=vpc-a` gives the ids `{"VpcId": ["vpc-a"]}`. `Filter.1.Name=state` and `Filter.1.Value.1=available` give
+    the filters `{"state": ["available"]}`. The names of filters are collected first, because a value may precede its
+    name in the form. Every parameter without a dot, such as `MaxResults`, is single-valued.
+    """
     filter_names_by_number = {}
     filters = dict[str, list[str]]()
     ids = dict[str, list[str]]()
@@ -61,8 +67,12 @@ class Ec2Model:
     def check_filters(self, operation: str, row_path: tuple[str, ...], request: DescribeRequest) -> None:
         """Raise AwsError unless each filter names a member of the objects that the operation lists.
 
+        `member_paths` translates a filter's name into members, such as `vpc-id` into `("VpcId",)`. Filters on tags,
+        such as `tag:Name` or `tag-key`, name no member and are always accepted.
+
         Args:
-            row_path: The path of members at which the operation's answer has those objects.
+            row_path: The path of members at which the operation's answer has those objects, such as `("Reservations",
+                "Instances")` for DescribeInstances.
         """
         for name in request.filters:
             is_known = any(

@@ -1,8 +1,12 @@
 """`python -m hsmctl.lab.client.configure ROOT COMPONENT WORDS…`: the lab's emulated configure tools.
 
-Like configure-cli and configure-pkcs11 of SDK 5, it edits the configuration file of COMPONENT in the installation at
-ROOT (user guide, configure-sdk-5, configure-tool-params5). The HSM addresses come from the command line, or from
-DescribeClusters, which it calls with the credentials of its environment.
+The lab is hsmctl's emulation of CloudHSM. Like configure-cli and configure-pkcs11 of SDK 5, this program edits the
+configuration file of COMPONENT in the installation at ROOT (user guide, configure-sdk-5, configure-tool-params5). The
+HSM addresses come from the command line, or from DescribeClusters, which it calls with the credentials of its
+environment.
+
+The file is JSON, with the members `logging` and `clusters`. Each entry of the list `clusters` has a `type` and a
+`cluster`. The latter holds the settings: `cluster_id` (optional), `servers` (the HSMs), `hsm_ca_file` and `options`.
 """
 
 from __future__ import annotations
@@ -83,7 +87,12 @@ def _add_cluster_options(parser: argparse.ArgumentParser) -> None:
 
 
 def _apply(document: dict[str, Any], installation: Installation, arguments: argparse.Namespace) -> None:
-    """Apply the options to the configuration."""
+    """Apply the options to the configuration `document`, in place.
+
+    `remove-cluster` only removes the entry with that id. `add-cluster` adds a new entry, in place of one with the same
+    id or without an id. Without either subcommand (`arguments.verb` is None), the options change the only entry and the
+    logging; that is refused if there are several entries.
+    """
     clusters: list[Entry] = document["clusters"]
     if arguments.verb == "remove-cluster":
         document["clusters"] = [
@@ -121,6 +130,12 @@ def _new_cluster_entry(installation: Installation) -> Entry:
 
 
 def _set_cluster_options(cluster: Entry, arguments: argparse.Namespace) -> None:
+    """Write the options that were given into the settings of one cluster; the other settings stay.
+
+    --cluster-id takes precedence over the addresses of `-a`. A pair of --enable and --disable switches is parsed into
+    one value, which is None if neither was given. `CERTIFICATE_STORAGE` and `ECDH_WITHOUT_KDF` are the names of two
+    such values in the file, with the prefix `enable_`; only configure-pkcs11 has them.
+    """
     if arguments.cluster_id:
         cluster["cluster_id"] = arguments.cluster_id
         cluster["servers"] = server_entries(_describe_hsm_addresses(arguments))

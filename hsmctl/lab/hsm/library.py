@@ -1,9 +1,15 @@
 """Makes SoftHSM behave like CloudHSM's PKCS#11 library (SDK 5.18): what it shows and what it refuses.
 
-In the process of each emulated HSM, `EmulatedLibrary.install` replaces entries of SoftHSM's function list, so the
-emulation gets exactly the calls that the real library would. The handlers take the C arguments as integers, pointers
-included; `words(address)` reads and writes the CK_ULONGs there. A handler raises CallFailed to return a CKR_* error. An
-object's "form" is its class and key type.
+The lab, hsmctl's emulator, runs one process for each HSM. There `EmulatedLibrary.install` replaces entries of SoftHSM's
+function list with the handlers below, so the emulation gets exactly the calls that the real library would. A handler
+applies CloudHSM's rules and passes the call on to SoftHSM, or raises CallFailed to return a CKR_* error.
+
+SoftHSM has no crypto users, so each user gets a SoftHSM token in a slot of its own. A slot therefore stands for a user.
+A key that is shared with a user is a copy in that user's token.
+
+The handlers take the C arguments as integers, pointers included; `words(address)` reads and writes the CK_ULONGs there.
+Unless a handler says otherwise, `address` and `count` are a template's CK_ATTRIBUTE array and its length. An object's
+*form* is its class and key type. UNCONFIRMED marks behaviour that is not confirmed for real CloudHSM.
 
 The settings are those of `configure-pkcs11` on the lab's client host. Callers must hold the HSM's module lock
 (`Node.lock`).
@@ -103,7 +109,17 @@ class _ClusterFacts:
 
 
 class EmulatedLibrary:
-    """The emulated library of one HSM's process."""
+    """The emulated library of one HSM's process.
+
+    It keeps three kinds of state between calls. The client's settings and the number of HSMs last for one request to
+    the HSM's process, which may make many PKCS#11 calls (`begin_request`).
+
+    What belongs to a session lasts until C_CloseSession: its slot, the search results that it has not fetched yet, its
+    last operation of each kind, and the session keys that it has generated.
+
+    What was learned about an object handle is cached: its form, its quorum values, and whether it is another user's
+    public key. C_Initialize drops these caches and the state of all sessions.
+    """
 
     def __init__(
         self,
@@ -117,6 +133,10 @@ class EmulatedLibrary:
         """Prepare the library; `install` activates it.
 
         Args:
+            folder: The HSM's folder in the lab.
+            record: The HSM's stored description: its cluster, type and mode (`place`), and each user's token.
+            keyring: Reads the HSM's keys directly from SoftHSM's object files.
+            names: An index of those files, by label and id.
             others: Returns, for a slot, a logged-in session of every other user who has objects.
             send_event: Sends a message to the supervisor, the lab's main process, which writes the audit log.
         """
@@ -132,7 +152,7 @@ class EmulatedLibrary:
         self._names = names
         self._pairs = PairValues(keyring, names)
         self._bypassed = False
-        self._slots: dict[int, int] = {}
+        self._slot_by_session: dict[int, int] = {}
         self._forms: dict[int, ClassAndKeyType] = {}
         self._quorums: dict[int, KeyQuorum] = {}
         self._search_results: dict[int, list[int]] = {}
@@ -214,7 +234,7 @@ class EmulatedLibrary:
 
     def _initialize(self, arguments: int) -> None:
         for cache in (
-            self._slots,
+            self._slot_by_session,
             self._forms,
             self._quorums,
             self._search_results,
@@ -227,21 +247,24 @@ class EmulatedLibrary:
         self._softhsm.call("C_Initialize", arguments)
 
     def _info(self, info: int) -> None:
+        """Emulate C_GetInfo: replace the manufacturer, which follows the two bytes of the version."""
         self._softhsm.call("C_GetInfo", info)
         ctypes.memmove(info + 2, b"CloudHSM".ljust(32), 32)
 
     def _token_info(self, slot: int, info: int) -> None:
+        """Emulate C_GetTokenInfo: replace the manufacturer and the model, which follow the 32 bytes of the label."""
         self._softhsm.call("C_GetTokenInfo", slot, info)
         ctypes.memmove(info + 32, b"Marvell".ljust(32) + b"LS2 (lab)".ljust(16), 48)
 
     def _open(self, slot: int, flags: int, application: int, notify: int, session: int) -> None:
+        """Emulate C_OpenSession, which refuses read-only sessions. The handle is written to the address `session`."""
         if not flags & _CKF_RW_SESSION:
             raise CallFailed(EmulatedCkr.FUNCTION_FAILED)
         self._softhsm.call("C_OpenSession", slot, flags, application, notify, session)
-        self._slots[words(session)[0]] = slot
+        self._slot_by_session[words(session)[0]] = slot
 
     def _close(self, session: int) -> None:
-        self._slots.pop(session, None)
+        self._slot_by_session.pop(session, None)
         self._search_results.pop(session, None)
         for use in ("Encrypt", "Decrypt", "Sign", "Verify"):
             self._operations.pop((session, use), None)
@@ -265,7 +288,7 @@ class EmulatedLibrary:
         So it refuses another user's public key, and the copy that stands for a shared key in this user's token, which
         has CKA_SHARED.
         """
-        if handle in self._foreign_public_keys.get(self._slots.get(session, 0), ()):
+        if handle in self._foreign_public_keys.get(self._slot_by_session.get(session, 0), ()):
             raise CallFailed(EmulatedCkr.ACTION_PROHIBITED)  # UNCONFIRMED: the return value
         is_certificate = self._class_and_key_type(session, handle).object_class == CERTIFICATE
         if is_certificate:
@@ -291,7 +314,7 @@ class EmulatedLibrary:
         form = self._class_and_key_type(session, handle)
         if form.object_class == CERTIFICATE:
             self._apply_rate_limit(_READS_PER_SECOND, EmulatedCkr.DEVICE_ERROR)
-        slot = self._slots.get(session, 0)
+        slot = self._slot_by_session.get(session, 0)
         # Searches try the remembered handles of the user's own token first, which is faster than SoftHSM.
         if handle not in self._foreign_public_keys.get(slot, ()):
             self._objects.remember(slot, handle)
@@ -322,6 +345,7 @@ class EmulatedLibrary:
         return return_value
 
     def _set_attributes(self, session: int, handle: int, address: int, count: int) -> None:
+        """Emulate C_SetAttributeValue, which CloudHSM's library supports only for certificates."""
         if self._class_and_key_type(session, handle).object_class != CERTIFICATE:
             raise CallFailed(EmulatedCkr.FUNCTION_NOT_SUPPORTED)
         self._apply_rate_limit(_WRITES_PER_SECOND, EmulatedCkr.FUNCTION_FAILED)
@@ -337,22 +361,29 @@ class EmulatedLibrary:
         self._search_results[session] = self._find(session, template)
         if ClassAndKeyType.from_template(template).object_class in (None, PUBLIC) and template.get(Cka.TOKEN) != NO:
             foreign = self._public_keys_of_others(session, {**template, Cka.CLASS: pack_ulongs(PUBLIC), Cka.TOKEN: YES})
-            self._foreign_public_keys.setdefault(self._slots[session], set()).update(foreign)
+            self._foreign_public_keys.setdefault(self._slot_by_session[session], set()).update(foreign)
             self._search_results[session] += foreign
 
     def _find(self, session: int, template: dict[int, bytes]) -> list[int]:
+        """Return the handles of the matching objects in the token of the session's user.
+
+        A template can name a check value. SoftHSM stores none for the halves of a key pair (the forms in `ADDED`), so
+        theirs is computed.
+        """
+
         def check_value_of(handle: int) -> bytes | None:
             form = self._class_and_key_type(session, handle)
             if form in ADDED:
                 return self._pairs.added_attributes(self._softhsm, session, handle, form).get(Cka.CHECK_VALUE)
             return self._softhsm.read(session, handle, Cka.CHECK_VALUE)
 
-        return self._objects.find(self._slots.get(session, -1), session, template, check_value_of)
+        return self._objects.find(self._slot_by_session.get(session, -1), session, template, check_value_of)
 
     def _public_keys_of_others(self, session: int, template: dict[int, bytes]) -> list[int]:
         """Find the matching public keys of other users, without duplicates.
 
-        All tokens have the same token key, so the handles work in any session.
+        A key is left out if the session's own token has an equal one. The handles work in any session, because SoftHSM
+        encrypts the objects of all tokens of this HSM with the same key.
         """
 
         def by_value(search_session: int) -> dict[object, int]:
@@ -364,7 +395,7 @@ class EmulatedLibrary:
 
         foreign_keys = {
             key: handle
-            for other_session in self._others(self._slots[session])
+            for other_session in self._others(self._slot_by_session[session])
             for key, handle in by_value(other_session).items()
         }
         own_keys = by_value(session) if foreign_keys else {}
@@ -484,7 +515,12 @@ class EmulatedLibrary:
         self._softhsm.call("C_DeriveKey", session, mechanism, by, template, made)
 
     def _begin(self, use: str, session: int, mechanism: int, key: int) -> None:
-        """Emulate C_EncryptInit, C_DecryptInit, C_SignInit or C_VerifyInit; `use` is the verb in that name."""
+        """Emulate C_EncryptInit, C_DecryptInit, C_SignInit or C_VerifyInit; `use` is the verb in that name.
+
+        As on CloudHSM, FIPS mode refuses ECDSA signatures with SHA-1, and the library chooses the IV of a GCM
+        encryption. The operation is recorded for the later calls. For OAEP, SoftHSM begins only a raw RSA operation,
+        and `_oaep` does the padding.
+        """
         raw_mechanism = RawMechanism.from_address(mechanism)
         native = mechanisms.to_softhsm_mechanism(raw_mechanism, signs=use in ("Sign", "Verify"))
         self._check_available(session, key)
@@ -553,7 +589,10 @@ class EmulatedLibrary:
     def _complete_template(
         self, call: TemplateUse, form: ClassAndKeyType, template: dict[int, bytes]
     ) -> dict[int, bytes]:
-        """Check the template of a new key, and return it with CloudHSM's defaults."""
+        """Check the template of a new key, and return it with CloudHSM's defaults.
+
+        The key availability check refuses a new token key, but no session key, in a cluster with one HSM.
+        """
         complete = templates.key_template(call, form, template, fips=self._fips)
         if template.get(Cka.TOKEN, NO) != NO and self._lacks_second_hsm():
             raise CallFailed(EmulatedCkr.FUNCTION_FAILED)
@@ -567,11 +606,15 @@ class EmulatedLibrary:
         if not self._lacks_second_hsm() or self._softhsm.read(session, key, Cka.TOKEN) != YES:
             return
         kms = self._record.tokens.get("kmsuser")
-        if kms is None or kms.slot != self._slots[session]:
+        if kms is None or kms.slot != self._slot_by_session[session]:
             raise CallFailed(EmulatedCkr.FUNCTION_FAILED)
 
     def _check_no_quorum(self, session: int, service: str, *keys: int) -> None:
-        """Refuse keys with a quorum, because PKCS#11 cannot pass approvals. UNCONFIRMED: the return value."""
+        """Refuse keys with a quorum, because PKCS#11 cannot pass approvals. UNCONFIRMED: the return value.
+
+        Args:
+            service: Which of a key's two quorum values applies: USAGE or MANAGEMENT.
+        """
         for key in keys:
             if key not in self._quorums:
                 self._quorums[key] = KeyQuorum.from_attribute(self._softhsm.read(session, key, CKA_QUORUM))
@@ -591,7 +634,7 @@ class EmulatedLibrary:
         if not self._cluster.settings.certificate_storage or self._record.place.hsm_type == "hsm1.medium":
             raise CallFailed(EmulatedCkr.FUNCTION_FAILED)
         templates.check_certificate(template)
-        sessions = (session, *self._others(self._slots[session]))
+        sessions = (session, *self._others(self._slot_by_session[session]))
         if (
             sum(
                 len(self._softhsm.find(user_session, {Cka.CLASS: pack_ulongs(CERTIFICATE)}))
@@ -612,7 +655,13 @@ class EmulatedLibrary:
         self._send_event({"event": "certificate", "fields": fields})
 
     def _apply_rate_limit(self, rate: int, refusal: EmulatedCkr) -> None:
-        """Count an operation on certificates. Above the rate, wait; with retries off, fail with `refusal`."""
+        """Count an operation on certificates. Above the rate, wait; with retries off, fail with `refusal`.
+
+        `_recent` has the times of the last second's operations, in one queue for reads and one for writes.
+
+        Args:
+            rate: `_READS_PER_SECOND` or `_WRITES_PER_SECOND`. It also selects the queue, so the two must differ.
+        """
         recent = self._recent[rate]
         now = time.monotonic()
         while recent and recent[0] <= now - 1:
@@ -624,6 +673,10 @@ class EmulatedLibrary:
         recent.append(time.monotonic())
 
     def _class_and_key_type(self, session: int, handle: int) -> ClassAndKeyType:
+        """Return an object's form, and cache it unless the class could not be read.
+
+        A value that the object lacks, such as the key type of a certificate, stays UNAVAILABLE.
+        """
         if (form := self._forms.get(handle)) is None:
             values = (ctypes.c_ulong * 2)(UNAVAILABLE, UNAVAILABLE)
             size = len(pack_ulongs(0))

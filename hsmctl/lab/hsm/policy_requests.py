@@ -1,8 +1,15 @@
 """Handles cloudhsm-cli's requests to one emulated HSM about quorum, trust anchors and mutual TLS.
 
 `connection.py` finds the handler in `OPERATIONS`, and calls it with the HSM, the connection's login and the request's
-JSON arguments. A handler returns the JSON answer or raises Refused. The rules follow the user guide
-(cloudhsm_cli-qm-token, cloudhsm_cli-cluster-mtls and their pages).
+JSON arguments. A handler returns the JSON answer or raises Refused, with a PKCS#11 return value (empty if none applies)
+and a message. The rules follow the user guide (cloudhsm_cli-qm-token, cloudhsm_cli-cluster-mtls and their pages).
+
+A *service* is a group of admin commands, and its *quorum value* is the number of approvals that they need. An admin
+gets a *quorum token* for the service, has it signed by the approvers, and sends the signatures with the change in
+`args["approval"]`. `hsm.approve` verifies them and uses up the token, or raises Refused. A service without a quorum
+needs no approval.
+
+`hsm.policies` is immutable: a method such as `with_value` returns a copy, and only `set_policies` changes the HSM.
 """
 
 from __future__ import annotations
@@ -48,12 +55,17 @@ def _tokens(hsm: Administration, _: ClientLogin, __: Arguments) -> Answer:
 
 
 def _delete_tokens(hsm: Administration, client: ClientLogin, args: Arguments) -> Answer:
+    """Delete the quorum tokens of all users if `scope` is "all", else those of the logged-in user."""
     hsm.quorum.delete(None if args["scope"] == "all" else client.user)
     return {}
 
 
 def _timeouts(hsm: Administration, _: ClientLogin, args: Arguments) -> Answer:
-    """Read or set the timeouts of tokens (cloudhsm_cli-qm-token-set-tm, only in the guide of 2023)."""
+    """Read or set the timeouts of tokens (cloudhsm_cli-qm-token-set-tm, only in the guide of 2023).
+
+    `generated` is the seconds for which a new token is valid, and `approved` the timeout of an approved one. A value
+    that the request omits stays as it is.
+    """
     current = hsm.policies
     changed = replace(
         current,
@@ -75,6 +87,7 @@ def _anchors(hsm: Administration, _: ClientLogin, __: Arguments) -> Answer:
 
 
 def _register_anchor(hsm: Administration, client: ClientLogin, args: Arguments) -> Answer:
+    """Add a trust anchor, a CA certificate for mutual TLS; this needs the approvals of the service `cluster`."""
     changed = hsm.policies.with_anchor(PolicyAnchor(int(args["reference"]), str(args["certificate"])))
     hsm.approve(client, ProtectedService.CLUSTER, args)
     hsm.set_policies(changed)
@@ -82,6 +95,7 @@ def _register_anchor(hsm: Administration, client: ClientLogin, args: Arguments) 
 
 
 def _deregister_anchor(hsm: Administration, client: ClientLogin, args: Arguments) -> Answer:
+    """Remove the trust anchor with this `reference`; this needs the approvals of the service `cluster`."""
     hsm.approve(client, ProtectedService.CLUSTER, args)
     hsm.set_policies(hsm.policies.without_anchor(int(args["reference"])))
     return {}

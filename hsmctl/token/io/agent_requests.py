@@ -86,7 +86,11 @@ class TokenObjects:
         return TokenFacts(**facts, mechanisms=mechanisms)
 
     def probe(self) -> tuple[Tried, ...]:
-        """Try every mechanism that hsmctl uses once, with session keys; return how each attempt ended."""
+        """Try every mechanism that hsmctl uses once, with session keys, and return how each attempt ended.
+
+        A result has the mechanism, the key type (`on`), and in `ended` either `ok`, `wrong`, or the name of a CKR_*
+        value.
+        """
         return tuple(
             Tried(trial["mechanism"], trial["on"], trial["ended"]) for trial in self._ask("probe", {})["tried"]
         )
@@ -103,7 +107,7 @@ class TokenUses:
         self._keys = keys
 
     def use(self, how: str, key: Key, mechanism: Mechanism, data: bytes) -> KeyOutput:
-        """Process data with a key; `how` is sign, encrypt or decrypt."""
+        """Process data with a key; `how` is sign, encrypt or decrypt. The result has the output and any IV."""
         arguments = {"key": key_reference(key), "mechanism": _encode_mechanism(mechanism)}
         return _parse_output(self._ask("use", {**arguments, "how": how, "data": data.hex()}))
 
@@ -152,6 +156,10 @@ class TokenUses:
         )
 
     def _send_parts(self, how: str, key: Key, mechanism: Mechanism, parts: Iterable[bytes]) -> None:
+        """Begin a multi-part operation and send its data; `how` is sign or verify.
+
+        The request `mac-end` finishes it.
+        """
         self._ask("mac-begin", {"how": how, "key": key_reference(key), "mechanism": _encode_mechanism(mechanism)})
         for part in parts:
             self._ask("mac-update", {"how": how, "data": part.hex()})
@@ -183,7 +191,7 @@ class TokenSpeed:
 
 
 def key_reference(key: Key) -> dict[str, object]:
-    """Return the description by which the agent finds exactly this object.
+    """Return the description by which the agent finds exactly this object; it is not CloudHSM's key reference.
 
     The agent searches by class, id and label. It tells objects that share these apart by `material`, and then by
     `attributes`, a bit field of the boolean attributes that are true.
@@ -274,7 +282,7 @@ def _parse_key(raw: Mapping[str, Any], vendor: str) -> Key:
     if "proof" not in raw:
         return key
     proof = _PROOF_FIELDS(raw["proof"])
-    return (_with_proof if proof[0] == ProofKind.SIGNATURE else _with_shared_proof)(key, *proof)
+    return (_with_proof if proof[0] == ProofKind.SIGNATURE else _with_cached_proof)(key, *proof)
 
 
 @lru_cache(maxsize=50_000)
@@ -314,11 +322,18 @@ def _material(kind: str, digest: str, vendor: str) -> Material:
 
 
 def _with_proof(key: Key, kind: str, value: str, how: str, reason: str) -> Key:
-    """Return the key with the result of its challenge. Mechanisms and reasons repeat, so they are interned."""
+    """Return the key with the result of its challenge. Mechanisms and reasons repeat, so they are interned.
+
+    Args:
+        kind: The kind of result, such as a signature.
+        value: The result, in hex.
+        how: The operation and the mechanism that produced it.
+        reason: Why there is no result, if there is none.
+    """
     return key.with_proof(Proof(_PROOF_KINDS[kind], bytes.fromhex(value), sys.intern(how), sys.intern(reason)))
 
 
-_with_shared_proof = lru_cache(maxsize=20_000)(_with_proof)
+_with_cached_proof = lru_cache(maxsize=20_000)(_with_proof)
 """The cached form of `_with_proof`. Equal keys give equal proofs, except for signatures, which are random."""
 _PROOF_FIELDS = itemgetter("kind", "value", "how", "reason")
 _PROOF_KINDS = {str(kind): kind for kind in ProofKind}
