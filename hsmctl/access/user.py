@@ -321,7 +321,11 @@ class UserAccounts(AdminPlans):
     def _repair_plan(
         self, cluster: Cluster, access: AdminAccess, title: str, steps: tuple[Step, ...], effects: ChangeEffects
     ) -> Plan:
-        """Return a plan that sets the user's stored password again, which must not undo a change of it."""
+        """Return a plan that sets the user's stored password again, which must not undo a change of it.
+
+        `add_stored_password_check` refuses, warns or asks for confirmation if the stored password may be outdated or
+        another cluster's. As a `repair`, the plan does not need a connection to DEGRADED HSMs.
+        """
         plan = self._user_plan(cluster, access, title, steps, replace(effects, repair="yes"))
         return self.use(PasswordChanges).add_stored_password_check(plan, cluster, effects.user)
 
@@ -368,6 +372,13 @@ class UserAccounts(AdminPlans):
         return {"user": name}
 
     def _creation_secrets(self, step: Step, operation: Operation) -> Iterator[StepSecret]:
+        """Yield the secrets that `_create` may prompt for, so that the terminal UI can ask before it starts.
+
+        These are the admin's credentials and, unless the step reads it from a `sink`, the user's password. The cases
+        are those of `_create`: the current password is asked for if the step copies the user to more HSMs, or if an
+        interrupted attempt (`operation.changed`) has already created the user. Otherwise a new one is asked for.
+        `is_new` makes the UI ask twice for the current password too, because it is set on HSMs and no login tests it.
+        """
         inputs = CreationInputs.of(step.inputs)
         cluster_id = AdminAccess.of(step.inputs).cluster_id
         yield from self.use(Admins).secrets(step, operation)
@@ -412,6 +423,11 @@ class UserAccounts(AdminPlans):
         return {}
 
     def _find_deletion(self, step: Step, _: StepResults) -> StepResults | None:
+        """Return empty results if no HSM has the user with the step's role any more; None if the step must run.
+
+        A step deletes the name in one role only. If HSMs disagree about the role (`INCONSISTENT`), some still have the
+        role to delete. If all that have the user report the other role, this step is done.
+        """
         user = self._read_step_user(step)
         if user is None:
             return {}
@@ -537,7 +553,15 @@ def _is_locked(user: HsmUser) -> bool:
 
 
 def _repair_steps(access: AdminAccess, user: HsmUser, role: Role | None) -> Sequence[Step]:
-    """Return the steps for the first problem of the user. They repair the others as well."""
+    """Return the steps for the first problem of the user. They repair the others as well.
+
+    If HSMs disagree about the role, the user with the wrong role is deleted and created again with `role`. A user who
+    is missing on some HSMs is created there. MFA that differs between HSMs is disabled. A locked user is unlocked by
+    setting the password.
+
+    Raises Conflict if the user has no problem, or only one that these steps cannot repair, such as a differing
+    registration as an approver. The error then names the command to run.
+    """
     if UserDefect.ROLE in user.troubles and role is not None:
         # Delete only the user with the wrong role: the correct one may own keys, and then it cannot be deleted.
         wrong_role = Role.ADMIN if role is Role.CRYPTO_USER else Role.CRYPTO_USER
@@ -611,7 +635,8 @@ def _access_check_step(access: AdminAccess, user: HsmUser) -> Step:
 def _effects_on_approver(user: HsmUser) -> ChangeEffects:
     """Return what a change of password or MFA affects: it can end the user's registration as an approver.
 
-    `user.quorum` is set if the user is registered. The plan must then check that enough approvers remain without it.
+    An approver is a user whose signature counts towards a quorum (M of N); `user.quorum` is set for one. Naming the
+    user in `loses` makes the plan check that enough approvers remain without that user.
     """
     if user.quorum:
         return ChangeEffects(user=user.name, loses=user.name)

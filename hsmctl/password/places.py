@@ -1,16 +1,19 @@
 """Finds out which clusters read a stored password, so that replacing it for one does not lock out another.
 
-A *place* is a text that names a store, such as `secretsmanager:hsm/admin`. A *source* is the same information in its
-parsed form, as the settings hold it, and a *sink* is a place given with --sink. Several clusters can read one place,
-because they inherit it from their context (a named group of settings), or because another context names it too. A
-cluster gets its own place through its *section*: a table `cluster.NAME` in the context, keyed by the cluster's id or
-Name tag. `context_of(cluster)` is the context with that section applied.
+For example, two clusters both read their admin's password from `secretsmanager:hsm/admin`. Changing it on the first
+would overwrite the secret, and logins to the second would fail. So every step that replaces a password takes its
+preconditions and warnings from `PasswordPlaces`. So does every hint with a `config set` command for a password, such as
+the one that gives the second cluster its own secret.
+
+A *place* is a text that names a store, like the one above. A *source* is the same information in its parsed form, as
+the settings hold it. A *sink* is a place given with --sink.
+
+A *context* is a named group of settings. Clusters share a place if they inherit it from their context, or if another
+context names it too. A cluster gets its own place through its *section*: a table `cluster.NAME` in the context, keyed
+by the cluster's id or Name tag. `context_of(cluster)` is the context with that section applied.
 
 Three settings name passwords: `password` for the crypto user in `user`, `passwords.NAME` for any user, and the
-`password` of each entry in `tokens`.
-
-Every step that replaces a password takes its preconditions and warnings from `PasswordPlaces`. So does every hint with
-a `config set` command for a password.
+`password` of each entry in `tokens`, the list of PKCS#11 tokens.
 """
 
 from __future__ import annotations
@@ -99,8 +102,12 @@ class PasswordPlaces(Service):
     def other_owners(self, cluster: Cluster, user: str, source: Source | None) -> list[str]:
         """Return the other clusters and contexts whose password the source may hold.
 
-        These are the other readers that may have the user. If there are none, they are the clusters on which the
-        journal says it was set, unless this cluster is among them.
+        The caller is about to set the stored password on `cluster`, and asks for confirmation if it may be another
+        cluster's. The settings are the first evidence: the other clusters that read the source and may have the user,
+        and the contexts of other regions or accounts that name it.
+
+        If the settings show none, the journal of past changes decides. If hsmctl has set this password on `cluster`, it
+        is the cluster's own and the result is empty. Otherwise the result is the clusters on which hsmctl has set it.
         """
         readers = self.readers(cluster, user, source)
         owners = [_display_name(other) for other in readers if self._may_have_user(other, user)]
@@ -111,7 +118,12 @@ class PasswordPlaces(Service):
         return sorted(journal_cluster_ids)
 
     def find_shared_places(self, clusters: Sequence[Cluster]) -> list[SharedPlace]:
-        """Return the places that two of these clusters read, although they are not copies of each other."""
+        """Return the places that two of these clusters read, although they are not copies of each other.
+
+        Copies began with the same passwords. Unrelated clusters may have different ones, and logins with the wrong one
+        lock the user. A place is reported only if both clusters may have the user, and only once for each newer cluster
+        and user. `kmsuser`, as which AWS KMS logs in, is not examined.
+        """
         shared: dict[tuple[str, str], SharedPlace] = {}
         oldest_first = sorted(clusters, key=lambda cluster: str(cluster.created))
         for older, newer in combinations(oldest_first, 2):
@@ -260,9 +272,9 @@ class PasswordPlaces(Service):
 
         `sole_use` cannot see the clusters of such a context.
         """
-        for title in self._contexts_elsewhere(user, place):
+        for other_context in self._contexts_elsewhere(user, place):
             yield (
-                f"{title} also reads {self.use(Passwords).describe_place(place, user)}, "
+                f"{other_context} also reads {self.use(Passwords).describe_place(place, user)}, "
                 "for another region or account; its"
                 " clusters keep the old password and will refuse the new one. To avoid that, add --sink WHERE"
             )
@@ -292,11 +304,13 @@ class PasswordPlaces(Service):
     def needs_copy(self, cluster: Cluster, user: str, role: Role, place: str) -> bool:
         """Return whether the old password must be kept before it is replaced, because others may need it.
 
-        Restoring a backup needs an admin's old password. And any other cluster can be a clone with the same passwords,
-        also one in another region or outside the context.
+        An admin's is always kept, because restoring a backup needs it. A crypto user's is kept if a clone with the same
+        passwords may exist: if this cluster was restored from a backup, if the region has another cluster with users,
+        or if another context reads the same place, even for another region or account.
         """
         if role is Role.ADMIN or cluster.source_backup_id or self._other_clusters(cluster):
             return True
+        # An empty `SecretLocation` matches every region and account.
         return any(
             self._is_among(place, _places(context, user), SecretLocation()) for context in self._other_contexts()
         )
@@ -315,21 +329,30 @@ class PasswordPlaces(Service):
             )
 
     def _clusters_set_from(self, place: str) -> set[str]:
-        """Return the ids of the clusters that got the password in a store, according to the journal."""
+        """Return the ids of the clusters that got the password in a store, according to the journal.
+
+        Two values of `place` name no store: the empty text stands for a prompt, and `FROM_CONTEXT` for a source that
+        cannot be written to, such as a command.
+        """
         if place in ("", FROM_CONTEXT):
             return set()
         operations = self.use(Passwords).operations_that_set(place)
         return {operation.found.get("cluster_id", "") for operation in operations} - {""}
 
     def _contexts_elsewhere(self, user: str, place: str) -> list[str]:
-        """Return "the context NAME" for each context of another region or account that names the place."""
-        titles = []
+        """Return "the context NAME" for each context of another region or account that names the place.
+
+        The clusters of such a context cannot be listed from here, so its own settings and each of its sections are
+        searched (`every_variant`). A secret's name without an ARN is looked up in the *home* of its context, that is,
+        its region and account. The same name in another home is therefore a different secret.
+        """
+        descriptions = []
         for context in self._other_contexts():
             home = SecretLocation(context.region, context.account_id)
             places = {their_place for variant in every_variant(context) for their_place in _places(variant, user)}
             if home.differs_from(self.use(Passwords).home) and self._is_among(place, places, home):
-                titles.append(f"the context {context.name}")
-        return titles
+                descriptions.append(f"the context {context.name}")
+        return descriptions
 
     def _is_among(self, place: str, places: set[str], their_home: SecretLocation | None = None) -> bool:
         """Return whether a place is one of `places`, in any spelling.

@@ -131,7 +131,10 @@ def no_hold(cluster_id: str, hold: Outcome[Hold | None]) -> Precondition:
 
 
 def no_key_store(cluster: Cluster, leaving: Removal, stores: Outcome[Sequence[KeyStore]]) -> Precondition:
-    """Check that no KMS key store uses the cluster, or two ACTIVE HSMs in two zones remain for it."""
+    """Check that no KMS key store uses the cluster, or two ACTIVE HSMs in two zones remain for it.
+
+    Removing only HSMs that are not ACTIVE passes too, because the key store loses no ACTIVE HSM by it.
+    """
     remaining = {zone: count for zone, count in leaving.left(cluster).items() if count}
     base = Precondition(
         key=SafetyCheck.KEY_STORE,
@@ -201,7 +204,10 @@ def zones_left(cluster: Cluster, leaving: Removal) -> Precondition:
 
 
 def recent_backup(cluster: Cluster, backups: Outcome[Sequence[Backup]], now: datetime) -> Precondition:
-    """Check that the cluster has a recent READY backup. Without HSMs, its keys exist only in backups."""
+    """Check that the cluster has a recent READY backup. Without HSMs, its keys exist only in backups.
+
+    The caller has left the backups that failed a restore test out of `backups`.
+    """
     base = Precondition(
         key=SafetyCheck.BACKUP,
         what=f"there is a READY backup from the last {MOST_FRESH.total_seconds() / 3600:.0f} h",
@@ -226,7 +232,10 @@ def recent_backup(cluster: Cluster, backups: Outcome[Sequence[Backup]], now: dat
 
 
 def restorable(cluster: Cluster, backups: Outcome[Sequence[Backup]]) -> Precondition:
-    """Check that the cluster has a READY backup of any age, so that its keys survive the deletion of the cluster."""
+    """Check that the cluster has a READY backup of any age, so that its keys survive the deletion of the cluster.
+
+    The caller has left the backups that failed a restore test out of `backups`.
+    """
     base = Precondition(
         key=SafetyCheck.RESTORABLE,
         what="a READY backup of the cluster exists",
@@ -358,8 +367,15 @@ def equal_counts(
 ) -> Precondition:
     """Check that the ACTIVE HSMs hold the same number of token keys, apart from keys that AWS is still copying.
 
-    On a busy cluster, the first few counts of a new HSM show only large gaps. With `can_wait` the result is then
-    unknown, so that a waiting step asks again. Without it the check passes, and says which gaps it can miss.
+    Each HSM is compared with the fullest one, in both directions. The check fails if any gap has a `size`, and is
+    unknown if an HSM has no recent count.
+
+    A doubtful gap makes the result unknown in two cases. With `can_wait` the caller is a waiting step, which asks again
+    when there are more counts. And if the counts would reveal a single missing key (`smallest` is 1), the gap is not
+    put down to their fluctuation.
+
+    Otherwise the check passes. On a busy cluster the counts show only large gaps, above all the first few counts of a
+    new HSM. The result is then also marked unknown, and says which gaps it can miss.
     """
     base = Precondition(
         key=SafetyCheck.COUNTS,
@@ -415,6 +431,7 @@ def caught_up(new_ids: Sequence[str], old_ids: Sequence[str], samples: Outcome[S
         return replace(base, unknown=True, why="CloudWatch has no key counts of the new HSM and the others yet")
     last_counts = latest_hsm_counts(samples.value)
     for new_id, old_id in product(new_ids, old_ids):
+        # The gap is how far the second argument is behind the first.
         gap = present_gap(counts[old_id], counts[new_id], now)
         if gap.size or gap.is_doubtful:
             why = (
@@ -452,9 +469,9 @@ def most_keys_remain(cluster: Cluster, leaving: Removal, samples: Outcome[Sample
         remaining = ids_with_keys & {leaving.last}
     if not remaining:
         return replace(base, holds=True, why="no HSM remains")
-    uncounted = replace(base, waiver="--allow-unequal", fix="wait for the metrics, or " + waive("--allow-unequal"))
+    waivable_check = replace(base, waiver="--allow-unequal", fix="wait for the metrics, or " + waive("--allow-unequal"))
     if isinstance(samples, Failed):
-        return unreadable(uncounted, samples)
+        return unreadable(waivable_check, samples)
     removed = (ids_with_keys & leaving.hsm_ids) - remaining
     if not removed:
         return replace(base, holds=True, why="AWS could not create it, so it holds no keys")
@@ -463,11 +480,12 @@ def most_keys_remain(cluster: Cluster, leaving: Removal, samples: Outcome[Sample
     fuller_hsms = []
     smallest_visible_gap = 1
     # An HSM that has stopped reporting is judged by its last counts.
-    for hsm_id, own_counts in counts_by_minute(
+    for hsm_id, removed_counts in counts_by_minute(
         samples.value, sorted(removed & latest_hsm_counts(samples.value).keys())
     ).items():
-        gaps = [present_gap(own_counts, counts[other_id], now) for other_id in remaining & counts.keys()]
+        gaps = [present_gap(removed_counts, counts[other_id], now) for other_id in remaining & counts.keys()]
         smallest_visible_gap = max([smallest_visible_gap, *(gap.smallest for gap in gaps)])
+        # Each gap is how far a remaining HSM is behind this one; the smallest is the lead over all of them.
         if lead := min((gap.size for gap in gaps), default=0):
             count = latest_hsm_counts(samples.value)[hsm_id]
             fuller_hsms.append(f"{hsm_id} holds {count}, the others {count - lead}")
@@ -483,7 +501,7 @@ def most_keys_remain(cluster: Cluster, leaving: Removal, samples: Outcome[Sample
         )
         return replace(base, why="; ".join(fuller_hsms), fix=fix, waiver=LAST_COPY_WAIVER)
     if uncounted_ids:
-        return _unknown_without_count(uncounted, uncounted_ids)
+        return _unknown_without_count(waivable_check, uncounted_ids)
     if smallest_visible_gap > 1:
         why = f"the counts can miss a gap of fewer than {smallest_visible_gap:,} keys"
         return replace(base, holds=True, unknown=True, why=why)

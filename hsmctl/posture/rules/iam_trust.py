@@ -1,8 +1,12 @@
 """Evaluates trust policies: who can assume a role without MFA and from an outside network.
 
-The posture rules about the account (IA) report a role with dangerous permissions only if stolen credentials can get
-into it. A verdict is YES, NO (which is false) or unknown; the `min` of verdicts is their "and", and the `max` is their
-"or". A context holds a request's condition keys, where `FREELY` marks a value that the caller can choose.
+The security checks of the AWS account report a role with dangerous permissions only if stolen credentials can get into
+it; `Trust.exposure_of` answers that. A verdict (`IamDecision`) is YES, NO (which is false) or unknown. The `min` of
+verdicts is their "and", and the `max` is their "or".
+
+The imported `decide` evaluates policy statements. It adds the condition keys of a thief's requests, which have no MFA
+and come from a foreign address or VPC. The other condition keys are passed to it as a `Context`. There, a name that
+ends in `:` or `/` stands for all keys with that prefix, and `FREELY` marks a value that the caller can choose.
 """
 
 from __future__ import annotations
@@ -75,7 +79,12 @@ class Trust:
         self._principals_by_pattern: dict[str, list[Principal]] = {}
 
     def owner(self, role: Principal) -> str:
-        """Return who manages the role instead of this account, in words; empty if the account manages it."""
+        """Return who manages the role instead of this account, in words; empty if the account manages it.
+
+        IAM Identity Center manages the roles of its permission sets, named `AWSReservedSSO_<permission set>_<suffix>`.
+        The organization manages a role that has one of AWS's names for that purpose and trusts exactly one principal
+        account, which is not this one. The name alone is not enough, because anybody can give it to a role.
+        """
         if role.is_identity_center_role:
             return f"IAM Identity Center (permission set {role.own_name.partition('_')[2].rpartition('_')[0]})"
         accounts = {account_of(name) for statement in role.trust if statement.allows for _, name in statement.trusted}
@@ -214,6 +223,10 @@ class Trust:
     def _admits_provider(self, role: Principal, provider: str) -> IamDecision:
         """Return whether a token of the identity provider is enough to assume the role.
 
+        The statements that name the provider or `*` are evaluated for the provider's action, AssumeRoleWithSAML or
+        AssumeRoleWithWebIdentity. If none covers that action, those that cover plain AssumeRole are used instead. The
+        token is assumed to meet all conditions on its claims, such as `<provider>:sub`.
+
         For SAML the answer is at most unknown, because only the provider knows whether it demands MFA.
         """
         applicable = [
@@ -232,7 +245,11 @@ class Trust:
         return verdict
 
     def _find_principal(self, name: str) -> Principal | None:
-        """Return the user or role of this account that has this ARN, or a session with this ARN; else None."""
+        """Return the user or role of this account that has this ARN, or a session with this ARN; else None.
+
+        Principals are stored by kind and name, without their IAM path. So both `…:role/team/deploy` and
+        `…:assumed-role/deploy/session` find `role/deploy`.
+        """
         if account_of(name) != self._evaluator.account:
             return None
         kind, *path = name.split(":", 5)[-1].split("/")
