@@ -114,11 +114,18 @@ class KeyRepair(Service):
     def plan_attribute(
         self, cluster: Cluster, access: AdminAccess, key: str, name: str, value: str, *, owner: str | None = None
     ) -> Plan:
-        """Plan to set an attribute to the right value on every HSM.
+        """Plan to set the attribute `name` to `value` on every HSM.
 
-        Raises:
-            UsageError: The attribute cannot be repaired, or not to this value.
-            Conflict: The key does not exist, is not on every HSM, needs approvals, or the HSMs do not differ.
+        The attribute must be one that cloudhsm-cli reports as `differing` between the HSMs, and `REPAIRABLE` must list
+        the value for it.
+
+        Raises UsageError if the attribute cannot be repaired, or not to this value. Raises Conflict if the key does not
+        exist, is not on every HSM or needs approvals, or if the HSMs do not differ.
+
+        Args:
+            access: Names the cluster, and the client host on which cloudhsm-cli runs.
+            key: The key's label, or its key reference if it begins with `0x`.
+            owner: The crypto user who owns the key; None for the one in hsmctl's settings (the context).
         """
         if value not in REPAIRABLE.get(name, ()):
             choices = "; ".join(f"{attribute}={'|'.join(values)}" for attribute, values in REPAIRABLE.items())
@@ -146,10 +153,10 @@ class KeyRepair(Service):
     def plan_sharing(
         self, cluster: Cluster, access: AdminAccess, key: str, user: str, *, shared: bool, owner: str | None = None
     ) -> Plan:
-        """Plan to share a key with a user on every HSM, or on none.
+        """Plan to share a key with `user` on every HSM or, if `shared` is false, on none.
 
-        Raises:
-            Conflict: As in `plan_attribute`.
+        The key must now be shared with that user on only some HSMs. The other arguments, and the reasons for raising
+        Conflict, are those of `plan_attribute`.
         """
         user = check_name(user)
         reported_key = self._repairable_key(cluster, access, key, owner)
@@ -175,10 +182,10 @@ class KeyRepair(Service):
         return self._build_plan(cluster, access, reported_key, step, owner)
 
     def _repairable_key(self, cluster: Cluster, access: AdminAccess, key: str, owner: str | None) -> ReportedKey:
-        """Return the one key with this label or key reference, if it can be repaired.
+        """Return cloudhsm-cli's report of the one key with this label or key reference, if it can be repaired.
 
-        Raises:
-            Conflict: There is none, or several, or it is not on every HSM, or changing it needs approvals.
+        Raises Conflict if there is none or several, or if changing it needs quorum approvals. Raises KeyNotEverywhere
+        if its `coverage` is not `FULL`, which is cloudhsm-cli's word for being on every connected HSM.
         """
         filter_name = "key-reference" if key.startswith("0x") else "label"
         inputs = _ClusterInputs(cluster_id=access.cluster_id, host=access.host, crypto_user=owner)

@@ -1,9 +1,12 @@
 """Defines the entries of a team's shared journal, and checks the hashes that link them.
 
-An *entry* is one numbered object in the S3 bucket. It has journal records, and *documents*: named texts such as holds,
-of which the latest counts. `EntryLog` feeds the entries in order to a `Chain`, which accumulates the current documents,
-the summary of the records, and any damage. A chain can be stored and restored, so that old entries need not be read
-again.
+An *entry* is one numbered object in the S3 bucket. It has *records*, which are JSON objects with a `kind` and their
+time in `at`, and *documents*: named texts, of which the latest counts. One such document is a hold, which blocks
+deletions in a cluster until another document releases it.
+
+`EntryLog` feeds the entries in order to a `Chain`. That accumulates the current documents, the summary of the records
+(in a `Summarizer`), and any damage: entries that are missing, changed or unreadable. A chain can be stored and
+restored, so that old entries need not be read again.
 
 Format 1: {"v": 1, "id", "machine", "records", "documents", "previous", "after"}. `after` is the SHA-256 of the entry
 with the preceding number, and `previous` that of the same machine's last entry. If machine A wrote entries 7 and 9 and
@@ -181,7 +184,13 @@ class Chain:
         return chain
 
     def _find_damage(self, number: int, entry: SharedEntry | None) -> Iterator[tuple[int, str]]:
-        """Yield the number and a message for each defect that the next entry reveals; None is an unreadable entry."""
+        """Yield the number and a message for each defect that the next entry reveals; None is an unreadable entry.
+
+        At most one broken link is reported, the first that applies. Skipped numbers mean missing entries. A wrong
+        `after` means that the preceding entry was changed; for the first entry, which has none before it, the entry
+        itself is blamed. A wrong `previous` is blamed on this entry, but only while no other damage is known, because a
+        missing or changed entry also breaks the link of its machine's next one.
+        """
         if number > self.last + 1:
             yield self.last + 1, missing_text(self.last + 1, number - 1)
         elif entry and entry.after != self.last_digest:
@@ -214,6 +223,10 @@ class Chain:
         self.machines[entry.machine] = machine_chain
 
     def _set_document(self, name: str, text: str | None) -> None:
+        """Set a document, or remove it if `text` is None, and keep only a cluster's newest releases.
+
+        The name is removed first, so that `documents` stays in the order of the last change.
+        """
         self.documents.pop(name, None)
         if text is not None:
             self.documents[name] = text

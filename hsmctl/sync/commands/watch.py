@@ -49,6 +49,11 @@ def evidence_changes(before: CoverageReport | None, after: CoverageReport) -> tu
 
 
 def _iter_evidence_changes(before: CoverageReport | None, after: CoverageReport) -> Iterator[SyncChange]:
+    """Yield a change of the verdict, then one for each finding that appeared, changed or went away.
+
+    An unchanged verdict is yielded too if it now leaves out the keys of other crypto users than before. A finding's
+    identity is its kind, its name, and a key reference or user that tells equal names apart.
+    """
     old_verdict = None if before is None else str(before.verdict)
     if old_verdict != after.verdict or (before and _unlisted_users(before) != _unlisted_users(after)):
         yield SyncChange(
@@ -72,6 +77,7 @@ def _iter_evidence_changes(before: CoverageReport | None, after: CoverageReport)
 
 
 def _unlisted_users(report: CoverageReport) -> list[str]:
+    """Return the crypto users whose keys the check did not list."""
     return [other.user for other in report.evidence.unlisted]
 
 
@@ -112,9 +118,12 @@ def _result_changes(before: SyncResult | None, after: SyncResult) -> tuple[SyncC
 
 
 def _comparison_changes(before: ComparisonResult | None, after: ComparisonResult) -> tuple[SyncChange, ...]:
-    """Return the changes of a comparison, and then those of each cluster behind its tokens.
+    """Return the changes of a comparison of replicas, and then those of the clusters behind them.
 
-    The subject of a cluster's change begins with the cluster's id.
+    A token can stand for a whole cluster, whose HSMs the comparison cannot tell apart. `clusters` has the
+    `CoverageReport` of each such cluster that was checked too; the subject of its changes begins with the cluster's id.
+    If an error kept clusters from being read (`clusters_error`), it gives the verdict unknown, but not again while it
+    stays the same.
     """
     all_changes = list(report_changes(before.report if before else None, after.report))
     earlier_reports = {result.cluster.cluster_id: result.report for result in before.clusters} if before else {}
@@ -317,6 +326,12 @@ def _details_cell(row: ChangeRow) -> str:
 
 
 def _mark(row: ChangeRow) -> Mark:
+    """Return the status symbol for a row's new state.
+
+    A verdict, a finding's severity, and a key's state on one replica (a `Cell`, such as missing) have their own
+    symbols. A failed check gets a warning, and so does a key that no replica lists any more: it is "absent", or "not
+    seen" while some replica is unreadable. Any other state, such as fine, gets the tick `REPORTED`.
+    """
     if row.kind == SyncChangeKind.VERDICT:
         return SyncVerdict(row.after).mark
     if row.kind == SyncChangeKind.FINDING and row.after in tuple(SyncSeverity):

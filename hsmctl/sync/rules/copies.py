@@ -75,7 +75,11 @@ def _has_copy(row: ComparedKey, index: int) -> bool:
 
 
 def _is_cluster_token(replica: Replica) -> bool:
-    """Return whether the replica is a token that stands for a whole cluster."""
+    """Return whether the replica is a token that stands for a whole cluster.
+
+    That is a token that names a cluster or is opened with CloudHSM's PKCS#11 library (`LIBRARY_FILE`), unless it reads
+    only one HSM.
+    """
     return not replica.is_single_hsm and bool(replica.cluster_id or LIBRARY_FILE in replica.address)
 
 
@@ -87,9 +91,16 @@ def _holder_name(replica: Replica) -> str:
 
 
 def _lacking_hsms(cluster: CoverageReport) -> Mapping[tuple[str, bytes], int]:
-    """Return, by class and label, how many HSMs at least lack each key that is not on all of them."""
-    named_hsms = {reference: len(finding.hsms) for finding in cluster.findings for reference in finding.references}
+    """Return, by class and label, how many HSMs at least lack each key that is not on all of them.
+
+    cloudhsm-cli says only that a key is incomplete (`missing_keys`). The report's finding about the key, which is
+    matched by key reference, has in `hsms` the HSMs that were inferred to lack it. If it names none, one is assumed.
+    """
+    lacking_count_by_reference = {
+        reference: len(finding.hsms) for finding in cluster.findings for reference in finding.references
+    }
     return {
-        (key.object_class, key.label.encode(errors="surrogateescape")): named_hsms.get(key.reference) or 1
+        (key.object_class, key.label.encode(errors="surrogateescape")): lacking_count_by_reference.get(key.reference)
+        or 1
         for key in cluster.evidence.missing_keys
     }

@@ -1,16 +1,17 @@
-"""Which HSM lacks a key, inferred from three sources that each know a part.
+"""Infers which HSM lacks a key, from three sources that each know a part.
 
-cloudhsm-cli names the keys that are not on every HSM, CloudWatch counts the keys of each HSM, and each HSM logs the
-keys that it created or deleted. Counts and logs arrive minutes late, gaps in counts can cancel, and copies that AWS
-makes are not logged. So an HSM is certain only after a gap was steady for 15 minutes and has no other explanation.
+cloudhsm-cli's *listing* names the keys that are not on every HSM, but not the HSMs. CloudWatch counts the keys of each
+HSM; an HSM's *gap* is the highest count in the cluster minus its own count of the same minute. Each HSM's audit log has
+the keys that it created or deleted. For example, if one key is missing and the counts are 40, 40 and 39, the third HSM
+has a gap of 1 and probably lacks that key.
 
-An HSM's *gap* is the highest count in the cluster minus its own count of the same minute. A gap that is too large, or
-older than a key, says nothing about that key. A cluster is *quiet* if its counts rarely change, and else *busy*.
+Counts and logs arrive minutes late, gaps can cancel, and copies that AWS makes are not logged. So an HSM is certain
+only after a gap was steady for 15 minutes (`SETTLED`) and has no other explanation. A gap that is too large, or older
+than a key, says nothing about that key. A cluster is *quiet* if its counts rarely change, and else *busy*.
 
-The result names HSMs that lack the key, *candidates* that may lack it, and *holders* that have it. It has only
-candidates if no gap is large enough, if counts and logs disagree, or if an HSM is joining, degraded or disconnected.
-Each `Clue` is one sentence of evidence for the operator. In every method, `logged` is what the audit logs say about
-the key, and `counts` are the gaps that can be those of the key.
+`KeyLocator.locate` names the HSMs that lack the key, *candidates* that may lack it, and *holders* that have it. There
+are only candidates if no gap is large enough, if counts and logs disagree, or if an HSM is joining, degraded or
+disconnected. Each `Clue` is one sentence of evidence for the operator.
 """
 
 from __future__ import annotations
@@ -112,7 +113,18 @@ class KeyLocator:
         return gap.size <= explaining_keys
 
     def locate(self, key: ReportedKey) -> KeyLocation:
-        """Return what the evidence says about a key that is not on every HSM."""
+        """Return what the evidence says about a key that is not on every HSM.
+
+        It gathers three values, which the helper methods take under the same names. `logged` is what the audit logs
+        say: the HSMs whose last entry about the key is its creation or a copy (`holders`) or its deletion (`deleted`),
+        and those on which a copy `failed`. `age` has when the key was created (`made_at`), or else the start of a check
+        that did not list it yet (`made_after`); `earliest` is the first of these two that is known. `counts` has the
+        `gaps` by HSM id and the minute `since` which they exist, or is None if they cannot be those of this key.
+
+        The cause is HALF_DELETED if any HSM logged a deletion, LOST if every HSM that lacks the key once had it, and
+        else MISSING. The key is `settled` if its gap is at least 15 minutes old or, without a gap, if a check that long
+        ago listed the same missing keys.
+        """
         logged = self._logged[key.reference]
         age = self._evidence.ages.get(key.reference, KeyPast())
         counts = self._counts_about(key, logged)
@@ -205,7 +217,11 @@ class KeyLocator:
         return set(), behind | named_by_logs | failed, False
 
     def _lacking_every_key(self, counts: CountGaps) -> set[str]:
-        """Return the HSMs that are behind by the number of missing keys, and so lack each of them."""
+        """Return the HSMs that are behind by the number of missing keys, and so lack each of them.
+
+        Several such HSMs are believed only if every crypto user's keys were listed, or if their gaps appeared in one
+        step (`at_once`). Otherwise some gaps may belong to keys that the listing does not show.
+        """
         hsm_ids = {hsm_id for hsm_id, gap in counts.gaps.items() if gap == self._missing_count}
         if len(hsm_ids) > 1 and not (self._evidence.sees_every_key or counts.at_once):
             return set()  # gaps that appeared one after the other are likely to be those of several keys
@@ -288,7 +304,11 @@ class KeyLocator:
         return any(not self._is_new(at) for at in self._evidence.listed_at)
 
     def _is_steady(self) -> bool:
-        """Return whether a check at least 15 minutes ago listed the same keys, and the gaps have not changed since."""
+        """Return whether a check at least 15 minutes ago listed the same keys, and the gaps have not changed since.
+
+        It is False if the counts cannot be relied on: they are older than 5 minutes, they fluctuate too much to show
+        the loss of one key (`trend.smallest` is above 1), or several HSMs are behind while new keys are being copied.
+        """
         counts = self._counts
         if counts is None or self._now - counts.at > FRESH:
             return False
@@ -371,7 +391,11 @@ def _busy_count_clue(counts: CountGaps, *, is_about_key: bool) -> Clue:
 
 
 def _not_before_creation(gap_since: datetime | None, logged: LoggedKey, age: KeyPast) -> datetime | None:
-    """Return since when a key is missing: since the gap began or the key was made, whichever is later, if known."""
+    """Return since when a key is missing: since the gap began or the key was made, whichever is later.
+
+    It is None without a gap. It is also None if only a lower bound of the key's creation is known (`made_after`),
+    because the key may then be newer than the gap. If nothing is known of its age, the gap's beginning counts.
+    """
     if gap_since is None:
         return None
     if made_at := logged.created_at or age.made_at:

@@ -1,13 +1,17 @@
 """Converts the report on a real cluster into an `Observation`, the form in which a check is stored.
 
-`status` and the guards of a removal derive the open problems from these observations. An observation has three parts.
-Its scope is the subjects that the check saw completely; a subject is one part of the cluster, such as the users or the
-keys of one crypto user. Its findings are what was wrong. Its sightings say what became of earlier problems: in order,
-absent or deleted.
+`status` and the guards of a removal derive the open problems from these observations. `observe_report` builds one, and
+`as_sync_check` adds the verdict of a full sync check. An observation has three parts. Its *scope* is the subjects that
+the check saw completely; a *subject* is one part of the cluster, such as the users or the keys of one crypto user. Its
+*findings* are what was wrong. Its *sightings* say what became of earlier problems: in order, absent or deleted.
 
 The scope must be exact, because a stored problem can be closed by a check that covers its subject. For example, a check
-that could not log in as `billing` must leave that user's missing key open. CloudWatch's counts are not stored, because
-`status` reads them itself.
+that could not log in as `billing` must leave that user's missing key open.
+
+`report.evidence` is what was read, at three levels: CONTROL (AWS and CloudWatch), HOST (cloudhsm-cli on a client host,
+without a login) and LOGIN (cloudhsm-cli as the crypto users `as_users`). A part that was not read, such as `users` or
+`keys`, is None. `reaches_all` says that the client host was connected to all HSMs. CloudWatch's counts are not stored,
+because `status` reads them itself.
 """
 
 from __future__ import annotations
@@ -59,16 +63,21 @@ FAILED_PROOF = "failed proof"
 
 
 def observe_report(report: CoverageReport, problems: Sequence[OpenProblem], now: datetime) -> Observation:
-    """Return what a check could see, what it found, and what it saw of the problems that were open when it began."""
+    """Return what a check could see, what it found, and what it saw of the problems that were open when it began.
+
+    It also judges the HSM addresses in the configuration of the client host that answered (`configured`), and of each
+    host that was skipped because all its addresses are out of date. Outdated addresses are a finding under that host's
+    ADDRESSES subject. They are left out if the answering host missed some HSMs, because that is a finding already.
+    """
     evidence = report.evidence
     subjects = subjects_seen(report)
     findings = list(with_problem_ids(_findings_to_store(report), problems))
     if evidence.configured is not None:
-        sentences = address_problems(evidence.host, evidence.hsms, evidence.configured)
-        if evidence.reaches_all or not sentences:  # a host that misses HSMs has a finding already
+        outdated_address_messages = address_problems(evidence.host, evidence.hsms, evidence.configured)
+        if evidence.reaches_all or not outdated_address_messages:  # a host that misses HSMs has a finding already
             addresses = Subject(Topic.ADDRESSES, evidence.host)
             subjects.add(addresses)
-            findings += [sentence_finding(addresses, says) for says in sentences]
+            findings += [sentence_finding(addresses, says) for says in outdated_address_messages]
     for host in evidence.skipped_hosts:
         # A host is stranded if all HSM addresses in its configuration are out of date.
         if host.is_stranded:
@@ -121,6 +130,8 @@ def as_sync_check(observation: Observation, report: CoverageReport) -> Observati
     details = dict(observation.details)
     if evidence.keys is not None and evidence.unlisted_owners:
         details[UNLISTED_OWNERS] = list(evidence.unlisted_owners)
+    # The findings behind the verdict that are not stored otherwise. Left out are those about counts, which `status`
+    # reads itself, and those about an earlier problem whose key or user is no longer listed (GONE).
     check_failures = [
         stored_finding(finding, Subject(Topic.CHECK, finding.source))
         for finding in report.problems
@@ -149,9 +160,13 @@ def count_keys(object_classes: Iterable[str]) -> ListedKeyCount:
 def subjects_seen(report: CoverageReport) -> set[Subject]:
     """Return the subjects that a check saw completely, on every HSM.
 
-    There are none unless the client host was connected to all HSMs. A crypto user who logged in covers its LOGIN
-    subject, which closes the problem of a refused password. It also covers its keys, if cloudhsm-cli listed as many as
-    it announced (`total`). `UNATTRIBUTED_KEYS`, the keys without regard to their user, also needs that no login failed.
+    There are none unless the client host was connected to all HSMs. The list of users covers USERS. The list of trust
+    anchors covers POLICIES, which are the anchors and the quorum values. The answer whether mutual TLS is required
+    covers ENFORCEMENT.
+
+    A crypto user who logged in covers its LOGIN subject, which closes the problem of a refused password. It also covers
+    its keys (`keys_of`), if cloudhsm-cli listed as many as it announced (`total`). `UNATTRIBUTED_KEYS` is the subject
+    of keys that earlier releases stored without their user; it also needs that no login failed.
 
     A subject is taken out again if a finding says that part of it could not be checked (UNSEEN), unless that finding is
     only about a missing key that may be new.
@@ -186,7 +201,12 @@ def subjects_seen(report: CoverageReport) -> set[Subject]:
 def subject_of(finding: SyncFinding) -> Subject | None:
     """Return the subject that a later check must cover to judge this finding.
 
-    Return None for what AWS itself reports, which is not stored as a problem of the cluster.
+    That depends on the level that showed the finding, its `source`. CONTROL gives None: what AWS itself reports is not
+    stored as a problem of the cluster. HOST gives USERS for a finding about a user, and POLICIES for any other.
+
+    The remaining findings come from the login of the crypto user `listed_by`. One about a key belongs to that user's
+    keys. One of the kind ANCHOR belongs to ENFORCEMENT, because only a login shows whether mutual TLS is required. Any
+    other, such as a refused password, belongs to that user's LOGIN subject.
     """
     if finding.source is EvidenceLevel.CONTROL:
         return None
@@ -202,7 +222,9 @@ def subject_of(finding: SyncFinding) -> Subject | None:
 def is_cluster_problem(finding: SyncFinding) -> bool:
     """Return whether a finding is stored as a problem of the cluster, and not only as a failure of this check.
 
-    Such problems are differences, missing or new keys, and refused passwords.
+    It must have a subject, and be one of three things: a difference between HSMs or another fault (the severities DRIFT
+    and ATTRIBUTES), a refused password, or a key that is not on every HSM. Such a key counts at any severity, even if
+    it is so new that AWS may still be copying it (the cause COPYING).
     """
     is_wrong = finding.severity in (SyncSeverity.DRIFT, SyncSeverity.ATTRIBUTES)
     # Of the findings about connections, only that of a refused password names a user.
@@ -212,6 +234,9 @@ def is_cluster_problem(finding: SyncFinding) -> bool:
 
 def stored_finding(finding: SyncFinding, subject: Subject, *, detailed: bool = True) -> StoredFinding:
     """Convert a finding of a sync check into the `StoredFinding` that an observation stores.
+
+    `is_partial` marks a key or user that is not on every HSM, and `is_new` a key that was probably just being copied.
+    `hsms` are the HSMs with the problem, and `holders` those known to have the key or user.
 
     Args:
         detailed: Whether to store its evidence and steps too.
@@ -231,7 +256,12 @@ def stored_finding(finding: SyncFinding, subject: Subject, *, detailed: bool = T
 
 
 def _findings_to_store(report: CoverageReport) -> Iterator[StoredFinding]:
-    """Yield the findings to store. A finding about a key pair is stored once for each half."""
+    """Yield the findings that are problems of the cluster, in their stored form.
+
+    A finding about a key is stored once for each of its key `references`, so twice for a key pair. Each gets a `key`,
+    by which later checks recognize it. Only the first `MOST_DETAILED` findings about keys keep their evidence and
+    steps.
+    """
     keys = {key.reference: key for key in report.evidence.known_keys}
     key_finding_count = 0
     for finding in report.findings:
@@ -255,9 +285,13 @@ def _findings_to_store(report: CoverageReport) -> Iterator[StoredFinding]:
 def _sightings(report: CoverageReport, problems: Sequence[OpenProblem], subjects: set[Subject]) -> dict[str, Sighting]:
     """Return what the check saw of each open problem, by problem id; nothing unless it reached every HSM.
 
-    A listed key is in order if every HSM has it and no finding names it. A key whose proof had failed is never marked
-    as in order here, because a listing does not use the key. The problem that this client host did not connect to the
-    HSMs (`cut_off_id`) is in order, since it just has.
+    A problem's key is IN_ORDER if every HSM lists it and no finding names it. It is ABSENT if it is not listed,
+    although `subjects` says that its user's keys were listed completely. A key that was stored without its user could
+    be anybody's, so `UNATTRIBUTED_KEYS` counts only if every crypto user's keys were listed (`sees_every_key`).
+
+    Two corrections follow. A key whose proof had failed is never marked as in order here, because a listing does not
+    use the key. The problem that this client host did not connect to the HSMs (`cut_off_id`) is in order, since it just
+    has.
 
     If the users were listed, what `_user_sightings` says overrides the other sightings, except those that are in order.
     """
@@ -289,12 +323,16 @@ def _in_order_sightings(sightings: dict[str, Sighting]) -> dict[str, Sighting]:
 def _user_sightings(evidence: ClusterEvidence, problems: Sequence[OpenProblem]) -> Iterator[tuple[str, Sighting]]:
     """Yield what the list of users shows about open problems, as pairs of problem id and sighting.
 
-    If a user is gone, the problems of its keys and password count as DELETED with it. A key is only ABSENT, so possibly
-    lost, if its owner may have vanished with an HSM: the user had a problem too, the HSMs have changed, or not all were
-    read.
+    A problem about a user is ABSENT if the user is no longer listed, and IN_ORDER if the user has no defects
+    (`troubles`).
+
+    A problem about a key or password gets a sighting only if its `owner` is no longer listed. It then counts as DELETED
+    with that user. But a key is only ABSENT, so possibly lost, if its owner may have vanished with an HSM. That is so
+    if the user had a problem too, if HSMs are joining or leaving (`moving`) or differ from those of the check that
+    found the problem (`found_in`), or if that check did not read all HSMs.
     """
     users = {user.name.lower(): user for user in evidence.users or ()}
-    reported_users = {
+    users_with_problems = {
         problem.finding.name.lower() for problem in problems if problem.finding.subject.topic is Topic.USERS
     }
     for problem in problems:
@@ -310,5 +348,5 @@ def _user_sightings(evidence: ClusterEvidence, problems: Sequence[OpenProblem]) 
             hsms_then = {*problem.found_in.scope.hsms}
             hsms_changed = bool(evidence.moving) or hsms_then != {*evidence.member_ids}
             saw_every_hsm = finding.subject in problem.found_in.scope.subjects  # else an unread HSM may have left
-            may_be_lost = finding.owner in reported_users or hsms_changed or not saw_every_hsm
+            may_be_lost = finding.owner in users_with_problems or hsms_changed or not saw_every_hsm
             yield finding.problem_id, Sighting.ABSENT if finding.key and may_be_lost else Sighting.DELETED
