@@ -82,6 +82,7 @@ class AllKeyListings(Service):
             self.use(KeyListings).ask_passwords(first.cluster_id)
         deadline = self.clock.monotonic() + seconds
         try:
+            # The time limit starts again after the password is read; the first deadline applies if that fails.
             self._read_password(first, may_prompt=may_prompt)
             deadline = self.clock.monotonic() + seconds
             listing = self.use(Keys).list(replicas, seconds=seconds, skip_unreadable=True)
@@ -105,7 +106,10 @@ class AllKeyListings(Service):
         self.connection.login(replica)
 
     def _add_other_users_keys(self, listing: ReplicaListing, deadline: float, *, may_prompt: bool) -> AllKeys:
-        """Add the owners and keys that cloudhsm-cli lists. If it fails, other users' keys stay unknown."""
+        """Add the owners and keys that cloudhsm-cli lists. If it fails, other users' keys stay unknown.
+
+        The result's `reports` is then a `Doubt`, which says why there are none and how to get them.
+        """
         try:
             reported = self._list_through_cli(listing.replica, deadline, may_prompt=may_prompt, has_login=True)
         except HsmctlError as error:
@@ -184,7 +188,14 @@ def visible_keys(listing: ReplicaListing, counted_keys: int | None = None) -> Al
 
 
 def merge_reported_keys(listing: ReplicaListing, reported: ClusterKeyListing) -> AllKeys:
-    """Merge one user's PKCS#11 listing with the owners and further keys that cloudhsm-cli reports."""
+    """Merge one user's PKCS#11 listing with the owners and further keys that cloudhsm-cli reports.
+
+    `reported.listed_by` are the users for whom cloudhsm-cli has listed keys. If there are none, and it failed for the
+    token's user, that error takes the place of the reports, as a `Doubt` (a reason and a fix).
+
+    The scope compares the merged listing with CloudWatch's key count, to show whether keys are still hidden.
+    `comparable_count` discards a count that equals the listing while it is changing, because that is chance.
+    """
     inventory = listing.inventory
     user = inventory.user.lower()
     reports: Reports | Doubt = reports_of(reported.keys)
@@ -207,9 +218,10 @@ def _join_listings(own_keys: Sequence[Key], user: str, reported: ClusterKeyListi
     A report is *seen* if it describes one of `own_keys`; it then only supplies that key's owner. Any other report
     becomes a further key, unless it is of a session key (`report.token` is false).
 
-    Normally a report is seen if `user` was the first to list it with cloudhsm-cli, which `reported.lister` records. In
-    two cases its class, id and label must be among `own_keys`: if cloudhsm-cli listed nothing as `user`, and if the key
-    is on only some HSMs.
+    `reported.lister` has, for each key reference, the first user whose cloudhsm-cli listing had the key. The keys of
+    `user` are listed first, so normally a report is seen exactly if its lister is `user`. Two cases need a comparison
+    of class, id and label with `own_keys`. If cloudhsm-cli listed nothing as `user`, the lister is always somebody
+    else. And a key that is on only some HSMs may be missing from the PKCS#11 listing.
 
     Args:
         own_keys: The objects that `user` listed through PKCS#11.

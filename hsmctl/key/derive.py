@@ -1,7 +1,11 @@
 """Derives secrets on a token for `key derive`: by ECDH with another party's public key, or by HKDF.
 
-The result is returned as bytes or, for HKDF, stored as a new key. Each request uses only the named key, once. The
-public methods take `replicas`, the HSMs or tokens to try in turn, and `seconds`, the time limit.
+The result is returned as bytes or, for HKDF, stored as a new key. The public methods take `replicas`, the HSMs or
+tokens to try in turn, `name`, which selects the base key, and `seconds`, the time limit. `token_opener.change` runs the
+work on the first replica that answers and never repeats it, so each request uses only the named key, once.
+
+`CloudHsmLimits.check` refuses beforehand what CloudHSM does not support. The `explain_*` context managers only add the
+likely cause to a token's error. A key's `attributes` are the names of its boolean attributes that are true.
 """
 
 from __future__ import annotations
@@ -70,7 +74,9 @@ class KeyDerive(Service):
     ) -> bytes:
         """Derive the secret on CloudHSM, where a derived key is always sensitive and cannot be read.
 
-        The secret is wrapped with a temporary AES key whose value is generated here, and then unwrapped locally.
+        The secret is wrapped with a temporary AES key whose value is generated here, and then unwrapped locally. Both
+        are created on the token under one temporary name, so the context must allow changes. Such keys that an earlier
+        run has left behind are deleted first.
         """
         self.connection.check_may_write()
         transport = self.use(TransportKeys)
@@ -89,10 +95,13 @@ class KeyDerive(Service):
     def expand(
         self, replicas: Sequence[Replica], name: KeyName, mechanism: Mechanism, size: int, *, seconds: float
     ) -> bytes:
-        """Derive `size` bytes from a secret key by HKDF, as a value.
+        """Derive `size` bytes from a secret key by HKDF, and return them.
 
-        Raises:
-            DeviceError: The token does not support HKDF, or refused.
+        If the base key is sensitive, a return value in `_NOT_REVEALED` has three possible causes, which are tested in
+        this order: the token lacks the mechanism, the key lacks CKA_DERIVE, or the token will not reveal a secret that
+        comes from a sensitive key. Every other error is raised unchanged.
+
+        Raises DeviceError if the token does not support HKDF, or refused.
         """
         self.use(CloudHsmLimits).check(replicas, "derive the secret", lambda hsm: hsm.mechanism_limit(mechanism))
 
@@ -137,9 +146,16 @@ class KeyDerive(Service):
     ) -> Key:
         """Create a token key from a secret key by HKDF; its value is not revealed.
 
-        Raises:
-            Conflict: The label or id is already in use.
-            DeviceError: The token does not support HKDF, or refused.
+        The request is first recorded in the journal, with the operator's --break-glass reason if there is one. If the
+        token gives the new key a permission that the template denies, that permission is removed, or else the key is
+        deleted.
+
+        Raises Conflict if the label or id is already in use, or such a permission cannot be removed.
+
+        Raises DeviceError if the token does not support HKDF, or refused.
+
+        Args:
+            wanted: The new key's label, id and other attributes.
         """
         self.use(CloudHsmLimits).check(replicas, "derive the key", lambda hsm: hsm.mechanism_limit(mechanism))
         template = {

@@ -1,8 +1,12 @@
 """Shares a new key of a cluster and gives it a quorum, with cloudhsm-cli; PKCS#11 can do neither.
 
-`KeyAccess` holds the values of --share-with, --use-quorum and --manage-quorum. A command calls `check` first. A quorum
-can be set only at creation, so such a key is created by `generate` or `unwrap` here. `share` runs last and confirms the
-result.
+`KeyAccess` holds the values of --share-with (`users`), --use-quorum and --manage-quorum. The last two are the numbers
+of approvals needed to use and to manage the key. A command calls `check` first. A quorum can be set only at creation,
+so such a key is created by `generate` or `unwrap` here. `share` runs last and confirms the result.
+
+`replica` names the cluster's PKCS#11 token and its crypto user, who will own the key; `token` is that token, opened.
+`ClusterKeys.session` gives cloudhsm-cli on a client host (`console`) and the owner's login to it (`session`). A
+*report* is cloudhsm-cli's description of a key.
 """
 
 from __future__ import annotations
@@ -41,10 +45,15 @@ class NewKeyAccess(Service):
     def check(self, replica: Replica, access: KeyAccess, label: bytes, *, allow_duplicate: bool) -> tuple[str, ...]:
         """Check before the key is created that it can be shared as requested, and return warnings.
 
-        Raises UsageError if the token is not a cluster, or --allow-duplicate was given.
+        Each user must be a crypto user other than the owner, exist on every HSM, and have no key with this label. The
+        client host must be connected to every HSM, because cloudhsm-cli shares the key on each one itself. Each of
+        these is a precondition whose `check` raises Conflict if it is not met.
 
-        Raises Conflict if a user cannot get the key or has one with its label, or the client host does not reach every
-        HSM.
+        The warnings name the users whose labels could not be checked. For a key with a quorum they add that
+        applications cannot sign or wrap with it over PKCS#11 (`QUORUM_STOPS`), and name the users who cannot approve
+        yet.
+
+        Raises UsageError if the token is not a cluster, or --allow-duplicate was given.
         """
         if not replica.cluster_id:
             why = f"only CloudHSM shares keys between users, and {replica.name} names no cluster"
@@ -90,7 +99,12 @@ class NewKeyAccess(Service):
         template: Mapping[str, Value],
         access: KeyAccess,
     ) -> Key:
-        """Unwrap a key with a quorum, and return it as the token lists it."""
+        """Unwrap a key with a quorum, and return it as the token lists it.
+
+        Args:
+            unwrapping: The key that decrypts the bytes `wrapped`.
+            template: The new key's PKCS#11 attributes by name; it must have `class`, `id` and `label`.
+        """
         cli_arguments = unwrap_words(mechanism, template, access)
         with self.use(ClusterKeys).session(replica, seconds_left()) as (_console, session):
             session.unwrap_key(cli_arguments, only_report(session, unwrapping).reference, wrapped)

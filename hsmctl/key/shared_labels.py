@@ -43,23 +43,31 @@ class SharedLabels(Service):
     ) -> LabelClashes:
         """Search each user's private and secret keys for the labels that the user is about to get.
 
+        A label is taken for every user who can see a key with it: the key's owner, the users with whom it is shared,
+        and the user whose login listed it (`listing.lister`). Each such clash is a failed precondition. A user whose
+        keys could not be listed gets only a warning, and so do all users if the search fails as a whole.
+
         Args:
             labels: The new labels, by user.
             fix: The advice to put in each failure.
             own: The references of keys that do not count, such as the key that is being renamed.
         """
-        wanted = {user: sorted(filter(None, user_labels)) for user, user_labels in labels.items() if any(user_labels)}
-        if not wanted:
+        labels_by_user = {
+            user: sorted(filter(None, user_labels)) for user, user_labels in labels.items() if any(user_labels)
+        }
+        if not labels_by_user:
             return LabelClashes()
         deadline = end_of_limit(self.clock)
-        list_keys = partial(self._list_keys, cluster_id, wanted, deadline)
+        list_keys = partial(self._list_keys, cluster_id, labels_by_user, deadline)
         try:
             listing = run_within(list_keys, "the client host", clock=self.clock, deadline=deadline + _GRACE_SECONDS)
         except Interrupted:
             raise
         except HsmctlError as error:
             return LabelClashes(
-                warnings=tuple(_not_checked_warning(user, wanted[user], str(error), "") for user in wanted)
+                warnings=tuple(
+                    _not_checked_warning(user, labels_by_user[user], str(error), "") for user in labels_by_user
+                )
             )
         taken = {
             (user, key.label)
@@ -69,15 +77,18 @@ class SharedLabels(Service):
         }
         failures = (
             _label_in_use_failure(user, label, fix)
-            for user in wanted
-            for label in wanted[user]
+            for user in labels_by_user
+            for label in labels_by_user[user]
             if (user, label) in taken
         )
-        unlisted = (other for other in listing.unlisted if other.user in wanted)
-        warnings = (_not_checked_warning(other.user, wanted[other.user], other.why, other.fix) for other in unlisted)
+        unlisted = (other for other in listing.unlisted if other.user in labels_by_user)
+        warnings = (
+            _not_checked_warning(other.user, labels_by_user[other.user], other.why, other.fix) for other in unlisted
+        )
         return LabelClashes(tuple(failures), tuple(warnings))
 
     def _list_keys(self, cluster_id: str, wanted: Mapping[str, Collection[str]], deadline: float) -> ClusterKeyListing:
+        """List the keys of the users in `wanted`. cloudhsm-cli filters by label if only one label is searched for."""
         labels = {label for user_labels in wanted.values() for label in user_labels}
         cli_filter = None
         if len(labels) == 1:

@@ -98,7 +98,14 @@ class KmsKeyReader(Service):
     def compare(self, store: KeyStore, access: AdminAccess) -> KmsKeyList:
         """Match the keys of a key store with the backing keys that an admin sees in its cluster.
 
+        A KMS key without a backing key counts as missing only if the cluster's listing is complete (`whole`). Each
+        backing key without a listed KMS key gets an entry of its own. The result's `unknown` has a sentence for each
+        thing that could not be read.
+
         Nobody logs in as kmsuser, so the key store can stay connected.
+
+        Args:
+            access: The admin who logs in, and the client host to use.
         """
         listed = self.list((store,), imported=False)
         references, incomplete_reason = self._read_backing_keys(store, access)
@@ -137,7 +144,9 @@ class KmsKeyReader(Service):
     def usage(self, key: KmsKey, since: datetime) -> KmsKeyUsage:
         """Return the key's last use, and its callers since the given time, at most 90 days back.
 
-        CloudTrail cannot be searched for the uses of one key, so all KMS events are read and then filtered.
+        CloudTrail cannot be searched for the uses of one key, so all KMS events are read and then filtered. If only the
+        latest events could be read (`trail.cut`), the result's `since` is the time of the oldest of them. It is None if
+        CloudTrail could not be read at all. `unknown` has a sentence for each part that is missing.
         """
         now = self.clock.now()
         outcome = self.last_use(key)
@@ -174,17 +183,21 @@ class KmsKeyReader(Service):
             connected = len(console.hsms())
         references = {key.label: key.reference for key in keys if is_kms_label(key.label)}
         # AWS does not document whether admins see other users' keys. A backing key or a matching count proves it.
+        # The count is CloudWatch's number of keys in the cluster; it is None if it matches only while it is changing.
         lists_all = bool(references) or self.use(KeyListings).count(cluster).comparable_count(len(keys)) == len(keys)
-        gaps = {
+        reasons = {
             f"{console.host} is connected to {pluralize(connected, 'HSM')} only": connected < cluster.member_count,
             f"the cluster listed {len(keys)} of {total} keys": total not in (None, len(keys)),
             f"the cluster lists no keys for {access.admin}": not keys,
             f"{access.admin} may not see the keys of {KMS_USER}": not lists_all,
         }
-        return references, next((gap for gap, applies in gaps.items() if applies), "")
+        return references, next((reason for reason, applies in reasons.items() if applies), "")
 
     def _classify_unmatched(self, arn: str, store: KeyStore, account_arn_part: str) -> Backing:
         """Classify a backing key that belongs to no listed KMS key. KMS is asked again, since the key may be new.
+
+        The backing key is an ORPHAN only if KMS says that its key does not exist. ELSEWHERE means that the KMS key
+        belongs to another account or region, which is not asked, or to another key store.
 
         Args:
             account_arn_part: The text that the ARNs of this region and account contain.

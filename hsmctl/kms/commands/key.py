@@ -3,6 +3,13 @@
 They cover KMS keys in CloudHSM key stores and KMS keys with imported material; `KmsKeyReader` fetches the data. A key
 of a key store has a backing key, the AES key in the cluster that holds its material. `--compare` finds backing keys
 that are missing, and orphans whose KMS key was deleted.
+
+`reach` holds the options that `admin_options` adds, such as --cluster and --admin; they say how `--compare` logs in. A
+result's `unknown` has a sentence for each thing that could not be read. These are printed as warnings and give the exit
+code PARTIAL (6), unless a key has a problem, which gives NO (1).
+
+A `View` ties a result to its output: the name of its JSON schema, its text (`lines`), and the text for an empty result
+(`nothing`).
 """
 
 from __future__ import annotations
@@ -40,6 +47,8 @@ def list_keys(session: Session, store: str | None, reach: AdminOptions, *, compa
     something could not be read.
     """
     use = session.connection.use
+    # A store's name, --cluster or --compare selects one key store. Without them, all stores and imported keys are
+    # listed.
     key_store = use(StoreChecks).find(store, reach.cluster) if store or reach.cluster or compare else None
     if key_store and compare:
         key_list = use(KmsKeyReader).compare(key_store, admin_access(session, reach, key_store.cluster_id))
@@ -97,6 +106,7 @@ def _list_lines(key_list: KmsKeyList, page: Page) -> Iterator[str]:
 
 
 def _usage_lines(key_usage: KmsKeyUsage, page: Page) -> Iterator[str]:
+    """Yield the key's details and a table of its callers. THROUGH is the AWS service that called for the caller."""
     columns: tuple[Column[KeyCaller], ...] = (
         Column(title="CALLER", cell=lambda row: row.who, shrinks=True),
         Column(title="THROUGH", cell=lambda row: row.through or "", shrinks=True),

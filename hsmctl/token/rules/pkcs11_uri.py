@@ -181,19 +181,27 @@ def uri_to_type(identity: Identity, fingerprint: str = "") -> str:
 
 
 def fingerprints_for_uris(keys: Iterable[Key]) -> Mapping[tuple[Identity, Material | None], str]:
-    """Return the `x-fingerprint` that each ambiguous object needs, by identity and fingerprint.
+    """Return the `x-fingerprint` that each ambiguous object needs, by its identity and its `Material`.
 
-    Objects whose class, id and label are unique need none. If their fingerprints are equal too, the value is marked as
-    shared, and the URI then selects none of them. The same holds for an object whose class a URI cannot express. Equal
-    objects of different owners are told apart by the user that logs in.
+    An object whose class, id and label are unique needs none, and is not in the result. Any other gets the first 16 hex
+    digits of its digest, or `none` if it has no digest.
+
+    The value gets the prefix `shared-` if even that is ambiguous, and the URI then selects no object. This happens if
+    one owner has several objects with the same identity and digest, or if a URI cannot express the object's class.
+    Equal objects of different owners get no prefix, because the user that logs in tells them apart.
+
+    For example, two different AES keys with the same label and id get two different hex values. Two copies of one key
+    both get `shared-` and the same hex value.
     """
     keys = tuple(keys)
     identity_counts = Counter(key.identity for key in keys)
-    shared = {
+    ambiguous_identities = {
         identity for identity, count in identity_counts.items() if count > 1 or identity.object_class not in _TYPE_NAMES
     }
     ambiguous_counts = Counter(
-        (key.identity, key.material, key.owner) for key in keys if shared and key.identity in shared
+        (key.identity, key.material, key.owner)
+        for key in keys
+        if ambiguous_identities and key.identity in ambiguous_identities
     )
     # The result is not keyed by owner. With the highest count last, a duplicate of any owner marks the entry as shared.
     most_common_last = reversed(ambiguous_counts.most_common())
