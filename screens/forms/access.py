@@ -1,8 +1,12 @@
 """The UI's forms for `user create` and `client add`.
 
-Each of the two functions gets the `FormSituation` (the command's fields and what the screen knows) and returns a
-`Layout`, a function that builds the form from the current values after every key press. `situation.typed` has the
-values typed after `:`, and `situation.filled` those that the screen supplies.
+`create_user` and `add_client` get a `FormSituation` and return a `Layout`, a function that builds the form from the
+current values after every key press. `situation.form` is generated from the command, with a field for each parameter;
+the layout rewords, orders and hides these. `situation.typed` has the values typed after `:`, and `situation.filled`
+those that the screen supplies. Each value is a tuple of strings, and `first` reads its first one.
+
+A *context* is a named set of hsmctl's settings, with its client hosts and the places of its passwords.
+`situation.context` has the cluster's own settings applied, and `situation.connection.context` does not.
 
 A `Pick` is one choice with its label, a `rare` field is folded under "Advanced", `usual` says what an empty field
 means, and `fixed` values go to the command without being shown. `setting` is a pattern for the configuration key that a
@@ -103,7 +107,12 @@ def _name_remark(name: str, users: dict[str, HsmUser]) -> tuple[Mark, str] | Non
 
 
 def add_client(situation: FormSituation) -> Layout:
-    """Ask which host becomes a client; for one that the context lacks, also how it is reached."""
+    """Ask which host becomes a client; for one that the context lacks, also how it is reached.
+
+    The field `peers` is whom to allow in the cluster's security group. If it is left empty, the rule is derived from
+    the host's `source`, its instance, interface or address in AWS; without a source nothing is allowed. The CA
+    certificate is folded under "Advanced" if the settings already name an existing file for it.
+    """
     form = situation.form
     context = situation.connection.context
     entries = {client.name: client for client in context.clients}

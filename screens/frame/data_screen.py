@@ -3,9 +3,13 @@
 Most members are defaults that the screens in `views/` override. The helpers that carry out commands depend only on this
 class; its subclass `BaseScreen` creates them and binds the keys.
 
-A *noun* is the name by which a screen is opened. The *verdict* is the banner above the table, a *sign* is a status
-symbol such as ✓, and a *fix* is the next step for a problem, which the key `f` opens. `Spans` are one line of text with
-styles.
+A *context* is a named set of hsmctl's settings. `self.session` is one context in one region, and its `fleet` is what is
+known about the clusters there. The app can show several sessions at once, and `hsmctl_app.sessions` merges their
+clusters and problems.
+
+A *noun* is the name by which a screen is opened. The *verdict* is the banner above the table, and the *key line* is the
+footer that lists commands with their keys. A *fix* is the next step for a problem, which the key `f` opens. `Spans` are
+one line of text with styles.
 """
 
 from __future__ import annotations
@@ -142,7 +146,11 @@ class DataScreen(Screen[None]):
 
     @property
     def chosen_cluster(self) -> Cluster | None:
-        """Return the cluster that the operator works on, to which the tabs lead."""
+        """The cluster that the operator works on, to which the tabs lead.
+
+        It is this screen's `cluster`, or else the one that the app remembers (`last_cluster`). On a screen that spans
+        clusters the remembered one comes first, because moving the cursor there must not change the choice.
+        """
         if self.spans_clusters:
             return self.hsmctl_app.last_cluster or self.cluster
         return self.cluster or self.hsmctl_app.last_cluster
@@ -215,7 +223,12 @@ class DataScreen(Screen[None]):
 
     @property
     def known_problems(self) -> KnownProblems:
-        """The problems from which this screen's status symbols are derived."""
+        """The problems from which this screen's status symbols are derived, and whether they are outdated.
+
+        They are those of the screen's cluster. A screen that spans clusters gets those of all clusters of its session,
+        whose ids are the keys of `fleet.problems`. They then count as outdated if any cluster's status is too old to
+        show it as healthy (`old_statuses`).
+        """
         if not self.spans_clusters:
             return self.fleet.known_problems(self.cluster)
         problems = self.hsmctl_app.sessions.problems

@@ -1,7 +1,9 @@
-"""A table without column headings whose rows are grouped under titles, used by the actions menu.
+"""A table without column headings whose rows are grouped under headings, used by the actions menu.
 
-A title takes a screen line but is not a row, so this class overrides the methods of `Table` that map lines to rows.
-`self._shown` is the base class's list of visible items.
+A *row* is an item that the cursor can select. A *line* is a row or a group's heading: the groups `{"Keys": [a, b],
+"Users": [c]}` have the lines `["Keys", 0, 1, "Users", 2]`. So this class overrides the methods of `Table` that map
+lines to rows. From that base class come `cursor`, the index of the selected row, `_shown`, the list of items that pass
+the filter, and `_room`, the width without the scrollbar.
 """
 
 from __future__ import annotations
@@ -52,7 +54,11 @@ class GroupedTable(Table[Item]):
         return len(self._shown)
 
     def _line_at(self, y: int, scrolled: int) -> Strip:
-        """Draw screen line `y`, given that `scrolled` lines are above the visible area."""
+        """Draw screen line `y`, given that `scrolled` lines are above the visible area.
+
+        The base class draws the row with the index `y + scrolled`, so a row is drawn by passing its index and 0. Past
+        the last line, the base class draws a blank or the text for an empty table.
+        """
         if y + scrolled >= len(self._lines):
             return super()._line_at(y, scrolled)
         line = self._lines[y + scrolled]
@@ -61,7 +67,11 @@ class GroupedTable(Table[Item]):
         return self._painter.strip(fit_spans(((line, TextRole.HEADING),), self._room), self.size.width)
 
     def _follow(self) -> None:
-        """Scroll just enough to show the cursor and the line above it, which may be its heading."""
+        """Scroll just enough to show the cursor and the line above it, which may be its heading.
+
+        The top line stays if it can. It moves up to `line - 1` if that is above the view, and down until the cursor is
+        on the last visible line if the cursor is below the view.
+        """
         if self.cursor not in self._lines:
             return
         line = self._lines.index(self.cursor)

@@ -191,6 +191,7 @@ class ZoneCards(Area, can_focus=True):
         if (zones, room) == (self._zones, self._room):
             return
         self._room = room
+        # The width for tiles: a card's share of the row, less 4 columns for its border and margins.
         width = room.width // max(1, len(zones)) - 4
         most_hsms = max((len(hsms) for hsms in zones.values()), default=0)
         tile_counts = range(1, width // _MIN_TILE_SIZE.width + 1)
@@ -198,6 +199,7 @@ class ZoneCards(Area, can_focus=True):
             count for count in tile_counts if ceil(most_hsms / count) * _MIN_TILE_SIZE.height < room.height
         )
         tiles_per_row = min(max(fitting_counts, default=0), most_hsms)
+        # Lines get one column more than tiles, and the height inside the card's border.
         card_size = Size(width + 1, room.height - 2)
         # Selecting an HSM that is only a sign adds its line, and must not change the height.
         height = max(
@@ -261,6 +263,11 @@ class ZoneCards(Area, can_focus=True):
         self._update_cards()
 
     def _update_cards(self) -> None:
+        """Redraw the HSMs in the existing cards, and highlight the card of the selected one.
+
+        A card of lines also gets a note. If it has room for a line per HSM, the note "keys" labels the bare numbers at
+        the right. Otherwise the note is the number of HSMs.
+        """
         selected = self._selected if self._shows_selection else ""
         for panel, hsms in zip(self.query_children(Panel), self._zones.values(), strict=False):
             panel.set_class(any(hsm.hsm_id == selected for hsm in hsms), "-focused")
@@ -277,6 +284,7 @@ class ZoneCards(Area, can_focus=True):
 
 
 def _count_text(number: float | None, noun: str = "") -> str:
+    """Return a count such as "3 keys", or "3" without a noun; "? keys" or "?" if it is unknown."""
     if number is None:
         return f"? {noun}s".removesuffix(" s")
     if noun:
@@ -293,8 +301,9 @@ def _name_spans(hsm: HsmFigures, name_role: TextRole, *, selected: bool) -> Span
 def _state_span(hsm: HsmFigures) -> Span:
     """Return an HSM's state, which is its problem in a few words if it has one, in a fitting colour.
 
-    An HSM `is_troubled` if something is or may be wrong with it. Without a problem, only "active" is shown as good; any
-    other state is a warning, dimmed if it was not checked, or accented while it is in progress.
+    An HSM `is_troubled` if something is or may be wrong with it, and then gets the colour of its status symbol, `mark`.
+    Otherwise only "active" is shown as good. Any other state is a warning if the symbol is a good one, dimmed if the
+    symbol says "not checked", and accented while a change is in progress.
     """
     if hsm.is_troubled:
         state_role = role(hsm.mark)
@@ -310,7 +319,10 @@ def _state_span(hsm: HsmFigures) -> Span:
 
 
 def _tile_lines(hsm: HsmFigures, width: int, *, selected: bool) -> list[Spans]:
-    """Return a tile's three lines: the HSM's id, its state and sessions, and its keys and users."""
+    """Return a tile's three lines: the HSM's id, its state and sessions, and its keys and users.
+
+    The key count is shown as bad if the HSM is `behind`: it has a problem, and fewer keys than another HSM.
+    """
     keys = (f"   {_count_text(hsm.keys, 'key')}", TextRole.BAD if hsm.behind else TextRole.PLAIN)
     sessions = ((_count_text(hsm.sessions, "session"), TextRole.MUTED),)
     users = ((_count_text(hsm.users, "user"), TextRole.MUTED),)
@@ -350,7 +362,11 @@ def _sign_cell(hsm: HsmFigures, selected: str) -> _Cell:
 
 
 def _line_cells(hsm: HsmFigures, width: int, selected: str) -> list[_Cell]:
-    """Return the line of an HSM. Its problem goes beside its id if there is room, or else on a second line."""
+    """Return an HSM's line, with its symbol, id and key count, as one cell; a second line is a second cell.
+
+    A state other than "active" goes beside the id if there is room. If there is none, a problem goes on a second line,
+    and any other state is left out.
+    """
     problem_role = role(hsm.mark) if hsm.is_troubled else None
     name = _name_spans(hsm, problem_role or TextRole.PLAIN, selected=hsm.hsm_id == selected)
     keys = ((_count_text(hsm.keys), problem_role or TextRole.MUTED),)

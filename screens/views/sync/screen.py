@@ -1,15 +1,25 @@
 """The Sync tab: whether a key or user is missing on an HSM, the evidence for it, and the next steps.
 
-It shows the last `SyncCheck`, which comes in two forms. For a real cluster, `check.coverage` holds what `cloudhsm-cli`
-and CloudWatch report, and the rows are `Compared` items. If HSMs or tokens (`check.replicas`) were read one by one,
-`check.judgement` holds their comparison, and the table is the key matrix; `check.through_host` says that a client host
-did that reading. Before any check, it lists the stored open problems.
+It shows the last `SyncCheck`, and its table has one of three forms:
+
+1. For a real cluster, `check.coverage` holds what cloudhsm-cli and CloudWatch report. Each row is a `Compared`: a
+finding, a summary such as "all users", or one key that agrees.
+
+2. If HSMs or tokens (`check.replicas`) were read one by one, `check.judgement` holds their comparison, whose bare
+result is `check.report`; `check.through_host` says that a client host did the reading. The table is then the *key
+matrix*, with a column for each replica. Each row is a `ComparedKey`, or `AgreeingKeys` for all keys that agree.
+
+3. Before any check, the stored open problems are listed as `Compared` rows.
+
+Keys that agree share one row, unless the user has *unfolded* them or is searching.
 
 A *finding* is one difference that a check saw, and a *problem* is a line of `hsmctl status`, which may be made from a
 finding. A `Repair` is the list of steps that resolves either, and `due` is the step to take now. Only a repair that
-replaces an HSM has a `title`; while one is shown, the CSS class `-repair` fixes the layout. A *hold* is a stored mark
-that blocks deletions in the cluster meanwhile. Keys that agree share one row, unless the user has *unfolded* them or is
-searching.
+replaces an HSM has a `title`; while one is shown, the CSS class `-repair` fixes the layout. A *hold* is a stored flag
+that blocks deletions in the cluster meanwhile.
+
+A `Mark` is a status symbol, of which `REPORTED` and `PROVED` mean passed. `self.fleet` is what the UI knows about all
+clusters, and `subject_problems()` are the problems that belong on this tab.
 """
 
 from __future__ import annotations
@@ -227,7 +237,11 @@ class SyncScreen(ClusterOrTokenScreen):
         return "PKCS#11"
 
     def show(self) -> None:
-        """Show the check, even while it is running. The rows are rebuilt only if their inputs have changed."""
+        """Show the check, even while it is running. The rows are rebuilt only if their inputs have changed.
+
+        Those inputs include the replicas that have not answered yet (`waiting_for`). A rebuild also keeps each key's
+        audit log entries for the evidence pane, and CloudWatch's counts of the HSMs that still exist.
+        """
         check = self.check
         self.verdict.draw(self._verdict)
         is_repair = self.has_class("-repair")
@@ -315,7 +329,10 @@ class SyncScreen(ClusterOrTokenScreen):
         return ()
 
     def _finding_of(self, form: Form) -> SyncFinding | None:
-        """Return the selected finding, if the form can take it."""
+        """Return the selected finding, if the form can take it.
+
+        A form with a field `key` takes a finding about a key. That of `sync dismiss` takes one about a key or a user.
+        """
         finding = self._finding()
         dismisses = form.path == ("sync", "dismiss") and form.field("name")
         if finding and finding.kind is EvidenceKind.KEY and (dismisses or form.field("key")):
@@ -363,7 +380,11 @@ class SyncScreen(ClusterOrTokenScreen):
         return self._title(), lines
 
     def action_open(self) -> None:
-        """Show the keys that agree one by one, or the details of the selected row."""
+        """Show the keys that agree one by one if their common row is selected, or else the details of the row.
+
+        That row is `AgreeingKeys` in the key matrix. Among `Compared` rows it is the passed row about keys that names
+        no single key.
+        """
         row = self.rows.current
         is_passed_key_row = isinstance(row, Compared) and row.kind is EvidenceKind.KEY and row.mark is Mark.REPORTED
         if isinstance(row, AgreeingKeys) or (is_passed_key_row and not self.selected_id):
@@ -402,7 +423,11 @@ class SyncScreen(ClusterOrTokenScreen):
         self._rebuild_table()
 
     def _stored_findings(self) -> tuple[SyncFinding, ...]:
-        """Return what earlier checks and the status found; it is shown until the cluster is checked here."""
+        """Return what earlier checks and the status found; it is shown until the cluster is checked here.
+
+        If a stored problem's HSM has been removed since (`HSM_GONE`), its finding asks for a new check instead of
+        showing the old evidence.
+        """
         if self.check.replicas or self.cluster is None:
             return ()
         facts = self.fleet.facts(self.cluster)
@@ -412,7 +437,12 @@ class SyncScreen(ClusterOrTokenScreen):
         return tuple(_after_removal(finding) if finding.name in outdated_names else finding for finding in findings)
 
     def _rebuild_table(self) -> None:
-        """Fill the table with the key matrix or the compared items, and set its height."""
+        """Fill the table with the key matrix or the compared items, and set its height.
+
+        The height is that of all rows, even while filtered (`counts[1]`), with the heading and a border of two lines.
+        It is limited to about a quarter of the screen, or to half if the keys are unfolded or the screen has 50 lines.
+        During a repair on a short screen, the matrix keeps only the last line of its column headings.
+        """
         check = self.check
         unfolded = self._unfolded or self._searching
         size = self.app.size
@@ -447,11 +477,15 @@ class SyncScreen(ClusterOrTokenScreen):
         self._top.styles.height = min(max(lines, 2) + 2, max_height)
 
     def _verdict(self, room: Size) -> list[Spans]:
-        """Return the banner, with notes on HSMs that were not read, a hold, and what was checked.
+        """Return the lines of the banner: a symbol, a word and a sentence, followed by notes.
 
-        The banner shows the result of the check. If there is none, it shows the worst open problem, or else when a
-        stored check last passed. A stored pass counts as "passed" only if it happened while the UI was open
-        (`is_checked`).
+        The banner shows the result of the check. Without one, tokens get a hint on what can be compared. A cluster gets
+        its worst open problem, which is called "unresolved" if it is bad and no HSM is being replaced, or else the time
+        when a stored check last passed. A stored pass counts as "passed" only if it happened while the UI was open
+        (`is_checked`). Then `banner_verdict` lets a worse problem of the cluster replace the result.
+
+        The notes say why the HSMs could not be read one by one (`not_read`), that the cluster is on hold or that this
+        is unknown, and what the check covered (`check_scope`). `check.at` is when the last complete reading ended.
         """
         check = self.check
         now = self.session.connection.clock.now()
@@ -506,7 +540,11 @@ class SyncScreen(ClusterOrTokenScreen):
         return ""
 
     def _finding(self, *, first: bool = False) -> SyncFinding | None:
-        """Return the finding of the selected row, or of the first one."""
+        """Return the finding of the selected row, or of the first one; None if that row shows nothing wrong.
+
+        A row of the key matrix carries no finding, so one is made if the key is missing or differs on some replica
+        (`ERRORS`).
+        """
         if first:
             row = next(iter(self.rows.rows.items), None)
         else:
@@ -519,19 +557,25 @@ class SyncScreen(ClusterOrTokenScreen):
     def _caution_and_repair(self) -> tuple[str, Repair | None]:
         """Return a warning about what must not be done, and the repair for the "Next steps" pane.
 
-        The finding is that of the selected row, else that of the first row. The first case that applies decides:
+        The finding is that of the selected row, else that of the first row. A *root* problem is one that `follows_from`
+        no other. The first case that applies decides:
 
-        Tokens outside a cluster that differ get the steps for the selected key, or else for the first key that differs.
+        1. Tokens outside a cluster differ: the steps for the selected key, or else for the first key that differs.
 
-        A repair for which AWS is creating or deleting an HSM is kept, whatever the check found.
+        2. AWS is creating or deleting an HSM for a repair: that repair, whatever the check found.
 
-        A finding gets the repair of the problem with its name; `discriminator` tells apart keys with the same label. A
-        finding about a connection, unless it has a problem that follows from no other, gets the steps of the worst root
-        problem instead. Without a problem, the steps are derived from the finding, or are just "Check again" until the
-        cluster's status has been read.
+        3. The finding is about a connection, and no root problem matches it: it is only a symptom, so the steps of the
+        worst root problem, if there are any.
 
-        Without a finding, a check that ended without passing gets the steps of the worst root problem, or "Check
-        again". Otherwise the repair is that of an open sync problem or a hold, or None if there is nothing to do.
+        4. A problem matches the finding: its repair. A match has the finding's name in `about`; among keys with the
+        same label, the one with the finding's identity in `discriminator` is preferred.
+
+        5. Any other finding: steps derived from it and from the cluster's status (`facts`), or just "Check again" until
+        that status has been read.
+
+        6. No finding, but the check ended without passing: the steps of the worst root problem, or "Check again".
+
+        7. Otherwise the repair of an open sync problem or of a hold; None if there is nothing to do.
         """
         problems = self.fleet.problems.get(self._cluster_id, ())
         check = self.check
@@ -633,6 +677,15 @@ class SyncScreen(ClusterOrTokenScreen):
         return ()
 
     def _detail(self, room: Size) -> Sequence[Spans]:
+        """Return the lines of the evidence pane for the selected row.
+
+        A `Compared` row gets its evidence. In the key matrix, a single key gets what each replica holds of it.
+        Otherwise the pane says how many keys were verified by using them and how many only compared by metadata, unless
+        a replica was unreadable.
+
+        A line or tile for each replica follows; below a single key only if there is room for all of them. Spare room
+        gets the legend of the symbols.
+        """
         row = self.rows.current
         check = self.check
         if isinstance(row, Compared):
@@ -655,6 +708,11 @@ class SyncScreen(ClusterOrTokenScreen):
         return with_legend(lines, room.width, room.height)
 
     def _coverage_lines(self, row: Compared, room: Size) -> list[Spans]:
+        """Return the evidence for a `Compared` row.
+
+        A finding gets its evidence and the audit log entries of its key. Any other row gets the sentences that support
+        its result (`row_clues`), and the names of the items that were compared.
+        """
         report = self.check.coverage
         if row.finding:
             lines = sync_evidence.finding_lines(row.finding, room)
