@@ -98,6 +98,7 @@ PUBLISH_METRICS = IamStatement(
     actions=("cloudwatch:PutMetricData",),
     conditions={"StringEquals": {"cloudwatch:namespace": OWN_NAMESPACE}},
 )
+"""The optional statement that lets hsmctl publish metrics, only in its own CloudWatch namespace."""
 _NETWORK_READ_ACTIONS = (
     "ec2:DescribeInstances",
     "ec2:DescribeNatGateways",
@@ -158,9 +159,10 @@ def policy(role: PolicyRole, scope: PolicyScope) -> tuple[IamStatement, ...]:
 
 
 def roles_allowing(action: str) -> list[PolicyRole]:
-    """Return the roles whose own policy allows an action, without statements that depend on the settings.
+    """Return the roles whose `policy` allows an action.
 
-    If the first is the viewer or the scaler, it is returned alone, because larger roles build on these.
+    The statements that `hsmctl iam policy` adds for passwords, shared state and other accounts do not count. If the
+    first role is the viewer or the scaler, it is returned alone, because larger roles build on these.
     """
     roles = [role for role in PolicyRole if any(action in part.actions for part in policy(role, PolicyScope()))]
     if roles and roles[0] in (PolicyRole.VIEWER, PolicyRole.SCALER):
@@ -176,7 +178,10 @@ def _network_policy(_: PolicyScope) -> tuple[IamStatement, ...]:
 
 
 def account_statements(role: PolicyRole, role_arns: Sequence[str]) -> Iterator[IamStatement]:
-    """Yield the statement that lets a role assume `role_arns`, to read networks of other accounts."""
+    """Yield the statement that lets a role assume `role_arns`, to read networks of other accounts.
+
+    The backup role gets none, because it is the only role that reads no networks.
+    """
     if role_arns and role is not PolicyRole.BACKUP:
         yield IamStatement(sid="OtherAccounts", actions=("sts:AssumeRole",), resources=tuple(role_arns))
 

@@ -2,7 +2,10 @@
 
 These are the last steps of `backup drill`, and the steps of `recovery clean`. Each checks what still exists and deletes
 it, so it can be repeated after a crash. It keeps retrying while AWS does not respond or is not ready, because an HSM
-that is left behind costs money.
+that is left behind costs money. A failed safety check is not retried, and ends the step.
+
+`self.plane` is the CloudHSM API. In the steps' `DrillInputs`, `drill` is the drill's id, `backup` the id of the backup
+that was restored, and `source` the id of the cluster that this backup came from.
 """
 
 from __future__ import annotations
@@ -85,11 +88,16 @@ class DrillRemoval(Service):
         return ""
 
     def _delete_hsms(self, cluster: Cluster) -> str:
+        """Request the deletion of each HSM that is not being deleted yet; describe those that are not gone, if any."""
         for hsm in existing_hsms(cluster):
             self.plane.delete_hsm(cluster.cluster_id, hsm.hsm_id)
         return ", ".join(f"deleting {hsm.hsm_id}" for hsm in cluster.hsms if hsm.state is not HsmState.DELETED)
 
     def _try_delete_cluster(self, inputs: DrillInputs, cluster_id: str) -> str:
+        """Request the cluster's deletion once it has no HSMs; describe what is left until it is gone.
+
+        Any HSM that it still has is deleted first, and the cluster in a later attempt.
+        """
         cluster = self._find_deletable_cluster(inputs, cluster_id)
         if cluster is None:
             return ""
@@ -101,7 +109,9 @@ class DrillRemoval(Service):
     def _try_delete_backups(self, inputs: DrillInputs, cluster_id: str) -> str:
         """Delete the temporary cluster's backups, unless the source cluster no longer has a READY one.
 
-        They hold every key, and AWS never deletes the last backup of a cluster by itself.
+        They hold every key, and AWS never deletes the last backup of a cluster by itself. `own_backups` are the
+        undeleted ones that AWS took of the temporary cluster, never the one that was restored. One that is not READY
+        yet is left for a later attempt.
         """
         all_backups = self.plane.backups()
         source = inputs.source

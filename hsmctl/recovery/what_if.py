@@ -40,27 +40,31 @@ class WhatIfs(Service):
     def facts(self, cluster: Cluster, seconds: float, *, via: str | None = None, may_prompt: bool = False) -> LossFacts:
         """Read all facts in parallel; a read that fails or times out is kept as an error.
 
+        Each `reads.start` begins a read in the background, and returns a function that waits for its outcome, `Ok` or
+        `Failed`.
+
         Args:
-            via: The evidence about keys: `control` for AWS's counts alone, `login` for a listing that counts cannot
-                replace, or None for the best that is available.
+            via: How to learn which HSMs have which keys. `control` uses only AWS's key counts. `login` demands that a
+                crypto user lists the keys, and counts are then not accepted instead. None uses the best that is
+                available.
             may_prompt: Whether passwords that are not stored may be asked for.
         """
         if may_prompt and via != "control":
             self.use(KeyListings).ask_passwords(cluster.cluster_id)
         reads = TimedReads(self.clock, seconds)
-        keys = reads.start(
+        wait_for_keys = reads.start(
             "the keys", lambda: self._read_keys(cluster, _KEY_TIME_SHARE * seconds, via, may_prompt=may_prompt)
         )
-        unhealthy = reads.start("CloudWatch", lambda: self._read_unhealthy_hsms(cluster))
-        backups = reads.start("CloudHSM", lambda: self.use(Backups).usable_backups(cluster.cluster_id))
-        stores = reads.start("KMS", self.connection.key_stores.all)
+        wait_for_unhealthy = reads.start("CloudWatch", lambda: self._read_unhealthy_hsms(cluster))
+        wait_for_backups = reads.start("CloudHSM", lambda: self.use(Backups).usable_backups(cluster.cluster_id))
+        wait_for_stores = reads.start("KMS", self.connection.key_stores.all)
         clients = self._read_clients(cluster, reads)
         return LossFacts(
             cluster=cluster,
-            unhealthy=unhealthy(),
-            keys=keys(),
-            backups=backups(),
-            key_stores=stores(),
+            unhealthy=wait_for_unhealthy(),
+            keys=wait_for_keys(),
+            backups=wait_for_backups(),
+            key_stores=wait_for_stores(),
             clients=clients,
             needs_key_list=via == "login",
         )
@@ -72,7 +76,13 @@ class WhatIfs(Service):
         return unhealthy.value & {hsm.hsm_id for hsm in cluster.active_hsms}
 
     def _read_clients(self, cluster: Cluster, reads: TimedReads) -> tuple[ClientFacts, ...]:
-        """Read each client's configuration from its host, and its position in the network from AWS."""
+        """Read each client's configuration from its host, and its position in the network from AWS.
+
+        A client may have only one of the two. The configuration needs a host on which hsmctl can run commands. The
+        position needs a `source`, the client's instance, interface or address in AWS, and an active HSM to which a path
+        can be analyzed. HSMs that are being created or deleted are left out of that analysis. If it fails, every client
+        with a source gets its error.
+        """
         entries = self.use(ExpectedClients).entries(cluster)
         sources = {entry.name: parse_client_source(entry.source, entry.name) for entry in entries if entry.source}
         hosts = self.connection.host_names(cluster, self.connection.clients.names())

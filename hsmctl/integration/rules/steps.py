@@ -48,7 +48,11 @@ _FILES_READ_ONLY_AT_START = ("pin", "environment", "openssl.cnf")
 
 @dataclass(frozen=True, kw_only=True)
 class _ChangeInputs(Inputs):
-    """The stored form of an `IntegrationChange`: the two records as JSON, and flags that are `yes` or empty."""
+    """The stored form of an `IntegrationChange`.
+
+    `integration` and `before` are records as JSON; `before` is empty for a new integration. `removes` and `running` are
+    `yes` or empty.
+    """
 
     integration: str
     before: str
@@ -77,6 +81,7 @@ class IntegrationChange:
     running: bool = False
     """Whether the service was running when the plan was made."""
     password_file: str = ""
+    """The file with the password of a crypto user other than hsmctl's configured one; empty to prompt for it."""
 
     @classmethod
     def of(cls, step: Step, earlier_results: Mapping[str, str]) -> IntegrationChange:
@@ -185,10 +190,17 @@ def _choose_service_verb(change: IntegrationChange, files: FileChanges, service:
     A removal stops a service that was not running, or that hsmctl started and is not enabled at boot. It restarts any
     other.
 
-    A reload keeps connections, but also the old environment, login and the library's list of keys, so it is chosen only
-    if none of those changes. That takes an update of NGINX, Apache or HAProxy with the same address, port and keys, in
-    which some process has already loaded the HSM library. Only the site's file (`zz-hsmctl-NAME.conf`) and files in the
-    integration's folder may change, and none that is read only at the start.
+    Any other change reloads the service if that is enough, and else restarts it, which also starts a stopped one. A
+    reload keeps connections, but also the old environment, login and the library's list of keys. So all of this must
+    hold:
+
+    1. An existing integration of NGINX, Apache or HAProxy keeps its address, port (`listen`) and keys.
+
+    2. Some process of the service has already loaded the HSM library (`has_module`).
+
+    3. Only the site's file (`zz-hsmctl-NAME.conf`) and files in the integration's folder (`path()`) change.
+
+    4. None of them is a file that is read only at the start.
     """
     integration = change.integration
     before = change.before

@@ -51,7 +51,12 @@ class PastCounts:
         return range(first, math.ceil(min(end, self.until // _MINUTE * _MINUTE)), _MINUTE)
 
     def values(self, hsm_id: str, minute: int) -> Mapping[str, float]:
-        """Return an HSM's metrics for a minute. The load comes in waves, the last of which ends with the period."""
+        """Return an HSM's CloudWatch metrics by name, for the minute that begins at `minute`.
+
+        The number of sessions rises and falls in waves of 11 minutes, the last of which ends at `until`. A checksum
+        varies their height, so that repeated requests get the same values. `metric_values` wants a list of users but
+        takes only its length, so a range stands in for it.
+        """
         job_keys = sum(keys for began, ended, keys in self.jobs if began <= minute < ended)
         wave = math.sin((self.until - minute) / (11 * _MINUTE) * math.pi) ** 2
         noise = zlib.crc32(f"{hsm_id} {minute}".encode()) % 3
@@ -80,9 +85,11 @@ class PastMetrics:
     def __call__(self, call: AwsRequest) -> AwsResponse:
         """Answer as moto does, with the past values before its own.
 
-        Where both have a value for the same time, moto's measured one wins. A backdated fault is a missing key that was
-        injected as if it had been missing for a while: the key count at its injection replaces the earlier counts of
-        that time.
+        Where both have a value for the same time, moto's measured one wins.
+
+        The lab can also inject a missing key that is *backdated*, so that it seems to have been missing for a while. If
+        that is 20 minutes, the key count that was measured at the injection replaces the counts of the 20 minutes
+        before it.
         """
         answer = self._moto.answer(call)
         if answer.status >= 400 or "x-amz-target" not in call.headers:  # old clients, which use XML, get no history

@@ -2,7 +2,8 @@
 
 A "pair" is one combination of client, HSM, port and address family. Its request path and reply path consist of hops
 such as security groups, route tables and gateways. A finding is "deciding" if it keeps the verdict from being
-reachable; the other findings are remarks. The row classes are also the JSON output.
+reachable. A deciding finding is a "cause", unless an earlier one has the same fix. "Remarks" are the findings that are
+summarized once below all paths. The row classes are also the JSON output.
 """
 
 from __future__ import annotations
@@ -151,7 +152,12 @@ def _network_owner_note(finding: NetFinding) -> str | None:
 def draw_pairs(rows: Sequence[PairRow], width: int | None, printed_fixes: set[str], *, wide: bool) -> Iterator[str]:
     """Draw the path of the first pair, show the causes of all pairs, and list the other pairs.
 
+    The title ends with the verdict, in which reachable is called "allowed" (`untested_word`) because no connection was
+    tried. If only one direction has findings, the other is not drawn. Then come the first pair's causes, the causes of
+    other pairs that need another fix, and the first pair's findings that do not decide, except those in `_REMARKS`.
+
     Args:
+        rows: Pairs with the same cause; at least one.
         printed_fixes: The fixes printed so far, updated in place. Each fix is printed only once, because AWS refuses
             most commands the second time.
         wide: Also show full ids, a direction without findings, findings that follow from others, remarks, and the AWS
@@ -169,12 +175,14 @@ def draw_pairs(rows: Sequence[PairRow], width: int | None, printed_fixes: set[st
     for name, hops in directions.items():
         yield from _path_lines(name, row, hops, columns, wide=wide)
     deciding = row.deciding_findings
-    others = [finding for finding in row.findings if finding not in deciding and (wide or finding.code not in _REMARKS)]
+    non_deciding = [
+        finding for finding in row.findings if finding not in deciding and (wide or finding.code not in _REMARKS)
+    ]
     shown = deciding if wide else row.causes
     for cause in (cause for other in rows[1:] for cause in other.causes):
         if all(cause.fix != earlier.fix for earlier in shown):
             shown.append(cause)
-    for finding in (*shown, *others):
+    for finding in (*shown, *non_deciding):
         yield from _finding_lines(finding, columns, printed_fixes, wide=wide)
     if rows[1:]:
         yield from wrap_words("   also", _similar_pairs(row, rows[1:]), columns, indent=8)
@@ -186,7 +194,10 @@ def fix_grouping_key(row: PairRow) -> object:
 
 
 def format_remarks(rows: Iterable[PairRow], width: int | None) -> Iterator[str]:
-    """Yield the findings that are not drawn with a path: the first of each code, with its number of pairs."""
+    """Yield the findings that are not drawn with a path: the first of each code, with its number of pairs.
+
+    These are all findings of reachable pairs, and the findings of any pair whose code is in `_REMARKS`.
+    """
     first_and_count_by_code: dict[str, tuple[NetFindingRow, int]] = {}
     for row in rows:
         for finding in row.findings:
@@ -207,7 +218,10 @@ def _path_lines(direction: str, row: PairRow, hops: Sequence[HopRow], columns: i
 
 
 def _format_hop(hop: HopRow, client: str, *, wide: bool) -> str:
-    """Return the text of one hop: the client appears by name, and a hop with findings by its full id."""
+    """Return the text of one hop: the client appears by name, and a hop with findings by its full id.
+
+    An `OTHER_LINK` is a VPN or virtual interface with findings that the path does not take, so it is in parentheses.
+    """
     length = _SHORT_ID
     if wide or hop.codes:
         length = USUAL_WIDTH

@@ -1,8 +1,13 @@
 """`net probe`: connect from client hosts to the HSMs, and compare the results with `net explain`.
 
 A probe is a real TCP connection, normally with a TLS handshake, from one client to one port of one HSM. The "static"
-verdict is what `net explain` predicts for the same connection from the AWS network configuration. Each output row
-combines the two and says whether they agree.
+verdict is what `net explain` predicts for the same connection from the AWS network configuration, which it reads from
+AWS or from a snapshot file. Each output row combines the two and says whether they agree.
+
+The command selects the clients, gets the static verdicts, runs the probes and prints the rows. Clients are registered
+in the *context*, a named set of hsmctl's settings. A probe needs a client on which hsmctl can run commands. A static
+verdict needs the client's `source` setting: its instance, interface or address in AWS. `PORTS[0]` is 2223, the port
+that Client SDK 5 uses.
 """
 
 from __future__ import annotations
@@ -327,6 +332,7 @@ def probe(
     if not typed_clients:
         clients = _select_clients(session, typed_clients, probed_cluster.cluster_id, local=local)
     if not (typed_clients or from_snapshot):
+        # Leave out the hosts that are configured for another cluster, unless no client would remain.
         hosts_of_other_clusters = session.connection.use(ExpectedClients).hosts_of_other_clusters(probed_cluster)
         clients = tuple(client for client in clients if client not in hosts_of_other_clusters) or clients
     targets = probe_targets(probed_cluster, net_options.ports or ())
@@ -398,7 +404,11 @@ _SHARE_FOR_AWS = 2 / 3
 def _analyze_snapshot_file(
     session: Session, net_options: options.NetOptions
 ) -> tuple[Cluster, Mapping[_PairKey, PairResult], tuple[str, ...]]:
-    """Return a stand-in cluster with the snapshot's HSMs, the static verdicts, and no warnings."""
+    """Return a stand-in cluster with the snapshot's HSMs, the static verdicts, and no warnings.
+
+    The `inquiry` is the parsed snapshot with the clients, HSMs and ports to analyze. `asked=None` drops its choice of
+    one HSM.
+    """
     inquiry = options.load_snapshot_file(replace(net_options, typed_clients=())).inquiry
     cluster = Cluster(cluster_id="", state=ClusterState.ACTIVE, region="", hsms=inquiry.hsms)
     all_pairs = replace(inquiry, ports=net_options.ports or inquiry.ports, families=(4, 6), asked=None)
@@ -410,7 +420,8 @@ def _analyze_aws_network(
 ) -> tuple[Cluster, Mapping[_PairKey, PairResult], tuple[str, ...]]:
     """Return the cluster, the static verdicts for the clients that have a `source`, and warnings.
 
-    If the network cannot be read within `seconds`, there are no verdicts and a warning says why.
+    If the network cannot be read within `seconds`, there are no verdicts and a warning says why. If the cluster is
+    parked, which means kept without HSMs on purpose, the command ends here with exit code 0.
     """
     cluster = options.resolve_cluster(session, net_options)
     session.end_if_parked(session, cluster)
@@ -434,7 +445,10 @@ def _analyze_aws_network(
 
 
 def _index_by_client_name(session: Session, pairs: Sequence[PairResult]) -> Mapping[_PairKey, PairResult]:
-    """Return the static verdicts by the names of the registered clients."""
+    """Return the static verdicts by registered client name, HSM, port and IP version.
+
+    The analysis names a client by its `source`. Results for a source that no registered client has are dropped.
+    """
     names = {entry.source: entry.name for entry in session.connection.context.clients if entry.source}
     return {(names[pair.client], pair.hsm, pair.port, pair.family): pair for pair in pairs if pair.client in names}
 
