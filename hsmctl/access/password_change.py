@@ -1,17 +1,27 @@
 """Plans and runs the change of an HSM user's password, together with its stored copy.
 
-`UserAccounts` passes in the steps that set the password on the HSMs, and this module adds the steps and checks around
-them. A *place* is where a password is stored, written as for --sink, such as `file:/media/a/admin`. Steps store it as
-their `sink`. The *context* is the operator's configuration, which names a place for each user. An empty place name
-means that the password is typed, and `FROM_CONTEXT` stands for a source that hsmctl can only read, such as a command.
+`UserAccounts` passes in the steps that set the password on the HSMs, and `PasswordChanges.plan` adds steps and checks
+around them. `runners` later executes the steps. An interrupted plan can be resumed, even by a later version of hsmctl.
 
-A *rotation* replaces the password in the context's place. It copies the old password if that is still needed, saves a
-new one as *pending* beside the place, sets that on the HSMs, and only then *promotes* it into the place. Its steps have
-the input `rotate`. The step result `KEPT_IN` says where the old password was copied, and `FINGERPRINT` identifies the
-pending one. Any other change sets a password that is given: one in a place that the operator names, or a typed one.
+A *place* is where a password is stored, written as for --sink, such as `file:/media/a/admin`; steps store it as their
+`sink`. The *context* is the operator's configuration, which names a place for each user. An empty place name means that
+the password is typed, and `FROM_CONTEXT` stands for a source that hsmctl can only read, such as a command.
+
+A *rotation* replaces the password in the context's place. Its steps have the input `rotate`, and are ordered so that an
+interruption never loses the password that the HSMs have:
+
+1. KEEP_PASSWORD copies the old password, if that is still needed. Its result `KEPT_IN` says where to.
+
+2. STAGE_PASSWORD saves a new one as *pending* beside the place. Its result `FINGERPRINT` identifies it.
+
+3. CHANGE_PASSWORD sets the pending password on the HSMs.
+
+4. PROMOTE_PASSWORD moves it into the place.
+
+Any other change overwrites nothing: it sets a typed password, or one from a place that the operator names.
 
 `access` says which admin makes the change, through which client host. The connection's `breaker` remembers refused
-passwords, so that none is tried twice.
+passwords, so that none is tried twice. A `Wait[T]` is a generator that yields progress messages and returns a T.
 """
 
 from __future__ import annotations
@@ -118,16 +128,21 @@ class PasswordChanges(Service):
         """Require a confirmation if the plan may give a user another password than its applications have.
 
         This is for plans that set the stored password of the user `name` again, such as an unlock. A plan that sets
-        only typed passwords is returned unchanged. If the place is empty, the plan would generate a password, which
+        only typed passwords is returned unchanged. If the place is empty and the plan would generate a password, that
         must be confirmed.
 
         Otherwise the journal's last change of the password (`stored.change`) is consulted. The stored password *may be
         old* if that change saved its password in another place (`moved_to`), still has it pending, or left the old one
-        in the context's place (`left_in`). The first of these cases applies:
+        in the context's place (`left_in`). If the other place has the same password as the stored one, it is neither
+        old nor another cluster's. The first of these cases applies:
 
-        If it may be old, and a different password is in the other place or the HSMs have refused the stored one,
-        Conflict is raised. If the HSMs have refused it, or if the place may hold another cluster's password, the plan
-        must be confirmed. If it only may be old, the plan gets a warning.
+        1. It may be old, and the other place has a different password or the HSMs have refused it: Conflict is raised.
+
+        2. The HSMs have refused it: the plan must be confirmed.
+
+        3. The place may hold another cluster's password (`other_owners`): the plan must be confirmed.
+
+        4. It only may be old: the plan gets a warning.
 
         Raises Denied if the place of the newer password may not be read.
         """
@@ -197,7 +212,13 @@ class PasswordChanges(Service):
         return None
 
     def runners(self) -> Mapping[str, Runner]:
-        """Return the runner of each step."""
+        """Return the functions that execute each kind of step.
+
+        A `Runner` has the function that runs the step, and optionally a second that finds out whether an interrupted
+        step has happened. `retry` runs instead of the first after such an interruption. `uses` names the files and
+        hosts that the step needs, `secrets` what it may prompt for, and `upgrade` completes a step that an earlier
+        version stored.
+        """
         return {
             AccessAction.CHECK_PASSWORD: Runner(
                 self._check_differs, uses=setting_uses, secrets=self.use(Admins).secrets
@@ -247,12 +268,15 @@ class PasswordChanges(Service):
     ) -> PasswordPlan:
         """Plan to replace the password in a place, which keeps the old one until the HSMs have the new one.
 
-        The old password is copied first, because earlier backups and clones of the cluster still have it. If IAM
-        forbids the copy, `allowed_suffix` names the store's own old version instead.
+        The old password is copied first, because earlier backups and clones of the cluster still have it. That is
+        skipped only if the place has no usable password, and `needs_copy` is false: the user is no admin, and no other
+        cluster may be a clone. If IAM forbids the copy, `allowed_suffix` names the store's own old version instead.
 
-        The plan is refused if another cluster reads the same place (`sole_use`). It is also refused if an unfinished
-        rotation has set the admin's own pending password on the HSMs. Any other pending password that may be in use
-        only gives a warning.
+        The plan is refused if another cluster reads the same place (`sole_use`).
+
+        An earlier rotation may have left a pending password, which this one overwrites. If that is the admin's own and
+        is known to be set on the HSMs, the plan is refused. If it only may be set, or is another user's, the plan
+        warns. It also warns of a pending password that no recorded step has set (`has_stale`).
         """
         rotation = self.use(PasswordRotation)
         places = self.use(PasswordPlaces)
@@ -435,6 +459,12 @@ class PasswordChanges(Service):
         return self.use(PasswordRotation).read_staged(self._storage(step), earlier_results[FINGERPRINT], suffix)
 
     def _save_pending_password(self, step: Step, earlier_results: StepResults) -> Wait[StepResults]:
+        """Generate the new password and save it as pending; return its fingerprint.
+
+        The operation fails if the stored password no longer equals its copy, because another change has then replaced
+        it. If the old password was copied, a leftover pending one is copied too (`keep_stale`), as some HSM may have
+        it.
+        """
         self.use(PasswordRotation).check_not_overtaken(self._storage(step), RotationInputs.of(step.inputs).copy_suffix)
         password = yield from self.use(PasswordRotation).stage(
             self._storage(step), keep_stale=KEPT_IN in earlier_results
@@ -478,6 +508,9 @@ class PasswordChanges(Service):
     def _set_on_hsms(self, step: Step, password: Secret, log_in_with: Secret | None = None) -> Wait[StepResults]:
         """Set the password on the HSMs, and update hsmctl's record of refused passwords.
 
+        The new password is removed from that record, so that it may be tried. The user's other refused passwords stay
+        blocked, but are no longer reported as a problem (`outdate_others`).
+
         Args:
             log_in_with: The password for the admin's login; None for the usual one.
         """
@@ -500,7 +533,14 @@ class PasswordChanges(Service):
         return {"user": user.name}
 
     def _promote(self, step: Step, earlier_results: StepResults) -> Wait[StepResults]:
-        """Move the pending password to the usual place, first copying the old one if that is still needed."""
+        """Move the pending password into the context's place.
+
+        An operation of an earlier version has no `FINGERPRINT`, so whichever password is pending is taken. It may also
+        lack the step that copies the old password, which is then copied here if it is still needed.
+
+        If the place already has the new password, an interrupted attempt has written it, and only the pending copy is
+        left to delete.
+        """
         user = RoleInputs.of(step.inputs)
         storage = self._storage(step)
         if FINGERPRINT in earlier_results:
@@ -508,10 +548,10 @@ class PasswordChanges(Service):
         else:
             password = yield from self.use(Passwords).wait_until_visible(storage.pending(), storage.pending().read)
         results: StepResults = {}
-        is_replaced = holds(storage, password)
-        if not is_replaced:
+        is_already_in_place = holds(storage, password)
+        if not is_already_in_place:
             self._check_sole_use(step)
-        if KEPT_IN not in earlier_results and not is_replaced:
+        if KEPT_IN not in earlier_results and not is_already_in_place:
             # Earlier versions did not always plan a copy.
             cluster = self.account.cluster(AdminAccess.of(step.inputs).cluster_id)
             if has_password(storage) or self.use(PasswordPlaces).needs_copy(cluster, user.name, user.role, user.sink):

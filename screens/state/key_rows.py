@@ -1,15 +1,18 @@
 """Builds the rows of the Keys screen: one for each key or key pair, with its lint findings and sync state.
 
-`list_keys` lists the objects over PKCS#11, and `read_reports` asks cloudhsm-cli for owners, sharing and *coverage*,
-which tells whether all HSMs have a key: `FULL` if they do, and `SESSION` for a session key, which exists on one HSM
-only. `key_rows` joins both with the last sync check and the known problems.
+The screen calls three functions, on a thread because the work grows with the number of keys. `list_keys` lists the
+objects over PKCS#11. `read_reports` asks cloudhsm-cli for a *report* on each key: its owner, sharing and coverage.
+`key_rows` joins both with the last sync check and the cluster's open problems.
 
-That check either compared *replicas* (HSMs or tokens read one by one, with a `Cell` as the result for each key on
-each), and has the result in `judgement` and `report`. Or it has only the cluster's own reports, called *evidence*, in
-`check.coverage`. A `Doubt` stands in for data that could not be read. A `Mark` is a status symbol, and a lower `rank`
-is worse.
+*Coverage* tells whether all HSMs have a key. It is `FULL` if they do, and `SESSION` for a session key, which exists on
+one HSM only.
 
-The work grows with the number of keys, so all of it runs on a thread.
+The sync check (`check`) is of one of two kinds. It may have compared *replicas*, which are HSMs or tokens read one by
+one. Then `check.report` has a row for each key with a `Cell`, the result, for each replica, and `check.judgement`
+summarizes it. Or it has only what the cluster says of itself, called *evidence*, in `check.coverage`.
+
+A `Doubt` stands in for data that could not be read. A `Mark` is a status symbol: a lower `rank` is worse, and the tone
+GOOD means a pass.
 """
 
 from __future__ import annotations
@@ -271,7 +274,11 @@ def read_reports(connection: Connection, listing: ReplicaListing) -> CliListing:
 
 
 def keys_seen_by(user: str, rows: Sequence[KeyGroupRow]) -> list[Key]:
-    """Return the objects that a command sees if it logs in as this user, by default as the token's own."""
+    """Return the objects that a command sees if it logs in as this crypto user.
+
+    A user sees the keys that it owns or that are shared with it, and of other pairs only the public keys. If `user` is
+    empty or a key has no report, the result is what the token's configured user sees.
+    """
     keys: list[Key] = []
     for row in rows:
         report = row.reports[0]
@@ -290,9 +297,12 @@ def key_rows(
 ) -> KeyRows:
     """Build the sorted rows from a listing, the last sync check and cloudhsm-cli's reports.
 
-    Keys that the listed HSM lacks but other HSMs have get a row too. A pair has the worse sync state of its halves. A
-    row's mark and status are those of its sync state, except that a lint finding takes their place unless the HSMs
-    differ.
+    Keys that the listed HSM lacks but other HSMs have get a row too. The first half of this function indexes the ages,
+    lint findings, waivers and check results by key. `row_of` then builds each row from those.
+
+    `checked_sync` finds the sync state of one object, and `sync_of` withdraws a pass that something contradicts. A pair
+    has the worse state of its halves. A row's mark and status are those of its sync state, except that a lint finding
+    takes their place unless the HSMs differ.
 
     Args:
         cluster: The cluster of the listing; None if a token is shown by itself.
@@ -304,12 +314,12 @@ def key_rows(
     user = all_keys.inventory.user.lower()
     reports = None if isinstance(all_keys.reports, Doubt) else all_keys.reports
     hsm_ids: list[str] = []
-    unchecked = NOT_COMPARED
+    default_sync = NOT_COMPARED
     if cluster:
         keys = (*keys, *_keys_only_on_other_hsms(all_keys, check))
         hsm_ids = [hsm.hsm_id for hsm in cluster.hsms]
     if cluster or listing.replica.cluster_id:
-        unchecked = _UNCHECKED
+        default_sync = _UNCHECKED
     now = connection.clock.now()
     # What is known about when the keys were created, for their ages.
     origins = connection.use(KeyLinter).origins(listing.replica, [listing.replica.name, *hsm_ids])
@@ -333,8 +343,8 @@ def key_rows(
     if check.complete and check.report:
         comparison_by_identity = {row.identity: row for row in check.report.rows}
         replica_names = [reading.replica.name for reading in check.report.readings]
-    compared_hsms = set(replica_names) <= set(hsm_ids)
-    noun = "HSM" if compared_hsms else "token"
+    are_replicas_hsms = set(replica_names) <= set(hsm_ids)
+    noun = "HSM" if are_replicas_hsms else "token"
     sync_by_cells: dict[tuple[Cell, ...], KeySync] = {}  # most keys have the same cells
 
     # Keep only the problems that concern the Keys screen.
@@ -346,7 +356,12 @@ def key_rows(
     was_just_listed = bool(evidence and evidence.keys is not None and check.at and now - check.at < SETTLED)
 
     def sync_of(key: Key, report: ReportedKey | None) -> KeySync:
-        """Return a key's sync state. A pass stands only if no newer listing or open problem contradicts it."""
+        """Return a key's sync state: that of `checked_sync`, unless it is a pass that no longer stands.
+
+        A pass gives way to a difference in a listing that is newer than the check. Next it gives way to the key's worst
+        open problem (`deciding_problem`). Last, it becomes "outdated" if the list of problems is itself old, for which
+        `sign_of` returns another mark.
+        """
         sync = checked_sync(key, report)
         if sync.mark.tone is not Tone.GOOD:
             return sync
@@ -362,24 +377,27 @@ def key_rows(
         return KeySync(mark, "outdated", "The status is not current", sync.source)
 
     def checked_sync(key: Key, report: ReportedKey | None) -> KeySync:
-        """Return a key's sync state from the best source that knows the key.
+        """Return a key's sync state from the first of these sources that knows the key.
 
-        First comes a complete comparison of replicas. If those were tokens and the key belongs to a cluster, only a
-        difference counts.
+        1. A comparison in which all replicas have answered. If those were tokens and the key belongs to a cluster, only
+        a difference counts.
 
-        Second comes the check's evidence, unless the key is new enough to be still being copied. A check that used
-        cloudhsm-cli knows no certificates and data objects, so those are "not compared".
+        2. The check's evidence, unless the key is new enough to be still being copied. A check that used cloudhsm-cli,
+        for evidence or to read each HSM (`through_host`), knows no certificates and data objects. Those are "not
+        compared".
 
-        Last comes `report`, from the screen's own listing. A key that some HSM lacks is then missing if an open problem
-        says so. It is being copied if a problem says that, or if a check listed the keys less than `SETTLED` (15
-        minutes) ago; otherwise it may be either. Full coverage passes only if all HSMs are active and cloudhsm-cli was
-        connected to all.
+        3. `report`, from the screen's own listing. A key that some HSM lacks is missing if an open problem says so. It
+        is being copied if a problem says that, or if a check listed the keys less than `SETTLED` (15 minutes) ago, so
+        that the key must be new. Otherwise it may be either. Full coverage passes only if all HSMs are active and
+        cloudhsm-cli was connected to all.
+
+        If none decides, the state is "sync not checked" in a cluster, and `NOT_COMPARED` outside one.
         """
         if row := comparison_by_identity.get(key.identity):
             if row.cells not in sync_by_cells:
                 sync_by_cells[row.cells] = _sync_from_comparison(row, replica_names, noun)
             # Tokens that agree say nothing about the HSMs behind them.
-            if compared_hsms or unchecked is NOT_COMPARED or sync_by_cells[row.cells].differs:
+            if are_replicas_hsms or default_sync is NOT_COMPARED or sync_by_cells[row.cells].differs:
                 return sync_by_cells[row.cells]
         if key.identity.object_class in _NON_KEY_CLASSES and (evidence or check.through_host):
             return _NOT_LISTED
@@ -387,7 +405,7 @@ def key_rows(
         if evidence and checked_report and not evidence.is_new(checked_report):
             return _reported_difference(checked_report, _MISSING) or _sync_from_coverage(checked_report, evidence)
         if report is None:
-            return unchecked
+            return default_sync
         cause = problem_by_reference[report.reference].cause if report.reference in problem_by_reference else None
         if cause is Cause.MISSING:
             if_missing = _MISSING
@@ -399,7 +417,7 @@ def key_rows(
             return difference
         if cli and cluster and report.coverage == FULL and cli.connected == len(cluster.active_hsms) == len(hsm_ids):
             return _present_everywhere(cli.connected, _CLI)
-        return unchecked
+        return default_sync
 
     def report_of(key: Key) -> ReportedKey | None:
         """Find a key's report. A key newer than the reports must not get that of another user's key of that name."""

@@ -1,20 +1,18 @@
-"""Whether HSMs that are to be removed may hold the last copy of a key or user.
+"""Decides whether HSMs that are to be removed (`leaving`) may hold the last copy of a key or user.
 
-Equal counts prove nothing: an HSM that has the only copy of one key and lacks another has as many keys as the others.
-AWS reports that a key or user is not on every HSM, but not where it is. So it is at risk until it is shown to be on an
-HSM that remains: by a reading of each HSM, or by counts that cover every owner. A guess shows nothing.
+The guard of an HSM deletion runs a sync check and then calls these functions. `uneven_copies` picks the *uneven* keys
+and users, which only some HSMs have, or have with that value or role. `is_at_risk` and `user_remains` decide for each
+whether an HSM that remains has it. `copies_at_risk` describes the rest, and `no_last_copy` makes them a precondition of
+the deletion. The operator can override that with a reason, called a waiver.
 
-An HSM that has missed a key may also hold the only copy of a key that nobody lists; see `unlisted_owners.py`.
+AWS reports that a key or user is not on every HSM, but not where it is. So it is at risk until a remaining HSM is among
+its *holders*, the HSMs known to have it. That takes a *reading*, which lists each HSM by itself, or CloudWatch's
+*counts* per HSM together with a listing by every owner. A guess shows nothing, and neither do equal counts: an HSM that
+has the only copy of one key and lacks another has as many keys as the others.
 
-The words of this file:
-
-- `leaving`: the ids of the HSMs that are to be removed.
-- `problems`: what this check and earlier ones found wrong, and no later check has seen repaired.
-- `evidence`, `report`: what the current check has read about the cluster, and its verdict on that.
-- *uneven*: a key or user that only some HSMs have, or have with that value or role.
-- *holders*: the HSMs that are known to have a key or user.
-- *reading*: a listing of each HSM by itself. Other listings show only whether all connected HSMs have a key.
-- *unlisted owners*: crypto users as whom nobody has logged in, so that their keys are unknown.
+`evidence` is what the current check has read, and `report` its verdict on that. `observations` are the stored results
+of checks, and `problems` are their findings that no later check has seen repaired. *Unlisted owners* are crypto users
+as whom nobody has logged in, so that their keys are unknown.
 """
 
 from __future__ import annotations
@@ -130,10 +128,11 @@ def uneven_copies(problems: Sequence[OpenProblem], evidence: ClusterEvidence, le
 
 
 def without_outdated_holders(problems: Sequence[OpenProblem], observations: Sequence[Observation]) -> list[OpenProblem]:
-    """Return the problems without the holders of a user, where those come from counts that may be outdated.
+    """Return the problems, with the holders of a user cleared where they may come from outdated counts.
 
-    Counts arrive minutes late. If a check found all users in order just before a problem was found, the counts may be
-    from before the problem began, and say nothing about where the user is.
+    Counts arrive minutes late. If a check found all users in order at most `FRESH` (5 minutes) before a problem was
+    found, or at any later time, the counts may be from before the problem began. They then say nothing about where the
+    user is.
     """
     passed_times = [check.at for check in observations if check.passed and Subject(Topic.USERS) in check.scope.subjects]
     current_problems = []
@@ -149,15 +148,21 @@ def without_outdated_holders(problems: Sequence[OpenProblem], observations: Sequ
 def is_at_risk(problem: OpenProblem, leaving: Collection[str], evidence: ClusterEvidence, now: datetime) -> bool:
     """Return whether the removal may lose the uneven key or user of this problem.
 
-    It is safe only if a check of the last 24 hours shows it on a healthy HSM that remains. A user is never safe while
-    an HSM to be removed is among its holders.
-
     `problem.finding` is the latest report, whose holders may come from counts. `problem.reading` is what the last
-    reading of each HSM found, in the observation `read_in`. In both, `hsms` are the HSMs on which the key is wrong.
+    reading of each HSM found, in the observation `read_in`. In both, `holders` have the key with its usual value, and
+    `hsms` are the HSMs on which it is missing or different. It is at risk in four cases:
 
-    Where a key has two values, the removal could lose the rarer one. So after a recent reading, each HSM that is
-    removed must have been read with the usual value. If the reading found the key missing somewhere (`is_partial`), an
-    HSM that lacks it or was not read passes too.
+    1. The latest report is older than `RECENT` (24 hours).
+
+    2. It is a user, and a leaving HSM is among its holders.
+
+    3. After a recent reading, a leaving HSM may have another value of the key, which would be lost. A leaving HSM is
+    cleared of that if it was read with the usual value. If the reading found the key missing somewhere (`is_partial`),
+    an HSM that lacks it or was not read is cleared too.
+
+    4. No healthy HSM that remains is a holder.
+
+    For example, a reading finds a key on A and B but not on C. Removing A is safe, and removing A and B is not.
     """
     if now - problem.found_in.at > RECENT:
         return True
@@ -183,7 +188,11 @@ def user_remains(
 ) -> bool:
     """Return whether the HSMs that remain have an uneven user, in each role that it has on any HSM.
 
-    `users` are the users of each ACTIVE HSM, read one HSM at a time.
+    The result is false if no HSM lists the user. It is also false if all list it with one role, since that contradicts
+    the report that it is uneven, unless a DEGRADED HSM, which was not read, can explain that report.
+
+    Args:
+        users: The users of each ACTIVE HSM by its id, read one HSM at a time.
     """
     roles = {hsm_id: user.role for hsm_id, listed in users.items() for user in listed if user.name == name}
     all_roles = {*roles.values()}
@@ -202,9 +211,10 @@ def _remaining(evidence: ClusterEvidence, leaving: Collection[str]) -> set[str]:
 def allowed_pauses(finding: StoredFinding, report: CoverageReport) -> int:
     """Return for how many pauses AWS may still copy a key that is at risk, before the removal is refused.
 
-    A key that is known to be new gets `PAUSES`, or `BUSY_PAUSES` if the counts change so quickly that they would not
-    show a single key (`smallest_gap` above 1). A missing key of unknown age gets `PAUSES`. Waiting cannot help with
-    anything else, such as a user or a key that had been on every HSM.
+    A key that is known to be new gets `PAUSES`. It gets `BUSY_PAUSES` if the counts change so quickly that they would
+    not show the loss of a single key (`smallest_gap` above 1). A missing key whose time of creation is unknown
+    (`age.earliest` is None) may be new, and gets `PAUSES`. Waiting cannot help with anything else, such as a user or a
+    key that had been on every HSM.
     """
     age = report.evidence.ages.get(finding.key.reference) if finding.key else None
     if age is None or age.was_everywhere:
@@ -233,7 +243,15 @@ def copies_at_risk(
 ) -> Iterator[CopyAtRisk]:
     """Yield what a removal may lose: the key or user of each of these problems, and users that only counts show.
 
-    `began` is when the current check began. A problem from before that is shown with its time.
+    A new key that the answering HSMs no longer list is marked as out of reach: it was either deleted, or is only on an
+    HSM that does not answer.
+
+    If the users were not listed on all HSMs, CloudWatch's user counts (`USER_METRIC`) are the only source. If they show
+    every remaining HSM behind, a leaving HSM may have an extra user, which is yielded without a name.
+
+    Args:
+        problems: The problems that were already found to be at risk.
+        began: When the current check began. A problem from before that is shown with its time.
     """
     for problem in problems:
         finding = problem.finding
@@ -251,16 +269,17 @@ def copies_at_risk(
         yield CopyAtRisk(name or finding.name or finding.says, says, finding.subject.topic is Topic.USERS)
     lists_all_users = report.evidence.users is not None and report.evidence.reaches_all
     # If the users were not all listed, counts that are behind on every remaining HSM are a risk.
-    for gap in report.findings:
-        is_unexplained = gap.name == USER_METRIC and not lists_all_users
-        if is_unexplained and gap.hsms and {*gap.hsms} >= _remaining(report.evidence, leaving):
-            yield CopyAtRisk("", gap.sentence, is_user=True)
+    for count_finding in report.findings:
+        is_unexplained = count_finding.name == USER_METRIC and not lists_all_users
+        if is_unexplained and count_finding.hsms and {*count_finding.hsms} >= _remaining(report.evidence, leaving):
+            yield CopyAtRisk("", count_finding.sentence, is_user=True)
 
 
 def _is_gone(key: SeenKey, subject: Subject, evidence: ClusterEvidence) -> bool:
     """Return whether the HSMs that answer no longer list a key, while another HSM does not answer.
 
-    `subject` names the crypto user who listed the key before. Only a complete listing by that user counts.
+    `subject` names the crypto user who listed the key before. That user must have logged in again (`as_users`), and the
+    listing must have as many keys as cloudhsm-cli announced (`total`).
     """
     listed_keys = evidence.keys or ()
     if evidence.reaches_all:
@@ -291,9 +310,13 @@ def unlisted_owners(
 def unlisted_copies(
     problems: Sequence[OpenProblem], report: CoverageReport, leaving: Collection[str], owners: Collection[str]
 ) -> Iterator[CopyAtRisk]:
-    """Yield a risk for each HSM to be removed that has missed a key.
+    """Yield a risk for each leaving HSM that has missed a key.
 
-    Such an HSM was out of step with the others, so it may have a key of the unlisted `owners` that the others lack.
+    Such an HSM was out of step with the others, so it may have a key of the unlisted `owners` that the others lack. An
+    HSM has missed a key if an open problem says so, or if its key count stays behind the others' (`LASTING_GAP`).
+
+    Every leaving HSM is suspected if the client host does not reach all HSMs, and a key that was reported missing is on
+    all that it does reach. The key is then missing on an unreached HSM, and the host cannot tell which that is.
     """
     hsm_ids = hsms_that_missed_keys(problems)
     for finding in report.findings:
@@ -315,7 +338,13 @@ def _even_keys(evidence: ClusterEvidence) -> KeyIndex:
 
 
 def why_incomplete(report: CoverageReport) -> str:
-    """Return what kept a check from seeing the keys of every HSM; empty if nothing did."""
+    """Return what kept a check from seeing the keys of every HSM; empty if nothing did.
+
+    The first of these reasons is returned: no keys were listed at all; a login failed; the listing of an existing user
+    failed; the client host does not reach every HSM; or a key could not be checked (`UNSEEN`), as when it was listed
+    without its coverage. A new key that is missing somewhere is `UNSEEN` too, but is no reason, because it was seen and
+    is judged as uneven.
+    """
     evidence = report.evidence
     if evidence.keys is None:
         return (
@@ -362,7 +391,7 @@ def no_last_copy(cluster_id: str, risks: RemovalRisks, inputs: LastCopyInputs) -
             sentences.append(f"and {unnamed_count:,} more")
         why = "; ".join(sentences)
         if not any(copy.is_unlisted for copy in risks.copies):
-            why = _with_unlisted(why, risks)
+            why = _append_unlisted_owners(why, risks)
         fix = join_text("; or ", _ways_forward(cluster_id, risks))
         return replace(base, why=why, fix=fix, waiver=LAST_COPY_WAIVER)
     if risks.failure:
@@ -370,12 +399,12 @@ def no_last_copy(cluster_id: str, risks: RemovalRisks, inputs: LastCopyInputs) -
             base,
             what="the remaining HSMs hold every key",
             unknown=True,
-            why=_with_unlisted(str(risks.failure), risks),
+            why=_append_unlisted_owners(str(risks.failure), risks),
             fix="fix what " + check + " reports, or " + waive(UNCHECKED_WAIVER),
             waiver=UNCHECKED_WAIVER,
         )
         return unknown.waived_by(inputs.unchecked_reason)
-    passed = replace(base, holds=True, why=_with_unlisted(risks.basis, risks))
+    passed = replace(base, holds=True, why=_append_unlisted_owners(risks.basis, risks))
     if not risks.rests_on_counts:
         return passed
     limit = "Keys are only counted."
@@ -384,7 +413,7 @@ def no_last_copy(cluster_id: str, risks: RemovalRisks, inputs: LastCopyInputs) -
     return replace(passed, unknown=True, inputs={**passed.inputs, LIMIT: limit})
 
 
-def _with_unlisted(why: str, risks: RemovalRisks) -> str:
+def _append_unlisted_owners(why: str, risks: RemovalRisks) -> str:
     if not risks.unlisted_owners:
         return why
     return join_text("; ", (why, f"the keys of {printable(', '.join(sorted(risks.unlisted_owners)))} were not listed"))
@@ -418,7 +447,12 @@ def _stored_name(copy: CopyAtRisk) -> str:
 
 
 def _ways_forward(cluster_id: str, risks: RemovalRisks) -> Iterator[str]:
-    """Yield the alternatives that a refusal offers, the safest first and the waiver last."""
+    """Yield the alternatives that a refusal offers, the safest first and the waiver last.
+
+    First come the repairs: `user repair` for named users, then either the passwords of the unlisted owners or the steps
+    that `sync check` suggests. If only listed keys or users are at risk, and at least one is a key, ways to locate it
+    follow: more passwords, a reading of each HSM, and AWS Support.
+    """
     users = [copy.name for copy in risks.copies if copy.is_user and copy.name]
     repairs = ["run " + Command("user repair", user, cluster=cluster_id) for user in users[:_MOST_NAMED]]
     has_unlisted = any(copy.is_unlisted for copy in risks.copies)
