@@ -1,14 +1,15 @@
 """The token agent's operations that create objects: generate, create from values, unwrap and derive.
 
 The agent is the process that holds a PKCS#11 library for hsmctl. Each operation gets that library (`module`), a
-logged-in session and the JSON arguments of a request, and replies with the new objects in the form of a listing. In the
-arguments, bytes are in hex, `template` has attributes by their lower-case names, and `by` identifies a key by class,
-id, label and fingerprint. The function `template` converts such attributes for python-pkcs11, and the variable `token`
-is a session of python-pkcs11.
+logged-in session and the JSON arguments of a request, and replies with `{"keys": [...]}`, the new objects as in a
+listing. The variable `token` is the same session as an object of python-pkcs11.
 
-The helpers adapt templates to the differences between CloudHSM, SoftHSM, openCryptoki and TPMs. A use is a usage
+In the arguments, bytes are in hex, and `by` identifies a key by class, id, label and fingerprint. Attributes have
+lower-case names, as in `{"sign": true}`; the function `template` converts them to a `Template` for python-pkcs11.
+
+The helpers adapt templates to the differences between CloudHSM, SoftHSM, openCryptoki and TPMs. A *use* is a usage
 attribute such as CKA_SIGN. python-pkcs11 turns on uses of its own choice unless it gets `capabilities=0`, and its
-`DEFAULT` as a value removes an attribute from a template.
+`DEFAULT` as a value removes an attribute from a template. `offers` tells whether the token has a mechanism.
 """
 
 from __future__ import annotations
@@ -238,7 +239,14 @@ def _int_argument(args: Mapping[str, Any], name: str) -> int:
 
 
 def _generate_objects(session: pkcs11.Session, args: Mapping[str, Any]) -> tuple[Any, ...]:
-    """Generate a key or a key pair."""
+    """Generate a secret key or a pair, and return `(secret,)` or `(public, private)`.
+
+    `size` is the number of bits for the kinds `aes`, `generic` and `rsa`, a name in `CURVES` for `ec`, and a name in
+    `_ML_DSA` for `ml-dsa`. The kinds `ed25519` and `x25519` ignore it.
+
+    If the request has `attributes`, only the uses in them are on. Otherwise the key gets the default uses of its type,
+    except a generic secret, which gets none.
+    """
     from pkcs11 import Attribute, KeyType
 
     kind = args.get("kind")
@@ -343,7 +351,12 @@ def _generate_on_curve(
 
 
 def _templates(args: Mapping[str, Any]) -> tuple[Template, Template]:
-    """Return the templates of the public object, and of the private or secret one."""
+    """Return the templates of the public object, and of the private or secret one.
+
+    Both have the same id and label, unless the request has a `public_label`, and both need a login (CKA_PRIVATE). The
+    requested `attributes` are added last, so they override these defaults: those under `secret` for a secret key, or
+    else those under `public` and `private` for a pair.
+    """
     from pkcs11 import Attribute
 
     label = bytes_argument(args, "label")

@@ -41,7 +41,14 @@ _CAUSES = {
 
 
 def with_lint_remarks(layout: Layout, situation: FormSituation) -> Layout:
-    """Add the remarks to a form that creates, changes or shares a key."""
+    """Add the remarks to a form that creates, changes or shares a key; other layouts are returned unchanged.
+
+    Only fields that are shown and filled count. A field has room for one remark, so the rules are applied in reverse,
+    and the first broken rule wins. The remark's "w" is the key that accepts a finding on the Keys screen.
+
+    Args:
+        situation: What was known when the form opened: its command (`form.path`), the cluster and the selected rows.
+    """
     if situation.form.path not in _VERBS:
         return layout
 
@@ -96,7 +103,13 @@ def _broken_rules(situation: FormSituation, values: FieldValues) -> list[tuple[s
 def _new_key(values: FieldValues, attributes: dict[str, bool], *, is_generated: bool) -> Key:
     """Return the secret or private key that these values would create.
 
-    For an import this is an approximation, since the file may hold any object.
+    The field `kind` has the key's type, and `PAIRED` are the types that come as a pair. Without a known type, as for an
+    import, the result is an approximation, since the file may hold any object: a secret key without a label.
+
+    Only a generated key is `local` and `always_sensitive`, and only that can be `never_extractable`, as in PKCS#11.
+
+    Args:
+        attributes: The flags that were typed, by name.
     """
     kind = first(values, "kind")
     object_class = ObjectClass.PRIVATE if kind in PAIRED else ObjectClass.SECRET

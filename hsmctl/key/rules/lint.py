@@ -120,7 +120,14 @@ class LintResult:
 
 
 def judge(keys: Sequence[Key], options: LintOptions, records: KeyRecords) -> LintResult:
-    """Check the keys against the selected rules."""
+    """Check the keys against the selected rules.
+
+    Attributes that PKCS#11 left unknown are first filled in from cloudhsm-cli's reports. Each rule is then checked on
+    the keys of the object classes that it covers.
+
+    Every selected rule gets a `RuleResult`. One that does not apply to this token (`records.beyond`) has only the
+    reason. Every other one gets `records.gap`, since keys that were not listed could violate any rule.
+    """
     if not isinstance(records.reports, Doubt):
         keys = [with_reported_attributes(key, records.reports) for key in keys]
     checks = {
@@ -157,7 +164,11 @@ def with_counts(result: RuleResult, findings: Sequence[Violation], unjudged: Seq
 
 
 def _applicable_checks(keys: Sequence[Key], options: LintOptions, records: KeyRecords) -> dict[str, RuleCheck]:
-    """Return how to check each rule that applies here."""
+    """Return the check of each rule that applies to this token, by rule id.
+
+    `RULE_CHECKS` need only the key itself. The checks of age (KY-07), unique labels (KY-08) and sharing (KY-09) are
+    built here, because they also need the options, the records or the other keys.
+    """
     checks = {
         **RULE_CHECKS,
         "KY-07": age_check(records.births, keys, options.periods, records.now, records.cluster_created),
@@ -181,7 +192,11 @@ def _run_checks(keys: Sequence[Key], checks: Mapping[str, RuleCheck], options: L
 
 
 def _violations(keys: Sequence[Key], outcomes: Sequence[_Outcome]) -> tuple[Violation, ...]:
-    """Return the violations, worst first, without those of a public key that its private key has too.
+    """Return the violations, worst first. If both halves of a pair violate a rule, only the private key is reported.
+
+    The halves of a pair have the same id, label and owner. In a violation, `saw` says what is wrong, such as "is
+    extractable". `step` is a fix for this key in place of the rule's general one, and `stops` says what no longer works
+    after the fix.
 
     Args:
         keys: All listed keys; they decide whether a key's URI needs a fingerprint.
@@ -222,7 +237,7 @@ def _unjudged_keys(outcomes: Sequence[_Outcome]) -> Iterator[Unjudged]:
 
 
 def _private_identity(key: Key) -> Identity | None:
-    """Return the identity of a public key's private key."""
+    """Return the identity that a public key's private key would have; None for any other object."""
     if key.identity.object_class is not ObjectClass.PUBLIC:
         return None
     return key.identity._replace(object_class=ObjectClass.PRIVATE)

@@ -27,17 +27,26 @@ def key_name(key: Key) -> str:
 def apply_waivers(result: LintResult, waivers: Sequence[Waiver], place_names: Sequence[str], today: date) -> LintResult:
     """Return the result with the accepted findings moved to `waived`.
 
-    A waiver names a rule, and in `about` a pattern for names or the cluster or token as a whole. It can accept three
-    things. A violation is matched by its key's name. A key that could not be checked is matched by its name too, or by
-    `UNKNOWN_AGE` if only its date is missing. A rule's `gap`, the keys that were not listed at all, is matched by the
-    name of the unlisted user if there is just one. Of several matching waivers, the one that ends last counts.
+    A waiver has a `rule`, an end date `until`, and in `about` either a pattern for names or a whole cluster or token.
+    For example, rule `KY-01` about `backup-*` accepts that the keys with such labels are extractable. Of several
+    matching waivers, the one that ends last counts. A waiver can accept three things:
+
+    1. A violation (in `findings`), matched by its key's name.
+
+    2. A key that could not be checked (in `unjudged`, grouped by rule and by the reason, `doubt`). It is matched by its
+    name too or, if only its date is missing, by the word `unknown-age` (`UNKNOWN_AGE`).
+
+    3. A rule's `gap`, the keys that were not listed at all. It is matched by the name of the user whose keys are
+    missing, if there is just one.
+
+    Each rule's counts are then computed again from what is left.
 
     Args:
         place_names: The names of the cluster or token, by which a waiver can refer to it.
     """
     if not waivers:
         return result
-    names_by_finding: dict[tuple[str, str, Waiver], list[str]] = defaultdict(list)
+    names_by_rule_text_and_waiver: dict[tuple[str, str, Waiver], list[str]] = defaultdict(list)
     expired: dict[Waiver, None] = {}
 
     def waive(rule_id: str, says: str, name: str, kind: str = "") -> bool:
@@ -54,7 +63,7 @@ def apply_waivers(result: LintResult, waivers: Sequence[Waiver], place_names: Se
         if waiver.until < today:
             expired[waiver] = None
             return False
-        names_by_finding[rule_id, says, waiver].append(name)
+        names_by_rule_text_and_waiver[rule_id, says, waiver].append(name)
         return True
 
     findings = [
@@ -75,7 +84,7 @@ def apply_waivers(result: LintResult, waivers: Sequence[Waiver], place_names: Se
         rules.append(with_counts(replace(rule_result, gap=gap), findings, unjudged))
     waived = tuple(
         WaivedKeys(rule_id=rule_id, says=says, waiver=waiver, names=tuple(sorted(filter(None, names))))
-        for (rule_id, says, waiver), names in names_by_finding.items()
+        for (rule_id, says, waiver), names in names_by_rule_text_and_waiver.items()
     )
     result = replace(result, findings=tuple(findings), unjudged=tuple(unjudged), rules=tuple(rules), waived=waived)
     warnings = [f"the waiver of {waiver.rule} expired on {waiver.until:%Y-%m-%d}" for waiver in expired]

@@ -90,14 +90,17 @@ def judge_drill(
     """Return the drill's result. It fails only for what the cluster is known to have had at the backup's time.
 
     The manifest's users and keys are compared with the restored ones, except keys that only users with an unreadable
-    listing can see. A shortfall of hidden keys counts as one more difference.
+    listing can see. The restored hidden keys are CloudWatch's count less the listed keys. If they are fewer than the
+    manifest's, that is one more difference.
 
     A difference that is blamed on the backup fails the drill. Failing that, one of unknown cause makes the verdict
-    unknown. Differences due to a change in the cluster only give a note, and `_judge_without_differences` decides on
-    what is left.
+    unknown. A difference due to a change in the cluster only gives a note. For example, the backup is from Monday, a
+    key was created on Tuesday, and the manifest is from Wednesday: the key is rightly missing.
+
+    Such users and keys (`absent`) are not counted as restored, and `_judge_without_differences` decides on the rest.
 
     Args:
-        base: The result so far, with the drill's ids and times but no verdict.
+        base: The result so far, with the drill's ids and times. Its verdict is UNKNOWN, and stays so unless replaced.
         evidence: The source cluster's logs and current contents; empty if they have not been read.
     """
     wanted_keys = manifest.keys_seen_by({*manifest.listed_by} - restored.unread.keys())
@@ -154,12 +157,18 @@ def _judge_without_differences(
 ) -> DrillResult:
     """Return the result when this many of the manifest's users and keys were restored, and nothing is lost.
 
-    The verdict stays unknown if some user's keys could not be read. It also stays unknown if none of the manifest's
-    keys existed at the time of the backup, unless the backup is the newer and has no listed key either. If no key was
-    compared and the manifest has hidden keys, the count decides.
+    The verdict of `base` is unknown, and the first of these cases applies:
 
-    Otherwise the drill passes. The message says so if only some of the manifest's keys existed, or if the manifest does
-    not cover every key of the cluster (`scope.complete` is false).
+    1. Some user's keys could not be read: it stays unknown.
+
+    2. None of the manifest's keys existed at the time of the backup: it stays unknown, since no key was compared. The
+    exception is a backup that is not older than the manifest and has no listed key, so that all were deleted in
+    between.
+
+    3. No key was compared and the manifest has hidden keys: the count decides.
+
+    4. Otherwise the drill passes. The message says so if only some of the manifest's keys existed, or if the manifest
+    does not cover every key of the cluster (`scope.complete` is false).
     """
     if restored.unread:
         users = user_names([*restored.unread])
