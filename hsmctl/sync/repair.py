@@ -289,6 +289,7 @@ class KeyRepair(Service):
             yield session
 
     def _login(self, inputs: _ClusterInputs) -> Login:
+        """Return the login of the key's owner: the user in the inputs, or else the context's crypto user."""
         if inputs.crypto_user:
             return self.connection.user_login(inputs.cluster_id, inputs.crypto_user)
         login = self.connection.checking_login(inputs.cluster_id)
