@@ -43,6 +43,9 @@ class MtlsPolicies(Service):
     def current(self, cluster: Cluster) -> MtlsPolicy | None:
         """Return a cluster's present policy, or None if it is unknown.
 
+        hsm1.medium has no mTLS. Otherwise the policy is read through a client host. If that fails, it is derived: the
+        journal's changes to this cluster are applied to the policy of the backup that it was restored from, if any.
+
         No login is used, so `is_enforced` may be None; `with_enforcement` fills it in.
         """
         if cluster.hsm_type == _TYPE_WITHOUT_MTLS:
@@ -95,7 +98,13 @@ class MtlsPolicies(Service):
     ) -> HostTrust:
         """Judge the certificate of each SDK component of a host, because each has its own configuration.
 
+        A component is a part of the Client SDK, such as cloudhsm-cli or the PKCS#11 library. The result's `problems`
+        say by component why an HSM would reject it: its certificate is not configured, missing, invalid, expired or not
+        vouched for by an anchor. A file that cannot be read is no such problem; the last error of that kind is in
+        `unread`.
+
         Args:
+            state: The SDK configuration that was read from the host. `state.missing` has the paths that do not exist.
             anchors: The trust anchors in PEM; None if they are unknown, so that only the certificates themselves are
                 judged.
             new_path: The path of a certificate on the host that is to replace those of all components.

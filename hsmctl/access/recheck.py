@@ -47,7 +47,11 @@ class Rechecks(Service):
     """
 
     def after(self, plan: Plan) -> None:
-        """Recheck the open problems that this finished plan may have repaired."""
+        """Recheck the open problems that this finished plan may have repaired.
+
+        A `key` plan causes a recheck only if it names a key that has a problem. A `sync` plan, a repair, has already
+        logged in as the crypto user, so its recheck may log in even if that password is not stored.
+        """
         if plan.noun not in _REPAIRABLE_TOPICS:
             return
         try:
@@ -89,6 +93,7 @@ class Rechecks(Service):
             elif to_check & {Topic.USERS, Topic.POLICIES, *_TOPICS_NEEDING_LOGIN}:
                 if not (may_log_in and to_check & _TOPICS_NEEDING_LOGIN):
                     levels -= {EvidenceLevel.LOGIN}
+                # `may_prompt` admits a password that was typed earlier. If one is still missing, LOGIN was removed.
                 self.use(EvidenceChecks).check(cluster, levels, deadline=deadline, may_prompt=True)
         except HsmctlError as error:
             _logger.warning("could not recheck the known problems of %s: %s", cluster_id, error)

@@ -40,7 +40,14 @@ class Silences:
         """By service and region, until when requests fail at once, and with which error."""
 
     def watch(self, client: BaseClient, tries: int) -> None:
-        """Apply the time limit to every request of a client that reads."""
+        """Apply the time limit to every request of a client that reads.
+
+        Before a call, a dead endpoint is refused. Before each try, the read timeout is set. After each try, an answer
+        is noted, or the retries are ended and the endpoint counts as dead for `DEAD_FOR_SECONDS` (10).
+
+        Args:
+            tries: How often the client may send one request. If only once, that try gets the whole silence.
+        """
         endpoint = (client.meta.service_model.service_name, client.meta.region_name)
 
         def before_send(request: AWSPreparedRequest, **_: object) -> None:
@@ -74,9 +81,12 @@ class Silences:
     def _allowed_silence(self) -> float:
         """Return the seconds for all tries of a request.
 
-        Without --timeout (`limit.typed` is None), that is `SILENCE_SECONDS`, or `first_answer_seconds` until some
-        endpoint has answered. With --timeout it is at most `_SHARE_OF_LIMIT` of the time that is left. A long --timeout
-        extends it beyond `SILENCE_SECONDS` only after some endpoint has answered.
+        Without --timeout (`limit.typed` is None), that is `SILENCE_SECONDS` (30). Until some endpoint has answered it
+        is `first_answer_seconds`, which is shorter for the local emulator.
+
+        With --timeout it is `_SHARE_OF_LIMIT` of the time that is left. Until some endpoint has answered it is at most
+        `SILENCE_SECONDS`, so that a long --timeout is not spent on a network that does not work at all. Afterwards the
+        cap is `answer_timeout()`, the longer of `SILENCE_SECONDS` and the time left.
         """
         limit = current_limit()
         if limit.typed is None:

@@ -46,7 +46,13 @@ def main(argv: list[str]) -> int:
 def _run_command(lab: LabFolder, arguments: argparse.Namespace) -> None:
     """Run the parsed command, and print its result if it has one.
 
-    Four names need a word: `seed` creates sample keys on an HSM, `equip` configures the client hosts for a cluster,
+    `activate` activates a cluster and creates the lab's crypto user, and `seed` creates sample keys on an HSM. `equip`
+    configures the client hosts for a cluster. `harden` gives a cluster admins with MFA, quorums, mutual TLS and trusted
+    wrapping keys.
+
+    `slow` adds the delays of a slow AWS account, multiplied by `factor`; 0 removes them. `reset` stops the lab and
+    deletes its files.
+
     `clone-for` copies a user's keys into a SoftHSM token for another program, and `context` prints hsmctl settings that
     use the lab like real AWS.
     """

@@ -76,7 +76,12 @@ class SharedState:
         return f"{socket.gethostname()}/{_short_hash(random, self._local.folder.stat().st_ino)[:6]}"
 
     def _join(self) -> None:
-        """Queue the local state for upload: the first time, and again whenever the local journal's size has changed."""
+        """Queue the local state for upload: the first time, and again whenever the local journal's size has changed.
+
+        The journal grows if this machine has also worked without the bucket since. Its size at the last upload is kept
+        in a note, a named value in the SQLite copy that is not shared. Results of checks are queued only the first
+        time.
+        """
         note = f"joined {self._context.name} {self._context.region}"
         with self._join_lock:
             uploaded_size = self.copy.note(note)
@@ -86,6 +91,13 @@ class SharedState:
                 self.copy.set_note(note, size)
 
     def _queue_local_state(self, *, with_checks: bool) -> None:
+        """Queue the local records and documents of this context, and close the operations that move with them.
+
+        AWS is not asked if there is nothing to upload.
+
+        Args:
+            with_checks: Whether to queue the stored results of checks too, of the last `MEMORY` (400 days).
+        """
         local = self._local
         checks = local.history.checks(None, local.clock.now() - MEMORY) if with_checks else ()
         if checks or local.journal.size() or local.holds.all():
@@ -97,7 +109,10 @@ class SharedState:
     def _entries_to_upload(self, context: ContextNames) -> list[SharedEntry]:
         """Return journal entries with the local records and documents that the team lacks.
 
-        Their ids are hashes of their content, so two processes that upload at the same time add them only once.
+        A record is one event of the journal. A document is a named text: a hold, which blocks deletions in a cluster,
+        or a file of a cluster's initialization. All documents go into the first entry.
+
+        The entries' ids are hashes of their content, so two processes that upload at the same time add them only once.
         """
         records = records_to_upload([*self._local.journal.records()], self.log.records, context)
         parts = [
@@ -114,7 +129,10 @@ class SharedState:
         return entries
 
     def _close_moved_operations(self, context: ContextNames) -> None:
-        """Close uploaded open operations in the local journal, so that they cannot be resumed in both journals."""
+        """Close uploaded open operations in the local journal, so that they cannot be resumed in both journals.
+
+        An operation stays open if another local process holds the lock of its target, and so may be running it.
+        """
         closing_fields = {"reason": f"it continues in {self.bucket.url}", MOVED_TO: self.bucket.url}
         for operation in self._local.journal.summary().operations:
             is_running = self._local.locks.holder(operation.plan.target) not in (None, os.getpid())

@@ -41,7 +41,9 @@ class Panel(Widget):
     """A frame with a title. The note at its lower right names the source, or counts the rows."""
 
     _edge: Region | None = None
-    """The only line that the next refresh has to draw."""
+    """The border line that the next refresh has to draw; None for a normal refresh. Setting Textual's `border_title` or
+    `border_subtitle` calls `refresh`, which uses and clears this. Coordinates are relative to the content inside the
+    border, so the upper border is row -1 and the lower one is the outer height less 2."""
 
     def __init__(self, title: str, *children: Widget, note: str = "", id: str | None = None, classes: str = "") -> None:
         super().__init__(*children, id=id, classes=classes)

@@ -71,10 +71,14 @@ def _creates_clusters(context: Context) -> bool:
 def _check_passwords_and_ca(table: Context | ClusterEntry, *, creates_cluster: bool) -> Iterator[SettingProblem]:
     """Check the password sources and the CA file of a context or of a cluster's section.
 
-    A path with `{cluster}` is skipped, because the clusters are not known here.
+    `cluster up` writes the CA file and the password files of a new cluster. So with `creates_cluster`, a missing CA
+    file is taken to mean that it has not run yet, and gives only a note. Missing password files are then notes too.
+    Once the CA file exists, they are problems.
+
+    A path with the placeholder `{cluster}` is skipped, because the clusters are not known here.
 
     Args:
-        creates_cluster: Whether `cluster up` may still create the files, so that a missing one is only a note.
+        creates_cluster: Whether `cluster up` may still create the files.
     """
     awaits_cluster = False
     if table.customer_ca and PLACEHOLDER not in str(table.customer_ca):
@@ -94,6 +98,10 @@ def _check_passwords_and_ca(table: Context | ClusterEntry, *, creates_cluster: b
 
 
 def _is_unwritten_file(source: Source) -> bool:
+    """Return whether a secret's source is a file that does not exist yet, in a folder that does.
+
+    `source.where[0]` is the path. One with `{cluster}` (`is_template`) names no single file.
+    """
     if source.kind is not SourceKind.FILE or is_template(source):
         return False
     path = Path(source.where[0])

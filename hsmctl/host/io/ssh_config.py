@@ -31,7 +31,14 @@ HINT = "check the SSH configuration: ssh -G HOST"
 
 
 def tokens(host: str, hostname: str, port: int, user: str, alias: str, jump_host: str) -> dict[str, str]:
-    """Return the values of the %-tokens by their letters (ssh_config(5), TOKENS)."""
+    """Return the values of the %-tokens by their letters (ssh_config(5), TOKENS).
+
+    Args:
+        host: The host as the user named it.
+        hostname: The name or address to connect to (HostName).
+        alias: The HostKeyAlias; empty if there is none.
+        jump_host: The last host of ProxyJump; empty if there is none.
+    """
     local_name = socket.gethostname()
     connection = f"{local_name}{hostname}{port}{user}{jump_host}"
     return {
@@ -270,9 +277,9 @@ def _build_settings(address: SshAddress, options: _Options, own_known_hosts: Pat
     user = validate_user_name(host, _first_value(options, "user") or getpass.getuser())
     port = _parse_port(host, _first_value(options, "port", "22"))
     jumps = _parse_jump_hosts(_first_value(options, "proxyjump", "none"))
-    alias = _first_value(options, "hostkeyalias")
-    values = _token_values(options, host, hostname, port, user, alias, jumps)
-    user_key_files = _known_hosts_files(_first_value(options, "userknownhostsfile"), values)
+    host_key_alias = _first_value(options, "hostkeyalias")
+    token_values = _token_values(options, host, hostname, port, user, host_key_alias, jumps)
+    user_key_files = _known_hosts_files(_first_value(options, "userknownhostsfile"), token_values)
     timeout = _first_value(options, "connecttimeout", "none")
     connect_timeout = float(timeout) if timeout.isdecimal() else None
     known_hosts_command = _first_value(options, "knownhostscommand", "none")
@@ -283,28 +290,34 @@ def _build_settings(address: SshAddress, options: _Options, own_known_hosts: Pat
         hostname=hostname,
         port=port,
         user=user,
-        identity_files=_expand_files(options.get("identityfile", ()), values),
-        certificate_files=_expand_files(options.get("certificatefile", ()), values),
+        identity_files=_expand_files(options.get("identityfile", ()), token_values),
+        certificate_files=_expand_files(options.get("certificatefile", ()), token_values),
         identities_only=_first_value(options, "identitiesonly") == "yes",
-        identity_agent=_agent_socket(_first_value(options, "identityagent", "SSH_AUTH_SOCK"), values),
-        known_hosts=user_key_files + _known_hosts_files(_first_value(options, "globalknownhostsfile"), values),
-        host_key_alias=alias,
+        identity_agent=_agent_socket(_first_value(options, "identityagent", "SSH_AUTH_SOCK"), token_values),
+        known_hosts=user_key_files + _known_hosts_files(_first_value(options, "globalknownhostsfile"), token_values),
+        host_key_alias=host_key_alias,
         proxy_jump=jumps,
-        proxy_command=_expand_command(_first_value(options, "proxycommand", "none"), values),
+        proxy_command=_expand_command(_first_value(options, "proxycommand", "none"), token_values),
         connect_timeout=connect_timeout,
         known_hosts_command=known_hosts_command,
         own_known_hosts=own_known_hosts,
         new_host_keys=next(iter(user_key_files), own_known_hosts),
-        tokens=values,
+        tokens=token_values,
     )
 
 
 def _token_values(
-    options: _Options, host: str, hostname: str, port: int, user: str, alias: str, jumps: tuple[SshAddress, ...]
+    options: _Options,
+    host: str,
+    hostname: str,
+    port: int,
+    user: str,
+    host_key_alias: str,
+    jumps: tuple[SshAddress, ...],
 ) -> Mapping[str, str]:
     """Return the values of the %-tokens. %C is taken from ssh, because its releases compute it differently."""
     last_jump_host = jumps[-1].host if jumps else ""
-    values = tokens(host, hostname, port, user, alias, last_jump_host)
+    values = tokens(host, hostname, port, user, host_key_alias, last_jump_host)
     connection_hash = _first_value(options, "controlpath")
     if re.fullmatch("[0-9a-f]{40}", connection_hash):
         return {**values, "C": connection_hash}

@@ -33,7 +33,11 @@ def set_state(context: ServiceContext, cluster: ClusterRecord, state: ClusterSta
 
 
 def start_hsm_process(context: ServiceContext, cluster: ClusterRecord, hsm: HsmRecord) -> None:
-    """Start the process of an HSM: as a clone of an ACTIVE HSM, from a backup, or empty."""
+    """Start the process of an HSM: as a clone of an ACTIVE HSM, from a backup, or empty.
+
+    If a fault has emulated AWS replacing an HSM, `hsm.replaces` is the old HSM's id, and the keys and users come from
+    that.
+    """
     context.processes.build(hsm_place(cluster, hsm), hsm.replaces or clone_source(context, cluster))
 
 
@@ -50,7 +54,10 @@ def hsm_place(cluster: ClusterRecord, hsm: HsmRecord) -> HsmPlace:
 
 
 def clone_source(context: ServiceContext, cluster: ClusterRecord) -> str | None:
-    """Return the id of the HSM, or else of the backup, that a new HSM is cloned from; None if there is none."""
+    """Return the id of the HSM, or else of the backup, that a new HSM is cloned from; None if there is none.
+
+    For a copy of a backup, `content` is the id of the original, which has the stored keys and users.
+    """
     backup = backup_to_restore(context, cluster)
     return next((hsm.hsm_id for hsm in cluster.active_hsms), backup.content if backup else None)
 
@@ -69,7 +76,12 @@ def resume_process_changes(context: ServiceContext) -> None:
 
 
 def _update_hsm(context: ServiceContext, cluster: ClusterRecord, hsm: HsmRecord) -> None:
-    """Apply the state change of an HSM if it is due."""
+    """Apply the state change of an HSM if it is due.
+
+    An HSM that is being deleted is dropped once its process is GONE, that is, removed from the lab. One that is being
+    created becomes ACTIVE when its process runs, and DEGRADED if its creation FAILED, as on AWS. If the process has
+    ended unexpectedly (DEAD), the HSM stays in creation, with a message that points to the lab's log.
+    """
     if hsm.state not in (HsmState.CREATE_IN_PROGRESS, HsmState.DELETE_IN_PROGRESS) or not context.is_due(hsm.since):
         return
     process_state = context.processes.state(hsm.hsm_id)
