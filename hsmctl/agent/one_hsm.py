@@ -39,7 +39,15 @@ _PR_SET_PDEATHSIG = 1
 
 
 def main(address: str, configuration: str, cluster_id: str, seconds: str, *command: str) -> NoReturn:
-    """Run the command, and exit when it ends or the time limit has passed."""
+    """Run the command, and exit when it ends or the time limit has passed.
+
+    The child process enters new namespaces, opens a socket there that listens on the HSM's address, passes that socket
+    to the parent, and becomes the command. The parent stays in the host's network. It accepts the command's connections
+    on that socket and forwards them to the real HSM; no other HSM can be reached.
+
+    The exit code is 0 if the command succeeded, and otherwise 1. At the time limit SIGALRM ends the parent, and the
+    kernel then kills the command (PR_SET_PDEATHSIG).
+    """
     parent_end, child_end = socket.socketpair()
     if not os.fork():
         try:
@@ -61,7 +69,12 @@ def main(address: str, configuration: str, cluster_id: str, seconds: str, *comma
 
 
 def _isolate(address: str, configuration: Path, cluster_id: str, parent: socket.socket) -> None:
-    """Enter the namespaces, and send the parent a socket that listens on the address there."""
+    """Enter the namespaces, and send the parent a socket that listens on the address there.
+
+    Without an address only the mounts are isolated, and no socket is sent. An unprivileged user can create the
+    namespaces only together with a user namespace, in which it keeps its own ids. Under sudo, the process returns to
+    the invoking user once the namespaces are set up.
+    """
     user = os.getuid()
     group = os.getgid()
     namespaces = _NEW_MOUNTS | _NEW_NETWORK * bool(address)
@@ -114,6 +127,7 @@ def _listen(address: str) -> socket.socket:
     """Give the new network's loopback the address, and listen on it."""
     listener = socket.socket(_family(address))
     packed = socket.inet_pton(listener.family, address)
+    # The packed values are Linux's `ifreq` and, for an IPv6 address, `in6_ifreq`. The flag 1 is IFF_UP.
     fcntl.ioctl(listener, _SIOCSIFFLAGS, struct.pack("16sH22x", b"lo", 1))
     if listener.family == socket.AF_INET6:
         fcntl.ioctl(listener, _SIOCSIFADDR, struct.pack("16sIi", packed, 128, socket.if_nametoindex("lo")))

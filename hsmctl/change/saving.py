@@ -111,6 +111,10 @@ def with_save_advice(plan: Plan) -> Plan:
 def saving_playbook(playbook: Playbook, use: Callable[[NewSettings], None]) -> Playbook:
     """Return the playbook extended by a runner for the step that saves settings.
 
+    A playbook has the function that runs each kind of step, and a `check_result` that is called after the last one. A
+    failure to save is kept as a step result, so that the remaining steps still run; `check_result` then raises Partial
+    with the command that saves the settings.
+
     Args:
         use: Is called with the settings once they are saved, so that the running process can apply them.
     """
@@ -143,8 +147,12 @@ def has_saved(step: Step, results: StepResults) -> bool:
 def context_with(context: Context, new_settings: NewSettings | None) -> Context:
     """Return the context as it will be once these settings are saved; no file is changed.
 
-    Settings without a section change the context itself. Otherwise the section is removed, renamed or given the new
-    values. A section that does not exist yet starts as a copy of the one that `like` names, or else empty.
+    `context.cluster` has the sections by name. Settings without a section change the context itself. Otherwise the
+    section is removed, renamed or given the new values.
+
+    A section that does not exist yet starts as a copy of the section named in `like`, or else empty. For example, two
+    clusters with the Name tag `orders` share the section `orders`. To change only one of them, a section is added under
+    its id with `like="orders"`, so that it keeps its other settings.
     """
     if new_settings is None:
         return context
@@ -173,7 +181,8 @@ def _with_moved_section(
 ) -> dict[str, ClusterEntry]:
     """Return the sections after one was renamed to `new_name`, or removed if that is empty.
 
-    If the section does not exist, the one that its `like` names is copied instead.
+    If the section does not exist, the cluster has been sharing the one named in `section.like`. That one stays for the
+    other clusters, and is copied to the new name.
     """
     moved_sections = dict(sections)
     entry = moved_sections.pop(section.name, None) or sections.get(section.like)

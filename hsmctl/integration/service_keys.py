@@ -55,12 +55,17 @@ if TYPE_CHECKING:
 def find_replicas(connection: Connection, cluster: str, token: str) -> tuple[Replica, ...]:
     """Return the replicas that hold a service's keys: all HSMs of a lab cluster, or else a single token.
 
-    In the lab, each HSM can be opened as a token (`hsms_are_tokens`), and all HSMs of the cluster are returned unless a
-    token is named. Otherwise the token is chosen among the entries under `tokens` in the context, by cluster and by
-    name. If no entry of the given cluster has the name, the name is ignored.
+    The *context* is the settings in use, and its *entries* under `tokens` each give a PKCS#11 token a name and perhaps
+    a cluster. In the lab, each HSM can be opened as a token (`hsms_are_tokens`), and all HSMs of the cluster are
+    returned unless a token is named.
 
-    A real cluster without an entry gets a token that is named by the cluster's id. If nothing is given and the context
-    has no entries, the context's cluster or the only one is used.
+    Otherwise the cluster is settled first. A `token` that is a cluster id, and the name of no entry, counts as the
+    cluster. If nothing is given and there are no entries, the context's cluster or the only one is used; if the context
+    names no cluster and also lacks a client host or a crypto user (`missing_setting`), that is reported instead. A real
+    cluster needs no entry: without one, it gets a token that is named by the cluster's id.
+
+    In the remaining cases the entries are narrowed down by cluster, then by name. If no entry of the given cluster has
+    the name, the name is ignored. Several entries of one cluster are not ambiguous, and the first is taken.
 
     Raises Conflict if nothing matches, and UsageError if the choice is ambiguous.
 
@@ -164,7 +169,8 @@ class ServiceKeys:
     replicas: tuple[Replica, ...]
     login: Login
     names: tuple[KeyName, ...] | None
-    """The keys to search for, together with their related objects; None lists all keys."""
+    """The keys to search for; None lists all keys. The search also finds their related objects: those with the same
+    label or id, and the other half of each pair."""
 
     @property
     def pin(self) -> str:

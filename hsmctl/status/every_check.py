@@ -63,7 +63,15 @@ class EveryCheck(Service):
     ) -> tuple[ClusterStatus, ...]:
         """Return the status of every cluster, worst first. A check that fails or is late loses only its own result.
 
+        The plain status is read first, without its optional query of a client host (`host=False`). The two checks then
+        run for each cluster that serves clients. The others, and those whose facts could not be read, keep their plain
+        status.
+
         Raises HsmctlError if the clusters could not be listed; see `StatusChecks.read_statuses`.
+
+        Args:
+            may_prompt: Whether the sync check may ask for passwords. Otherwise only the crypto users with a stored
+                password list their keys.
         """
         deadline = self.clock.monotonic() + options.seconds
         status_checks = self.use(StatusChecks)
@@ -95,9 +103,11 @@ class EveryCheck(Service):
         return worst_first(joined_statuses)
 
     def _can_list_keys(self, cluster: Cluster) -> bool:
+        """Return whether the settings have a client host or a token through which to log in to the HSMs."""
         return EvidenceLevel.LOGIN in default_levels(self.connection.context_of(cluster))
 
     def _check_keys(self, cluster: Cluster, until: float, *, may_prompt: bool) -> CoverageReport:
+        """Run the sync check with every level of evidence: AWS's API, a client host, and a crypto user's login."""
         levels = frozenset(EvidenceLevel)
         return self.use(SyncChecks).check_cluster(cluster, levels, deadline=until, may_prompt=may_prompt)
 
@@ -111,7 +121,11 @@ def _with_checks(
     report: Outcome[CoverageReport] | None,
     hosts: Outcome[dict[str, Outcome[tuple[ClientFinding, ...]]]],
 ) -> Facts:
-    """Return the facts with the results of both checks. If the sync check failed, the earlier key counts stay.
+    """Return the facts with the results of both checks.
+
+    The report of a successful sync check replaces `coverage`, which held only the key counts. If the check failed,
+    those counts stay, and its error goes into `own_check`, which the status shows as "keys not checked". If the client
+    check failed as a whole, each client host gets that error.
 
     Args:
         report: The result of the sync check; None if it was not run.

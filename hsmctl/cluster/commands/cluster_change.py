@@ -147,6 +147,8 @@ def delete(session: Session, cluster: str | None, waivers: Waivers, options: Cha
 def wait(session: Session, cluster: str | None, state: str) -> int:
     """Wait until a cluster reaches a state. Also waits until no HSM is being added or removed."""
     selected = session.connection.account.cluster_or_only(cluster)
+    # Until a new cluster is activated, anyone who reaches its HSM can set the admin's password. `risk` holds the
+    # warning about that, which is printed at the end or with any error.
     session.out.risk = takeover_warning(selected)
 
     def has_reached_state(current: Cluster) -> bool:
@@ -266,8 +268,9 @@ def scale(
         hsms = session.connection.use(Hsms)
         zones = session.connection.use(HsmZones)
         zones.read_ahead()
-        # `blocked` counts for each zone the clients that could not reach it; in `avoided` zones AWS will probably
-        # create no HSM.
+        # Three things decide how --to spreads the HSMs. `blocked` counts for each zone the clients that could not reach
+        # it. In `avoided` zones AWS will probably create no HSM. Among equal zones, those come first that had HSMs
+        # before the cluster was scaled to 0 (`old_addresses`).
         blocked = session.blocked_zones(session.connection, selected) if total else {}
         avoided = zones.doubts(selected).avoided
         wanted = wanted_counts(selected, total, per_zone, hsms.old_addresses(selected), blocked, avoided)

@@ -224,7 +224,11 @@ def check_ca_steps(authority: Mapping[str, str]) -> tuple[Step, ...]:
 
 
 def fetch_step() -> Step:
-    """Return the step that waits for the CSR of the first HSM and fetches it."""
+    """Return the step that waits for the CSR of the first HSM and fetches it.
+
+    `Effect.WAIT` marks any step that changes nothing in AWS and can be repeated. The steps that verify and sign have it
+    too.
+    """
     return Step(
         action=ClusterAction.WAIT_CSR,
         says="fetch the CSR and the certificates",
@@ -242,7 +246,11 @@ def verify_step(identity: Mapping[str, str]) -> Step:
 
 
 def verify_uses(step: Step) -> Uses:
-    """Return the files or the setting from which a hardware check takes its root certificates."""
+    """Return the files or the setting from which a hardware check takes its root certificates.
+
+    `Uses` lists what a step depends on outside its plan: local files, PKCS#11 tokens and settings. Empty names in it
+    are ignored.
+    """
     if "skip" in step.inputs:
         return Uses()
     if step.inputs:
@@ -274,7 +282,11 @@ def sign_uses(step: Step) -> Uses:
 
 
 def submit_step(submission: Submission) -> Step:
-    """Return the step that calls InitializeCluster, which cannot be undone."""
+    """Return the step that calls InitializeCluster, which cannot be undone.
+
+    `Effect.DESTROY` marks such a step, so that resuming it needs a new confirmation. `states` are the cluster states in
+    which it may run.
+    """
     says = "send the signed certificate and the trust anchor to AWS"
     if submission.host and not submission.waived:
         says = f"check that {submission.host} reaches the HSM, then {says}"

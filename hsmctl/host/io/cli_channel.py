@@ -64,6 +64,11 @@ class CliProgram(Protocol):
 class CliChannel:
     """Runs commands with at most one user's login. It starts nothing before the first command.
 
+    The host's mode decides how a command runs. While it is AUTO, the first command tries the interactive mode and then
+    a single command, and records which worked. In the mode INTERACTIVE, `_dialog` is the open session; it is started
+    when first needed and serves until `close`. In the mode SINGLE there is no `_dialog`, and `_single` keeps the
+    logins, by cluster id, to repeat them for each command. `has_session` can still move such a channel to a session.
+
     It is not thread-safe.
     """
 
@@ -155,7 +160,10 @@ class CliChannel:
     def has_session(self) -> bool:
         """Try to open an interactive session with the current logins, and return whether that worked.
 
-        A failure that an earlier process has recorded is tested again, because one failed start must not block changes.
+        If the host is known to have the interactive mode, the session is just started. If the mode is unknown, it is
+        tested with a command that needs no login. So is a failure that an earlier process has recorded, because one
+        failed start must not block changes. A failure in this process, or a setting that demands single commands, is
+        final.
         """
         self.start()
         is_mode_untested = self._choice.mode is CliMode.AUTO or self._choice.is_remembered

@@ -1,8 +1,8 @@
 """`hsmctl lab up`: starts the lab, an emulated CloudHSM on this machine, and creates its cluster.
 
 The cluster is created with the same steps as a real one, and an interrupted `lab up` continues where it stopped. This
-file checks the options and prints the result; `LabRunner` does the work. `typed(NAME)` tells whether the user gave an
-option on the command line.
+file checks the options and prints the result; `LabRunner` does the work. `was_typed(NAME)` tells whether the user gave
+an option on the command line.
 """
 
 from __future__ import annotations
@@ -234,8 +234,13 @@ def _check_can_harden(options: LabOptions, *, empty: bool) -> None:
 def _merge_with_existing(requested: LabOptions, existing: LabOptions | None) -> LabOptions:
     """Return the options of the existing lab, overridden by those that the user gave on the command line.
 
-    If there is no lab yet, `existing` is None and the requested options are returned; for a new demo lab it is `DEMO`.
-    An existing lab cannot change its options, so its start is refused if the result differs from them.
+    An existing lab cannot change its options, and its start is refused if the result differs from them. Defaults must
+    therefore not override anything: after `lab up --hsms 5`, a plain `lab up` keeps five HSMs, while `lab up --hsms 3`
+    is refused.
+
+    Args:
+        existing: The options of the existing lab, or the preset `DEMO` for a new demo lab. If it is None, there is no
+            lab yet and the requested options are returned.
     """
     typed_names = {name for name in _PARAMETER_NAMES if was_typed(_PARAMETER_NAMES[name])}
     if existing and requested.key_changes and not existing.key_changes:

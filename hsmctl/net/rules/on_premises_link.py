@@ -41,7 +41,11 @@ class SiteLink:
 
 
 def check_vpn_link(snapshot: Snapshot, vpn_id: str, site: Endpoint, hsm: Endpoint) -> SiteLink:
-    """Check a VPN connection for packets between the client and the HSM."""
+    """Check a VPN connection for packets between the client and the HSM.
+
+    A VPN that the snapshot lacks is reported as belonging to an account or region that was not read. `site.prefixes[0]`
+    is the range around the client's address that a suggested static route should cover.
+    """
     vpn = (snapshot.vpns or {}).get(vpn_id)
     if vpn is None:
         return SiteLink(HopKind.VPN, vpn_id, (other_account_finding("VPN connection", vpn_id, Direction.BOTH),))
@@ -53,8 +57,12 @@ def check_association_links(
 ) -> Iterator[SiteLink]:
     """Yield a checked link for each suitable virtual interface of the association's Direct Connect gateway.
 
-    A transit gateway needs transit interfaces, and other gateways private ones. If there is none, one link is yielded
-    whose finding says why.
+    An association joins a Direct Connect gateway (`gateway_id`) to a transit gateway or a virtual private gateway
+    (`associated_id`). A transit gateway needs transit interfaces, and other gateways private ones.
+
+    If there is none, one link is yielded whose finding says why. It claims that the interface is missing only if the
+    snapshot proves that. If the list of interfaces is absent or incomplete, or an interface's type is unknown, a
+    suitable one may exist, and the finding says what was not read.
     """
     gateway_id = association.gateway_id
     if snapshot.virtual_interfaces is None:
