@@ -3,6 +3,9 @@
 Each function gets the `FormSituation` (the command's fields and the screen's selection) and returns a `Layout`, a
 function that builds the form from the current values. If the keys were typed instead of selected, the command's
 generated default form is used. The *halves* of a row are its objects: one key, or both keys of a pair.
+
+`with_remaining_fields` puts the given fields first and the command's other fields after them, with the optional ones
+folded under "Advanced". A `Pick` is a value that a field offers.
 """
 
 from __future__ import annotations
@@ -31,7 +34,13 @@ _OLD_KEY = (
 
 
 def set_attributes(situation: FormSituation) -> Layout:
-    """Offer to turn each use of the key on or off. Other attributes can be typed."""
+    """Offer to turn each use of the key on or off. Other attributes can be typed.
+
+    `key.attributes` has the names of the boolean attributes that are true. Each offer reverses a present value, such as
+    `sign=false` for a key that can sign. `extractable` is offered only as false, because PKCS#11 does not let it become
+    true again. `trusted` is offered only for a key that can wrap, because it allows wrapping the keys that demand a
+    trusted one. The field `pair` is shown only if the selected row is a pair.
+    """
     form = situation.form
     key = chosen_key(situation)
     if key is None or key.identity.object_class not in POSSIBLE_USES:
@@ -58,7 +67,13 @@ def share_keys(situation: FormSituation) -> Layout:
 
 
 def rotate_key(situation: FormSituation) -> Layout:
-    """Ask what becomes of the old key, and for the one label that this needs."""
+    """Ask what becomes of the old key, and for the one label that this needs.
+
+    The choice `old_key` exists only in the form, and stands for three options of the command. "keep" asks for the new
+    key's `label`. "disable" does too, and passes `disable_old` as a `fixed` value, which is one that is not asked for.
+    "rename" asks for the old key's next label, `rename_old`. If the user has typed one of these options, the choice
+    could contradict it, so the default form is used.
+    """
     form = situation.form
     key = chosen_key(situation)
     if key is None or {"label", "rename_old", "disable_old"} & situation.typed.keys():
@@ -67,18 +82,18 @@ def rotate_key(situation: FormSituation) -> Layout:
     label = str(key.identity)
 
     def layout(values: FieldValues) -> Form:
-        old_key = first(values, "old_key")
+        old_key_choice = first(values, "old_key")
         new_label_field = field_for_new_label(form["label"], label, taken_labels, values)
         old_label_field = field_for_new_label(form["rename_old"], f"{label}-old", taken_labels, values)
         fields = with_remaining_fields(
             situation,
             Field(name="old_key", label="Old key").as_choice(_OLD_KEY),
-            replace(new_label_field, label="New key's label", hidden=old_key == "rename"),
-            replace(old_label_field, label="Old key's label", hidden=old_key != "rename"),
+            replace(new_label_field, label="New key's label", hidden=old_key_choice == "rename"),
+            replace(old_label_field, label="Old key's label", hidden=old_key_choice != "rename"),
             replace(form["disable_old"], hidden=True),
         )
         fixed: FieldValues = {}
-        if old_key == "disable":
+        if old_key_choice == "disable":
             fixed = {"disable_old": ("yes",)}
         introduction = "Creates a key of the same type, size and uses. The old key is not deleted."
         return replace(form, help=introduction, fields=fields, fixed=fixed)

@@ -30,7 +30,12 @@ LONGEST_WAIT = 10.0
 
 
 class KeyQueue:
-    """The keys and pasted texts that were not delivered yet."""
+    """The keys and pasted texts that were not delivered yet.
+
+    Its public attributes serve other code. The confirmation window refuses a key whose `pressed_at` is less than
+    `reaction_seconds` after the plan appeared, because that key was typed ahead. `skipped_form` lets a script of keys
+    leave out the Enter that was meant for a form which never opened.
+    """
 
     def __init__(self, app: App[Any], deliver: Callable[[Key | Paste | MouseEvent], Awaitable[None]]) -> None:
         self._app = app
@@ -80,7 +85,12 @@ class KeyQueue:
                 await _wait_until_handled(node)
 
     async def flush(self) -> None:
-        """Deliver the waiting keys, unless the window they are meant for is still to come."""
+        """Deliver the waiting keys, unless the window they are meant for is still to come.
+
+        The app also calls this whenever the top screen changes. A new screen first gets time to handle its messages and
+        so set its focus; otherwise the key would reach the wrong widget. The loop then starts over, because the top
+        screen may have changed again meanwhile.
+        """
         while self._waiting and self._app.screen_stack and not self._is_holding_keys:
             screen = self._app.screen
             if screen is not self._focused_screen:

@@ -105,7 +105,11 @@ class FilterLine(Horizontal):
 
 
 class CommandLine(Vertical):
-    """Takes a command or screen by name, with completion."""
+    """Takes a command or screen by name, with completion.
+
+    A completion is a whole line, of which the row above the input shows only the last word. The mouse wheel scrolls
+    that row: `_skipped` counts the completions that are out of view on the left, and `_offered` has the others.
+    """
 
     DEFAULT_CSS = """
     CommandLine {
@@ -177,7 +181,11 @@ class CommandLine(Vertical):
             yield self._input
 
     def on_mount(self) -> None:
-        """Start with the given text."""
+        """Start with the given text.
+
+        If the text is a command followed by a space, the completions are those of that command's argument. Tab then
+        cycles through all of them, even if the text already has an argument.
+        """
         name, space, _ = self._beginning.partition(" ")
         self._show_completions(name + space)
         if space:
@@ -226,6 +234,7 @@ class CommandLine(Vertical):
 
     def on_click(self, event: Click) -> None:
         """Take the clicked completion; run it if it is already in the line."""
+        # The column at which each shown word ends, counting the two spaces after it.
         ends = accumulate(len(line.rpartition(" ")[2]) + 2 for line in self._offered)
         line = next((line for line, end in zip(self._offered, ends, strict=True) if event.screen_x < end), None)
         if line and event.widget is self._candidates:

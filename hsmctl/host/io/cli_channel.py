@@ -180,8 +180,9 @@ class CliChannel:
     def require_session(self, lines: Sequence[str]) -> None:
         """Open an interactive session as `has_session` does, for the commands in `lines`.
 
-        Raises:
-            NoSession: there is none. The hint has the commands to type.
+        Raises NoSession if there is none. Its hint lists what the operator can type by hand instead: the logins, then
+        `skipped_lines`, where `CliSession` has noted commands such as the one that creates a quorum token, then
+        `lines`.
         """
         if self.has_session():
             return

@@ -143,9 +143,10 @@ class OverviewScreen(ClusterBaseScreen):
         return ""
 
     def _concerns_selection(self, problem: Problem) -> bool:
-        """Return whether a problem, or one of its consequences, concerns the selected HSM or client.
+        """Return whether a problem, or one of the problems that follow from it, concerns the selected HSM or client.
 
-        If neither is selected, every problem does.
+        A problem concerns an HSM if it names the HSM, or if it is a blocked network path that cuts a client off from
+        it. If the selection is in neither the zone cards nor the client table, every problem counts.
         """
         related_problems = (problem, *problem.consequences)
         if self._selection_widget is self._zones:
@@ -191,6 +192,7 @@ class OverviewScreen(ClusterBaseScreen):
         self.verdict.draw(cache(self._verdict))  # it shows no age, so the same lines serve until there is new data
         self._problems_panel.show(self.cluster_problems())
         self._show_finished_repair()
+        # On a tall screen, the class "-calm" makes the style sheet show the plot of sessions.
         self._sessions.set_class(not (self._problems_panel.display or self._repair_panel.display), "-calm")
         if self.table.current and self.focused is None:
             self.set_focus(self._selection_widget or self.table)
@@ -231,7 +233,11 @@ class OverviewScreen(ClusterBaseScreen):
         self.reload()
 
     def action_open(self) -> None:
-        """Open the selected HSM, the paths of the selected client, the evidence of the problem, or the HSMs."""
+        """Open the selected HSM, the paths of the selected client, the evidence of the problem, or the HSMs.
+
+        If there is no problem and a repair has just ended, open the Sync tab instead of the HSMs, because it lists the
+        repair's steps.
+        """
         if self._selected_hsm:
             self.action_go("hsm", self._selected_hsm)
         elif self._selected_client:
@@ -272,6 +278,10 @@ class OverviewScreen(ClusterBaseScreen):
 
     @on(Table.Left)
     def _focus_adjacent_widget(self, event: Table.Left) -> None:
+        """Move the selection on when the cursor leaves a table past its first or last row.
+
+        From top to bottom, the widgets are the zone cards, the problem table and the client table.
+        """
         if event.upwards:
             self._select_first_available((self.table, self._zones))
         else:
@@ -279,11 +289,13 @@ class OverviewScreen(ClusterBaseScreen):
 
     @on(ZoneCards.Left)
     def _focus_below_zones(self) -> None:
+        """Move the selection to the next table when the cursor leaves the zone cards downwards."""
         self._select_first_available((self.table, self._clients))
 
     def _select_first_available(self, widgets: Sequence[Widget]) -> None:
         """Move the selection to the first of these widgets that has something to select and is not focused."""
         for widget in widgets:
+            # `counts[0]` is the number of rows that the table shows.
             is_empty = isinstance(widget, Table) and not widget.counts[0]
             if widget.focusable and not is_empty and widget is not self.focused:
                 self.set_focus(widget)
@@ -368,7 +380,11 @@ class OverviewScreen(ClusterBaseScreen):
         self._zones.show(figures_by_zone(self.cluster, self.fleet), room)
 
     def _verdict(self, room: Size) -> list[Spans]:
-        """Return the banner, followed by a line with a symbol for each area of the cluster's health."""
+        """Return the banner, followed by a line with a symbol for each area of the cluster's health.
+
+        An area whose mark is None has nothing to report, and gets a muted dash. The line is a sequence of spans, each a
+        text and its colour role.
+        """
         cluster = self.cluster
         note = " · ".join(filter(None, (cluster.cluster_id, cluster.hsm_type, cluster.mode.replace("_", "-"))))
         areas: list[Span] = [SPACE]
@@ -386,6 +402,7 @@ class OverviewScreen(ClusterBaseScreen):
                 bullet = ("–", TextRole.MUTED)
             areas += [bullet, (f" {name}{gap}", name_role)]
         areas[-1] = areas[-1][0].rstrip(), areas[-1][1]
+        # The last area is that of the certificates; its title is shortened if the line does not fit.
         if sum(len(text) for text, _ in areas) > room.width:
             areas[-1] = " Certs", areas[-1][1]
         most_lines = 2 if self.has_class("-tall") or not self.table.rows.items else 1
