@@ -420,7 +420,14 @@ def key_rows(
         return default_sync
 
     def report_of(key: Key) -> ReportedKey | None:
-        """Find a key's report. A key newer than the reports must not get that of another user's key of that name."""
+        """Return the one report that matches a key, or None.
+
+        The reports are those of the screen's listing, or else of the check.
+
+        A key without an `owner` was listed only over PKCS#11, so `user` sees it. If `user` cannot see the reported key,
+        the report is about another user's key of the same name, and this key is newer than the reports. It then gets
+        none.
+        """
         report = only_match(key, reports or checked_reports)
         if report and report.owner and not key.owner and not report.is_visible_to(user):
             return None
