@@ -156,9 +156,14 @@ class Command(Advice):
         )
 
     def in_context(self, context: ShellContext) -> Command:
-        """Return the command with the options of this context, unless it already has a context.
+        """Return the command with the options of this context, unless it already has another context.
 
-        A `key` or `token` command also inherits the --on and --crypto-user that the operator typed.
+        A command whose context has the same options gets the new context, which may know more cluster names. A command
+        with other options belongs to another context, and stays as it is.
+
+        A command without a context gets this one, and may take more from the running command, `context.typed`. With
+        `repeats` and the same verb, it becomes a corrected copy of that command. Otherwise, if both work on one token,
+        it inherits the --on and --crypto-user that the operator typed.
         """
         if self.context is not None and self.context.options == context.options:
             return self.with_changes(context=context)  # which may know the cluster's name by now
@@ -175,8 +180,15 @@ class Command(Advice):
     def _repeat(self, typed: Command, context: ShellContext) -> Command:
         """Return the command that the operator typed, with this command's arguments and options applied.
 
-        If the operator typed --confirm, the typed arguments stay, because the confirmation is for them. A suggestion
-        about another object brings its own --confirm, which is kept only if one was typed.
+        --confirm carries a word that confirms a change of one particular object, so it needs three cases.
+
+        If the operator typed no --confirm, this command's own is dropped: a suggestion must not confirm what the
+        operator has not.
+
+        If only the operator's command has one, the typed arguments stay, because the confirmation is for them.
+
+        If both have one, the suggestion is about another object, and its arguments and its --confirm replace the typed
+        ones.
         """
         arguments = self.arguments
         options = dict(self.options)
@@ -294,7 +306,12 @@ def join_text(separator: str, texts: Iterable[str]) -> str:
 
 
 def advice_lines(label: str, text: str) -> list[str]:
-    """Format advice behind a label such as `hint: `. A command ends its line, so that it can be pasted alone."""
+    """Format advice behind a label such as `hint: `. A command ends its line, so that it can be pasted alone.
+
+    After a command, the text is broken at a comma that directly follows it, or else before the next clause that begins
+    with or, if, then or else. So "COMMAND, then wait" gives the lines "COMMAND" and "then wait", the second one
+    indented.
+    """
     lines = [label]
     has_command = False
     for part in parts_of(text):

@@ -52,10 +52,15 @@ class Operations:
     def apply(self, plan: Plan, playbook: Playbook) -> Iterator[Event]:
         """Start the plan as an operation and run it; yields events.
 
-        Raises:
-            Conflict: the plan is too old, a precondition is not met, another operation on the same target is open, or
-                another process is changing the target.
-            Denied: the context refuses changes, or the caller's account is not the plan's.
+        Nothing is recorded until all checks have passed. `playbook.starting` gives the steps what was typed when the
+        plan was confirmed, such as the reason for a waiver, and may refuse the start. Open operations are looked for
+        while the lock is held, so that no other process can start one in between. `upgrade_steps` fills in what a step
+        lacks if an earlier version planned it.
+
+        Raises Conflict if the plan is too old, a precondition is not met, another operation on the same target is open,
+        or another process is changing the target.
+
+        Raises Denied if the context refuses changes, or the caller's account is not the plan's.
         """
         break_glass = self.guard()
         # A change must not rely on cached responses of AWS.
@@ -74,6 +79,10 @@ class Operations:
 
     def resume(self, operation_id: str, playbook: Playbook, *, confirmed: bool) -> Iterator[Event]:
         """Continue an open operation at its first unfinished step; yields events.
+
+        The operation is read again once the lock is held, because another process may have finished it meanwhile.
+        `prepare_resume` checks that the names in the remaining steps still mean the same files, hosts and tokens.
+        `playbook.resuming` checks again what was found out only once, during planning.
 
         Raises Conflict if it is not open, a precondition is not met, it is unknown whether a step happened, or a step
         would use other files, hosts or tokens than were planned.
@@ -162,7 +171,10 @@ class Operations:
         return operation
 
     def open_on(self, plan: Plan) -> tuple[Operation, ...]:
-        """Return the open operations on the plan's target."""
+        """Return the open operations on the plan's target, in the plan's account.
+
+        Once an operation has created a cluster, its `target` is that cluster, so it blocks plans for the new cluster.
+        """
         return tuple(
             operation
             for operation in self.current()
@@ -173,7 +185,8 @@ class Operations:
     def with_preconditions(self, plan: Plan) -> Plan:
         """Return the plan with a failed precondition for each open operation on its target.
 
-        If the journal is damaged, a warning is added, because such an operation may be missing.
+        If the journal is damaged, a warning is added, because such an operation may be missing. `without_unsafe_advice`
+        withholds any advice to make the change by hand while another check refuses the change.
         """
         preconditions = (*map(self._blocking_precondition, self.open_on(plan)), *plan.preconditions)
         warnings = (*plan.warnings, *self.damage_warnings())

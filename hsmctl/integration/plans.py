@@ -81,6 +81,11 @@ class IntegrationPlans(Service):
     def apply(self, options: IntegrationOptions) -> PlannedIntegration:
         """Plan to create an integration, or to update or repair one from its record and these options.
 
+        The options are merged into the host's record of that name (`before`; None for a new integration), and the
+        missing settings are filled in. The result must not clash with the host's other integrations. hsmctl then logs
+        in to the HSM to verify the PIN, and `KeyPlanner` chooses the existing keys to use and the new ones to generate.
+        With --csr-out the plan only creates keys and signing requests; otherwise it also sets up the host.
+
         Raises UsageError if an option is missing or invalid, Conflict if the host or a key does not allow the change,
         and Denied if hsmctl is not root on the host or the PIN was refused.
         """
@@ -104,7 +109,12 @@ class IntegrationPlans(Service):
             return self._plan_setup(change, key_planner, host)
 
     def remove(self, name: str, host_name: str) -> Plan:
-        """Plan to remove everything that hsmctl wrote on the host for this integration. The HSM is not contacted."""
+        """Plan to remove everything that hsmctl wrote on the host for this integration. The HSM is not contacted.
+
+        `file_changes` leads from the files and marked blocks that hsmctl still owns (`own_parts`) to none. A file that
+        somebody has replaced with their own is kept, with a warning. Broken symbolic links are read too (`dangling`),
+        because hsmctl must not delete or replace them either.
+        """
         integration = self.use(IntegrationRecords).find(name, host_name)
         with self.use(ServiceHosts).open(integration.host) as host:
             host.check_root()
@@ -364,6 +374,9 @@ def _verify_login(integration: Integration, service_keys: ServiceKeys) -> Integr
     """Log in once to verify the PIN, and return the integration with the token's label and slot.
 
     If a wrong PIN reached the host, every worker process would try it, and so lock the crypto user.
+
+    The slot is taken from the token only for Java's SunPKCS11, whose configuration selects a token by slot and not by
+    label. A lab cluster, which has no `token`, keeps the label of the service's own SoftHSM copy.
     """
     if integration.library is HsmLibrary.PKCS11_ENGINE and len(service_keys.pin.encode()) > _LIBP11_MAX_PIN_BYTES:
         why = f"{integration.library} reads {_LIBP11_MAX_PIN_BYTES} bytes, including the user's name"
@@ -389,6 +402,8 @@ def _check_other_sites(
     try:
         sites = other_sites(host, replace(integration, shares_port=False, opens_port=False), before)
     except Conflict as error:
+        # The sites could not be read: `unread` makes an unknown finding, and `required` a precondition that fails on
+        # it.
         return integration, [required(*NO_SITE_HIDDEN, [unread("other sites", error)])], []
     preconditions = [required(*NO_SITE_HIDDEN, [sites.finding()])]
     preconditions += [

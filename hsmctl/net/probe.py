@@ -71,7 +71,12 @@ class NetProbes(Service):
                     self._store(cluster_id, results)
 
     def _store(self, cluster_id: str, results: Sequence[tuple[ProbePair, Outcome[ProbeResult]]]) -> None:
-        """Store the results in the cluster's history, except those of other clusters' hosts."""
+        """Store the results in the cluster's history, except those of other clusters' hosts.
+
+        `host_names` selects the hosts that the settings assign to this cluster; a host that is not in the settings at
+        all is not excluded. `probes_to_store` keeps only the results that should replace the stored ones. It leaves out
+        hosts that are down, and all ports but the first HSM port, the only one that Client SDK 5 needs.
+        """
         history = self.connection.history
         now = self.clock.now()
         memory = recall_if_readable(history, cluster_id, now)
@@ -81,7 +86,7 @@ class NetProbes(Service):
         remember(history, cluster_id, memory, list(probes_to_store(cluster_results, memory.observations, now)))
 
     def recently_blocked(self, cluster_id: str) -> list[PastProbe]:
-        """Return the stored probes that are the latest of their path, recent, and blocked."""
+        """Return the latest stored probe of each client and HSM, if it was blocked and is at most 24 hours old."""
         now = self.clock.now()
         probes = past_probes(recall_if_readable(self.connection.history, cluster_id, now).observations)
         return [probe for probe in probes if probe.verdict is NetVerdict.BLOCKED and now - probe.at <= RECENT]
@@ -148,7 +153,11 @@ class NetProbes(Service):
 
 
 class _HostConnection:
-    """The connection to one client host, opened when it is first needed."""
+    """The connection to one client host, opened when it is first needed.
+
+    The probes of that host share it across threads. The first one connects while the others wait, and all get the same
+    host or the same error. SSH's ConnectTimeout may extend the deadline (`extendable`).
+    """
 
     def __init__(self, connection: Connection, client: str, deadline: float) -> None:
         self._hosts = connection.hosts

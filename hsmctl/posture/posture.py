@@ -240,7 +240,12 @@ class PostureChecks(Service):
         return outcomes
 
     def _account_readers(self) -> Mapping[str, Callable[[], object]]:
-        """Return the reader of each fact about the account and the region."""
+        """Return the function that reads each fact about the account and the region, by the fact's name.
+
+        `copies` are the backups' copies in other regions, `stores` the KMS key stores, and `watches` the EventBridge
+        rules and metric filters that match deletions in CloudHSM. Some of these facts are read once here and then given
+        to every cluster, if `ClusterFacts` has a field of their name.
+        """
         iam = self.use(AwsAccountAccess)
         records = self.use(AwsAccountRecords)
         vpcs = self.use(AwsVpcSettings)
@@ -263,7 +268,11 @@ class PostureChecks(Service):
     def _cluster_readers(
         self, cluster: Cluster, needed: frozenset[str], deadline: float
     ) -> Mapping[str, Callable[[], object]]:
-        """Return the reader of each fact about a cluster."""
+        """Return the function that reads each fact about a cluster, by the fact's name.
+
+        `KEY_COVERAGE` is no fact of its own. If a rule needs it, the fact `policies` also says which HSMs have each
+        key.
+        """
         return {
             "policies": lambda: self._read_policies(cluster, with_keys=KEY_COVERAGE in needed),
             "network": lambda: self._network_access(cluster),
@@ -290,7 +299,11 @@ class PostureChecks(Service):
         return report
 
     def _read_audit_entries(self, cluster_id: str, deadline: float) -> Mapping[str, HsmLog]:
-        """Read the last 24 hours of each HSM's audit log. Raises an error if nothing could be read or understood."""
+        """Read the last 24 hours of each HSM's audit log. Raises an error if nothing could be read or understood.
+
+        A log of up to `MEDIUM_LOG` entries is read whole. A larger one is read only in part, so failed logins are
+        searched for separately.
+        """
         now = self.clock.now()
         since = now - timedelta(days=1)
         streams = self.use(AwsAuditLog).streams(cluster_id, since)
@@ -330,7 +343,12 @@ class PostureChecks(Service):
         return BackupSharing(accounts=accounts, marked=marked)
 
     def copies_elsewhere(self) -> BackupCopies:
-        """Read the backups of all other regions, and keep the copies from this one."""
+        """Read the backups of all other regions, and keep the copies from this one.
+
+        Each other region ends up in one of three fields: `regions` if it was read, `denied` if a service control policy
+        forbids it, and `unread`, with the error, after any other failure. `failed` has the copies that failed their
+        last restore test (a *drill*), or whose source backup did.
+        """
         home_region = self.account.region
         other_regions = [region for region in self.aws.regions() if region != home_region]
         copies: list[Backup] = []
@@ -362,6 +380,9 @@ class PostureChecks(Service):
         A registered client is one whose `source`, such as an instance id or an address, is in the context. `families`
         are the IP versions of the clients, by default IPv4. `exposure` has the other sources that the network lets in,
         and `hosts` the EC2 instances among them.
+
+        `snapshot` here is the subnets, routes, ACLs and security groups that were read from AWS. `members_known` says
+        that it has every network interface of the security groups that the HSMs admit.
         """
         entries = self.connection.context_of(cluster).clients
         clients = tuple(parse_client_source(entry.source, entry.name) for entry in entries if entry.source)

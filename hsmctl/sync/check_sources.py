@@ -54,6 +54,10 @@ def choose_sources(context: Context, request: SyncRequest, cluster_id: str | Non
 
     4. Otherwise only the evidence is read: all levels with `--client`, else the default ones.
 
+    In cases 2 and 3, a context with several tokens compares all of them (`all_tokens`), with three exceptions:
+    --replica names some (`request.names`), the context is the lab, or `reads_tokens` asks about a cluster that none of
+    the tokens can be.
+
     Raises UsageError if the options do not fit together.
 
     Args:
@@ -90,13 +94,20 @@ def choose_sources(context: Context, request: SyncRequest, cluster_id: str | Non
 def has_evidence(context: Context, cluster_id: str | None) -> bool:
     """Return whether the context refers to a CloudHSM cluster, about which evidence can be collected.
 
-    Outside the lab, a context without a token (for this cluster) has nothing else to check, so the answer is True. Any
-    other context needs a client host or the setting `clusters`.
+    The first of these cases that applies decides:
 
-    A client host alone does not imply a cluster: it may be there only to reach tokens outside AWS. So a context with
-    tokens needs one more sign. It sets clusters, account, region or profile (`names_aws`). Or its only token has a
-    user, or comes with a setting that only a cluster needs, such as subnets. Or one of its tokens names a cluster or
-    uses CloudHSM's library (`is_cluster_token`).
+    1. Yes outside the lab if the context has no token, or none that can be the named cluster (`cluster_tokens`). There
+    is nothing else to check then.
+
+    2. No if it has neither a client host nor the setting `clusters`.
+
+    3. Yes if it has no tokens, or sets clusters, account, region or profile (`names_aws`). A client host alone is not
+    enough beside tokens, because it may be there only to reach tokens outside AWS.
+
+    4. Yes if its only token has a user, or comes with a setting that only a cluster needs, such as subnets
+    (`has_only_tokens` is then false).
+
+    5. Otherwise yes only if one of its tokens names a cluster or uses CloudHSM's library (`is_cluster_token`).
     """
     has_token = bool(cluster_tokens(context, cluster_id) if cluster_id else context.tokens)
     if not (has_token or context.conveniences.hsms_are_tokens):
@@ -133,5 +144,8 @@ def _compares_tokens(context: Context, cluster_id: str | None) -> bool:
 
 
 def required_users(context: Context) -> RequiredUsers:
-    """Return which crypto users must list their keys, and which need not, by one cluster's settings."""
+    """Return which crypto users must list their keys, and which need not, by one cluster's settings.
+
+    The keys of `count_only_users` may just be counted, and `retired_users` are meant to stay locked.
+    """
     return RequiredUsers.of(context.checked_users, (*context.count_only_users, *context.retired_users))

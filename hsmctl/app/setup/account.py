@@ -64,6 +64,18 @@ class AccountSetup:
     def run(self) -> Connection:
         """Sign in, save the context with its clusters, and return a connection to it.
 
+        The first connection uses an existing context or a new one, which has no name yet unless the operator gave one.
+        Its region is kept if it comes from --region or from a saved context. Otherwise it is at most a default of the
+        profile or the environment, so all regions are searched for clusters.
+
+        If a saved context has the same profile and region as the unnamed new one, that context is used instead of
+        saving a duplicate. Otherwise a name is derived from the profile.
+
+        After saving, the settings are loaded from the file again. The connection is replaced if the setting `clusters`
+        has changed. Otherwise it is kept, with its cached responses of AWS.
+
+        Raises UsageError for the lab's own context, which needs no setup.
+
         Raises HsmctlError if no profile has worked, or the file cannot be written.
         """
         name = self._flags.context or self._environ.get("HSMCTL_CONTEXT", "")
@@ -164,6 +176,10 @@ class AccountSetup:
     def _new_context(self, name: str, profile_name: str | None) -> Context:
         """Return a new context for a profile. If its endpoint is a lab, the context has `emulator` set.
 
+        Only an endpoint on this machine can be a lab. It is one if it is the endpoint of this machine's lab, if
+        --emulator was given, or if the operator confirms it. The operator is not asked about an endpoint that only
+        AWS_ENDPOINT_URL names.
+
         Raises UsageError if the endpoint is on this machine and is not confirmed to be a lab.
         """
         environ = self._environ
@@ -187,7 +203,7 @@ class AccountSetup:
         raise UsageError(f"the AWS endpoint {endpoint}", "it is localhost", fix)
 
     def _sign_in(self, context: Context) -> Connection:
-        """Open a connection to a context and, if it has a region, test its credentials."""
+        """Open a connection that caches AWS's responses and, if the context has a region, test its credentials."""
         connection = self._connect(settings_for(context, Flags(), self._environ))
         connection.account.keep_answers()
         if context.region:
@@ -195,7 +211,10 @@ class AccountSetup:
         return connection
 
     def _choose_region(self, connection: Connection) -> Connection:
-        """Search for clusters, and return a connection to their region; ask if there are several.
+        """Search all regions for clusters, and return a connection to the chosen region.
+
+        If exactly one region has clusters, it is chosen. If several have, the operator is asked. If none has, the
+        context's region stays, provided that it could be read; otherwise the operator is asked too.
 
         Raises HsmctlError if no region could be read, or none was chosen.
         """

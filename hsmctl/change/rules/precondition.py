@@ -1,8 +1,13 @@
 """Defines a precondition, or safety check: something that must be true before a plan or one of its steps starts.
 
 A `Precondition` is data, with the result of checking it, and is stored with the plan in the journal. It is first
-evaluated when the plan is made. If it has a `key`, the *reader* of that name, a function in the area's playbook,
-evaluates it again before each step.
+evaluated when the plan is made. To have it evaluated again before each step, the planner sets `key` to the name of a
+*reader*, a function that takes the precondition and returns it with a new result. The readers are registered in the
+*playbook*, beside the functions that run the steps.
+
+`inputs` is a dictionary of strings for the reader. It also carries flags: each of the four constants below is a name in
+it, whose presence marks a special kind of check. For example, `inputs={BY_HAND: "yes"}` marks a check whose fix
+bypasses hsmctl.
 
 The operator can *waive* some failed checks with an option and a reason, as in `--allow-outage REASON`. Such a check is
 `met`, although it does not `hold`.
@@ -24,7 +29,8 @@ LIMIT = "limit"
 BY_HAND = "by_hand"
 """The name of an input that marks a check whose fix is to make the change without hsmctl, and so without its checks."""
 ONLY_FOR_HSMCTL = "only_for_hsmctl"
-"""The name of an input that marks a check which a change by hand need not pass, such as that for a bundle file."""
+"""The name of an input that marks a check which only hsmctl needs, not a change made by hand. An example is the check
+that a file for quorum approvals was given."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -69,7 +75,7 @@ class Precondition:
 
     @property
     def limit(self) -> str:
-        """Return what it leaves out in every run, if anything."""
+        """What this check can never cover, such as keys that are only counted; empty if it is complete."""
         return self.inputs.get(LIMIT, "")
 
     @property

@@ -2,8 +2,10 @@
 
 The work is done by the service `Backups`. A command that reads converts its result to the dataclasses below, which are
 also the JSON output; a `View` ties each to its schema name and its text form. A command that changes something passes a
-function that makes the plan to `run_change`, which shows, confirms and runs it. A *drill* is a restore test of a
-backup.
+function that makes the plan to `run_change`, which shows, confirms and runs it.
+
+A *drill* is a restore test of a backup. A *parked* cluster has had all its HSMs deleted on purpose, so its keys exist
+only in a backup. `parking.risk` says what threatens that backup, such as its expiry.
 """
 
 from __future__ import annotations
@@ -84,7 +86,8 @@ class FreshnessRow:
 
     cluster_id: str
     freshness: str
-    """fresh, old, none, drill failed, or n/a if the cluster takes no backups or was just restored."""
+    """One of fresh, old, none, at risk, restore test failed, and n/a. "at risk" means that the last backup of a parked
+    cluster is missing or about to expire. "n/a" means that the cluster takes no backups or was just restored."""
     backup_id: str | None
     created: datetime | None
     age_seconds: int | None

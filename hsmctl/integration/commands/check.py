@@ -3,6 +3,9 @@
 An integration is a server or program on a client host that uses keys on an HSM. `IntegrationChecks` returns its
 findings. Each finding is the result of one check: `what` names the check, `says` is the message, and `fix` is the next
 step. `integration guide` reuses `exit_code` and `finding_lines`.
+
+A finding's `level` is BAD, UNKNOWN, WARN or OK, worst first; `worst` picks the worst of several, and UNKNOWN of none. A
+level has a symbol (`mark`) and a Nagios state, which is also called `level`.
 """
 
 from __future__ import annotations
@@ -65,7 +68,11 @@ def check(session: Session, names: tuple[str, ...], hosts: tuple[str, ...], pass
 
 
 def exit_code(findings: Sequence[Finding]) -> ExitCode:
-    """Return UNKNOWN if all findings are unknown, else NO for a bad one, PARTIAL for an unknown one, or OK."""
+    """Return the exit code for these findings. Warnings do not affect it.
+
+    It is UNKNOWN (3) if all findings are unknown or there are none. Otherwise it is NO (1) if one is bad, PARTIAL (6)
+    if one is unknown, and else OK.
+    """
     if all(finding.level is FindingLevel.UNKNOWN for finding in findings):
         return ExitCode.UNKNOWN
     return {FindingLevel.BAD: ExitCode.NO, FindingLevel.UNKNOWN: ExitCode.PARTIAL}.get(worst(findings), ExitCode.OK)

@@ -1,8 +1,10 @@
 """Defines what hsmctl remembers of a cluster between commands.
 
-Whenever a command reads something of a cluster (a sync check, `user list`, a connection test), its service stores one
-`Observation`, which has three parts. Its `scope` is what the command saw completely; each `Subject` in it is one part
-of the cluster, such as the keys of one crypto user. Its `findings` are what was wrong; the same problem has the same
+Whenever a command reads something of a cluster, its service stores one `Observation`. Examples are `user list`, a
+connection test, and a *sync check*, which tests whether all HSMs have the same keys and users.
+
+An observation has three parts. Its `scope` is what the command saw completely; each `Subject` in it is one part of the
+cluster, such as the keys of one crypto user. Its `findings` are what was wrong; the same problem has the same
 `problem_id` in every observation. Its `sightings` say what became of keys and users that earlier observations had
 reported.
 
@@ -10,7 +12,7 @@ For example, a check on Monday finds that the key `orders` of the user `billing`
 Tuesday cannot log in as `billing`: those keys are not in its scope, so the problem stays open. A check on Wednesday
 lists `orders` on every HSM, and its sighting `IN_ORDER` closes the problem.
 
-A `Memory` is the observations of one cluster. No list of problems is stored: `open_problems.py` derives it from them.
+A `Memory` is the observations of one cluster. No list of problems is stored: `open_problems.py` derive‌s it from them.
 """
 
 from __future__ import annotations
@@ -59,7 +61,8 @@ class Subject(NamedTuple):
 
 
 COUNTED_KEYS = Subject(Topic.CHECK, "counts")
-"""Marks a sync check that had no keys to list, because those of every crypto user may be compared by count."""
+"""Marks a sync check that only compared the HSMs' numbers of keys, and did not have to list any. The settings can
+exempt a crypto user's keys from being listed; this subject means that all users are exempt."""
 UNATTRIBUTED_KEYS = Subject(Topic.KEYS)
 """The keys without regard to their user. Any complete listing of keys covers this subject. Findings of earlier releases
 have it, because those did not store which user listed a key."""
@@ -130,6 +133,7 @@ class StoredFinding:
     name: str = ""
     """The key, user, policy or host; empty if only a sentence is known."""
     cause: str = ""
+    """A short name for the kind of problem, such as "missing", "lost" or "being copied"; it may be empty."""
     key: SeenKey | None = None
     is_partial: bool = False
     """Whether the key or user is not on every HSM."""
@@ -185,6 +189,7 @@ class Observation:
     verdict: str = ""
     """The overall result of a sync check; empty for other observations."""
     says: str = ""
+    """The sentence that goes with the `verdict` of a sync check."""
     key_count: ListedKeyCount | None = None
     unlisted_users: tuple[str, ...] = ()
     """The crypto users who may have keys that a sync check did not list."""
@@ -214,7 +219,8 @@ class Memory:
     check_times: frozenset[datetime] = frozenset()
     """The times of the recent sync checks that have an observation; any other check is by an earlier release."""
     rows_until: datetime = NEVER
-    """The time up to which the problems that earlier releases stored on this machine have been converted."""
+    """The time of the newest problem in the storage format of earlier releases that has been converted. Those releases
+    stored problems as rows on this machine. Only newer rows still have to become observations."""
 
     @property
     def position(self) -> datetime:
@@ -240,7 +246,8 @@ class Memory:
     def last_sufficient_check(self, user: str = "") -> Observation | None:
         """Return the newest sync check that counts as a run of the periodic key check, or None.
 
-        That is the result of `last_key_check`. Without a user, a check also counts that had no keys to list.
+        For a user, the check must have listed that user's keys. Without a user, it must have listed the keys of all
+        users that it tried (`UNATTRIBUTED_KEYS`), or have been allowed to only count them (`COUNTED_KEYS`).
         """
         if user:
             return self.last_key_check(user)

@@ -4,6 +4,10 @@
 severity OK stand for a check that passed. What is not known is never OK: an HSM without a health metric is unknown, not
 healthy.
 
+A `Problem` has a few words for a table cell (`brief`), a sentence (`says`), and the thing that it concerns (`about`).
+Its `grade` is the strength of the evidence, and None if there is none. Its remedy is a `fix` if a script may run it
+unattended, and a `suggestion` if a person must decide.
+
 A *drill* is a restore test. A *hold* is an operator's mark that blocks deletions in the cluster. `Samples` are
 CloudWatch's values by HSM id, oldest first.
 """
@@ -225,7 +229,12 @@ def _judge_asymmetric_limit(facts: Facts, count: AsymmetricKeys, limit: int) -> 
 
 
 def _judge_hsm_limit(facts: Facts) -> Problem:
-    """Judge the number of HSMs. Being near the limit is no problem if `min_hsms` asks for that many."""
+    """Judge the number of HSMs against `HSMS`, the most that AWS allows in a cluster.
+
+    Being near the limit is no problem if the setting `min_hsms` (`facts.size.hsms`) asks for at least as many HSMs as
+    are active. Otherwise the finding suggests setting it to that number. More HSMs than the limit are no problem
+    either, because the limit evidently does not apply.
+    """
     count = len(facts.cluster.hsms)
     finding = _judge_limit("HSMs", count, HSMS)
     in_order = replace(finding, severity=StatusSeverity.OK, cause=Cause.NONE, remedy=Remedy())
@@ -304,7 +313,11 @@ def interrupted_operation_problems(operation_ids: Sequence[str]) -> Iterator[Pro
 
 
 def journal_damage_problems(losses: Sequence[str]) -> Iterator[Problem]:
-    """Report damage to the journal, which leaves it unknown whether an operation is open."""
+    """Report damage to the journal, which leaves it unknown whether an operation is open.
+
+    `losses` has a sentence for each damage. The `discriminator` numbers the problems, which would otherwise count as
+    the same one.
+    """
     for number, says in enumerate(losses):
         yield Problem(
             topic=StatusTopic.OPERATION,
