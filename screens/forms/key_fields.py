@@ -1,7 +1,8 @@
 """Helpers for the UI's forms of `key` commands: the selected keys, free labels and file names, field order.
 
 They work on a `FormSituation`, which has the command's fields, the rows of the Keys screen, the values that the screen
-has `filled` in and those `typed` after `:`. A row's `halves` are its objects: one key, or both keys of a pair.
+has `filled` in and those `typed` after `:`. A row's `halves` are its objects: one key, or both keys of a pair. A
+`Layout` is a function that builds the form from the current values. A `rare` field is folded under "Advanced".
 """
 
 from __future__ import annotations
@@ -43,7 +44,12 @@ def chosen_key(situation: FormSituation) -> Key | None:
 def with_short_names(layout: Layout, situation: FormSituation) -> Layout:
     """Return a layout that shows the selected keys by label where the label is unambiguous.
 
-    The command still gets their PKCS#11 URIs, in case a label passes to another key meanwhile.
+    The command still gets their PKCS#11 URIs, in case a label passes to another key meanwhile. The form's `shown_as`
+    only replaces the text that is displayed for them.
+
+    The screen may have filled in three kinds of URI, so `short_names` maps each. The URI of the row's main key, and
+    that of the pair as a whole (`pair_uri`), become the plain label. The URI of another half with the same label
+    becomes a short URI with label and class, such as `pkcs11:object=web;type=public`.
     """
     field = situation.form.field("keys") or situation.form.field("key")
     rows = chosen_rows(situation)
@@ -100,7 +106,11 @@ def file_stem(key: Key) -> str:
 
 
 def output_file_field(situation: FormSituation, values: FieldValues, stem: str, suffix: str) -> Field:
-    """Return the field `out`. It suggests a name that no file has, and refuses one that a file has."""
+    """Return the field `out`. It suggests a name that no file has, and refuses one that a file has.
+
+    The suggestion is `stem` and `suffix`, with -2, -3 and so on between them if needed; an empty `stem` gives none. A
+    name that was typed after `:` is not refused here, but left to the command.
+    """
     field = replace(situation.form["out"], label="Save as", help="")
     if stem:
         name = f"{stem}{suffix}"
@@ -115,7 +125,10 @@ def output_file_field(situation: FormSituation, values: FieldValues, stem: str, 
 
 
 def _exists(name: str) -> bool:
-    """Return whether a file is known to exist; the command itself overwrites none."""
+    """Return whether a file is known to exist; False if the file system does not answer in time.
+
+    That is safe, because the command itself overwrites no file.
+    """
     return FILES.ask(name, _is_taken, unknown=False)
 
 

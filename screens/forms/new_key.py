@@ -103,7 +103,12 @@ def _token_kinds(situation: FormSituation) -> list[KeyKind]:
 
 
 def derive_secret(situation: FormSituation) -> Layout:
-    """Ask for what the key's own method needs: HKDF for a secret key, ECDH for a private one."""
+    """Ask for what the key's own method needs: HKDF for a secret key, ECDH for a private one.
+
+    ECDH always writes a file. For HKDF the extra field `result` chooses between a file and a new key, and only the
+    fields for that choice are shown. If no key is selected, or values were typed after `:`, the command's default form
+    with all its fields is used instead.
+    """
     key = chosen_key(situation)
     if key is None or situation.typed:
         return generated_layout(situation)
@@ -139,7 +144,15 @@ def derive_secret(situation: FormSituation) -> Layout:
 
 
 def import_key(situation: FormSituation) -> Layout:
-    """Ask for a file, say what it holds, and ask for a type only if the file does not tell it."""
+    """Ask for a file, say what it holds, and ask for a type only if the file does not tell it.
+
+    `contents` lists the kinds of object in the file. It is empty for plain bytes, and None if the file cannot be
+    inspected, also if the file system does not answer in time (`FILES.ask`).
+
+    A field is hidden once the contents show that it does not apply: `extractable` for a lone public key or certificate,
+    `encoding` for any recognized format, `kid` (which selects a JSON Web Key) for anything but JSON, and
+    `passphrase_file` for plain bytes.
+    """
     form = situation.form
     taken_labels = listed_labels(situation)
 

@@ -81,12 +81,14 @@ def ask_to_release(screen: DataScreen, suggested_reason: str) -> None:
 
 
 async def _put_hold(screen: DataScreen, cluster: Cluster, reason: str | None) -> None:
+    """Put the cluster on hold. `reason` is None if the window was cancelled; nothing happens without one."""
     if reason:
         put_hold = partial(screen.session.connection.use(ClusterHolds).put, cluster.cluster_id, reason)
         await _apply_hold_change(screen, put_hold, f"{_cluster_title(cluster)} is on hold")
 
 
 async def _release_hold(screen: DataScreen, cluster: Cluster, reason: str | None) -> None:
+    """Release the cluster's hold. `reason` is None if the window was cancelled; nothing happens without one."""
     if reason:
         release_hold = partial(screen.session.connection.use(ClusterHolds).release, cluster.cluster_id, reason)
         await _apply_hold_change(screen, release_hold, f"Released the hold on {_cluster_title(cluster)}")
@@ -101,7 +103,7 @@ async def _apply_hold_change(screen: DataScreen, change: Callable[[], Hold], suc
     else:
         screen.notify(success_message, markup=False)
     await screen.session.read_holds()
-    screen.hsmctl_app.look(afresh=True)  # the next steps depend on what the journal says about the hold
+    screen.hsmctl_app.look(afresh=True)  # reread the status now: its advice depends on the hold about the hold
 
 
 def _cluster_title(cluster: Cluster) -> str:

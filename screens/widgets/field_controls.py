@@ -66,7 +66,8 @@ class Choice(RadioSet):
     """A few options, all visible. Left and right select at once, and a letter selects by initial.
 
     If the options are stacked, up and down only move a cursor, and space or Enter selects. Moving through the form thus
-    changes nothing.
+    changes nothing. `value` is the selected option's value. `_cursor` is None until `move` is called, and again once an
+    option is selected or the widget loses the focus.
     """
 
     BINDINGS: ClassVar[list[BindingType]] = [
@@ -99,6 +100,7 @@ class Choice(RadioSet):
         values = [option.value for option in self.options]
         if self.is_horizontal:
             return False
+        # If no option is selected, down (1) goes to the first option, and up (-1) is out of range.
         index = by - 1
         if self._under_cursor in values:
             index = values.index(self._under_cursor) + by
@@ -146,24 +148,24 @@ class Choice(RadioSet):
         self._draw()
 
     def action_next_button(self) -> None:
-        """Take the next choice. RadioSet calls this when it is mounted, too."""
+        """Select the next option, wrapping around. RadioSet also calls this while mounting, which is ignored."""
         if self.is_mounted:
             self.choose(self._options_after_current[0].value)
 
     def action_previous_button(self) -> None:
-        """Take the previous choice."""
+        """Select the previous option, wrapping around."""
         # The current option is last in that list, so the previous one is second to last, if there are two.
         self.choose(self._options_after_current[-min(2, len(self.options))].value)
 
     def action_toggle_button(self) -> None:
-        """Take the choice that the cursor was moved to, or else the next one."""
+        """Select the option that the cursor was moved to, or else the next one."""
         if self._cursor is None:
             self.action_next_button()
         else:
             self.choose(self._cursor)
 
     def on_key(self, event: Key) -> None:
-        """Take the next choice that begins with a letter; h and l are left and right if none does."""
+        """Select the next option that begins with the typed letter; h and l are left and right if none does."""
         letter = (event.character or "").lower()
         if not letter.isalnum():
             return
@@ -183,13 +185,17 @@ class Choice(RadioSet):
         return *self.options[after:], *self.options[:after]
 
     def on_radio_button_changed(self, event: RadioButton.Changed) -> None:
-        """Take the choice that was clicked."""
+        """Select the option that was clicked."""
         event.stop()
         event.prevent_default()
         self.choose(self.options[self.children.index(event.radio_button)].value)
 
     def _fit_in_one_line(self) -> bool:
-        """Return whether the choices can stand side by side. Before the first layout, any width is enough."""
+        """Return whether the options can stand side by side. Before the first layout, any width is enough.
+
+        Options with an explanation are always stacked. Each option needs four cells beside its label, for its circle
+        and the gaps, and the note "(default)" needs extra room.
+        """
         if any(option.meaning for option in self.options):
             return False
         needed = sum(len(option.name) + 4 for option in self.options)

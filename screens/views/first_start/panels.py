@@ -97,6 +97,12 @@ class AwsPanel(Panel):
     """The form for the first context. It tries each chosen profile and region, and shows the result."""
 
     def __init__(self, command: Session) -> None:
+        """Build the fields from the AWS CLI's profiles and the environment of the running `command`.
+
+        The entry for credentials without a profile comes first, if AWS_ACCESS_KEY_ID is set or there are no profiles.
+        It is preselected if that variable is set. Otherwise the preselection is AWS_PROFILE, else "default", else the
+        first entry. A few profiles are shown as radio buttons, and more as a drop-down list.
+        """
         self._command = command
         environ = command.environ
         self._profile_error_lines: list[Spans] = []
@@ -332,6 +338,7 @@ class LabPanel(Panel):
         _show_lines(self._messages, [starting])
         try:
             async for messages in stream(partial(self._prepare_lab, self._scenario.value)):
+                # Show only the latest message, without its step number, and with --lab in any command that it suggests.
                 message = in_context(messages[-1], _IN_LAB).lstrip(" 0123456789")
                 _show_lines(self._messages, [starting, ((f"  {message}", TextRole.MUTED),)])
         except HsmctlError as error:
@@ -342,9 +349,14 @@ class LabPanel(Panel):
             self.post_message(Chosen(context=LAB))
 
     def _prepare_lab(self, scenario_name: str) -> Iterator[str]:
-        """Start the lab, inject the scenario's fault, and yield progress messages.
+        """Start the lab, inject the scenario's fault, and yield progress messages. This runs on a thread.
 
-        This runs on a thread. An existing lab keeps its options.
+        An existing lab keeps its options. For the scenarios `_EMPTY` and `_KEPT` the lab is only started: `empty=True`
+        means that no cluster is created, and deletes nothing.
+
+        Every other scenario gets a cluster. All earlier faults are cleared (`Clear(None)`), and the scenario's fault,
+        if it has one, is injected with no time at which it heals. A fault about a key hits the second HSM, or the only
+        one.
         """
         from hsmctl.lab_client.lab import LabRunner
         from hsmctl.lab_client.scenario import Clear, Inject, Scenario
