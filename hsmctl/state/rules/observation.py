@@ -12,7 +12,7 @@ For example, a check on Monday finds that the key `orders` of the user `billing`
 Tuesday cannot log in as `billing`: those keys are not in its scope, so the problem stays open. A check on Wednesday
 lists `orders` on every HSM, and its sighting `IN_ORDER` closes the problem.
 
-A `Memory` is the observations of one cluster. No list of problems is stored: `open_problems.py` derive‌s it from them.
+A `Memory` is the observations of one cluster. No list of problems is stored: `open_problems.py` derives it from them.
 """
 
 from __future__ import annotations
