@@ -174,8 +174,14 @@ def named_for_help(option: click.Option) -> click.Option:
 def alternative_parameter(parameters: Sequence[click.Parameter]) -> click.Parameter | None:
     """Return a second parameter for the cluster or the output file: an option for an argument, or the reverse.
 
-    An added argument comes last, so a command with optional or repeated arguments gets none. Return None if there is no
-    second form.
+    The first parameter that fits one of three cases decides; without any, the result is None.
+
+    An `OrCluster` argument gets a rare option --cluster, unless the command has that option already. An argument that
+    is named in `_AS_OPTION` gets that option, so that `cluster show X` can be typed as `cluster show --cluster X`. An
+    option --cluster gets an optional last argument, but only if all other arguments are required and single, because
+    otherwise it would be unclear which argument a word belongs to.
+
+    The new parameter has the same Python name as the original, so the command receives the value in either form.
     """
     arguments = [parameter for parameter in parameters if isinstance(parameter, click.Argument)]
     all_arguments_fixed = all(argument.required and argument.nargs == 1 for argument in arguments)

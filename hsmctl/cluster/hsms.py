@@ -114,6 +114,10 @@ class Hsms(Service):
     def plan_scale(self, cluster: Cluster, wanted: Mapping[str, int], waivers: Waivers) -> Plan:
         """Plan to reach the `wanted` number of HSMs in each zone, first adding and then removing HSMs.
 
+        `scale_change` chooses the zones to add to and the HSMs to remove; a zone gives up the HSMs with the fewest
+        keys. If the plan both adds and removes, it waits in between until all HSMs have the same number of keys. The
+        last wait for an HSM also gets the expected total (`FinalSize`), so that it can report a different size.
+
         If the cluster already has these numbers, the plan only waits for HSMs that are still being created.
 
         Raises Conflict if the cluster's state does not allow the change.
@@ -199,6 +203,11 @@ class Hsms(Service):
         return steps
 
     def _add_then_delete(self, cluster: Cluster, hsm: Hsm, waivers: Waivers) -> tuple[Step, ...]:
+        """Return the steps that add an HSM in the zone of `hsm`, wait for its keys, and then delete `hsm`.
+
+        Normally the wait lasts until all HSMs have the same number of keys. If the operator has waived that check, the
+        old HSM's count may differ, so the new HSM only has to catch up with the HSMs that remain.
+        """
         zone = hsm.zone
         joining = {hsm.zone: 1}
         # The health of the HSM that is replaced does not matter, only that of the others.
@@ -213,6 +222,7 @@ class Hsms(Service):
         )
 
     def _delete_then_add(self, cluster: Cluster, hsm: Hsm, waivers: Waivers) -> tuple[Step, ...]:
+        """Return the steps that delete `hsm` and then create a new HSM at its IP address, for --keep-ip."""
         remaining = [other for other in cluster.active_hsms if other.hsm_id != hsm.hsm_id]
         if len(remaining) < KEEP_IP_MIN_REMAINING:
             raise Conflict(
@@ -325,7 +335,11 @@ class Hsms(Service):
         }
 
     def _create(self, step: Step, results: StepResults) -> Wait[StepResults]:
-        """Create an HSM, unless the zone already has the wanted number."""
+        """Create an HSM, unless the zone already has the wanted number.
+
+        If AWS refuses a request for no fixed address and the zone may be the reason, `check_refusal` ends the
+        operation, because resuming would only ask for the same zone again.
+        """
         creation = HsmCreation.of(step.inputs)
         cluster = self.account.cluster(results["cluster_id"])
         hsms = existing_hsms(cluster, creation.zone)

@@ -69,7 +69,9 @@ def region_sources(
 ) -> list[RegionSource]:
     """Return a source for each of these regions, or for the context's own region if none is given.
 
-    A region that fails is asked once more at most, so that the others need not wait for it.
+    A context can be limited to certain clusters (`context.clusters`). That limit applies only if no region is asked
+    for; otherwise all clusters of each region are listed. A region that fails is asked once more at most, so that the
+    others need not wait for it.
 
     Args:
         everywhere: Whether to list all regions that have CloudHSM, instead of `regions`.

@@ -1,9 +1,15 @@
 """Chooses the client hosts that `cluster up` configures for a cluster, and checks that they can be changed.
 
-The "main" host activates the cluster, creates its users and runs the sync check; the others only get the HSM addresses
-and the CA's certificate. A host that is configured for another cluster is left out with a warning, unless
-`--switch-client` allows taking it. A host's `state` is its Client SDK configuration, with one "component" for each
-configuration file.
+A client host is a machine with CloudHSM's Client SDK. The "main" host activates the cluster, creates its users and runs
+the sync check; the others only get the HSM addresses and the CA's certificate. A host that is configured for another
+cluster is left out with a warning, unless `--switch-client` allows taking it.
+
+`UpHosts.choose` reads and chooses the hosts. `change_checks` and `ca_file_checks` then give the plan its preconditions
+about the main host; the `waiver` of a precondition is the option that overrides it.
+
+The hosts come from the context, the settings in use. A cluster can have a section of its own there, which can list its
+hosts. A host's `state` is its Client SDK configuration, with one "component" for each configuration file. A component
+has `own_tool` if one of the SDK's configure tools writes its file; any other file is a "side" file.
 """
 
 from __future__ import annotations
@@ -49,7 +55,7 @@ class UpHost:
     use: OtherUse
     """The other clusters that the host is configured for; false if there are none."""
     is_configured: bool
-    """Whether it has the addresses and the CA of an initialized cluster."""
+    """Whether the host needs no change: the cluster is initialized, and the host has its addresses and its CA."""
 
     @property
     def name(self) -> str:
@@ -86,18 +92,27 @@ class UpHosts(Service):
     """Reads a cluster's client hosts, and takes none from another cluster without permission."""
 
     def choose(self, cluster: Cluster, *, may_switch: bool) -> ChosenHosts:
-        """Choose the cluster's hosts. The main one is the first free host with cloudhsm-cli, or else the first.
+        """Choose the cluster's main host and its other hosts, and say why the rest are left out.
 
-        A host is left out with a warning if it cannot be read, or if it serves another cluster and may not be switched.
-        Unless it is the first host or may be switched, a mere sign of use by another cluster leaves it out too. A
-        further host is also left out if it needs a change and hsmctl cannot write its files (`state.locked`).
+        The hosts are taken in the order of the settings, and a second name for the same client is ignored. The first
+        rule that applies to a host decides:
 
-        If no host qualifies as the main one, the first is returned all the same, and `change_checks` can refuse the
-        plan.
+        1. It cannot be read. It is left out if the main host has been found; before that, its error is raised.
+
+        2. It has entries for another cluster and is not configured for this one. It is left out, unless it may and can
+        be switched.
+
+        3. It may belong to another cluster (`_why_maybe_in_use`). It is left out, unless it is the first host or may be
+        switched.
+
+        4. It has cloudhsm-cli, and there is no main host yet. It becomes the main host.
+
+        5. It needs a change, but hsmctl cannot write its files (`state.locked` says why). It is left out.
+
+        Every remaining host is one of the others. If no host qualifies as the main one, the first is returned all the
+        same, and `change_checks` can refuse the plan.
 
         Raises Conflict if the context has no client host for the cluster.
-
-        Raises HsmctlError if a host before the main one cannot be read.
 
         Args:
             may_switch: Whether the cluster's first host, and those that its own section of the settings lists, may be
@@ -106,9 +121,9 @@ class UpHosts(Service):
         first_name = self.use(CliActivation).host(cluster)
         names = self.connection.host_names(cluster)
         outcomes = dict(fan_out(names, self.connection.clients.inspect, clock=self.clock))
-        switched_names: Sequence[str] = ()
+        switchable_names: Sequence[str] = ()
         if may_switch:
-            switched_names = (first_name, *self._listed_names(cluster))
+            switchable_names = (first_name, *self._listed_names(cluster))
         main = None
         hosts: list[UpHost] = []
         reasons_by_name: dict[str, str] = {}
@@ -123,10 +138,10 @@ class UpHosts(Service):
                 continue
             host = self.assess_host(outcome.value, cluster)
             hosts.append(host)
-            is_switched = name in switched_names and host.can_be_switched
+            is_switched = name in switchable_names and host.can_be_switched
             if host.use and not host.is_configured and not is_switched:
                 reasons_by_name[name] = f"it is configured for another cluster ({host.use})"
-            elif name not in (first_name, *switched_names) and (doubt := self._why_maybe_in_use(host, cluster)):
+            elif name not in (first_name, *switchable_names) and (doubt := self._why_maybe_in_use(host, cluster)):
                 reasons_by_name[name] = doubt
             elif main is None and host.has_cli:
                 main = host
@@ -136,9 +151,10 @@ class UpHosts(Service):
         reasons_by_name.pop(main.name, None)
         others = tuple(host for host in hosts if host is not main and host.name not in reasons_by_name)
         warnings = [left_out_warning(name, why, cluster) for name, why in reasons_by_name.items()]
-        foreign_names = [host.name for host in hosts if host.use and host.name in reasons_by_name]
+        hosts_of_other_clusters = [host.name for host in hosts if host.use and host.name in reasons_by_name]
         to_list: tuple[str, ...] = ()
-        if foreign_names and not self._listed_names(cluster):
+        # Without a list of its own, the cluster would get the hosts of other clusters again in later commands.
+        if hosts_of_other_clusters and not self._listed_names(cluster):
             own_names = [host.name for host in (main, *others)]
             context_names = {client.name for client in self.context.clients}
             to_list = tuple(name for name in own_names if name in context_names)
@@ -179,11 +195,12 @@ class UpHosts(Service):
         return advice
 
     def assess_host(self, state: ClientState, cluster: Cluster) -> UpHost:
-        """Return what a host's configuration means for the cluster.
+        """Return whether a host is configured for this cluster, and which other clusters it is configured for.
 
-        An entry with unknown HSM addresses and no cluster id normally counts as use by another cluster. It does not if
-        the journal shows that those HSMs were deleted and no other cluster claims the addresses. Nor does it if the
-        host trusts this cluster's CA and the addresses can only be from before this cluster was parked (left without
+        An entry that has no cluster id and none of this cluster's addresses normally counts as use by another cluster;
+        its addresses are in `use.addresses`. There are two exceptions. Addresses are ignored if the journal shows that
+        their HSMs were deleted, and no other cluster claims them (`former_addresses`). And the host counts as free if
+        it trusts this cluster's CA, and the addresses can only be from before this cluster was parked (left without
         HSMs).
         """
         trusts_cluster = all(self.is_cluster_ca(pem, cluster) for pem in state.ca_files.values())
@@ -204,7 +221,12 @@ class UpHosts(Service):
         return False
 
     def _why_maybe_in_use(self, host: UpHost, cluster: Cluster) -> str:
-        """Return why a host that seems free may still belong to another cluster; empty if nothing suggests it."""
+        """Return why a host that seems free may still belong to another cluster; empty if nothing suggests it.
+
+        A host that is already configured for this cluster is never in doubt. Any other is if the settings list it for
+        another cluster and not for this one, or if `sign_of_use` finds a reason: an unreadable configuration file, a
+        side file that names another cluster, or addresses without a cluster id on a host that trusts another CA.
+        """
         if host.is_configured:
             return ""
         if host.name not in self._listed_names(cluster):
@@ -270,6 +292,9 @@ def change_checks(host: UpHost, new_host_advice: str) -> Iterator[Precondition]:
 
 def ca_file_checks(host: UpHost, cluster: Cluster, anchor: str | None) -> Iterator[Precondition]:
     """Yield a failed precondition for each CA file that the plan would replace but another cluster needs.
+
+    Another cluster needs a CA file if its entry in a side file names it (`foreign_side_entries`). A CA file that is
+    missing, or that already holds `anchor` apart from white space, is no obstacle.
 
     Args:
         anchor: The CA certificate to install; None for a CA that is yet to be created.

@@ -1,13 +1,17 @@
 """Reads replicas in parallel over PKCS#11 and compares their keys, for `sync check` and `sync diff`.
 
 A replica is anything whose keys can be read separately: a token, a whole cluster, or an HSM of the lab (hsmctl's
-emulator). A `Reading` is one replica's `Inventory` of keys, or its error. With `--deep`, each key that may be used
-signs, encrypts or decrypts a random nonce once; the result is the key's proof, which shows whether copies have the same
-value.
+emulator). A `Reading` is one replica's `Inventory` of keys, or its error. A `Report` compares the readings, with a row
+for each key. A crypto user sees only some keys of a cluster, so each replica is also read as the cluster's other crypto
+users (`FurtherUsers`). With `--deep`, each key that may be used signs, encrypts or decrypts a random nonce once; the
+result is the key's proof, which shows whether copies have the same value.
 
 A key that is created while replicas are being read seems to be missing on some, so a difference counts only if a second
 reading confirms it. A slow replica does not delay the others: they are compared after half of the time limit, which
 leaves time for the second reading.
+
+The result of a check is stored as an "observation". A difference in it stays an "open problem" until a later
+observation closes it, for example by finding the key on every HSM.
 """
 
 from __future__ import annotations
@@ -183,7 +187,9 @@ class ReplicaChecks(Service):
         arrive by then, and confirms their differences by reading again. A difference that stays unconfirmed is marked
         as changing, and a missing key that is new as being copied; neither is an error.
 
-        The report includes the observation, the stored form of the result, for the caller to store.
+        The report then gets its `key_scopes`, which say for each cluster whose keys were listed. If a further user
+        could not be read, a check that would have passed is incomplete. Last comes the observation, for the caller to
+        store.
 
         Args:
             memory: The stored observations of the replicas' cluster, which show the problems that are open.
@@ -199,17 +205,19 @@ class ReplicaChecks(Service):
         further_users.read_ahead(deadline)
         run = _ComparisonRun(self, replicas, logins, further_users, deadline, nonce)
         first_readings = run.start()
-        seen_twice: frozenset[KeyOnReplica] = frozenset()
-        for moment in (began + seconds / 2, deadline):
-            for index, outcome in first_readings.outcomes(moment):
+        confirmed: frozenset[KeyOnReplica] = frozenset()
+        for round_end in (began + seconds / 2, deadline):
+            for index, outcome in first_readings.outcomes(round_end):
                 reading = run.add_first_reading(index, outcome)
                 on_reading(reading)
-                if self.clock.monotonic() < moment:
+                if self.clock.monotonic() < round_end:
                     run.verify_ahead(reading)
-            seen_twice |= run.confirm_differences(seen_twice)
-        report = self.with_new_keys(mark_unconfirmed(run.report(), seen_twice), memory, {})
+            confirmed |= run.confirm_differences(confirmed)
+        report = self.with_new_keys(mark_unconfirmed(run.report(), confirmed), memory, {})
         report = with_key_scopes(report, further_users.key_scopes(report.readings), further_users.failures())
         users = [user for key_scope in report.key_scopes.values() for user in key_scope.listed_by]
+        # Single keys are recorded only for single HSMs of one cluster. `users[0]` stands in where a key's user is
+        # unknown.
         listed_keys = None
         if only_cluster(replicas) and users and all(replica.is_single_hsm for replica in replicas):
             listed_keys = listed_by_name(report, users[0])
@@ -218,8 +226,9 @@ class ReplicaChecks(Service):
     def with_new_keys(self, report: Report, memory: Memory, made_at: Mapping[Identity, datetime]) -> Report:
         """Return the report with new missing keys marked as `HEALING`: probably still being copied.
 
-        A key is new if a check of the last minutes did not find it, or if `made_at` says so. A key that already has an
-        open problem is never new, and none is if the history cannot be read.
+        A key is new if it is known to be younger than `SETTLED` (15 minutes). That is known from `made_at`, or from an
+        earlier check within `grace` that did not find the key. A key is never new if it has an open problem, other than
+        that of being copied (`finding.is_new`). No key is new if the history of checks cannot be read.
 
         Args:
             made_at: The creation times that the audit logs show.
@@ -248,7 +257,9 @@ class ReplicaChecks(Service):
     ) -> Report:
         """Return the report with its observation: what to store about the cluster for later commands.
 
-        There is none unless all replicas belong to one cluster and at least one was read.
+        There is none unless all replicas belong to one cluster and at least one was read. For tokens, it holds the
+        overall verdict. For single HSMs, it also says what became of each open problem; if the key of a problem is no
+        longer listed at all, the audit logs are searched for its deletion (`with_deletions`).
 
         Args:
             listed: The keys, if single HSMs were read; None if the replicas are tokens.
@@ -324,7 +335,13 @@ def _verifier() -> SignatureVerifier:
 
 
 class _ComparisonRun:
-    """The state of one running comparison: the latest reading of each replica, by the replica's index."""
+    """The state of one running comparison: the latest reading of each replica, by the replica's index.
+
+    `start` must be called first, and each of its results passed to `add_first_reading`. `confirm_differences` replaces
+    some readings with second ones. `report` can be called at any time, and is cached until a reading changes.
+    `_attempts` has an entry for each login, and `_uses` counts the keys that made a proof; the report shows both
+    numbers.
+    """
 
     def __init__(
         self,
@@ -413,16 +430,21 @@ class _ComparisonRun:
             self._report = replace(report, reads=len(self._attempts), uses=self._uses)
         return self._report
 
-    def confirm_differences(self, seen_twice: Collection[KeyOnReplica]) -> frozenset[KeyOnReplica]:
+    def confirm_differences(self, already_confirmed: Collection[KeyOnReplica]) -> frozenset[KeyOnReplica]:
         """Read replicas again to confirm differences, and return the confirmed (key, replica index) pairs.
 
-        The order matters. First the replicas with a difference are read: a key that was just being created has arrived
-        by now. Then one holder of each key is read: a key that was just being deleted is gone by now. Nothing is
-        confirmed unless all those holders answer, and nothing is read if `seen_twice` has every difference already.
+        The order matters. First the "suspects" are read, the replicas with a difference: a key that was just being
+        created has arrived by now. Then the "holders" are read, for each differing key one replica with a good copy: a
+        key that was just being deleted is gone by now. A difference is confirmed if it is still there and its replica
+        answered in time. Nothing is confirmed unless all holders answer.
+
+        Args:
+            already_confirmed: The pairs that an earlier round has confirmed. If there are no other differences, nothing
+                is read.
         """
         report = self.report()
         before = differing_copies(report)
-        if before <= frozenset(seen_twice):
+        if before <= frozenset(already_confirmed):
             return frozenset()
         suspects = differing_replicas(report)
         answered_suspects = self._read_again(suspects)

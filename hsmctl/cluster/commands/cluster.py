@@ -295,7 +295,12 @@ _CERTIFICATE_NAMES = {
 
 
 def cluster_details(session: Session, cluster: Cluster) -> tuple[ClusterDetails, tuple[str, ...]]:
-    """Return the output of `cluster show`, and warnings about what could not be read."""
+    """Return the output of `cluster show`, and warnings about what could not be read.
+
+    The "identity" says whether the cluster's HSM hardware was verified during its initialization, according to the
+    record of that initialization. It is UNVERIFIED if the record has a reason for going on without verification,
+    verified if it has `statements` of what was verified, and unknown if it has neither.
+    """
     connection = session.connection
     hsms, health_warnings = hsm_output.read_hsm_rows(session, [cluster])
     warnings = list(health_warnings)
@@ -368,6 +373,7 @@ def _certificate_rows(session: Session, cluster: Cluster) -> tuple[tuple[Cluster
 
 
 def _open_operations(session: Session, cluster: Cluster) -> tuple[str, ...]:
+    """Return the ids of the changes to this cluster that hsmctl has started and not yet ended."""
     operations = session.connection.operations.current()
     return tuple(
         operation.operation_id
@@ -377,7 +383,15 @@ def _open_operations(session: Session, cluster: Cluster) -> tuple[str, ...]:
 
 
 def list_regions(session: Session, regions: str | None, contexts: str | None, seconds: float) -> int:
-    """List all regions in parallel; exit 6 if some failed, with the error's own code if all failed."""
+    """List the clusters of several regions or contexts in parallel, and return the exit code.
+
+    A region that fails becomes a warning. The exit code is 6 if some regions failed; `_exit_code` has the other cases.
+
+    Args:
+        regions: The value of --regions: names separated by commas, or `all`.
+        contexts: The value of --contexts: names separated by commas.
+        seconds: The time limit for each region.
+    """
     context_names = split_names(contexts)
     connections = [session.connection_to(name) for name in context_names] or [session.connection]
     region_names = split_names(regions)
@@ -389,7 +403,9 @@ def list_regions(session: Session, regions: str | None, contexts: str | None, se
         )
     ]
     listings = clusters_by_region(sources, session.without_context.clock, seconds)
-    accepted_contexts = {listing.source.context for listing in listings if isinstance(listing.outcome, Ok)}
+    contexts_with_valid_credentials = {
+        listing.source.context for listing in listings if isinstance(listing.outcome, Ok)
+    }
     rows = []
     errors = []
     warnings = []
@@ -398,7 +414,9 @@ def list_regions(session: Session, regions: str | None, contexts: str | None, se
         if isinstance(listing.outcome, Ok):
             rows += [cluster_row(cluster, context or None) for cluster in listing.outcome.value]
         elif isinstance(listing.outcome, Failed):
-            error = _explain_disabled_region(listing.outcome.error, accepted_elsewhere=context in accepted_contexts)
+            error = _explain_disabled_region(
+                listing.outcome.error, accepted_elsewhere=context in contexts_with_valid_credentials
+            )
             errors.append(error)
             warnings.append(f"{listing.source} could not be listed: {error}")
     listed_regions = ",".join(dict.fromkeys(source.region for source in sources))
@@ -419,6 +437,7 @@ def _explain_disabled_region(error: HsmctlError, *, accepted_elsewhere: bool) ->
 
 
 def _exit_code(listings: Sequence[RegionListing], errors: Sequence[HsmctlError]) -> ExitCode:
+    """Return OK without errors and PARTIAL if some regions failed. If all did, DENIED or else UNKNOWN."""
     if not errors:
         return ExitCode.OK
     if len(errors) < len(listings):
