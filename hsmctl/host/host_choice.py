@@ -23,6 +23,7 @@ from hsmctl.host.rules.skipped_hosts import Overtaken, skipped_host
 from hsmctl.host.skip_notices import SkipNotices
 
 T = TypeVar("T")
+"""The "program": whatever the caller starts on a host, such as a cloudhsm-cli session."""
 HEAD_START_SECONDS = 6.0
 """How long a host may be silent before the next is tried in parallel. The slow host can still win."""
 _COSTLY_SECONDS = 2.0
@@ -124,11 +125,13 @@ class HostChoice:
         self._postponed: dict[tuple[str, str], tuple[float, _Failure]] = {}
 
     def start(self, search: HostSearch[T], stack: ExitStack, skipped: list[SkippedHost] | None = None) -> T:
-        """Start the program on the first host that works; it stays open until `stack` is closed.
+        """Start the program on the first host that works, and return it; it stays open until `stack` is closed.
 
-        Hosts that have recently refused or failed slowly are "postponed": they are tried last. The hosts that come
-        before the chosen one in `search.hosts`, and failed now or recently, count as skipped. The operator is told of
-        those that are broken.
+        Hosts that have recently refused or failed slowly are "postponed": they are tried last. `_postponed` holds, by
+        cluster id and host, the monotonic time until which that lasts and the failure; a success removes the entry.
+
+        The hosts that come before the chosen one in `search.hosts`, and failed now or recently, count as skipped. The
+        operator is told of those that are broken.
 
         Raises HsmctlError if no host works, preferring the error of a host that serves the cluster.
 
@@ -143,8 +146,10 @@ class HostChoice:
             host_and_program = self._try_in_turn(
                 search, sorted(search.hosts, key=lambda host: host in postponed), stack, failures
             )
-        passed_hosts = search.hosts[: search.hosts.index(host_and_program[0])] if host_and_program else search.hosts
-        skipped_hosts = _describe_failures(search, passed_hosts, postponed | failures)
+        hosts_before_chosen = (
+            search.hosts[: search.hosts.index(host_and_program[0])] if host_and_program else search.hosts
+        )
+        skipped_hosts = _describe_failures(search, hosts_before_chosen, postponed | failures)
         if skipped is not None:
             skipped += skipped_hosts
         if host_and_program is None:
@@ -196,6 +201,7 @@ class HostChoice:
         running: list[_HostAttempt[T]] = []
         with ExitStack() as decision:
             while waiting_hosts or running:
+                # A running attempt is in `failures` only if it has been silent for its head start.
                 if waiting_hosts and all(attempt.host in failures for attempt in running):
                     running.append(_HostAttempt(waiting_hosts.pop(0), self._clock.monotonic()))
                     # However the search ends, release the thread, which waits to close its resources.

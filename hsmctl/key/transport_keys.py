@@ -37,7 +37,12 @@ _INVALID_HANDLE_ERRORS = frozenset(
 
 
 class TransportKeys(Service):
-    """Creates and deletes transport keys."""
+    """Creates and deletes transport keys.
+
+    In its methods, `token` is an open PKCS#11 session, and `replica` describes the HSM or token on which that session
+    is open. Some tokens ignore parts of a template, so each new secret or private key passes through
+    `remove_excess_rights`, which enforces the given attributes, or else deletes the key and raises Conflict.
+    """
 
     def delete_leftovers(self, replica: Replica, token: Token) -> int:
         """Delete the transport keys that dead processes left on this token; return the number of objects."""
@@ -114,7 +119,12 @@ class TransportKeys(Service):
         return remove_excess_rights(token, token.generate(spec)[0], {"sensitive": True})
 
     def unwrap_aes_key(self, token: Token, sealed: bytes, hash_name: str, name: TransportName) -> Key:
-        """Unwrap an AES key with the key pair of this name; raises Conflict if the pair is gone."""
+        """Unwrap an AES key with the key pair of this name; raises Conflict if the pair is gone.
+
+        Args:
+            sealed: The AES key, wrapped with RSA-OAEP under the pair's public key.
+            hash_name: The hash that RSA-OAEP used.
+        """
         # PKCS#11's class 3 is a private key and class 4 a secret key; key type 0x1F is AES.
         private = token.objects.find({"label": name.label, "id": name.key_id, "class": 3})
         if not private:
@@ -180,7 +190,13 @@ def aes_key_wrap(facts: TokenFacts) -> Mechanism:
 def mechanism_for_token(facts: TokenFacts, mechanism: Mechanism) -> Mechanism:
     """Return the mechanism under the token's name for it; CloudHSM has names of its own.
 
-    Raises Conflict if the token does not support it.
+    AES key wrap with padding takes the first of its names that the token lists. Plain AES key wrap and AES-GCM take
+    CloudHSM's name if the token lists that. Any other mechanism is returned unchanged.
+
+    Raises Conflict if the token lacks AES key wrap with RFC 5649 or PKCS#5 padding, or cannot wrap with AES-GCM.
+
+    Args:
+        facts: The token's description, with the mechanisms that it `offers`.
     """
     if mechanism.name == "AES_KEY_WRAP_PAD":
         return aes_key_wrap(facts)

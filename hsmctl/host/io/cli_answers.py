@@ -37,8 +37,12 @@ _BACKTRACE = r"note: (?:run with|Some details)"
 LOG_START = re.compile(f"{_LOG_LINE}|{_PANIC}|{_BACKTRACE}")
 """Matches the start of a log line or panic, which cloudhsm-cli prints at any time without a log file."""
 _MESSAGE = rf"(?:{_LOG_LINE}.*|{_PANIC}(?:(?:[^\n>]*\n)+?{_BACKTRACE}.*|.*:\n.*|.*[^:\n])|{_BACKTRACE}.*)\n"
+"""Matches one whole message with its line end: a log line, a Rust panic, or the note on backtraces after a panic. A
+panic runs up to that note if one follows. Otherwise it has two lines if the first ends with a colon, and else one."""
 _BETWEEN_ANSWERS = re.compile(rf'^([^"\n]{{0,200}}?[>:] ?)??(?:(?(1)\n?){_MESSAGE})+', re.MULTILINE)
-"""Matches log messages at the start of a line or after a prompt or question, so never in a key's label."""
+"""Matches log messages at the start of a line or after a prompt or question, so never in a key's label. Group 1 is the
+optional prompt: a short text without double quotes that ends with `>` or `:`. Only after a prompt may a line break
+precede a message."""
 _STARTUP_ERROR = re.compile(r"^\s*Error: *(.*)$", re.MULTILINE)
 _OBJECT = re.compile(r'\{\s*"')
 _MAX_BROKEN_OBJECTS = 100
@@ -312,7 +316,13 @@ def signature(answer: CliAnswer) -> bytes:
 
 
 def reported_key(entry: Mapping[str, Any]) -> ReportedKey:
-    """Parse one entry of `key list`. An admin sees only the reference and the label."""
+    """Parse one entry of `key list`. An admin sees only the reference and the label.
+
+    `differing` names the attributes for which cloudhsm-cli prints `inconsistent`, because the HSMs disagree. A quorum
+    value that is no number becomes None. A missing one becomes 0 for managing, but None for using, because not every
+    release prints that value. A key counts as a token key, and not a session key, unless its attribute `token` is
+    false.
+    """
     info = _members(entry, "key-info")
     attributes = _members(entry, "attributes")
     quorum = _members(info, "key-quorum-values")

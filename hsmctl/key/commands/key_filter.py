@@ -58,8 +58,13 @@ class Matches:
 class KeyFilter:
     """A parsed filter. An invalid one raises UsageError before anything is read.
 
-    With `for_change`, the filter selects keys to change or delete and is stricter: every term needs a value, ids and
-    fingerprints match only if their column is named, and a key never matches because a value is missing.
+    For example, `db-* class:secret owner:app` has two text terms, of which the second names a column, and one
+    condition. A leading `!` negates a term. `choice` is the cluster or token that the command line selects, from which
+    owners and ages are read. `REPORTED` names the conditions that need cloudhsm-cli: owner, shared and quorum.
+
+    With `for_change`, the filter selects keys to change or delete and is stricter. Every term needs a value, and a key
+    never matches because a value is missing. Ids and fingerprints (`RANDOM_COLUMNS`) match only if their column is
+    named, because text could match their random hex by accident.
     """
 
     def __init__(self, choice: TokenChoice, query: str, *, for_change: bool) -> None:
@@ -120,20 +125,23 @@ class KeyFilter:
         reports = self._reports(keys, replica, reported)
         ages = self._ages(keys, replica)
         selected = []
-        left_out: dict[str, list[Key]] = {}
+        left_out_by_unknown_name: dict[str, list[Key]] = {}
         for index in indexes:
             key = keys[index]
-            unknown = unknown_conditions(self._conditions, KeyFacts((key,), reports[index], ages.get(key)))
-            if unknown is None:
+            unknown_names = unknown_conditions(self._conditions, KeyFacts((key,), reports[index], ages.get(key)))
+            # None means that a condition is false, and an empty list that all conditions hold.
+            if unknown_names is None:
                 continue
             if self._for_change:
                 self._check_not_left_out_by_id(key)
-                unknown += self._unknown_columns(key)
-            if unknown:
-                left_out.setdefault(unknown[0], []).append(key)
+                unknown_names += self._unknown_columns(key)
+            if unknown_names:
+                left_out_by_unknown_name.setdefault(unknown_names[0], []).append(key)
             else:
                 selected.append(key)
-        return Matches(selected, tuple(_left_out_warning(name, keys) for name, keys in left_out.items()))
+        return Matches(
+            selected, tuple(_left_out_warning(name, keys) for name, keys in left_out_by_unknown_name.items())
+        )
 
     @cached_property
     def _words(self) -> list[str]:
@@ -157,7 +165,8 @@ class KeyFilter:
     def _unknown_columns(self, key: Key) -> list[str]:
         """Return the name of a missing value that could exclude this key if it were known; empty if none.
 
-        For example, `!attributes:extractable` matches a key whose token does not report that attribute. Each unreported
+        That is the fingerprint if the filter names that column and the key has none (`key.material`). It can also be an
+        attribute: `!attributes:extractable` matches a key whose token does not report that attribute. Each unreported
         attribute is therefore assumed to be true in turn, to see whether the key would still be selected.
         """
         if key.material is None and self._filter.names_column(COLUMNS.index("fingerprint")):
@@ -171,7 +180,12 @@ class KeyFilter:
     def _reports(
         self, keys: Sequence[Key], replica: Replica | None, reported: Reports | Doubt | None
     ) -> Sequence[ReportedKey | None]:
-        """Return cloudhsm-cli's report for each key, in order; all None if no term needs reports."""
+        """Return cloudhsm-cli's report for each key, in order; all None if no term needs reports.
+
+        `reported` is used if the caller has already fetched the reports, and raises Conflict if that fetch failed (a
+        `Doubt`). Without it, cloudhsm-cli is run now. CloudHSM never shares a public key itself, so each counts as
+        shared like its private key (`with_sharing_of_pairs`).
+        """
         names = [condition.name for condition in self._conditions if condition.name in REPORTED]
         if not names:
             return [None] * len(keys)

@@ -1,8 +1,12 @@
 """Decides whether keys may be copied from one token to another, and builds the plan steps of `key copy`.
 
 `KeyCopy` reads both tokens, the *ends* of the copy, and puts the preconditions that the `check_*` functions return into
-its plan. Except for `check_direction`, they return only failures. The last functions serve the running copy: its
-template, and the comparison of copy and original.
+its plan. Except for `check_direction`, they return only failures. A key's `identity` is its class, id and label, and
+its `attributes` are the names of the boolean attributes that are true. The *context* is the settings in use.
+
+The last functions serve the running copy. `copy_template` gives the template of the new object. Copy and original are
+compared by their fingerprints (`material`), or by their *proofs*: the results of using each key on the same random
+challenge.
 """
 
 from __future__ import annotations
@@ -47,10 +51,11 @@ class CopyEnd:
     """The source or target of a copy."""
 
     replica: Replica
+    """The HSM or token on which the session is opened."""
     serial: str = ""
     """The serial number set in the context."""
     cluster_id: str | None = None
-    """The cluster set in the context."""
+    """The cluster that the end was chosen from, or that the token's entry in the context names; None for neither."""
     lab: bool = False
     """Whether this end is an emulated HSM of the lab, which protects keys no better than a software token."""
 
@@ -112,22 +117,27 @@ def with_serials(step: Step, plan: Plan) -> Step:
 def check_direction(
     source: CopyEnd, target: CopyEnd, source_content: TokenContent, target_content: TokenContent
 ) -> tuple[Precondition, ...]:
-    """Return the preconditions about the two tokens.
+    """Return the three preconditions about the two tokens.
 
-    They must differ, HSM keys must not go to a software token or a lab, and the context must identify the target by its
-    cluster or serial number.
+    First, they must differ. They are the same if serial number and cluster are equal; for a token that has neither, the
+    addresses must be equal too. Second, HSM keys must not go to a software token or a lab. Third, the context must
+    identify the target, so that keys do not reach another token by mistake: the target belongs to a cluster, or it
+    reports the serial number that is configured for it.
     """
-    facts = target_content.facts
+    target_facts = target_content.facts
     to_software = is_software(target_content.facts) or target.lab
     from_hsm = not (is_software(source_content.facts) or source.lab)
-    pinned = target.cluster_id is not None or (target.serial and target.serial == facts.serial)
-    same_token = (source_content.facts.serial, source.replica.cluster_id) == (facts.serial, target.replica.cluster_id)
-    if not facts.serial.strip("0 ") and not target.replica.cluster_id:  # NSS and TPMs have no serial number
+    target_is_identified = target.cluster_id is not None or (target.serial and target.serial == target_facts.serial)
+    same_token = (source_content.facts.serial, source.replica.cluster_id) == (
+        target_facts.serial,
+        target.replica.cluster_id,
+    )
+    if not target_facts.serial.strip("0 ") and not target.replica.cluster_id:  # NSS and TPMs have no serial number
         same_token = same_token and source.replica.address == target.replica.address
     target_kind = "a lab" if target.lab else "a software token"
     return (
         Precondition(
-            what=f"from {_description(source, source_content.facts)} to {_description(target, facts)}",
+            what=f"from {_description(source, source_content.facts)} to {_description(target, target_facts)}",
             problem="the source and the target are the same",
             holds=not same_token,
             why="both names mean the same cluster or token" if same_token else "",
@@ -144,10 +154,10 @@ def check_direction(
         Precondition(
             what=f"the context identifies {target.replica.name}",
             problem=f"cannot confirm the identity of {target.replica.name}",
-            holds=bool(pinned),
-            why=_identified_by(target, facts),
+            holds=bool(target_is_identified),
+            why=_identified_by(target, target_facts),
             fix="if this is the right token, save its serial number: "
-            + set_token(target.replica.name, serial=facts.serial),
+            + set_token(target.replica.name, serial=target_facts.serial),
         ),
     )
 
@@ -268,7 +278,15 @@ def check_cloudhsm_takes(selected: Sequence[Key], target: CloudHsmToken | None) 
 
 
 def copy_template(original: Key, *, to_cloudhsm: bool = False) -> dict[str, bool | int | bytes]:
-    """Return the template of a copy: exactly the uses and restrictions of the original, but never CKA_TRUSTED."""
+    """Return the template of a copy: exactly the uses and restrictions of the original, but never CKA_TRUSTED.
+
+    Uses are attributes such as sign and decrypt. Restrictions are those such as wrap_with_trusted=True and
+    modifiable=False. A private or secret key is always sensitive and private. A certificate gets only its class (1,
+    CKO_CERTIFICATE), its type (0, X.509), its label and its id.
+
+    Args:
+        to_cloudhsm: Whether to adapt the template to what CloudHSM accepts.
+    """
     identity = original.identity
     if identity.object_class is ObjectClass.CERTIFICATE:
         return {"class": 1, "certificate_type": 0, "label": identity.label, "id": identity.key_id}

@@ -3,6 +3,9 @@
 `KeyRotation` passes cloudhsm-cli's report of the old key, and puts the resulting preconditions into its plan. Just
 before the old key is disabled, `still_same_users` confirms that all of its users have the new key. The `Inputs` classes
 are the stored form of what those later checks need.
+
+A key has two quorum values: the number of approvals needed to use it, and the number needed to manage it. In a report,
+`owners` and `shared` map each user to a "coverage", which is `FULL` if every HSM lists that user for the key.
 """
 
 from __future__ import annotations
@@ -52,7 +55,12 @@ def access_like(old: ReportedKey, new_owner: str) -> KeyAccess:
 
 
 def unmet_for_rotation(old: ReportedKey) -> Iterator[Precondition]:
-    """Yield failed preconditions for whatever keeps a new key from getting the quorum and users of `old`."""
+    """Yield failed preconditions for whatever keeps a new key from getting the quorum and users of `old`.
+
+    The quorum fails as unknown if `manage_quorum` is None, as it is when the HSMs disagree; `use_quorum` cannot show
+    that, because some releases of cloudhsm-cli do not print it. The users fail if only some HSMs share the key with one
+    of them.
+    """
     name = printable(old.label) or old.reference
     if old.manage_quorum is None:
         yield Precondition(
@@ -75,7 +83,13 @@ def unmet_for_rotation(old: ReportedKey) -> Iterator[Precondition]:
 
 
 def still_same_users(planned: Precondition, old: ReportedKey, new: ReportedKey) -> Precondition:
-    """Check that every user of the old key has the new one; it may have been shared since the plan was made."""
+    """Check that every user of the old key has the new one; it may have been shared since the plan was made.
+
+    A user has the new key if they own it, or if every HSM shares it with them.
+
+    Args:
+        planned: The `SAME_USERS` precondition of the plan, which is returned with the current result.
+    """
     with_new_key = {*new.owners, *(user for user, coverage in new.shared.items() if coverage == FULL)}
     left_out = sorted({*old.owners, *old.shared} - with_new_key)
     return replace(

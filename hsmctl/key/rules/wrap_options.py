@@ -41,6 +41,7 @@ class WrapOptions:
     digest: str = "sha256"
     """The hash of RSA-OAEP."""
     mgf: str = ""
+    """The hash of RSA-OAEP's mask function (MGF1); empty to use `digest`."""
     label: bytes = b""
     """The label of RSA-OAEP."""
     aad: bytes = b""
@@ -77,19 +78,24 @@ class WrapOptions:
     def algorithm_to_wrap(self, key: Key, by: Key) -> str:
         """Return the requested algorithm, or else the one that suits wrapping `key` with the key `by`.
 
-        RSA-OAEP alone can hold only a short secret; anything else needs rsa-aes.
+        A wrapping key that is not RSA gives aes-kwp. RSA-OAEP alone can hold only a secret key that fits into one RSA
+        block, less two hashes and two bytes (RFC 8017). Anything else needs rsa-aes, which wraps the key with a
+        temporary AES key, and that key with RSA-OAEP.
         """
         if self.algorithm:
             return self.algorithm
         if by.key_type != "RSA":
             return "aes-kwp"
-        room = rsa_block_size(by) - 2 * hash_size(self.digest) - 2
-        if key.identity.object_class is ObjectClass.SECRET and (key.bits or 0) <= 8 * room:
+        oaep_capacity_bytes = rsa_block_size(by) - 2 * hash_size(self.digest) - 2
+        if key.identity.object_class is ObjectClass.SECRET and (key.bits or 0) <= 8 * oaep_capacity_bytes:
             return "rsa-oaep"
         return "rsa-aes"
 
     def algorithm_to_unwrap(self, data: bytes, by: Key) -> str:
-        """Return the requested algorithm, or else infer it from the unwrapping key `by` and the length of `data`."""
+        """Return the requested algorithm, or else infer it from the unwrapping key `by` and the length of `data`.
+
+        RSA-OAEP produces exactly one RSA block, so longer data must be rsa-aes.
+        """
         if self.algorithm:
             return self.algorithm
         if by.key_type != "RSA":

@@ -32,6 +32,7 @@ class LibrarySetup:
     checks_availability: bool = False
     """Whether the key availability check is on, which allows only keys that two HSMs have."""
     stores_certificates: bool = True
+    """Whether the library's configuration enables certificate storage."""
     hsms: int | None = None
     """The number of the cluster's ACTIVE and DEGRADED HSMs; None if AWS was not asked or did not answer."""
 
@@ -76,8 +77,10 @@ def only_slot(replica: Replica, slots: Sequence[SlotInfo]) -> SlotInfo:
 def check_named_slot(replica: Replica, slot_id: int, own: SlotInfo, slots: Sequence[SlotInfo]) -> None:
     """Raise Unreachable if the slot in a token's settings is missing, or known to be another cluster's.
 
-    The cluster's slot is recognized by its label and serial number. That can be inconclusive: they may be the same for
-    all clusters, or differ from one start to the next.
+    Slot ids cannot be compared between the two configurations, so the cluster's slot is recognized by its label and
+    serial number. The named slot is refused only if other slots match them and it does not. It passes if no slot
+    matches, because they may differ from one start to the next, and if all match, because they may be the same for all
+    clusters.
 
     Args:
         slot_id: The slot that the settings name.
