@@ -4,6 +4,12 @@
 hsmctl wrote, the cluster, the keys and certificates, and the running service. Each gives a finding that is ok, a
 warning, bad or unknown. hsmctl never uses a key itself: the server signs the test handshakes, as it does for any other
 client.
+
+An integration has a folder on the host: `path()` is that folder, and `path("pin")` a file in it. The folder holds the
+"record", the file with the integration's settings, and the PIN, which has the form `user:password`. A "part" is a whole
+file (`OwnFile`) or a block of lines that hsmctl writes for the integration. `integration.token` names the PKCS#11 token
+with the keys. It is empty for a cluster of the lab, hsmctl's emulator, where the service uses a copy of the keys in
+`lab_folder`.
 """
 
 from __future__ import annotations
@@ -103,6 +109,10 @@ class IntegrationInspection:
 
     @cached_property
     def _files_and_broken_links(self) -> Mapping[str, HostFile]:
+        """The integration's files, folders and broken links on the host, by path.
+
+        A broken link counts as a foreign file.
+        """
         return self.host.files.read([*paths_of(self.one), self.one.path(), self.one.lab_folder], dangling=True)
 
     @cached_property
@@ -252,7 +262,12 @@ class IntegrationInspection:
         )
 
     def _check_master_keys(self, service_keys: ServiceKeys) -> Iterator[Finding]:
-        """Check that Oracle has a master key, that none has disappeared, and that a backup contains them all."""
+        """Check that Oracle has a master key, that none has disappeared, and that a backup contains them all.
+
+        The journal says which master keys earlier checks have seen, and when. Each of them must still be listed, and be
+        on every HSM. The backups are judged against the time at which the newest key was first seen. For a token that
+        is no cluster, hsmctl cannot see backups, and only warns.
+        """
         integration = self.one
         keys = sorted(
             identity

@@ -19,6 +19,7 @@ from hsmctl.net.rules.json_row import row_of
 from hsmctl.net.rules.missing_data import ACTIONS
 
 Sections = Mapping[str, object]
+"""AWS's rows by `NetworkKind`. An empty list means that there are none, and None that they are unknown."""
 
 _TYPES = {"PrivateVirtualInterface": "private", "TransitVirtualInterface": "transit"}
 _WAYPOINTS = {
@@ -38,9 +39,12 @@ def drop_incomplete_sections(
 ) -> tuple[dict[str, object], tuple[MissingData, ...]]:
     """Return the sections with the incomplete ones set to None, and the data that is missing.
 
-    First, other accounts' virtual interfaces are added and duplicate attachments are merged. A missing object with a
-    `hidden_owner`, a known owner whose account was not read, is usually only reported. A whole section is dropped only
-    if a gateway in use is not visible and the rules could not tell its objects from missing ones.
+    First, other accounts' virtual interfaces are added and duplicate attachments are merged.
+
+    An object's `hidden_owner` is its owner if that account is known but was not read. A missing object with such an
+    owner is usually only reported, because the path analysis can see from the owner that it is hidden and not absent. A
+    whole section is dropped only if a gateway in use is not visible, and the analysis would take what it cannot see for
+    absent; `_incomplete_sections` has the cases.
 
     Args:
         requested: Everything that was requested from AWS, as tuples of kind, region, filter type and value.
@@ -56,7 +60,12 @@ def drop_incomplete_sections(
 
 
 def _hidden_objects(sections: Sections, requested: Collection[NeededObject], accounts: Accounts) -> list[MissingData]:
-    """Return the needed VPCs, gateways, route tables and group members of accounts that were not read."""
+    """Return the needed VPCs, gateways, route tables and group members of accounts that were not read.
+
+    There are two cases: an object of `_WAYPOINTS` was requested by its id and not returned, or the members of a
+    security group were requested and no account that was read can list them. Either counts only if the object or group
+    has a hidden owner. The result has one entry for each kind and owner.
+    """
     shown_ids = {text(row, key) for kind, key in _WAYPOINTS.items() for row in _rows(sections, kind)}
     ids_by_kind_and_owner: dict[tuple[NetworkKind, str], list[str]] = {}
     for kind, _, select_by, value in sorted(requested):
@@ -126,12 +135,15 @@ def _incomplete_sections(
     """Yield the sections that are incomplete because AWS does not show a gateway that is in use.
 
     That an object is missing from such a section proves nothing. A virtual private gateway that was requested but not
-    returned makes the section of those gateways incomplete, and such a transit gateway the section of VPC attachments.
-    Neither counts if its owner is a known account that was not read, because the rules can then tell hidden objects
-    from missing ones.
+    returned makes the section of those gateways incomplete. Such a transit gateway makes the section of VPC attachments
+    incomplete. Neither counts if it has a hidden owner: `_hidden_objects` reports it, and the path analysis can tell
+    that it is hidden.
 
     The virtual interfaces are incomplete if an association names a Direct Connect gateway that is not visible. It is
-    visible if one of its interfaces was read, or if the gateway and the section of its attachments were.
+    visible if one of its interfaces was read, or if the gateway and the section of its attachments were. Here a hidden
+    owner changes only the reason that is given.
+
+    A section that is already None is not reported again.
     """
     for gateway_kind, section, key in (
         (NetworkKind.VPN_GATEWAYS, NetworkKind.VPN_GATEWAYS, "VpnGatewayId"),

@@ -114,30 +114,40 @@ class Drills(Service):
     def plan_drill(self, backup: Backup, options: DrillOptions) -> Plan:
         """Plan to restore a backup into a temporary cluster, compare it with a manifest, and delete the cluster.
 
+        The plan is that of `cluster create --from-backup`, followed by the drill's own steps. The "source" is the
+        cluster whose keys the backup holds; it need not exist any more. Its security group can be used to admit the
+        client host only if the temporary cluster is in the same VPC.
+
+        `client.own_file` says whether the host's cloudhsm-cli takes a separate configuration file for the temporary
+        cluster. One HSM is then enough (`client.hsms`), because that file can turn off the key availability check.
+        Otherwise the cluster needs two HSMs, and is added to the host's normal configuration.
+
         Raises Conflict if there is no suitable manifest, subnet or client host, or if the backup is not READY.
         """
-        source = origin(backup)
+        source_id = origin(backup)
         drill_id = secrets.token_hex(8)
         clusters = self.plane.clusters()
         signed_manifest = self._load_manifest(backup, options)
-        cluster = next((candidate for candidate in clusters if candidate.cluster_id == source), None)
-        subnet = self._choose_subnet(options.subnet, cluster)
+        source_cluster = next((candidate for candidate in clusters if candidate.cluster_id == source_id), None)
+        subnet = self._choose_subnet(options.subnet, source_cluster)
         restore_plan = self._plan_restore(backup, subnet, drill_id)
-        group = cluster.security_group if cluster and cluster.vpc_id == subnet.vpc_id else ""
-        client = self.use(DrillReader).choose(source, options.client, group)
+        source_security_group = (
+            source_cluster.security_group if source_cluster and source_cluster.vpc_id == subnet.vpc_id else ""
+        )
+        client = self.use(DrillReader).choose(source_id, options.client, source_security_group)
         steps = (
             *restore_plan.steps,
             *drill_steps(client, subnet.zone, self._comparison_inputs(backup, signed_manifest)),
         )
-        inputs = DrillInputs(drill=drill_id, source=source, backup=backup.backup_id, region=restore_plan.region)
+        inputs = DrillInputs(drill=drill_id, source=source_id, backup=backup.backup_id, region=restore_plan.region)
         # The restore plan waives the check for several zones, which a temporary cluster does not need.
         checks = (precondition for precondition in restore_plan.preconditions if not precondition.waived)
         mtls_checks = self.use(MtlsGuard).check_restore(backup, [self.connection.clients.inspect(client.name)])
         return replace(
             restore_plan,
-            title=f"restore test of {backup.backup_id} of {source} in a temporary cluster",
+            title=f"restore test of {backup.backup_id} of {source_id} in a temporary cluster",
             noun=NOUN,
-            subject=f"drill-{source}",
+            subject=f"drill-{source_id}",
             steps=inputs.add_to_steps(steps),
             preconditions=(
                 _signature_precondition(signed_manifest),
@@ -174,6 +184,10 @@ class Drills(Service):
         return self.connection.plan(NOUN, title, None, steps, subject=leftover.cluster_id, warnings=warnings)
 
     def _find_leftover(self, cluster_id: str | None) -> DrillLeftover:
+        """Return the temporary cluster with this id that a drill has left, or whose backups remain.
+
+        Raises Conflict unless exactly one matches; None matches all.
+        """
         plane = self.plane
         all_leftovers = find_leftovers(
             self.account.describe_clusters(), plane.backups(), self.connection.operations.all()
@@ -361,7 +375,11 @@ class Drills(Service):
         return None
 
     def _read_and_judge(self, step: Step, base: DrillResult) -> Wait[DrillResult]:
-        """Read the temporary cluster and judge it; if it differs, judge again with the source's changes.
+        """Read the temporary cluster, compare it with the manifest, and return the result with its verdict.
+
+        The manifest and the backup were taken at different times, so a difference may be a real change in the source
+        cluster and no fault of the backup. If there are differences, the source's audit logs and current contents are
+        therefore read (`InterimEvidence`), and the comparison is judged again with them.
 
         `manifest.hidden_keys` is the number of keys that nobody listed for the manifest. They can only be compared by
         count, so CloudWatch's count is awaited. That is skipped if the keys of some user of the manifest could not be

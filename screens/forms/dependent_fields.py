@@ -47,13 +47,15 @@ NEEDS: Mapping[str, Mapping[str, str]] = {
 
 
 def hide_if_irrelevant(situation: FormSituation, field: Field, values: FieldValues) -> Field:
-    """Return the field, hidden if it would have no effect. What was typed after `:` is always shown.
+    """Return the field, hidden if it would have no effect.
 
-    A `rare` field is folded under "Advanced".
+    A field is never hidden if it is in `situation.typed`: its value came with the command that opened the form, which
+    the operator typed at the `:` prompt or took from a suggestion. A `rare` field is folded under "Advanced".
 
     Args:
-        situation: The command's whole form, the settings, and the values that were typed after `:`.
-        values: The current texts of all fields, by field name.
+        situation: The command's whole form, the settings, and the values that came with the command.
+        values: The current texts of all fields, by field name. A field can have several; the `first` decides whether it
+            is set.
     """
     if field.name in situation.typed:
         return field

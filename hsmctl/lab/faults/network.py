@@ -18,11 +18,14 @@ from hsmctl.lab.network.vpc import HSM_PORTS, Document, Row
 from hsmctl.net.rules.finding import FindingCode
 
 Edit = Callable[[Document, NetworkPlan, tuple[str, ...]], None]
-"""Changes a document in place. It also gets the lab's addresses and ids, and the zones whose HSMs are affected."""
+"""Changes a document in place. It also gets the lab's addresses and ids, and the zones whose HSMs are affected.
+`plan.id(prefix, *role)` computes the id that the healthy document gave to a resource, such as a zone's route table.
+`plan.client_cidr` is the client's network, and `plan.vpc_cidr` that of the HSMs."""
 
 _ALL_TOPOLOGIES = tuple(Topology)
 _DENY_RULE_NUMBER = 50
-"""A network ACL rule number that is lower than that of the rule that allows everything."""
+"""The number of an inbound deny rule; an outbound one gets the next. The rule that allows everything has a higher
+one."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -55,6 +58,7 @@ def with_faults(document: Document, plan: NetworkPlan, faults: Iterable[Fault]) 
 
 
 def _drop_routes(document: Document, plan: NetworkPlan, zones: tuple[str, ...]) -> None:
+    """Remove the route back to the client, and route propagation, from the HSMs' route tables."""
     for table in _hsm_tables(document, plan, zones):
         table["Routes"] = [route for route in table["Routes"] if route["DestinationCidrBlock"] != plan.client_cidr]
         table["PropagatingVgws"] = []
@@ -65,11 +69,15 @@ def _close_acl(document: Document, plan: NetworkPlan, zones: tuple[str, ...]) ->
 
 
 def _close_acl_to_replies(document: Document, plan: NetworkPlan, zones: tuple[str, ...]) -> None:
+    """Deny the HSMs' outbound traffic to the client's ephemeral ports; network ACLs are stateless."""
     _add_deny_rule(document, plan, zones, (1024, 65535), egress=True)
 
 
 def _revoke_group(document: Document, plan: NetworkPlan, _: tuple[str, ...]) -> None:
-    """Remove the rule for the client's addresses, and the client's membership in the cluster's groups."""
+    """Remove the rule for the client's addresses, and the client's membership in the cluster's groups.
+
+    Only the interfaces of client hosts have an `Attachment`, so those of the HSMs keep their groups.
+    """
     for group in document["SecurityGroups"]:
         if group["GroupId"] in plan.groups:
             group["IpPermissions"] = [rule for rule in group["IpPermissions"] if not rule["IpRanges"]]
@@ -134,7 +142,10 @@ def _take_bgp_down(document: Document, plan: NetworkPlan, _: tuple[str, ...]) ->
 
 
 def _narrow_prefixes(document: Document, plan: NetworkPlan, _: tuple[str, ...]) -> None:
-    """Allow only the first subnet's prefix on Direct Connect, so that the VPC is no longer advertised."""
+    """Allow only the first subnet's prefix on Direct Connect, so that the VPC is no longer advertised.
+
+    Each virtual interface keeps only the routes that it has `accepted` from on premises.
+    """
     for association in document["DxAssociations"]:
         association["allowedPrefixesToDirectConnectGateway"] = [{"cidr": plan.in_lab_network("1.0/24")}]
     for interface_id, routes in document["VifRoutes"].items():

@@ -41,7 +41,17 @@ _log = logging.getLogger(__name__)
 
 
 class Fleet:
-    """The HSM processes of one lab."""
+    """The HSM processes of one lab.
+
+    `build` writes a new HSM's record. A background thread then fills its folder, empty or as a clone, and starts its
+    process. `remove` first creates the marker file `removing`, so that a restarted supervisor finishes the removal; a
+    background thread then stops the process and moves the folder away. Meanwhile the HSM's `reported_state`, which
+    `hsm.reporting` sets for one block, is shown instead of the state of its process.
+
+    The `replicator` copies created and deleted keys between the HSMs of a cluster, in one thread. Cloning, backing up
+    and moving a folder run in that thread too (`run_in_order`), so they never overlap with a copy. Keys are also
+    replicated to "program clones": copies of a crypto user's keys that another program opens with SoftHSM.
+    """
 
     def __init__(self, lab: LabFolder, zones: Mapping[str, IPv4Network], effects: Effects, audit: AuditTrail) -> None:
         self._lab = lab
@@ -258,7 +268,10 @@ class Fleet:
         self._builders.submit(task, hsm).add_done_callback(partial(_log_failure, hsm.place.hsm_id))
 
     def _start_or_create(self, hsm: ManagedHsm) -> None:
-        """Start an HSM, and first fill its folder if it is new."""
+        """Start an HSM, and first fill its folder if it is new.
+
+        Any earlier process that still holds the folder's lock is ended first (`end_owner`).
+        """
         with hsm.lock, hsm.reporting(ProcessState.BUILDING):
             end_owner(hsm.folder.lock)
             if not hsm.folder.tokens.exists():
@@ -274,6 +287,7 @@ class Fleet:
             self.replicator.run_in_order(partial(self._clone, hsm, record, record.clone_of)).result()
 
     def _clone(self, hsm: ManagedHsm, record: NodeRecord, origin: str) -> None:
+        """Fill a new HSM's folder from `origin`, and queue for it the changes that have not reached `origin` yet."""
         self._contents.clone(hsm.folder, record, origin)
         if origin in self._effects.clone_sources():
             self.on_faulty_clone(origin, hsm.place.hsm_id)

@@ -1,7 +1,8 @@
 """Fills the folder of an emulated HSM: as an empty HSM, as a clone, or with another crypto user.
 
-The files are written directly, with one SoftHSM token for each crypto user; `NodeRecord` holds their slots and internal
-PINs. Except for `add_token`, these functions must only be used while the HSM is not running.
+The files are written directly, with one SoftHSM token for each crypto user, in a folder named after that user.
+`NodeRecord` is the HSM's stored description: its id and type (`place`), and the slots and internal PINs of its tokens.
+Except for `add_token`, these functions must only be used while the HSM is not running.
 
 A SoftHSM token is a folder with one file for each key, and the file `token.object` (`TOKEN_OBJECT`). SoftHSM encrypts
 the private objects with the *token key*. `token.object` holds the token's label, its serial number, and the token key
@@ -27,7 +28,7 @@ from hsmctl.lab.hsm.token_copy import add_lock_files
 from hsmctl.lab.hsm.user import HsmUsers, UserRole
 from hsmctl.token.rules.hsm_limits import limits
 
-_OUTSIDE_SLOT = 0x10001
+_PROGRAM_CLONE_SLOT = 0x10001
 """The slot id of a program clone's token. SoftHSM takes it from the last eight hex digits of the serial number."""
 _TEN_YEARS = timedelta(days=3650)
 
@@ -41,7 +42,12 @@ def build_empty(folder: NodeFolder, record: NodeRecord) -> None:
 def build_clone(folder: NodeFolder, record: NodeRecord, snapshot: NodeFolder) -> None:
     """Fill the folder of an HSM with a snapshot of another one; the snapshot is moved, not copied.
 
-    The tokens keep their token key and objects, but get new serial numbers and PINs.
+    The tokens keep their token key and objects, but get new serial numbers and PINs. `with_token` adds a user's token,
+    with a random internal PIN, to the record. The tokens are moved last, because an HSM with a tokens folder counts as
+    complete.
+
+    Args:
+        snapshot: A temporary copy of the other HSM's users, policies and tokens.
     """
     record = replace(record, tokens={})
     _prepare(folder, record)
@@ -69,7 +75,7 @@ def build_program_clone(folder: NodeFolder, name: str, token_key: str, token: Pa
         pin: The PIN with which the program logs in, `user:password`.
     """
     name_digest = hashlib.sha256(name.encode()).hexdigest()
-    serial = f"{name_digest[:8]}{_OUTSIDE_SLOT:08x}"
+    serial = f"{name_digest[:8]}{_PROGRAM_CLONE_SLOT:08x}"
     token_data = token_object(label=name, serial=serial, token_key=bytes.fromhex(token_key), pin=pin)
     (token / TOKEN_OBJECT).write_bytes(token_data)
     add_lock_files(token)

@@ -1,5 +1,8 @@
 """Works out which AWS account owns each resource of a network snapshot, and which accounts were read.
 
+A snapshot is a JSON object with one "section" for each kind of resource, such as `Vpcs`, which lists the rows that AWS
+returned. `ACTIONS` maps each section to the IAM action that reads it, and a `Row` gives typed access to a JSON object.
+
 AWS leaves the resources of other accounts out of its responses without an error. But a row that refers to such a
 resource also names its owner, or is part of something that does. The path analysis uses this to tell a resource that is
 hidden from one that does not exist, and the collector to choose the accounts to query.
@@ -87,7 +90,14 @@ class Accounts:
     """
 
     def __init__(self, snapshot: Row, home: str) -> None:
-        """Read the snapshot's notes on access; `home` is the account that collected it, empty if unknown."""
+        """Read the snapshot's notes on access; `home` is the account that collected it, empty if unknown.
+
+        `ACCESS_SECTION` has the ids of the accounts that were `read`, and a reason for each that `failed`.
+        `_collection.unreadable` has a row, a "hole", for each piece of missing data: its section (`kind`), the ids that
+        were asked for (`values`), the IAM `action`, the reason (`why`), and whether AWS `denied` the call. A hole names
+        an `account` if the data is missing because that account owns it. If the collector dropped the whole section for
+        that reason, the ids go into `hidden_ids`.
+        """
         self.home = home
         self._sections = snapshot.value
         access = snapshot.row(ACCESS_SECTION)

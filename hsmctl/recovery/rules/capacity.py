@@ -80,7 +80,14 @@ def by_day(samples: Iterable[Sample]) -> Days:
 
 
 def add_measurement(limit: LimitUse, used: int, days: Days | None = None) -> LimitUse:
-    """Return the limit with its use and level, and with a forecast if a daily history is given."""
+    """Return the limit with its use and level, and with a forecast if a daily history is given.
+
+    A limit of 0 counts as fully used. The days left are known only if the use is growing. For example, 600 used of
+    1,000 with a growth of 10 a day leave 40 days, which is a warning.
+
+    Args:
+        limit: The row with the limit's name, size and fix. The fix is kept only if the level is not OK.
+    """
     percent = 100 * used // limit.limit if limit.limit else 100
     per_day = _growth_per_day(days or {})
     days_left = int(max(0, limit.limit - used) / per_day) if per_day and per_day > 0 else None
@@ -102,6 +109,7 @@ def _growth_per_day(days: Days) -> float | None:
 
 
 def _level(percent: int, days_left: int) -> FindingLevel:
+    """Return BAD from 95 % (`FULL`) or with at most 30 days left, WARN from 80 % (`NEARLY`) or 90 days, else OK."""
     if percent >= FULL or days_left <= _URGENT_DAYS:
         return BAD
     return WARN if percent >= NEARLY or days_left <= _SOON_DAYS else OK

@@ -32,8 +32,12 @@ def serve_in_background(
 ) -> Iterator[tuple[str, int]]:
     """Serve metrics until the context ends; each scrape gets what `read` returns. Yields the address and port.
 
-    Raises:
-        Conflict: the address is in use, or this machine does not have it.
+    Raises Conflict if the address is in use, or this machine does not have it.
+
+    Args:
+        probes: If given, the server also answers `/probe` with the metrics of one cluster or region, `/targets` for
+            service discovery, and `/runbook`. Up to `WAITING` such requests can wait for data, so the server allows
+            that many further connections.
     """
     from prometheus_client import make_wsgi_app
 
@@ -68,7 +72,10 @@ def write_file(path: Path, families: Sequence[MetricFamily]) -> int:
 
 
 def _regions_in_other_files(path: Path) -> Iterator[Mapping[str, str]]:
-    """Yield the labels of each region in hsmctl's other metrics files in the same folder."""
+    """Yield the labels of each region in hsmctl's other metrics files in the same folder.
+
+    They are taken from the metric `hsmctl_place_read`, which has a series for each region of a file.
+    """
     from prometheus_client.parser import text_string_to_metric_families
 
     with suppress(OSError):
@@ -112,6 +119,7 @@ def _registry(read: Callable[[], Sequence[MetricFamily]]) -> CollectorRegistry:
 
 
 def _to_library_metric(family: MetricFamily) -> Metric:
+    """Convert a family to a counter if `counts` is true, or else to a gauge. A label that a series lacks is empty."""
     from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily
 
     kind = CounterMetricFamily if family.counts else GaugeMetricFamily
