@@ -20,6 +20,7 @@ PARAMETER = "ssm:arn:aws:ssm:us-east-1:111122223333:parameter"
         (f"{SECRET}app-legacy", f"{SECRET}app-orders", False),
         ("secretsmanager:app#orders", f"{SECRET}app#staging", False),
         ("secretsmanager:app", "ssm:app", False),
+        ("secretsmanager:app", "file:app", False),
         ("secretsmanager:app", f"{SECRET}app".replace("east", "west"), False),
         ("secretsmanager:app", f"{SECRET}app".replace("1111", "4444"), False),
     ],
