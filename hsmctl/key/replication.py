@@ -1,10 +1,15 @@
 """Plans and runs `key copy --replicate`, which copies keys to a clone of their cluster with cloudhsm-cli.
 
 A *clone* is a cluster that was restored from a backup of the source. Replication also moves keys that are not
-extractable. The users that own or share the keys are replicated first, and a last step compares both clusters.
+extractable. `plan` reads both clusters and returns the steps, and `runners` runs them once the operator has confirmed.
+The users that own or share the keys are replicated first, then the keys, and a last step compares both clusters.
 
 One session is logged in to both clusters: as the crypto user for its own keys, and as an admin for users and for the
 keys of others. Every step skips what the clone already has, so it can be repeated.
+
+cloudhsm-cli runs on a *client host*, a machine that reaches the HSMs. It identifies a key by its *key reference*, which
+a copy shares with its original, and reports the `coverage` of a key or user: `FULL` if all connected HSMs agree on it.
+The *context* is the active set of settings; `context_of` returns it with one cluster's own settings applied.
 """
 
 from __future__ import annotations
@@ -71,19 +76,19 @@ class KeyLeftOut(Advice):
 
 @dataclass(frozen=True, kw_only=True)
 class Replication(Inputs):
-    """The inputs of a step, called its route: both cluster ids, the client host, and what to replicate."""
+    """The inputs of a plan or step, called `route` in this file: both cluster ids, the client host and the items."""
 
     source: str
     clone: str
     host: str
     admin: str
-    """The admin who logs in; empty in a step that the crypto user runs."""
+    """The admin who logs in; empty in a step that replicates the crypto user's own keys."""
     crypto_user: str | None = None
     """The crypto user, if the command named one instead of the source's."""
     items: tuple[str, ...] = ()
-    """User names or key references."""
+    """The user names or key references that a step works on; empty in the input of `plan`."""
     labels: tuple[str, ...] | None = None
-    """The labels of these keys, in hex."""
+    """The labels of the keys in `items`, in hex, so that the step can search the clone for conflicts again."""
 
 
 _ReadKeys = Callable[["CliSession", str], Sequence[ReportedKey]]
@@ -98,13 +103,22 @@ class KeyReplication(Service):
     ) -> Plan:
         """Plan to replicate keys, and the users that they need.
 
+        Only keys that the source's crypto user sees are considered, and those that every HSM of the clone already has
+        are skipped. A key is *blocked* if the source's HSMs disagree about it, if the clone has its reference with
+        other properties, or if the clone has another key with its class, id and label. A blocked key that the operator
+        chose becomes a failed precondition, which stops the plan. When all keys are replicated, it is only left out
+        with a warning.
+
+        The other preconditions are that both clusters have the same cluster certificate, that the client host reaches
+        all their HSMs, that no label conflicts, and that the needed users are on the clone or can be replicated. The
+        admin's login is checked only if a step replicates a user, or a key that the crypto user does not own.
+
         Raises UsageError if source and clone are the same cluster.
 
         Raises Conflict if no key matches, or the client host is not configured for both clusters.
 
         Args:
-            choose: Selects the keys. With None, all keys that the clone lacks are replicated, and those that cannot be
-                are left out with a warning.
+            choose: Selects the keys; the public key of a selected private key is added. None selects all keys.
             names: If given, only these keys and those related to them are read from both clusters.
         """
         if route.source == route.clone:
@@ -166,7 +180,11 @@ class KeyReplication(Service):
 
     @property
     def runners(self) -> Mapping[str, Runner]:
-        """The functions that run each kind of step; an interrupted step is simply run again."""
+        """The functions that run each kind of step, by the step's action.
+
+        `look` is asked whether an interrupted step has happened. It always returns None, for no, so the step runs
+        again.
+        """
         runs = {
             CloneAction.REPLICATE_USERS: self._replicate_users,
             CloneAction.REPLICATE_KEYS: self._replicate_keys,
@@ -180,7 +198,17 @@ class KeyReplication(Service):
     def _label_failures(
         self, route: Replication, keys: Sequence[ReportedKey], source: ClusterContent, on_clone: Sequence[ReportedKey]
     ) -> tuple[Precondition, ...]:
-        """Return failed preconditions for labels of `keys` that other keys on only some HSMs of the clone have."""
+        """Return a failed precondition for each label of `keys` that a partly missing key of the clone already has.
+
+        A search by label can miss a key that is on only some HSMs, so the clone could end up with two keys of one name.
+        First the stored findings of earlier sync checks are searched for such a key (`label_conflicts`), except for
+        `keys` themselves. If they show none, the present listing is searched, except for the keys that the source has
+        too.
+
+        Args:
+            keys: The keys that are to be replicated.
+            on_clone: What cloudhsm-cli lists on the clone now, including at least the keys with these labels.
+        """
         identities = tuple(reports_of(keys))
         conflicts = self.use(KeyProblems).label_conflicts(route.clone, identities, {key.reference for key in keys})
         return conflicts or missing_key_label_conflicts(route.clone, identities, on_clone, source.keys)
@@ -192,7 +220,10 @@ class KeyReplication(Service):
         return Uses(clients=(route.host,), tokens=tokens, settings=("user",))
 
     def _secrets(self, step: Step, _: Operation) -> Iterator[StepSecret]:
-        """Yield the step's password for each cluster, with a login that tests it."""
+        """Yield the step's password for each cluster, so that the terminal UI can ask for it beforehand.
+
+        `read` gets the password, and `test` tries it with one login.
+        """
         route = Replication.of(step.inputs)
         role = Role.ADMIN if route.admin else Role.CRYPTO_USER
         login_to = self._admin_login if route.admin else self._crypto_user_login
@@ -208,6 +239,7 @@ class KeyReplication(Service):
             yield StepSecret(read=partial(login_to, route, cluster_id), test=partial(log_in, cluster_id))
 
     def _replicate_users(self, step: Step, _: StepResults) -> Wait[StepResults]:
+        """Run a step that replicates the users in `items`, except those that every HSM of the clone has."""
         route = Replication.of(step.inputs)
         with self._open_console(route, route.clone) as console:
             on_clone = {user.name for user in console.users() if user.coverage == FULL}
@@ -221,8 +253,11 @@ class KeyReplication(Service):
     def _replicate_keys(self, step: Step, _: StepResults) -> Wait[StepResults]:
         """Run a step that replicates a batch of keys, except those that every HSM of the clone has.
 
-        The labels are checked again first. If the clone has another key with one of them that is not on every HSM (its
-        `coverage` is not `FULL`), the source is read too, because that key is no conflict if the source has it as well.
+        The clone may have changed since the plan was made, so it is first searched for the keys' labels. Another key
+        with one of these labels that is on only some HSMs is a conflict, unless the source has that key as well. The
+        source is read only to decide that.
+
+        Raises the error of the first failed precondition if a label conflicts.
         """
         route = Replication.of(step.inputs)
         with (
@@ -230,12 +265,12 @@ class KeyReplication(Service):
             console.login(self._crypto_user_login(route, route.clone), Role.CRYPTO_USER) as session,
         ):
             on_clone = {key.reference: key for name in route.items for key in session.keys({"key-reference": name})[0]}
-            namesakes = keys_with_labels(session, {*map(bytes.fromhex, route.labels or ())})
-        if any(key.coverage != FULL and key.reference not in route.items for key in namesakes):
-            references = (*route.items, *(key.reference for key in namesakes))
+            keys_with_same_label = keys_with_labels(session, {*map(bytes.fromhex, route.labels or ())})
+        if any(key.coverage != FULL and key.reference not in route.items for key in keys_with_same_label):
+            references = (*route.items, *(key.reference for key in keys_with_same_label))
             source = self._read_cluster(route, route.source, partial(_read_by_reference_or_label, references, ()))
             keys = [source.keys[name] for name in route.items if name in source.keys]
-            for failure in self._label_failures(route, keys, source, namesakes):
+            for failure in self._label_failures(route, keys, source, keys_with_same_label):
                 failure.check()
         if missing := [name for name in route.items if name not in on_clone or on_clone[name].coverage != FULL]:
             with self._log_in_to_both(route) as session:
@@ -275,7 +310,11 @@ class KeyReplication(Service):
         return results
 
     def _read_cluster(self, route: Replication, cluster_id: str, read_keys: _ReadKeys) -> ClusterContent:
-        """Read a cluster's users, quorum and keys. A clone that lacks the crypto user has no keys to read."""
+        """Read a cluster's users, the approvals that a change of users needs, and the keys that `read_keys` lists.
+
+        Keys are listed as the crypto user, so a clone that still lacks this user gives none. Session keys, whose
+        `token` is false, are dropped.
+        """
         cluster = self.account.find_in_any_region(cluster_id)
         login = self._crypto_user_login(route, cluster_id)
         with self._open_console(route, cluster_id) as console:
@@ -319,23 +358,32 @@ class KeyReplication(Service):
         return self.use(Admins).mfa_key(self._admin_access(route, cluster_id), console)
 
     def _admin_login(self, route: Replication, cluster_id: str) -> Login:
-        """Return the admin's login. The password is typed, unless the context keeps one for each cluster."""
+        """Return the admin's login to one of the two clusters.
+
+        The settings can name a source of the admin's password, such as a file or a secret. It is used only if the two
+        clusters' settings differ in it. If both name the same source, or none, each cluster's password is prompted for,
+        because the clone's password may differ from the source's.
+        """
         sources = {
             self.connection.context_of(name).password_source(route.admin) for name in (route.source, route.clone)
         }
-        # With one source for both clusters, the name includes the cluster: no setting has it, so each is prompted for.
+        # The stored password is looked up by `owner`. No setting is named "ADMIN on CLUSTER", so that forces a prompt.
         owner = route.admin if len(sources) > 1 else f"{route.admin} on {cluster_id}"
         return Login(route.admin, self.connection.secret_for_change(Prompt(PromptKind.PASSWORD, owner), cluster_id))
 
     def _crypto_user_login(self, route: Replication, cluster_id: str) -> Login:
-        """Return the login of the source's crypto user for one of the two clusters.
+        """Return the login of the source's crypto user for the cluster `cluster_id`, which is the source or the clone.
 
-        The user is the one from --crypto-user, or else that of the source's first token entry (a token in the
-        settings), or else that of the source's settings.
+        With --crypto-user, that user logs in. Otherwise the settings decide. They can name a user and a password for a
+        cluster in two ways: in a *token entry*, which describes a PKCS#11 library that connects to the cluster, and in
+        the cluster's settings. Of several token entries with a user, the first counts.
 
-        Without --crypto-user, the password comes from the first of these that applies: this cluster's token entry if it
-        names the same user; this cluster's settings if they name the same user with another password source than the
-        source's; the source's token entry; this cluster's settings.
+        The user is that of the source's token entry, or else that of the source's settings.
+
+        The password is this cluster's own if it has one for that user. That is the password of its token entry, or else
+        of its settings, provided that these read it from elsewhere than the source's settings do. If it has none, the
+        source's token entry is used, since a clone starts with its source's passwords. The last resort is this
+        cluster's settings.
 
         Raises UsageError if the context names no crypto user.
         """
@@ -377,6 +425,10 @@ def _left_out_warnings(blocked: Mapping[str, Precondition], source: ClusterConte
 
 
 def _read_all(session: CliSession, cluster_id: str) -> Sequence[ReportedKey]:
+    """Read all keys that the user sees.
+
+    Raises Conflict if cloudhsm-cli lists fewer than the total that it announced.
+    """
     keys, total = session.keys()
     if total is not None and total > len(keys):
         why = "its keys have changed since the plan was made"
@@ -389,6 +441,7 @@ def _read_named(names: Sequence[KeyName], session: CliSession, cluster_id: str) 
     if not names:
         return _read_all(session, cluster_id)
     source = ReportedSource(session)
+    # The result is not needed: `source.reports` collects every key that the search reads.
     KeySearch(source).find_candidates(names)
     return list(source.reports.values())
 
@@ -396,7 +449,10 @@ def _read_named(names: Sequence[KeyName], session: CliSession, cluster_id: str) 
 def _read_by_reference_or_label(
     references: Collection[str], labels: Collection[bytes], session: CliSession, cluster_id: str
 ) -> Sequence[ReportedKey]:
-    """Read at least the keys with these key-references or labels."""
+    """Read at least the keys with these key references or labels.
+
+    Each reference takes one search. With more than `MOST_SEARCHES`, listing all keys is faster.
+    """
     if len(references) > MOST_SEARCHES:
         return _read_all(session, cluster_id)
     keys = [key for reference in references for key in session.keys({"key-reference": reference})[0]]

@@ -1,5 +1,9 @@
 """The entries of a context: its PKCS#11 tokens, client hosts, cluster sections and other AWS accounts.
 
+A *context* is a named set of settings in the configuration file, such as `prod`. A *client host* is a machine with the
+CloudHSM client, on which hsmctl runs programs. A `Source` says where a password is read, such as a file or a secret in
+AWS; it is never the password itself.
+
 Each class mirrors one table of the configuration file, and its fields are that table's keys. `values.py` validates the
 tables and builds these objects.
 """
@@ -87,24 +91,29 @@ class ClientEntry:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ClusterEntry:
-    """The settings that override the context's for one cluster. Those left unset are inherited.
-
-    The fields of `Context` with the same names say what each one means.
-    """
+    """The settings that override the context's for one cluster. Those left unset are inherited."""
 
     user: str = ""
+    """The crypto user that reads and uses keys; `password` is the source of its password."""
     password: Source | None = None
     passwords: Mapping[str, Source] = field(default_factory=dict)
+    """Where the passwords of admins and other users are kept, by user name in lower case."""
     admin_keys: Mapping[str, str] = field(default_factory=dict)
+    """The key of each admin for MFA and approvals, as a path or a `pkcs11:` URI, by user name in lower case."""
     crypto_users: tuple[str, ...] | None = None
+    """Further crypto users whose keys a sync check must list."""
     count_only_users: tuple[str, ...] = ()
     """The users whose keys are only compared by count, in addition to those that the context names."""
     retired_users: tuple[str, ...] = ()
+    """The users who are meant to stay locked; their keys are compared by count."""
     customer_ca: Path | None = None
+    """The file with the certificate of the CA that signed the cluster's certificate."""
     clients: tuple[str, ...] | None = None
     """Names of the context's client hosts, in the order in which they are asked."""
     count_only: bool | None = None
+    """Whether comparing AWS's key counts is enough as the sync check, if the cluster has no client host."""
     min_hsms: int | None = None
+    """The fewest HSMs that the cluster is meant to have; `min_azs` is the same for Availability Zones."""
     min_azs: int | None = None
 
 

@@ -1,8 +1,11 @@
 """Compares the HSMs of a cluster by the counts, such as of keys, that they report to CloudWatch.
 
-The HSMs of a healthy cluster have the same count. An HSM's *gap* is the highest count minus its own. The functions here
-align the samples by minute, and say how large the gaps are and when they began. The sync check and the safety checks of
-changes build on them; `lasting_gaps.py` decides whether a gap on a busy cluster means a loss.
+The HSMs of a healthy cluster have the same count. An HSM's *gap* is the highest count minus its own: counts of 50, 50
+and 47 give gaps of 0, 0 and 3. The input, `Samples`, has each HSM's data points (`at` and `value`) by HSM id, oldest
+first.
+
+The functions here align the samples by minute, and say how large the gaps are and when they began. The sync check and
+the safety checks of changes build on them; `lasting_gaps.py` decides whether a gap on a busy cluster means a loss.
 """
 
 from __future__ import annotations
@@ -36,11 +39,12 @@ class CountGaps:
     gaps: Mapping[str, int]
     """The highest count minus that of each HSM."""
     since: datetime
-    """The first minute with these gaps."""
+    """The minute in which these gaps began."""
     before: Mapping[str, int] | None
-    """The counts just before that; None if the gaps were there from the first value that was read."""
+    """The counts in the minute before `since`; None if the gaps were there from the first value that was read."""
     steady_since: datetime
-    """The gaps have had these sizes since then."""
+    """The minute since which the gaps have had their present sizes. `count_gaps` sets it to `since`. The two can differ
+    only in the copy that the sync check makes for a busy cluster."""
 
     @property
     def at_once(self) -> bool:

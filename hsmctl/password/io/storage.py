@@ -1,8 +1,12 @@
 """Stores an HSM user's password in a private file or in an encrypted keyring.
 
 `PasswordStorage` is the interface of all stores; `AwsPassword` implements it for Secrets Manager and SSM. The service
-`Passwords` opens a store from its place, a text such as `file:/media/a/admin`. During a rotation, the next password
-waits in a pending store beside the current one, and the old password can be kept as a copy.
+`Passwords` opens a store from its *place*, a text such as `file:/media/a/admin`.
+
+A first password is saved with `check_free` and `put`, which never overwrite. In a rotation, the next password waits in
+the store `pending()`, here `/media/a/admin.pending`. Once it is set on the HSMs, `replace` makes it the current one and
+the pending store is discarded. Before that, `keep(suffix)` can back up the old password, and `copy(suffix)` returns the
+store of that backup.
 """
 
 from __future__ import annotations
@@ -72,11 +76,15 @@ class PasswordStorage(Protocol):
         ...
 
     def version_suffix(self) -> str:
-        """Return the suffix of the old version that the store itself keeps after `replace`; empty if none."""
+        """Return the suffix with which `copy` reads the present password after `replace`; empty if there is none.
+
+        Only a store that keeps old versions has one, such as `:3` for an SSM parameter. A rotation uses that version if
+        it is not allowed to make a backup.
+        """
         ...
 
     def keep(self, suffix: str) -> None:
-        """Copy the password within the same store, where `replace` does not touch it."""
+        """Back up the password in the store `copy(suffix)`, where `replace` does not touch it."""
         ...
 
 
@@ -100,7 +108,7 @@ def password_storage(word: str) -> PasswordStorage:
 
 
 class PasswordFile:
-    """A file with mode 0600."""
+    """A file with mode 0600. An existing empty file counts as holding no password."""
 
     def __init__(self, path: Path) -> None:
         self._path = path
@@ -116,17 +124,23 @@ class PasswordFile:
         return f"file:{self._path}"
 
     def check_free(self) -> None:
-        """Raise Conflict if the file exists and is not empty. Its folder need not exist yet."""
+        """Raise Conflict if the file exists and is not empty.
+
+        `check_outputs` tests that without writing. It also raises Denied if the folder is missing or not writable,
+        which is ignored here, because the folder need not exist yet.
+        """
         if not self._is_empty():
             with suppress(Denied):
                 check_outputs((self._path, NEW_SECRET))
 
     def put(self, secret: Secret) -> None:
-        """Store the secret durably.
+        """Store the secret durably in a new file.
 
-        Raises:
-            Conflict: the file exists.
-            Denied: the file cannot be created.
+        An empty file is deleted first, because `write_output` never overwrites.
+
+        Raises Conflict if the file exists and is not empty.
+
+        Raises Denied if the file cannot be created.
         """
         if self._is_empty():
             with file_errors(self._path, "written"):

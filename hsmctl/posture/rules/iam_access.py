@@ -1,7 +1,12 @@
 """Works out whether IAM would allow a request with stolen credentials: without MFA, and from an outside network.
 
-The posture rules about the account (IA) and the snapshots use this. A `context` holds the values of a request's
-condition keys, by the key in lower case.
+The posture rules about the account (IA) and the snapshots use this. `Evaluator.may` is the entry point: it builds the
+request's condition keys, and `decide` tests them against the principal's policies. The result is yes, no or unknown.
+
+A `Context` holds the values of a request's condition keys, by the key in lower case. None means that the request lacks
+the key, and `CallerValue.FREELY` that the caller can choose any value. An entry that ends in `/`, such as
+`aws:requesttag/`, stands for all keys with that prefix that have no entry of their own. A key without any entry is
+unknown, and so is a condition on it.
 
 The evaluation follows the IAM user guide (policy evaluation logic) for identity policies and permissions boundaries.
 Service control policies and session policies are not visible here; they can only take permissions away. IAM's simulator
@@ -235,8 +240,12 @@ def _policy_allows(policy: Sequence[PolicyStatement], resource: str, context: Co
 def _applies(statement: PolicyStatement, resource: str, context: Context) -> IamDecision:
     """Return whether the statement's resources and conditions match the request.
 
-    The answer is NO if any of them certainly does not match, and otherwise unknown if any cannot be evaluated. A
-    condition on a value that the caller can choose is met in an Allow statement, and not met in a Deny.
+    With Resource, one pattern must match the ARN; with NotResource, none may. Policy variables such as
+    `${aws:username}` are filled in first. A condition on a value that the caller can choose is met in an Allow
+    statement, and not met in a Deny.
+
+    The answer is NO if the resources or a condition certainly do not match. Otherwise it is unknown if a variable or a
+    condition cannot be evaluated, or if the statement already came with such a reason (`statement.doubt`).
     """
     where = f" in the policy {statement.policy}" if statement.policy else " in the trust policy"
     doubt = statement.doubt
@@ -272,7 +281,13 @@ class Access(IntEnum):
 
 
 def access(principal: Principal, action: str) -> Access:
-    """Return whether the principal's own policies allow the action on any resource of its service, in any region."""
+    """Return whether the principal's own policies allow the action on any resource of its service, in any region.
+
+    It is NO if no Allow statement names a resource of the service, or if the identity policies or the permissions
+    boundary rule the action out whatever the request is. Otherwise a request with stolen credentials is tried on an
+    example of each granted resource pattern. If one is allowed, or cannot be evaluated, the result is YES. If all are
+    refused, it is CONDITIONAL.
+    """
     service = action.partition(":")[0]
     # The third part of an ARN is its service; the padding makes a short pattern such as `*` match any.
     service_patterns = [

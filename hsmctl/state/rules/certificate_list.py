@@ -1,8 +1,9 @@
 """Judges a cluster's certificates: when each expires, what depends on it, and whether that needs an alarm.
 
-The input is the stored *readings* (`certificates.py`): the trust anchors for mutual TLS, the hosts' client
-certificates, the certificates that are *stored* in the HSMs, and those of *integrations* (servers such as nginx that
-use a key in the HSM). `status` and the metrics use the resulting list, so they agree.
+The input is a list of *readings*. A reading holds the certificates of one kind that hsmctl last saw on one host or in
+the cluster. The kinds are the trust anchors for mutual TLS, the hosts' client certificates, the certificates that are
+*stored* in the HSMs, and those of *integrations* (servers such as nginx that use a key in the HSM). `status` and the
+metrics use the resulting list, so they agree.
 
 Not every expiry matters. After a renewal the old certificate often stays in the HSM; it is then *superseded* and raises
 no alarm. An operator can also *dismiss* a certificate.
@@ -46,6 +47,7 @@ class ListedCertificate:
     subject: str = ""
     sha256: str = ""
     key_id: str = ""
+    """The CKA_ID of a stored certificate in hex, which joins it to its key; empty if it has none."""
     expires: datetime
     standing: CertificateStanding
     needed_by: str
@@ -116,7 +118,10 @@ def renewal_notice(not_before: datetime, not_after: datetime) -> timedelta:
 
 
 def list_certificates(readings: Iterable[CertificateReading], now: datetime) -> Iterator[ListedCertificate]:
-    """Yield the certificates of these readings, merging the copies within a reading.
+    """Yield the certificates of these readings, each once for its reading.
+
+    A reading can have one certificate several times, for example once for each SDK component of a host. Such copies,
+    known by their SHA-256, give one entry. Only integrations keep an entry each, even if they share a certificate.
 
     A certificate that is stored in the HSM and used by an integration is listed only for the integration.
     """
@@ -164,8 +169,9 @@ def _judge_certificate(reading: CertificateReading, certificate: SeenCertificate
 def _is_superseded(certificate: SeenCertificate, stored: Sequence[SeenCertificate], now: datetime) -> bool:
     """Return whether a stored certificate is no longer needed.
 
-    That is so if it has a successor. It is also so for a CA certificate without a key id, once every stored certificate
-    that it issued is superseded or dismissed.
+    That is so if it has a successor. A CA certificate without a key id belongs to no key, and is stored only to
+    complete the chains of others. It is superseded too once it has issued at least one stored certificate, and all of
+    those are superseded or dismissed.
     """
     if any(_is_successor(other, certificate, now) for other in stored):
         return True
@@ -179,8 +185,10 @@ def _is_superseded(certificate: SeenCertificate, stored: Sequence[SeenCertificat
 def _is_successor(new: SeenCertificate, old: SeenCertificate, now: datetime) -> bool:
     """Return whether `new` replaces `old`.
 
-    It must be valid already and expire later. It must also have the same key, or be a reissue for the same subject with
-    a new key of the same algorithm.
+    It must be valid already and expire later. If it has the same key, that is enough.
+
+    With another key it must be a reissue: it has the same subject, which is not empty, and the same key algorithm, and
+    its validity begins no earlier. A CA certificate (`is_authority`) is never replaced by one with another key.
     """
     if new.not_after <= old.not_after or new.not_before > now:
         return False

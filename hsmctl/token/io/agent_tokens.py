@@ -1,13 +1,20 @@
 """Opens PKCS#11 tokens, logs in, and exchanges requests with their agents.
 
-An *agent* is the separate program that loads the PKCS#11 library, and a *conversation* is one connection to it, with
-its own child process or socket. `Tokens.open` takes a `Replica`, which is one HSM or token with its address, and yields
-a logged-in `Token`. CKR_*, TLS and socket errors are converted to hsmctl's errors here and nowhere else. The *lab* is
-hsmctl's local emulation of CloudHSM.
+hsmctl never loads a PKCS#11 library itself. An *agent*, a separate program, does, and a *conversation* is one
+connection to it, with its own child process or socket. `Tokens.open` takes a `Replica`, which is one HSM or token with
+its address. It starts a conversation, logs in, and yields the conversation as a `Token` object. A parameter or field
+`wanted` picks one of the library's PKCS#11 tokens by `label`, `serial` or `slot`.
 
-A `LibrarySetup` says how CloudHSM's library is configured for the replica. Its `private_configuration` is set if the
-host knows several clusters, and is a copy with only the wanted one. `checks_availability` means that the library
-refuses keys that fewer than two HSMs have, and `refuses_every_key` that this is so and the cluster has too few HSMs.
+CKR_*, TLS and socket errors are converted to hsmctl's errors here and nowhere else. The *lab* is hsmctl's local
+emulation of CloudHSM.
+
+Two limits apply to each request. The `deadline`, on the monotonic clock, ends the whole conversation. The `silence` is
+the number of seconds that the agent may take for its next reply.
+
+Client SDK 5 has a *key availability check*, which refuses, after a long wait, any key that fewer than two HSMs have. A
+`LibrarySetup` says how CloudHSM's library is configured for the replica: `checks_availability` means that this check is
+on, and `refuses_every_key` that the cluster also has too few HSMs to pass it. `private_configuration` is set if the
+host knows several clusters, and is a copy of its configuration with only the wanted one.
 
 A refused login is never repeated: five wrong ones lock the user, which may be the one the application uses.
 """
@@ -176,8 +183,11 @@ class Tokens:
     ) -> StartedLibrary:
         """Start a library that is configured for several clusters with only the wanted one.
 
-        If the settings name a slot, it is first read with the host's own configuration, to check that it is this
-        cluster's.
+        The agent gets the reduced configuration in the variable `PRIVATE_CONFIGURATION`. The library then shows only
+        one slot, which is the one to log in to.
+
+        A slot number in the settings refers to the host's full configuration. In that case a first conversation lists
+        the slots of all clusters, to check that the number is this cluster's.
         """
         wanted = _requested_token(address)
         host_slots: Sequence[SlotInfo] = ()
@@ -230,7 +240,12 @@ def _requested_token(address: TokenAddress) -> Mapping[str, str | int]:
 
 
 class Token:
-    """An open, logged-in conversation with one PKCS#11 token or HSM; not shared between threads."""
+    """An open conversation with the agent of one PKCS#11 token or HSM; not shared between threads.
+
+    It is used in this order: `exchange_versions`, `log_in`, then any requests. Once the agent is unreachable, the
+    channel is closed for good. Further requests are grouped in `objects` (finding and changing objects), `uses`
+    (cryptographic operations) and `speed` (benchmarks).
+    """
 
     def __init__(self, setup: LibrarySetup, user: str, channel: Channel, deadline: float, clock: Clock) -> None:
         self._setup = setup
@@ -370,10 +385,11 @@ class Token:
 
     @contextmanager
     def _guard_availability(self, op: str, args: Mapping[str, Any]) -> Iterator[None]:
-        """Fail at once if the key availability check would refuse the request after a long wait.
+        """Wrap a request to which the key availability check applies, and explain the waits that the check causes.
 
-        That check of Client SDK 5 allows only keys that two HSMs have, so a cluster with one HSM gives a DeviceError.
-        Otherwise the check is named as the likely cause of a slow answer or a timeout.
+        Nothing is done if the check is off, the operation neither creates nor uses a stored key, or the object is a
+        certificate. On a cluster with one HSM the check would refuse after a long wait, so DeviceError is raised at
+        once. Otherwise the request runs, and the check is named as the likely cause of a slow answer or a timeout.
         """
         is_certificate = args.get("template", {}).get("class") == CLASS_NUMBERS[ObjectClass.CERTIFICATE]
         if not self._setup.checks_availability or op not in _WITH_TOKEN_KEYS or is_certificate:

@@ -1,9 +1,14 @@
-"""Derives all findings of a sync check from a real cluster's evidence.
+"""Turns what a sync check has read from a real cluster into findings, one for each problem.
 
 `ClusterEvidence` holds what was read, in three levels: `control` (CloudWatch's counts), `host` (cloudhsm-cli on a
-client host) and `login` (the keys of crypto users). This file reports connections, logins, unhealthy HSMs, missing
-counts, quorum values and mutual TLS, and adds the findings about keys, users and counts from the files beside it.
-`judge` makes the verdict of them.
+client host, without a login) and `login` (the keys of crypto users). A field that was not read is None or empty. This
+file reports connections, logins, unhealthy HSMs, missing counts, quorum values and mutual TLS, and adds the findings
+about keys, users and counts from the files beside it. The caller, `judge`, derives the check's verdict from them.
+
+A finding is built as `SyncFinding(kind, name, says, severity, level)`: its topic, the HSM, host, metric or other thing
+that it is about, what is wrong with that thing, how bad that is, and the level that showed it. `headline` is a whole
+sentence to show instead of `name` and `says`, and `effect` gives the consequence. `repair` is a single command that
+fixes it. `steps` is fuller advice, each a `NextStep(action, title, explanation, command)`.
 
 The severity DRIFT means that something is wrong, UNSEEN that it could not be checked, and NOTE that it is only worth
 knowing. One cause is reported once: a failed login of a locked user appears only as the finding about that user.
@@ -56,6 +61,10 @@ def cluster_findings(evidence: ClusterEvidence, key_counts: CountHistory) -> Ite
     """Yield one finding for each cause.
 
     A difference in the counts that a missing key or user explains gets no finding of its own; it is evidence in theirs.
+
+    Args:
+        key_counts: The recent history of each HSM's key count, from which `KeyLocator` works out the HSMs that lack a
+            key.
     """
     locator = KeyLocator(evidence, key_counts)
     yield from _connection_findings(evidence)
@@ -74,13 +83,19 @@ def cluster_findings(evidence: ClusterEvidence, key_counts: CountHistory) -> Ite
 
 
 def _login_findings(evidence: ClusterEvidence) -> Iterator[SyncFinding]:
-    """Report the crypto users who could not log in, unless the finding about the user says why.
+    """Report each crypto user who could not log in, with the next step.
 
-    Most errors only get their hint as the next step. A password that was refused, now (`PinRefused`) or earlier
-    (`LoginBlocked`), gets a step to supply the current one. Its wording depends on what the journal knows: `change` is
-    hsmctl's last change of the password, None if there was none, and `moved_to` is where hsmctl stored it, if the
-    context reads it elsewhere. `SourceBlocked` means that the team's shared state records a refusal of the password
-    from the same file or secret.
+    A user who is locked or has another defect (`troubles`) is skipped, because the finding about that user says why.
+    For most errors, the next step is the error's own hint.
+
+    A password that was refused, now (`PinRefused`) or earlier (`LoginBlocked`), gets two steps: supply the current
+    password, then check again. `password_step` words the first from what the journal knows of the password, with two
+    exceptions. If the team's shared state records a refusal of the same file or secret (`SourceBlocked`), and there is
+    neither a newer location nor a command to offer, the step gives that error's hint. Otherwise, if hsmctl has never
+    changed the password (`change` is None), the step is to ask the user's owner.
+
+    `moved_to` is where hsmctl stored a new password, if the settings still read the old location. That explains the
+    refusal. Without it, the finding adds the other possible cause: the password differs between HSMs.
     """
     users_with_problems = {user.name for user in evidence.users or () if user.troubles}
     level = EvidenceLevel.LOGIN
@@ -121,7 +136,9 @@ def _login_findings(evidence: ClusterEvidence) -> Iterator[SyncFinding]:
 def _connection_repair(evidence: ClusterEvidence) -> str:
     """Return the command for a client host that is not connected to all healthy HSMs; else empty.
 
-    If the host's configuration has wrong addresses, the command corrects them. Otherwise it probes the network.
+    `connected` is the number of HSMs that the host reaches, and `members` the number that are ACTIVE or DEGRADED. If
+    the addresses in the host's configuration (`configured`) are wrong, the command corrects them. Otherwise it probes
+    the network.
     """
     if evidence.connected is None or evidence.connected >= evidence.members - len(evidence.unhealthy):
         return ""
@@ -137,11 +154,18 @@ def _hint_steps(hint: str) -> tuple[NextStep, ...]:
 
 
 def _connection_findings(evidence: ClusterEvidence) -> Iterator[SyncFinding]:
-    """Report the levels of evidence that failed, a host that misses HSMs, and HSMs that join or leave.
+    """Report what kept the check from reaching the cluster, in this order.
 
-    A level's failure is left out if another finding explains its error: a failed login, or a listing that was refused
-    because a key is on one HSM only (`unavailable_keys`). `members` is the number of HSMs that hold keys, the ACTIVE
-    and the DEGRADED ones.
+    First, a cluster without an ACTIVE HSM.
+
+    Second, each level of evidence that could not be read (`failures`). It is left out if another finding has the same
+    error: a failed login, or a listing that was refused because of keys that are on one HSM only (`unavailable_keys`).
+    Its next step is the error's hint. But if the keys could not be listed while the host misses HSMs, that is the
+    likely cause, and the repair of the connection is advised.
+
+    Third, a client host that misses some of the `members`, the ACTIVE and DEGRADED HSMs.
+
+    Last, as a note, each HSM that is being added or removed (`moving`).
     """
     kind = EvidenceKind.CONNECTION
     connected = evidence.connected
@@ -230,26 +254,34 @@ def explain_new_hsms(finding: SyncFinding, evidence: ClusterEvidence, new_ids: s
 
 
 def _quorum_findings(
-    evidence: ClusterEvidence, users: Sequence[HsmUser], values: QuorumValues
+    evidence: ClusterEvidence, users: Sequence[HsmUser], quorum_values: QuorumValues
 ) -> Iterator[SyncFinding]:
     """Report quorum values that differ between HSMs, and too few approvers.
 
-    Differing values are repaired by setting the number again, which takes three registered approvers. With fewer, the
-    advice is to switch that quorum off if changes of quorums need no approval themselves, and else to ask the
-    administrators.
+    An *approver* is an admin whose signing key is registered on every connected HSM. A value on which the HSMs disagree
+    is repaired by setting it again, which takes three approvers. With fewer, the advice is to switch that quorum off by
+    setting it to 1, provided that changing a quorum needs no approval itself (the value of the service `quorum` is 0).
+    Otherwise only the administrators can help. Changes of quorums that are missing from some HSM's audit log are
+    attached as `clues`; only logs without known gaps (`whole_logs`) are compared.
 
-    The largest quorum needs one spare approver. For a quorum of 2, three approvers pass, two give a note, and one is an
-    error.
+    The largest quorum needs one spare approver. For a quorum of 2, three approvers pass, two give a NOTE, and one is
+    DRIFT.
+
+    Args:
+        quorum_values: The approvals that each service, a group of commands such as `user`, needs; 0 if its quorum is
+            off, and None if the HSMs disagree.
     """
     kind = EvidenceKind.QUORUM
     level = EvidenceLevel.HOST
-    for service in inconsistent_services(values):
+    for service in inconsistent_services(quorum_values):
         says = "the HSMs require different numbers of approvals"
         repair = Command("quorum set", service, Blank("NUMBER"), cluster=SAME_CLUSTER)
-        clues = tuple(missed_clue(change) for change in find_missed_changes(evidence.whole_logs) if not change.user)
+        missed_quorum_changes = tuple(
+            missed_clue(change) for change in find_missed_changes(evidence.whole_logs) if not change.user
+        )
         step = NextStep(StepAction.REPAIR, "Set the intended number on every HSM", "", repair)
         too_few = len(approvers(users)) < _FEWEST_APPROVERS
-        if too_few and values.get(QuorumTopic.QUORUM) == 0:
+        if too_few and quorum_values.get(QuorumTopic.QUORUM) == 0:
             repair = Command("quorum set", service, "1", cluster=SAME_CLUSTER)
             why = f"A quorum needs {_FEWEST_APPROVERS} registered approvers. To have one, add them afterwards."
             step = NextStep(StepAction.REPAIR, "Switch this quorum off on every HSM", why, repair)
@@ -258,8 +290,10 @@ def _quorum_findings(
                 f"{_FEWEST_APPROVERS} of them must register as approvers and set the number; see hsmctl help hardening"
             )
             step = NextStep(StepAction.EVIDENCE, "Ask the cluster's administrators", task)
-        yield SyncFinding(kind, service, says, SyncSeverity.DRIFT, level, repair=repair, clues=clues, steps=(step,))
-    largest_value = largest_quorum_value(values)
+        yield SyncFinding(
+            kind, service, says, SyncSeverity.DRIFT, level, repair=repair, clues=missed_quorum_changes, steps=(step,)
+        )
+    largest_value = largest_quorum_value(quorum_values)
     approver_count = len(approvers(users))
     if largest_value and approver_count <= largest_value:
         admins = sum(user.role == Role.ADMIN for user in users)
@@ -276,7 +310,12 @@ def _quorum_findings(
 
 
 def _mtls_findings(evidence: ClusterEvidence) -> Iterator[SyncFinding]:
-    """Report mTLS enforcement that differs between HSMs, and trust anchors that an HSM lacks."""
+    """Report mTLS enforcement that differs between HSMs, and trust anchors that an HSM lacks.
+
+    `enforcement` is cloudhsm-cli's word. It is `none` or `cluster` (the `MtlsEnforcement` values) if the HSMs agree,
+    and empty if it was not read; any other word is reported. An anchor's `coverage` is `FULL` if every HSM has it, and
+    `UNKNOWN` if cloudhsm-cli did not say.
+    """
     kind = EvidenceKind.ANCHOR
     enforcement = evidence.enforcement
     if enforcement not in ("", *MtlsEnforcement):
