@@ -1,11 +1,18 @@
 """Writes all output: the answer to standard output, and progress, warnings and errors to standard error.
 
-A command's answer is a document (a dataclass) with a `View` that says how it becomes text. `Session.show` passes both
+A command's *answer* is a document (a dataclass) with a `View` that says how it becomes text. `Session.show` passes both
 to `Output.answer`, which writes the format that `-o` has chosen: tables for people, `name` for shells, JSON for
-programs, and `nagios`, `prometheus` and `junit` for monitoring and CI.
+programs, and `nagios`, `prometheus` and `junit` for monitoring and CI. Only a *check*, a command with a verdict such as
+`sync check`, has the last three.
 
-Control characters in text are always escaped. Colour and width matter only on a terminal. Commands that the output
-suggests are first made runnable, which means completed with their cluster and context.
+The view has a function of the document for each format: `lines` for tables, `names` for `name`, `items` for `jsonl`,
+`check` for monitoring, and `exports` for the rest. `view.nothing` is the message for a table without rows.
+
+Control characters in text are always escaped. Colour and width matter only on a terminal. `LINE` is the terminal's
+progress line: it is hidden while `say` writes to standard error, and ends with the first line of the answer.
+
+A suggested command is a subclass of `str` that keeps its parts. Before it is written it is made *runnable*, which means
+completed with its cluster and its context, the named set of settings in use.
 """
 
 from __future__ import annotations
@@ -106,7 +113,16 @@ class Output:
     def answer(
         self, view: View[T], document: T, origin: AnswerOrigin, now: datetime, warnings: tuple[str, ...], code: int
     ) -> int:
-        """Write the document in the chosen format, and return `code`, or the Nagios state for `-o nagios`."""
+        """Write the document in the chosen format, and return `code`, or the Nagios state for `-o nagios`.
+
+        Warnings are part of the envelope in `-o json`, and go to standard error after a table, names or an export. The
+        other formats, and a query, leave them out. `risk` is the first line of a table, and otherwise the first
+        warning.
+
+        Args:
+            origin: The account and region that answered, and whether that was AWS or the lab, hsmctl's emulation.
+            code: The command's exit code.
+        """
         if self.risk and self.format in (Format.TABLE, Format.WIDE):
             self.text([f"{Mark.BAD.glyph} {self.risk}"])
         elif self.risk:
@@ -148,7 +164,10 @@ class Output:
         return code
 
     def runnable(self, document: T) -> T:
-        """Return the document or text with the cluster and context added to each suggested command."""
+        """Return the document or text with the cluster and context added to each suggested command.
+
+        A plain `str` holds no suggested command, because those are of a subclass, so it is returned as it is.
+        """
         if type(document) is str:
             return document
         in_one_line = self.format in (Format.JSON, Format.JSONL, *VERDICTS)

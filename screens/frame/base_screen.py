@@ -1,11 +1,15 @@
 """`BaseScreen`, the base of all screens that open with `:NAME`, as opposed to the modal windows above them.
 
 It lays out the header, tabs, body and line of keys, and has the Textual actions for the commands that every screen
-shares. Most actions only delegate to a helper object, such as `Navigation`, `CommandRunner` or `RowFilter`. What a
-screen shows is declared by its base class `DataScreen`.
+shares. Most actions only delegate to a helper object, such as `Navigation`, `CommandRunner` or `RowFilter`.
 
-A screen draws from the session's shared snapshot, a `FleetState`, and may read data of its own in addition (`own`). A
-*noun* is the name of a screen, and a *fix* is the suggested next step for a problem.
+A screen draws from the session's shared snapshot, a `FleetState`, and may read data of its own in addition (`own`). Its
+base class `DataScreen` declares what it shows. `cluster` is the screen's cluster or the selected row's, and `token`
+likewise a PKCS#11 token; either can be None. `chosen_cluster` is the cluster that the operator works on, to which the
+tabs lead. `on_top` says that no other screen covers this one, apart from modal windows.
+
+A *noun* is the name of a screen: `self.noun` is this screen's, and the flag `command.noun` marks a command that opens
+one. A *fix* is the suggested next step for a problem.
 """
 
 from __future__ import annotations
@@ -197,7 +201,11 @@ class BaseScreen(DataScreen):
         return self.cluster_values(form)
 
     def cluster_values(self, form: Form) -> FieldValues:
-        """Return the cluster, the selected HSM and the token, as far as the form takes them."""
+        """Return the cluster, the selected HSM and the token, by field name, as far as the form has fields for them.
+
+        The field `hsms` gets the HSM's id only in `hsm` commands. For a token without a cluster, the field `cluster` of
+        a `key` or `token` command is set to no value, so that the form does not ask for it.
+        """
         values: dict[str, Sequence[str]] = {}
         if self.cluster:
             ids = {"cluster": self.cluster.cluster_id, "hsm": self.hsm_id}
@@ -282,15 +290,24 @@ class BaseScreen(DataScreen):
         self.menu.open_other_screens()
 
     async def action_fix(self) -> None:
-        """Open the next step for the selected problem, or else for the worst one.
+        """Handle the key `f`: open the next step for the selected problem, or else for the worst one.
 
-        The first case that applies decides. A step that has a command, or that the selected problem asks the user to
-        take, is opened. For a problem that is in progress or has a list of steps, and has no command now, a message
-        says what is next. A problem whose details are on another screen opens that screen. A step that is only a
-        sentence is shown.
+        `problem` is the selected problem, or the worst that belongs on this screen, and `selected_fix` is by default
+        its next step. The first of these cases that applies decides.
 
-        If the selection has no step, the selected problem is taken, or else the worst of the cluster, or of all
-        clusters. Without any problem, the hint of the screen's failed read is shown.
+        1. The fix begins with a command, or it is the problem's own step and more than waiting. It is opened.
+
+        2. The problem is in progress (`PENDING`) or has a list of steps, and offers no command now. A message says what
+        comes next.
+
+        3. The problem's details are on another screen. That screen is opened.
+
+        4. The fix is only a sentence. It is shown.
+
+        5. There is no fix here, but there are problems. The step of `problem` is opened, or else that of the worst
+        problem of the cluster, or of all clusters.
+
+        6. The screen's last read failed with a hint. The hint is shown.
         """
         from hsmctl.screens.frame.fix import fix_action, open_fix, problem_action, step_action
 
@@ -316,7 +333,9 @@ class BaseScreen(DataScreen):
     async def _fix_unselected(self, problem: Problem) -> None:
         """Open the next step of a problem that is not selected on this screen.
 
-        For a problem of another cluster, go to the Problems screen first, which shows what cluster is meant.
+        The step opens right here only if the problem is of this screen's cluster and context. Otherwise the Problems
+        screen (`ATTENTION`) is opened on the problem, to show which cluster is meant. If there is a step, that screen
+        is then told to run its own fix command.
         """
         from hsmctl.screens.frame.fix import open_fix, problem_action
 
@@ -383,7 +402,15 @@ class BaseScreen(DataScreen):
             self.hsmctl_app.look(afresh=True)
 
     def action_check(self, arguments: str = "") -> None:
-        """Check the cluster now. With arguments, which are those of `sync check`, the Sync tab shows the result."""
+        """Handle `:check`, which compares keys now.
+
+        On a token without a cluster, the tokens of its context are compared. Without arguments, everything about the
+        screen's cluster is checked, and the screen stays. With arguments, a sync check of the cluster that they name,
+        or else of the chosen cluster, is started and the Sync tab is opened.
+
+        Args:
+            arguments: The text after `:check`, written as for the shell command `sync check`.
+        """
         if self.token and not self.cluster:
             self.check_tokens(self.token, arguments)
             return

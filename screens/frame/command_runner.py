@@ -1,8 +1,13 @@
 """Runs a UI command that was chosen by key, menu or `:` line.
 
-Depending on its declaration, a command is a Textual action of the current screen, opens the form of a shell command, or
-is *handed over* to the other screen that has it. Before a command that changes anything, the user is asked to allow
-changes, unless they are already allowed (the session is *armed*).
+A `UiCommand` declares what it is. With `form` set, it opens the form of that shell command. With the flag `noun`, it
+opens the screen of its name. Any other is a Textual action of the screens that list it in their `commands`; if the
+current screen does not, it is *handed over* to the screen that does. Before a command that `changes` anything, the user
+is asked to allow changes, unless they are already allowed (the session is *armed*).
+
+`screen.cluster` is the screen's cluster or the selected row's. `screen.chosen_cluster` is the one to which the tabs
+lead. They can differ on a screen that lists several clusters (`spans_clusters`), where selecting a row does not choose
+its cluster.
 """
 
 from __future__ import annotations
@@ -61,14 +66,18 @@ class CommandRunner:
     async def perform(self, command: UiCommand, argument: str = "", *, suggested: bool = False) -> None:
         """Run a command, after asking to allow changes if it makes any.
 
-        Without an argument, the screen may swap the command for one that fits the selected row, or refuse it. A command
-        of another screen opens that screen first, unless it is a form. A suggested command that opens a screen
-        (`command.noun`), from a list of several clusters, opens it for the selected row's cluster.
+        Without an argument, the screen may first swap the command for one that fits the selected row, or refuse it.
 
-        Refreshing and checking also make hsmctl ask again for passwords that were refused. Refreshing after a failed
-        MFA code asks for a new one, and reads everything again.
+        Refresh and Check are also the user's way to retry: both make hsmctl ask again for passwords that were refused.
+        After a failed MFA code, Refresh asks for a new one and reads everything again. Otherwise, if a cluster's status
+        is too old (`old_statuses`), Refresh reads that too.
+
+        Then the first case that applies decides. A change that is not allowed yet asks for permission, and is run again
+        once it has it. A form is opened. A suggested command that opens a screen, from a list of several clusters,
+        opens it for the selected row's cluster. A command of this screen runs here. Any other is handed over.
 
         Args:
+            argument: The text that was typed after the command's name.
             suggested: Whether hsmctl chose the command as a fix. Its form or plan is then shown even if its arguments
                 are complete.
         """
@@ -100,7 +109,12 @@ class CommandRunner:
             self.hand_over(screen_of(command.name), command, argument, suggested=suggested)
 
     def hand_over(self, noun: str, command: UiCommand, argument: str, *, suggested: bool = False) -> None:
-        """Open another screen, and run a command there; a `suggested` one in the cluster of the selected row."""
+        """Open the screen named `noun`, and have it run the command.
+
+        The screen opens for the chosen cluster. The selected row's cluster takes precedence if the command is about
+        that row: if it was `suggested` as a fix, or the row is an HSM, which then stays selected. If no other screen
+        has come to the top, the command is not run.
+        """
         screen = self._screen
         app = screen.hsmctl_app
         cluster = screen.chosen_cluster

@@ -1,8 +1,13 @@
 """Decides when a screen redraws from the shared data, and when it reads its own data again.
 
-Each `BaseScreen` has a `Reloader`, and calls `catch_up` every second and whenever the session publishes data. The
-screen's own data is read again when its interval has passed, when a serious new problem concerns the screen, or when
-the session's `epoch` has risen, which happens after every change.
+The shared data is the session's snapshot of all clusters, `screen.fleet`, which is replaced whenever something arrives.
+A screen's own data, such as a list of keys, is read by its `reload`. Each `BaseScreen` has a `Reloader`, and calls
+`catch_up` every second and whenever the session publishes data.
+
+The own data is read again when the session's `epoch`, a counter that rises after every change, has risen. If the screen
+`reloads_by_itself`, it is also read when its interval has passed, or when a new *alarm* concerns it: a problem that is
+a failure or a finding of a sync check. A screen turns that flag off if reading unasked would do harm, for example after
+a refused login.
 """
 
 from __future__ import annotations
@@ -40,7 +45,8 @@ class Reloader:
     def come_back(self) -> None:
         """Reload a screen that is shown again, if its problems have changed or its last read failed.
 
-        A read that failed on a refused PIN or a blocked login is not repeated.
+        Changed problems mean that the rows are outdated, so they are dropped (`forget`) before the read. A read that
+        failed on a refused PIN or a blocked login is not repeated, because wrong logins lock the user.
         """
         screen = self._screen
         errors = screen.read_errors
@@ -53,7 +59,10 @@ class Reloader:
             screen.reload()
 
     def catch_up(self, _: object = None) -> None:
-        """Show the newest data once, however many results have arrived, and reload what is outdated."""
+        """Show the newest snapshot if it is not shown yet, and reload the screen's own data if it is outdated.
+
+        A covered screen does nothing. While the screen is `busy` with a worker, the reload waits for a later call.
+        """
         screen = self._screen
         if not (screen.on_top and screen.is_attached):
             return
@@ -105,6 +114,11 @@ class Reloader:
         }
 
     def _is_due(self, now: datetime) -> bool:
+        """Return whether the screen's interval has passed since its last read.
+
+        That is the screen's `reload_seconds`, which `session.interval` shortens against the local emulation, but at
+        least the app's refresh interval.
+        """
         screen = self._screen
         refresh_interval = timedelta(seconds=screen.hsmctl_app.every)
         if not refresh_interval:  # paused

@@ -1,11 +1,13 @@
 """`SessionApp`, the part of the Textual app that screens may call: sessions, refreshing and preferences.
 
-It holds one `ContextSession` for each open context and region, starts their reads and checks as workers, and publishes
-each new `FleetState` snapshot through the signal `changed`. It imports no screen, which avoids an import cycle;
-`HsmctlApp` in `app.py` adds the screens and implements the abstract methods.
+It holds one `ContextSession` for each open context (a named set of settings) and region, in `sessions.members`. It
+starts their reads and checks as workers, and publishes each new `FleetState` snapshot, which is all that is known of
+the clusters, through the signal `changed`. It imports no screen, which avoids an import cycle; `HsmctlApp` in `app.py`
+adds the screens and implements the abstract methods.
 
-To *look* is to read the clusters from AWS, and whatever else is due. A *check* compares the keys of a cluster's HSMs or
-of a context's tokens.
+To *look* is to read the clusters from AWS, and whatever else is due. A cluster's *status* is its list of problems,
+which is read at an interval of its own. A *check* compares the keys of a cluster's HSMs or of a context's tokens. The
+*lab* is hsmctl's local emulation of CloudHSM, where reads cost nothing (`free_reads`).
 """
 
 from __future__ import annotations
@@ -64,6 +66,16 @@ class SessionApp(BaseApp[None]):
         other_contexts: OtherContexts | None,
         keymap: Mapping[str, str] | None,
     ) -> None:
+        """Load the saved preferences and open the sessions.
+
+        Args:
+            connections: One for each context and region to show; at least one.
+            closed: The contexts that could not be opened, each with its error.
+            theme: The name of the colour theme; empty for the saved one.
+            every: The refresh interval in seconds; 0 for only by hand, None for the saved or default one.
+            other_contexts: Opens another context or region when the user switches.
+            keymap: The keys that the configuration assigns, by command name.
+        """
         self._preferences_file = PreferencesFile(connections[0].settings.state_folder / "ui.json")
         self.preferences = self._preferences_file.load()
         super().__init__(theme or self.preferences.theme, ascii_only=ascii_only)
@@ -96,7 +108,7 @@ class SessionApp(BaseApp[None]):
 
     @abstractmethod
     def go(self, noun: str, cluster: Cluster | None, item: Hashable = "") -> None:
-        """Show a screen, with the row or HSM `item`."""
+        """Show the screen named `noun` for a cluster, and select the row or HSM `item` on it."""
 
     @abstractmethod
     def go_to_token(self, noun: str, token: ShownToken) -> None:
@@ -149,7 +161,11 @@ class SessionApp(BaseApp[None]):
         self._start_worker(partial(self._refresh_sessions, afresh=afresh), "look")
 
     def refresh_automatically(self) -> None:
-        """Do the automatic refresh: read the data and start the checks that are due."""
+        """Do the automatic refresh: read the data, and start the full checks that are due.
+
+        Each session decides which of its clusters are due. The cluster that the operator is looking at, or the only
+        one, may also get its first check unasked, so it is named to the session that it belongs to.
+        """
         self.look()
         shown_cluster = self.last_cluster
         clusters = self.sessions.fleet.clusters or ()
@@ -199,7 +215,11 @@ class SessionApp(BaseApp[None]):
                 self.look()
 
     def look_anew(self) -> None:
-        """Read everything again, on all screens, because something was changed."""
+        """Read everything again, on all screens, because something was changed.
+
+        If a context's tokens were compared before (`token_check`), that comparison is repeated with the same options.
+        It is not repeated after a refused login, because five wrong PINs lock a user.
+        """
         for session in self.sessions.members:
             session.invalidate()
             check = session.fleet.token_check
@@ -272,7 +292,10 @@ class SessionApp(BaseApp[None]):
             self.refresh_every(self.usual_interval or self._default_interval)
 
     def action_arm(self, reason: str = "") -> None:
-        """Allow changes for ten minutes."""
+        """Allow changes for ten minutes.
+
+        A protected context needs a `reason`, which the journal records with each change.
+        """
         try:
             self.session.arming.arm(reason)
         except HsmctlError as error:

@@ -140,7 +140,16 @@ class PlanReplaced(Message):
 
 
 class ConfirmWindow(Window[Plan | None]):
-    """The confirmation dialog. It returns the plan with the reasons for waived checks, or None if cancelled."""
+    """The confirmation dialog. It returns the plan with the reasons for waived checks, or None if cancelled.
+
+    `_offer` is the plan as it was last checked. If that plan also updates the client hosts, the offer has a variant
+    `without_clients`, and a check box chooses between the two; `_plan` is the one that is shown. Toggling the box, or
+    checking again, builds all widgets anew (`_rebuild_window`), and `_saved_inputs` carries the typed text over.
+
+    Two CSS classes on the frame decide what the fixed foot repeats. `_fit` sets `-long` while the plan needs a scroll
+    bar. `_pin_hidden_steps` sets `-pinned` once an irreversible step is out of sight, and scrolling back does not clear
+    it. A resize clears both.
+    """
 
     CSS_PATH = WINDOW_CSS
     COMPONENT_CLASSES: ClassVar[set[str]] = set(ROLES)
@@ -200,7 +209,15 @@ class ConfirmWindow(Window[Plan | None]):
         """Create the widgets for the offered plan, or for its variant that does not update clients.
 
         The plan can be applied if it has steps and each unmet check can be waived. It then gets one input for the
-        reason of each waiver option. An id or a long name is confirmed by its end, and a short name is asked for whole.
+        reason of each waiver option.
+
+        The confirmation has three texts. `_deleted_name` is the whole name or id, and is empty if nothing must be
+        typed. `_name_end` is its last characters, which are always enough. `_text_to_type` is what the window asks for:
+        the end of an id or a long name, and a short name whole.
+
+        The title is completed with where the change happens, unless it already says so: the cluster, or for a key
+        command without a cluster the token (`plan.subject`). `plan.noun` is the group of commands that made the plan;
+        the title of `cluster up` gets no cluster.
         """
         plan = self._offer.plan
         if self._offer.without_clients and not self._updates_clients:
@@ -297,6 +314,8 @@ class ConfirmWindow(Window[Plan | None]):
                 yield from self._compose_foot()
 
     def _compose_phases(self, plan: Plan) -> Iterator[Widget]:
+        """Yield the phases of a long plan, in two columns on a short terminal, and all steps in a collapsed section."""
+
         def lines(width: int) -> list[Spans]:
             columns = 2 if self.app.size.height < SHORT[-1][0] else 1
             return [plan_text.heading("What happens"), *plan_text.phase_lines(phases, self._done, columns, width)]
@@ -326,6 +345,10 @@ class ConfirmWindow(Window[Plan | None]):
                 yield _text_pane(lines)
 
     def _compose_effects(self, plan: Plan) -> Iterator[Widget]:
+        """Yield the plan's effects, cost and warnings; nothing if it has none.
+
+        The cost and the first warning are `if-short`, because a plan that scrolls shows them in the foot instead.
+        """
         effects = partial(plan_text.effect_lines, plan, cluster=self._offer.cluster)
         cost = partial(plan_text.cost_lines, plan)
         if any(effects(0)) or any(cost(0)) or plan.warnings:
@@ -337,7 +360,11 @@ class ConfirmWindow(Window[Plan | None]):
             )
 
     def _compose_collapsibles(self, plan: Plan) -> Iterator[Widget]:
-        """Yield the collapsed sections: passed checks, partial checks, and IAM permissions with the command line."""
+        """Yield the collapsed sections: passed checks, partial checks, and IAM permissions with the command line.
+
+        A partial check lets the plan go on although it was not fully made. If a check leaves out the same thing in
+        every run, a sentence that says so (`checks.limits`) is shown instead, and is not collapsed.
+        """
         checks = fold_checks(plan)
         passed = [self._wording.check(check) for check in checks.passed]
         incomplete = [self._wording.check(check) for check in checks.partial]
@@ -515,7 +542,10 @@ class ConfirmWindow(Window[Plan | None]):
 
     @on(Input.Changed)
     def _update_verdict(self) -> None:
-        """Show the waived conditions, and enable the Apply button once they are waived and confirmed."""
+        """Redraw the failed checks and the note beside the confirmation, and enable Apply once nothing is missing.
+
+        Apply needs a reason for every failed check, and the typed confirmation.
+        """
         for part in self._failed:
             part.update()
         if self._reasons:

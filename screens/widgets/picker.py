@@ -62,7 +62,14 @@ class PickList(Static):
 
 
 class Picker(Input):
-    """The input of every field that takes text. Its list opens with →, while typing, and where a value is missing."""
+    """The input of every field that takes text. Its list opens with →, while typing, and where a value is missing.
+
+    The list is open exactly while `matches` has entries, and only `_show` changes them.
+
+    Textual reports a change of the text in the same way whether the user or this class made it. `_listed_for` tells
+    them apart: it is the text that was last set by `suggest` or for which the list was last shown, and
+    `on_input_changed` ignores that text.
+    """
 
     class Moved(Message):
         """The list has opened or closed."""
@@ -96,7 +103,7 @@ class Picker(Input):
         return self.value
 
     def suggest(self, text: str) -> None:
-        """Set the text without filtering the list, as typing would."""
+        """Set the text from code. Unlike typing, this neither opens nor filters the list."""
         self._listed_for = text
         self.value = text
         self.cursor_position = len(text)
@@ -113,7 +120,11 @@ class Picker(Input):
         self.close()
 
     def on_input_changed(self) -> None:
-        """Filter the list by what was typed. Where the name may be a new one, as of a file, nothing is preselected."""
+        """Filter the list by what was typed, and highlight the first match.
+
+        The list closes if the word is itself the only match. Nothing is highlighted for an empty word, or where the
+        name may be a new one, as of a file: Enter would replace that name with the match.
+        """
         if self.value == self._listed_for or not (self.has_focus and self.has_list):
             return
         word = self._current_word
@@ -126,7 +137,10 @@ class Picker(Input):
         self._show(matches, cursor, used=True)
 
     def action_cursor_right(self, select: bool = False) -> None:  # noqa: FBT001, FBT002 - Textual's
-        """At the end of the text, open the whole list, or the folder under its cursor."""
+        """Handle →: at the end of the text, take the highlighted entry, or open the whole list if there is none.
+
+        Within the text, while selecting, or in a field without a list, the key moves the text cursor as usual.
+        """
         if select or self.selection.end < len(self.value) or not self.has_list:
             super().action_cursor_right(select)
         elif self._cursor is not None:
@@ -149,9 +163,10 @@ class Picker(Input):
         return True
 
     def take(self, index: int | None = None) -> bool:
-        """Accept the entry at `index` or under the cursor, and return whether the value is complete.
+        """Accept the entry at `index` or under the cursor, and return whether the form may go on to the next field.
 
-        It is not complete after entering a folder, or in a field that takes several values.
+        Without such an entry, the text stays as it was typed and the result is True. It is False after entering a
+        folder, and after adding a value to a field that takes several; the list then shows what can be picked next.
         """
         if index is None:
             index = self._cursor
@@ -219,6 +234,12 @@ class Picker(Input):
         self.suggest(self.value.removesuffix(self._current_word) + word)
 
     def _show_all(self) -> None:
+        """Open the list without filtering it by the typed word.
+
+        A file field lists the folder that the text has reached. Any other lists the suggestions that are not in the
+        text yet, with the cursor on the current value. If the last of several values is a whole suggestion, a space is
+        added first, so that the next pick is appended instead of replacing it.
+        """
         if self._takes_files:
             folder, slash, _ = self._current_word.rpartition("/")
             self._show(self._matching(folder + slash), used=True)

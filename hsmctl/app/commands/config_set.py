@@ -90,6 +90,7 @@ def unset(session: Session, keys: tuple[str, ...]) -> int:
     with _editing(session, keys) as (file, context):
         for typed_key in keys:
             key = _strip_context(typed_key, context)
+            # A key that is in the file as typed is removed there, even if a section by id overrides it.
             file.unset(context, key if file.has(context, key) else sections.effective_key(key))
     changed = ConfigChanged(path=str(file.path), context=context or None, set=(), unset=tuple(file.removed))
     return session.show_local(UNSET, changed, warnings=tuple(file.warnings))
@@ -101,13 +102,22 @@ def _editing(
 ) -> Iterator[tuple[ConfigFile, str]]:
     """Open the configuration file for editing, and yield it with the name of the context to edit.
 
-    The context is not loaded, so that a wrong setting can be corrected. If the edit drops the source of a password, a
-    warning says what it was.
+    The context is the one that the command line or the environment selects, or else the file's default. Keys that begin
+    with `ui.` belong to the terminal UI and to no context; if there are only such keys, the name is empty. The context
+    `lab`, of hsmctl's local emulation, has a file of its own, whose changes last only until the lab is started again.
+
+    A first context is created read-only, as hsmctl is without any context. The warning about it does not say so if the
+    command sets `read_only` itself.
+
+    The context is not loaded, so that a wrong setting can be corrected. If the edit drops the source of a password,
+    such as `file:PATH`, a warning says what it was.
+
+    Raises UsageError if a context is needed, and none is selected or can be created.
 
     Args:
-        keys: The keys to edit. If all belong to the terminal UI, no context is needed and the name is empty.
+        keys: The keys to edit.
         may_create: Whether to create a first context if the file has none.
-        create: Whether to create the chosen context if it is new.
+        create: Whether to create the selected context if the file has only others.
     """
     from hsmctl.base.settings.editor import context_name_for, edit_config
 
@@ -224,7 +234,10 @@ def _strip_context(key: str, context: str) -> str:
 
 
 def _check_user_names(settings: Mapping[str, str]) -> None:
-    """Raise UsageError if a setting that names HSM users contains an invalid name."""
+    """Raise UsageError if a setting that names HSM users contains an invalid name.
+
+    The `user` of a client or token is not checked, because it need not be a CloudHSM user; a client's is its SSH login.
+    """
     from hsmctl.base.settings.typed import typed_value
     from hsmctl.host.rules.user import check_name
 

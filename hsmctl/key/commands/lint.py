@@ -132,6 +132,9 @@ def lint_document(listing: AllKeys, verdict: LintResult, on: str) -> KeyLint:
     """Build the output document of `key lint`.
 
     Args:
+        listing: The objects that were listed (`inventory`), the HSM or token that listed them (`replica`), and on a
+            cluster the crypto users whose keys they are (`scope`).
+        verdict: The violations, the unjudged keys, the waived findings, and a result for each rule.
         on: The value of --on for the suggested commands; empty if they need none.
     """
     uri = exact_uris(listing.inventory.keys)
@@ -167,6 +170,10 @@ def _unlisted_rows(listing: AllKeys, verdict: LintResult) -> Iterator[UnjudgedRo
 
 
 def _lint_row(finding: Violation, on: str, listing: AllKeys) -> LintRow:
+    """Build the row of one violation.
+
+    The commands of its fix get --on if `on` is set, and --crypto-user if the key's owner is not the user who listed it.
+    """
     row = key_row(finding.key, fingerprint=finding.fingerprint)
     rule = finding.rule
     fix = finding.fix
@@ -478,7 +485,7 @@ def lint_keys(
         verdict = session.connection.use(KeyLinter).judge(listing, replicas, lint_options)
     context = session.connection.context
     token_count = len(context.tokens)
-    # A lab's HSMs count as one more token. With several tokens, the suggested commands need --on.
+    # Fixes need --on for a token outside a cluster, if there are several. The emulation's HSMs count as one token.
     if context.conveniences.hsms_are_tokens:
         token_count += 1
     token_option = ""

@@ -1,9 +1,15 @@
 """Handles the events that the emulated HSMs' processes send to the supervisor, the lab's main process.
 
-An event is a JSON object whose field `event` gives its kind. `said` is a line for the lab's log, and all others go to
-the audit log. `created` and `destroyed` also start replication, the copying of the change to the cluster's other HSMs.
-They have the `user`, the `names` of the object files, and a `number` by which the HSM is told the result. `token`
-announces the new SoftHSM token of a crypto user. A `place` holds an HSM's id, cluster and address.
+The *lab* is hsmctl's local emulation of CloudHSM. Each of its HSMs keeps one SoftHSM token for each crypto user, with
+one file for each object. A `place` holds an HSM's id, cluster and address.
+
+An event is a JSON object whose field `event` gives its kind. The kind `said` carries a `text` for the lab's log; all
+other kinds go to the audit log. Some of them also cause work. `activated` is passed on to the callback of that name.
+`token` announces the new token of a `user`, which is then filled with that user's keys.
+
+`created` and `destroyed` (the values of `ObjectChangeKind`) start replication, the copying of the change to the
+cluster's other HSMs. They have the `user`, the `names` of the object files, and a `number` by which the HSM is told the
+result.
 """
 
 from __future__ import annotations
@@ -72,7 +78,11 @@ class ProcessEvents:
         return count
 
     def _fill_token(self, hsm_id: str, user: str) -> None:
-        """Copy a user's existing keys from another HSM, after the user was created on this one too."""
+        """Copy a user's existing keys to the HSM `hsm_id`, on which that user has just been created.
+
+        The first other HSM that has objects of the user is the source. All its files are submitted as if it had just
+        created them, and replication takes them to the HSMs of its cluster.
+        """
         for sibling in self.siblings(hsm_id):
             token = self.folder(sibling).tokens / user
             names = tuple(object_files(token)) if token.exists() else ()
@@ -92,5 +102,8 @@ class ProcessEvents:
 
 
 def _acknowledge(process: NodeProcess, number: int, delivery: Delivery) -> None:
-    """Tell an HSM that its report with this number was replicated, or that replication is delayed."""
+    """Tell an HSM how far the change from its event `number` has come.
+
+    `SETTLED` means that all HSMs have the change; otherwise some are still waiting for it.
+    """
     process.tell("replicated", number=number, settled=delivery is Delivery.SETTLED)

@@ -43,11 +43,17 @@ class FileJournal:
         self._summary = JournalSummaryFile(path)
 
     def append(self, kind: str, fields: Mapping[str, object]) -> None:
-        """Write one record durably.
+        """Write one record durably, chained to the last line of the file.
 
-        Raises:
-            TypeError: a field holds a secret, or a type that the journal cannot store.
-            Conflict: the journal was written by a newer hsmctl.
+        If a crash has left that line incomplete, it is ended, and a `recovered` record with its length is written
+        first. A complete last line is parsed only to refuse a journal in a newer format.
+
+        Raises TypeError if a field holds a secret, or a type that the journal cannot store.
+
+        Raises Conflict if the journal was written by a newer hsmctl.
+
+        Args:
+            kind: The type of the record.
         """
         encoded = {name: to_json_value(value) for name, value in fields.items()}
         with self._open_locked() as descriptor:
@@ -79,7 +85,8 @@ class FileJournal:
         Raises Conflict if a record was written by a newer hsmctl.
 
         Args:
-            since: Lets the result leave out older records, as in `Journal.records`; None yields all.
+            since: The time from which records are needed; None yields all. This only chooses where reading starts,
+                early enough to include the starts of their operations, so older records can be yielded too.
         """
         offset = self._summary.first_offset(since) if since else 0
         with open_journal(self.path) as stream:
@@ -147,7 +154,10 @@ class FileJournal:
 
 
 def new_record(kind: str, fields: Mapping[str, object], clock: Clock, **links: object) -> dict[str, object]:
-    """Build a record, stamped with its time and author. An item of `fields` cannot overwrite the stamp.
+    """Build a record from `fields` and a stamp: the format version `v`, the kind, the time and the author.
+
+    The stamp is merged in twice, so that its keys come first and no item of `fields` can overwrite them. If a text in
+    `fields` holds a suggested command, `store_advice` adds a field `advice` with the parts of that text.
 
     Raises TypeError if a field holds a secret, or a type that the journal cannot store.
 
@@ -220,7 +230,11 @@ def to_json_value(value: object) -> object:
 
 
 def _last_line(descriptor: int) -> _Line:
-    """Return the file's last line with its newline; an incomplete line has none."""
+    """Return the file's last line with its newline; an incomplete line has none.
+
+    An ever larger tail is read until it has a newline before its last byte, which ends the line before, or is the whole
+    file.
+    """
     end = os.fstat(descriptor).st_size
     size = 65_536
     while b"\n" not in (tail := os.pread(descriptor, size, max(0, end - size)))[:-1] and size < end:
