@@ -110,4 +110,5 @@ def _cli_filter_for(name: KeyName) -> dict[str, str]:
 
 
 def _has_name(key: ReportedKey, name: KeyName) -> bool:
+    """Return whether the name matches the key: by key reference, or by the label, id, class and fingerprint in it."""
     return key.reference == name.reference or name.fits(key_from_report(key, key.owner))

@@ -136,7 +136,11 @@ class CommandRunner:
         self._screen.app.push_screen(AllowWindow(session.arming, context_name(session)), continue_if_allowed)
 
     def open_form(self, command: UiCommand, arguments: str, *, suggested: bool = False) -> WaitWindow:
-        """Cover the screen, and ask the app for the form of a shell command. Returns the cover."""
+        """Cover the screen, ask the app for the form of a shell command, and return the cover.
+
+        The selected row is noted in `form_target`, so that the form can tell if a refresh moves the selection before it
+        opens.
+        """
         from hsmctl.screens.widgets.wait_window import WaitWindow
 
         self.form_target = self._screen.target_name

@@ -542,9 +542,9 @@ class ConfirmWindow(Window[Plan | None]):
 
     @on(Input.Changed)
     def _update_verdict(self) -> None:
-        """Redraw the failed checks and the note beside the confirmation, and enable Apply once nothing is missing.
+        """Redraw the failed checks and the note beside the confirmation, and enable or disable Apply.
 
-        Apply needs a reason for every failed check, and the typed confirmation.
+        The button needs a reason for every failed check, and the typed confirmation.
         """
         for part in self._failed:
             part.update()

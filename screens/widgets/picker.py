@@ -211,7 +211,7 @@ class Picker(Input):
         return self.value != before
 
     def close(self) -> None:
-        """Close the list."""
+        """Close the list. The form's key for this applies only if `list_was_used`."""
         self._show(())
 
     def _enter_folder(self, folder: str) -> None:

@@ -48,7 +48,7 @@ class CountGaps:
 
     @property
     def at_once(self) -> bool:
-        """Whether the gaps appeared in one step, that is, no other gaps were seen just before them."""
+        """Whether the gaps appeared in one step: before them all counts were equal, or are not known."""
         return self.before is None or len(set(self.before.values())) == 1
 
     def count_fell(self, hsm_id: str) -> bool:

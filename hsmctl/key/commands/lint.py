@@ -498,7 +498,12 @@ def lint_keys(
 
 
 def _end_if_parked(session: Session, choice: TokenChoice) -> None:
-    """End the command with an explanation if the cluster is parked, that is, has no HSMs on purpose."""
+    """After a failed listing, exit with code 0 if the cluster is parked, that is, has no HSMs on purpose.
+
+    The listing may not have been about a cluster at all: if --on named a token (`choice.name`), or if the settings have
+    tokens and no cluster was named. Then, and if the cluster is not parked, this returns and the caller raises its
+    error.
+    """
     if choice.name or (session.connection.context.tokens and not choice.cluster):
         return
     with suppress(HsmctlError):  # the listing's own error is then more useful
