@@ -199,7 +199,12 @@ class KeyListings(Service):
     ) -> ClusterKeyListing:
         """List the keys of these users, several at a time, on a client host that is open already.
 
-        The result lacks AWS's key count.
+        Each user gets a thread, and a semaphore limits how many are logged in at once. At the deadline this method
+        returns without waiting for the threads. `has_ended` then keeps those that still wait for their turn from
+        logging in.
+
+        The result is `logins.left_out` with each user's keys or error added. A user who ran out of time has both if its
+        first pages of keys had arrived, which its entry in `activities` records. The result lacks AWS's key count.
 
         Args:
             deadline: The monotonic time at which the keys that have arrived are returned, and no further user logs in.
@@ -209,12 +214,12 @@ class KeyListings(Service):
             only_count: List no key, and return their number in `missed_keys`.
         """
         logins_by_user = {login.user.lower(): login for login in logins.logins}
-        sessions = threading.Semaphore(_MAX_PARALLEL_USERS)
+        free_sessions = threading.Semaphore(_MAX_PARALLEL_USERS)
         has_ended = threading.Event()
         activities: dict[str, Activity] = {}
 
         def list_keys(user: str) -> _UserKeys:
-            with sessions, record_activity() as activity:
+            with free_sessions, record_activity() as activity:
                 activities[user] = activity
                 if has_ended.is_set():
                     raise timeout_outcome(user).error
@@ -254,8 +259,12 @@ class KeyListings(Service):
     ) -> HighestKeyCount:
         """Read CloudWatch's count of token keys. It is unknown unless every ACTIVE HSM has a recent count.
 
-        The count is minutes old. If it is the only sign that `listing` is complete, the audit logs are searched for a
-        newer key, and such a key marks the count as changing.
+        The result has the highest count of any HSM, and `is_changing` if the counts are too unsteady to rely on.
+
+        The count can show that `listing` is complete although some users did not log in: with 40 keys counted and 40
+        listed, none is left for those users (`rests_on_count`). But the count is minutes old, and one of them may have
+        created a key since. So in that case, or without a listing, the audit logs are searched for a newer key, and
+        such a key marks the count as changing.
         """
         hsm_ids = [hsm.hsm_id for hsm in cluster.active_hsms]
         read = partial((metrics or RecentMetrics(self.connection, [cluster])).samples, KEY_METRIC, hsm_ids)
@@ -268,7 +277,7 @@ class KeyListings(Service):
         if not counts or len(counts) != len(hsm_ids):
             return HighestKeyCount()
         count = HighestKeyCount(max(counts.values()), keeps_changing(samples.values()))
-        # A scope rests on the count if users are unlisted, and the count leaves no keys for them.
+        # The logs are searched only if a conclusion depends on the count.
         if count.is_changing or (listing and not replace(listing, count=count).scope.rests_on_count):
             return count
         keys = listing.keys if listing else ()
@@ -308,7 +317,14 @@ class KeyListings(Service):
     def _reason_to_skip(
         self, cluster_id: str, name: str, *, is_named: bool, may_prompt: bool, only: Collection[str] | None
     ) -> UnlistedUser | None:
-        """Return why no login of this user is tried; None if one is."""
+        """Return why no login of this user is tried; None if one is.
+
+        A login is tried if the user's password source (`checking_source`) can be read without a prompt, or if the user
+        is named and prompts are allowed. None is tried for a user outside `only`, or for `kmsuser` unless it is named.
+
+        Args:
+            is_named: Whether the settings name the user as one of the cluster's crypto users.
+        """
         if only is not None and name not in map(str.lower, only):
             return UnlistedUser(user=name, reason=UnlistedReason.NOT_ASKED, why="only other users were to be listed")
         if name == KMS_USER and not is_named:
@@ -346,7 +362,11 @@ class KeyListings(Service):
         after_listing: Callable[[CliSession], None] | None,
         having: Mapping[str, str] | None,
     ) -> _UserKeys:
-        """Log in as one user and list its keys. An error after the listing is returned with the keys."""
+        """Log in as one user and list its keys. An error after the listing is returned with the keys.
+
+        `session.keys` returns the keys and the total that cloudhsm-cli announced. Unless `having` selects keys, those
+        that differ between HSMs are read again after a pause, because they may only be new (`refresh_differing_keys`).
+        """
         user_keys = None
         try:
             with console.login(login, Role.CRYPTO_USER) as session:

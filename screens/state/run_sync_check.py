@@ -1,9 +1,14 @@
-"""Runs a sync check on a thread, and yields its state each time more results have arrived.
+"""Runs a sync check on a thread for the terminal UI, and yields its state each time more results have arrived.
 
-The check compares the keys of *replicas* (HSMs or tokens, each of which gives a `Reading`), or else judges a cluster by
-its own reports, the *evidence*. In partial results, a new difference counts as "changing" until the check has read the
-replica again; a difference from the previous check stays until a reading refutes it. `ContextSession` imports this
-module only for the first check.
+A check has one of two kinds of result. It compares the keys of *replicas* (HSMs or tokens), each of which gives a
+`Reading`, its key list or an error. Or it judges a cluster by what AWS and a client host report, the *evidence*.
+
+The state is a `SyncCheck`. Its `judgement` is the comparison so far, and `waiting_for` names the replicas that have not
+answered. Its `coverage` is the report on the evidence, and `not_read` is the error that kept single HSMs from being
+read instead. `through_host` says that the HSMs were read through a client host.
+
+In partial results, a new difference counts as "changing" until the check has read the replica again; a difference from
+the previous check stays until a reading refutes it. `ContextSession` imports this module only for the first check.
 """
 
 from __future__ import annotations
@@ -93,13 +98,17 @@ async def run_check(
 def _with_result(connection: Connection, check: SyncCheck, result: Report | SyncResult) -> SyncCheck:
     """Return the check with a finished result and the history of earlier checks. Runs on a thread.
 
-    A `Report` becomes the check's `judgement`. An `EvidenceResult` becomes its `coverage`, and removes the judgement.
+    A `Report`, the comparison of the replicas, becomes the check's `judgement`. An `EvidenceResult` becomes its
+    `coverage`, and removes the judgement. Any other result is the last message of a comparison, with three cases:
 
-    Any other result concludes a comparison. If that read a cluster's HSMs through a client host (`each_hsm_of`), its
-    report is taken. Otherwise it read tokens, and its report has arrived already. The evidence of the first cluster
-    behind those tokens (`clusters`) is then shown instead if the overall result is worse than the comparison's.
+    1. A cluster's HSMs were read through a client host (`each_hsm_of`). The result's report and replicas are taken.
 
-    Raises HsmctlError if that evidence could not be read.
+    2. Tokens were read, and the overall exit code differs from that of their comparison. If the check has also judged
+    the clusters behind those tokens (`clusters`), the first cluster's evidence replaces the comparison.
+
+    3. Otherwise nothing changes, because the report has arrived already.
+
+    Raises HsmctlError if the evidence of those clusters could not be read.
     """
     now = connection.clock.now()
     if isinstance(result, Report):
@@ -129,7 +138,11 @@ def past_checks(connection: Connection, scope_name: str) -> tuple[PastCheck, ...
 
 
 def _summarize_partial(readings: Sequence[Reading], known_differences: frozenset[Difference]) -> CheckSummary:
-    """Summarize partial results. Only differences that the check before also had are reported as differences."""
+    """Compare the readings so far, and summarize them for display.
+
+    A difference that is seen once may be a key that is just being copied. So it is shown as a difference only if the
+    previous check had it too (`known_differences`), and otherwise as "changing".
+    """
     report = compare(readings)
     names = [reading.replica.name for reading in readings]
     seen_twice = {

@@ -27,7 +27,15 @@ class _OpenRepair(NamedTuple):
 
 
 class WatchedRepairs:
-    """Follows the repair of each cluster's worst problem, from its first appearance to its end."""
+    """Follows the repair of each cluster's worst problem, from its first appearance to its end.
+
+    All three mappings are by cluster id. A repair enters `_open` when a status first has it, and moves to `finished`
+    once its problem is shown to be solved. It stays there until the user closes it, or another repair or a critical
+    problem appears.
+
+    If the problem is solved but the repair's hold is still set, the repair stays in `_open`, and
+    `_repairs_awaiting_release` has its list with only the release left to do. Each status computes that entry anew.
+    """
 
     def __init__(self) -> None:
         self.finished: dict[str, FinishedRepair] = {}
@@ -70,13 +78,23 @@ class WatchedRepairs:
     def _end_repair(self, watched: _OpenRepair, situation: Situation, hold: Repair | None, now: datetime) -> None:
         """End a repair whose problem is no longer listed, unless its hold or its last check is left.
 
-        `finish_repair` gives a result only if the problem is shown to be solved. The repair then counts as finished,
-        unless its own hold must still be released. Without that proof, it stays open if the faulty HSM is already
-        removed, because the last check may still follow; otherwise it is forgotten.
+        `finish_repair` gives a result only with proof that the problem is solved: a failed HSM was replaced and
+        removed, or a sync check of the keys has passed since the repair began. There are four cases:
+
+        1. There is proof, and the hold that this repair placed is still set. The repair stays open and awaits the
+        release.
+
+        2. There is proof, and no such hold. The repair is finished.
+
+        3. There is no proof, but the faulty HSM is removed. The repair stays open, because the last check may still
+        follow.
+
+        4. There is neither, as after the problem was dismissed. The repair is forgotten.
 
         Args:
             situation: The cluster's present state, with its earlier checks and changes.
-            hold: The steps that release the cluster's hold; None if it has none.
+            hold: The steps that release the cluster's hold, of which `due` is the one to take now; None if it has no
+                hold.
         """
         cluster_id = situation.cluster.cluster_id
         began = watched.repair.began or watched.first_seen

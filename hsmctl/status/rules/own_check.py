@@ -40,12 +40,18 @@ def with_cluster(facts: Facts, cluster: Cluster) -> Facts:
 def with_check(facts: Facts, report: CoverageReport, ended: datetime) -> Facts:
     """Return the facts with the report of a sync check that ended at `ended`.
 
-    The report's `observation` is what the check has stored, and its `follows` is the memory's position when the check
-    began. If the facts' memory is no further than that, or the check stored nothing, the whole report becomes
-    `coverage`, the facts' evidence on keys and users.
+    A check's findings can reach the facts in two ways: as `coverage`, the facts' report on keys and users, and through
+    `memory`, once that was read again after the check stored them. They must arrive only once, or each problem would
+    appear twice. `report.observation` is what the check stored, and its `follows` is the memory's position when the
+    check began.
 
-    Otherwise the memory already has the check's stored findings. Then only its CloudWatch evidence is judged and used,
-    so that no problem appears twice. Even that is ignored if the facts are newer.
+    1. The check stored nothing, or the facts' memory has not grown since it began. The whole report becomes `coverage`.
+
+    2. The memory has grown, so it is taken to have the findings. Only the check's data from AWS is used, and `judge`
+    makes a new report of that.
+
+    3. As in 2, but the facts were read after the check ended, or the check has no CloudWatch counts. It adds nothing,
+    and the facts are unchanged.
     """
     evidence = report.evidence
     if report.observation is None or value_or(facts.memory, Memory()).position <= report.observation.follows:

@@ -196,7 +196,15 @@ noun = Noun(
 
 
 def _check_all_clusters(session: Session, request: SyncRequest) -> int:
-    """Run `sync check --all-clusters`, print its report, and return the exit code."""
+    """Run `sync check --all-clusters`, print its report, and return the exit code.
+
+    Each cluster's outcome is printed as part of one report. Warnings name what was left out: per-cluster settings that
+    match no cluster (`unmatched_sections`), the comparison of the context's tokens, and HSMs that --via each-hsm could
+    not read (`not_read`).
+
+    Raises UsageError if an option needs keys to be read over PKCS#11 (`reads_tokens`), or if the context has tokens but
+    refers to no CloudHSM cluster (`has_evidence` is false).
+    """
     connection = session.connection
     if request.reads_tokens:
         why = "--replica, --deep, --require, --min-copies and the baseline options are for one cluster"
@@ -252,7 +260,13 @@ def _lacks_set_up(session: Session, outcome: ClusterOutcome) -> bool:
 
 
 def _show_evidence(session: Session, result: EvidenceResult, request: SyncRequest) -> int:
-    """Print the result for a real cluster, advise how to check what was left out, and return the exit code."""
+    """Print the result for a real cluster, advise how to check what was left out, and return the exit code.
+
+    `result.not_read` is set if --via each-hsm failed and the check fell back to the cluster as a whole.
+
+    If no keys were listed (`evidence.keys` is None), the advice names the missing setting, unless --via control asked
+    for AWS's data only. Otherwise a check without problems gets advice on the users whose keys it left out.
+    """
     connection = session.connection
     warnings = unmatched_sections(connection.context, connection.account.listed_so_far())
     if error := result.not_read:
@@ -310,7 +324,12 @@ def _advise_setting(session: Session, result: EvidenceResult) -> None:
 
 
 def _show_comparison(session: Session, result: ComparisonResult, request: SyncRequest) -> int:
-    """Print a comparison of HSMs or tokens, suggest the next check, and return the exit code."""
+    """Print a comparison of HSMs or tokens, suggest the next check, and return the exit code.
+
+    `result.vanished` are keys and users that had a problem earlier and are now gone without a logged deletion. Each
+    becomes a warning, unless the result's sentence (`says`) reports it already. `result.each_hsm_of` is the cluster
+    whose HSMs were read through a client host; it is None if PKCS#11 was used.
+    """
     answer = comparison_document(result, session.connection.aws_requests)
     vanished = [finding.sentence for finding in result.vanished if finding.sentence not in result.says]
     warnings = (*answer.warnings, *vanished)
@@ -338,8 +357,9 @@ def _view_for_exit_code(view: View[T], request: SyncRequest, code: ExitCode) -> 
 def _suggest_next_check(session: Session, result: ComparisonResult, request: SyncRequest) -> None:
     """Suggest what to run after reading single HSMs, and the steps for keys that were not listed.
 
-    Keys that are changing need only time, so the same check is suggested again. For anything else the cluster's
-    evidence tells more.
+    Keys that are still changing (`report.unsettled`) need only time, so the same check is suggested again. For other
+    trouble, a check of the cluster's evidence tells more. It is suggested after --via each-hsm if keys differ, and
+    after --via lab-node if the verdict is incomplete or unknown for another reason than changing keys.
     """
     report = result.report
     # A gap is a finding of --require-keys: the keys of a required crypto user were not listed.

@@ -1,12 +1,16 @@
 """Converts a comparison of a cluster's HSMs or tokens into an `Observation`, the form in which a check is stored.
 
-`status` and the guards of a removal derive the open problems from these observations. An observation has the subjects
-that the check saw completely (parts of the cluster, such as the keys of one crypto user), the findings, and sightings,
-which say what became of earlier problems.
+The input is a `Report`: a table with a row for each key and a column for each HSM or token. A column comes from one
+`Reading`, which is a key list or an error. A `Cell` is the key's state there, such as MISSING, or HEALING if the key is
+new and still being copied. `row.worst` is the worst cell of a row, apart from unreadable ones.
 
-If single HSMs were read, each differing key is stored with the HSMs that have and lack it, and earlier problems can be
-closed. Tokens show nothing about single HSMs, so for them only the verdict is stored. In a `Report`, a row is a key and
-a `Cell` is its state on one HSM; `HEALING` means new and still being copied.
+An observation has three parts. Its *findings* say what is wrong. Its *subjects* are the parts of the cluster that the
+check saw completely, such as the keys of one crypto user. Its *sightings* say whether the key of an earlier problem is
+now in order or absent. `status` and the safety checks of a removal derive the open problems from the stored
+observations: a finding opens a problem, and the subjects and sightings of a later observation can close it.
+
+`observe_hsms` is for a check that read single HSMs. It stores each differing key with the HSMs that have and lack it.
+`observe_tokens` stores only the verdict, because tokens show nothing about single HSMs.
 """
 
 from __future__ import annotations
@@ -57,6 +61,7 @@ _PHRASES = {
     Cell.ATTRIBUTES: "has different attributes on",
     Cell.HEALING: "is new and probably being copied to",
 }
+"""The cells that give a key a finding, each with the words between the key's name and the HSMs."""
 _LACKING = (Cell.MISSING, Cell.HEALING)
 
 
@@ -77,6 +82,7 @@ class ListedKey(NamedTuple):
 
 
 ListedKeys = Mapping[Identity, Sequence[ListedKey]]
+"""The keys behind each row, by the row's class, id and label."""
 
 
 def listed_by_name(report: Report, user: str) -> ListedKeys:
@@ -117,6 +123,7 @@ def observe_tokens(report: Report, now: datetime) -> Observation:
             row.identity.object_class for row in report.rows if row.identity.object_class not in NO_KEYS
         ),
     )
+    # `unreadable` are the tokens that could not be read; `unread_keys` says why single keys or users were not.
     is_only_unread = report.unread_keys and not (report.differences or report.unreadable)
     if observation.passed or is_only_unread:  # no later check of the cluster would close such a problem
         return observation
@@ -184,8 +191,11 @@ def _sightings(
 ) -> dict[str, Sighting]:
     """Return what the check saw of the keys of open problems, by problem id.
 
-    A problem is not marked as in order if this check cannot see its cause: sharing never, and a failed proof only if
-    keys were used.
+    A key is IN_ORDER if it is listed and agrees on all HSMs. It is ABSENT if it is not listed although `subjects`
+    covers it. Any other key gets no sighting.
+
+    IN_ORDER is withheld if this check cannot see the problem's cause. It never sees how a key is shared. It sees a
+    failed proof, a difference that shows only when the key is used, only if --deep has used keys (`report.uses`).
     """
     if not problems:
         return {}
@@ -206,16 +216,23 @@ def _key_findings(
 ) -> Iterator[StoredFinding]:
     """Yield a finding for each key that differs or is being copied, with the HSMs known to have a good copy.
 
-    A key that had a problem already keeps its start time and the HSMs that the cluster had then.
+    `row_finding` describes a row, and each of the row's keys that does not agree is stored with that description. A key
+    that had a problem already keeps its start time (`since`) and the HSMs that the cluster had then (`first_hsms`).
+    Only the first `MOST_DETAILED` rows are stored with their evidence and next steps.
+
+    The `holders` of a key are the HSMs that list it, except those where its cell casts doubt on the copy. If some HSMs
+    do not list this very key, the finding names them instead of the row's, and `is_partial` says that the key is not on
+    every HSM. For example, a key that hsm-a and hsm-b list and hsm-c lacks has the `holders` hsm-a and hsm-b, and the
+    `hsms` hsm-c.
     """
     earlier_findings = (from_details(problem.finding.details) for problem in problems if problem.finding.key)
     earlier_by_name = {finding.name: finding for finding in earlier_findings if finding}
     rows = [row for row in report.rows if row.worst in _PHRASES]
-    references: dict[object, list[str]] = {}  # the halves of a pair with the same problem are shown as one
+    references_by_pair: dict[object, list[str]] = {}  # the halves of a pair with the same problem are shown as one
     for row in rows:
         differing_references = [entry.key.reference for entry in listed[row.identity] if not entry.agrees]
-        references.setdefault((row.identity.label, row.cells), []).extend(filter(None, differing_references))
-    for number, row in enumerate(rows):
+        references_by_pair.setdefault((row.identity.label, row.cells), []).extend(filter(None, differing_references))
+    for row_index, row in enumerate(rows):
         cells = {reading.replica.name: cell for reading, cell in zip(report.readings, row.cells, strict=True)}
         finding = row_finding(report, row)
         first_finding = earlier_by_name.get(finding.name, finding)
@@ -223,13 +240,13 @@ def _key_findings(
             finding,
             since=first_finding.since or now,
             first_hsms=first_finding.first_hsms or tuple(cells),
-            references=tuple(references[row.identity.label, row.cells]),
+            references=tuple(references_by_pair[row.identity.label, row.cells]),
         )
         for entry in listed[row.identity]:
             if entry.agrees:
                 continue
             user_finding = replace(finding, listed_by=entry.user)
-            stored = stored_finding(user_finding, keys_of(entry.user), detailed=number < MOST_DETAILED)
+            stored = stored_finding(user_finding, keys_of(entry.user), detailed=row_index < MOST_DETAILED)
             doubtful_cells = (*_LACKING, Cell.DIFFERENT, Cell.CHANGING, Cell.UNREADABLE)
             holders = tuple(hsm_id for hsm_id in entry.hsms if cells[hsm_id] not in doubtful_cells)
             if lacking_ids := tuple(hsm_id for hsm_id in cells if hsm_id not in entry.hsms):
@@ -240,7 +257,12 @@ def _key_findings(
 def row_finding(report: Report, row: ComparedKey) -> SyncFinding:
     """Return the finding about a key that differs or is being copied, naming the HSMs in its worst state.
 
-    If the fingerprints agree although the key was used and differs, its cause is a failed proof.
+    A key that is being copied is only a note, and different attributes have a severity of their own. Anything else is
+    drift.
+
+    The cause is a failed proof if --deep has used keys (`report.uses`) and all copies of this key have the same
+    fingerprint (`material`): only the use can then have shown the difference. `row.holdings` has the copies on each
+    HSM.
     """
     cells = zip(report.readings, row.cells, strict=True)
     hsm_ids = tuple(reading.replica.name for reading, cell in cells if cell is row.worst)

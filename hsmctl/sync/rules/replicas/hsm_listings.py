@@ -29,11 +29,19 @@ class ReportedListing(NamedTuple):
     serials: tuple[str, ...]
     """The serial numbers of the HSMs to which cloudhsm-cli was connected."""
     keys: Mapping[str, ReportedKey]
-    """The keys by key reference. For a single HSM, most have only their label: all but those that differ."""
+    """The keys by key reference. In the listing of a single HSM, only the keys that differ between HSMs have their
+    attributes; the others have only their label."""
 
 
 def find_contradiction(cluster: ReportedListing, hsms: Sequence[ReportedListing]) -> str:
-    """Return how the listings of the HSMs contradict that of the cluster; empty if they do not."""
+    """Return how the listings of the HSMs contradict that of the cluster; empty if they do not.
+
+    The HSMs together must have exactly the cluster's serial numbers, and may list no key that the cluster does not.
+    Each key of the cluster must be on at least one HSM, and its coverage must fit the number of HSMs that list it.
+
+    A key's `differing` names the attributes on which the cluster says that its HSMs disagree. If there are any, the
+    HSMs' copies must really differ. If there are none, every copy must have the label that the cluster shows.
+    """
     if sorted(serial for hsm in hsms for serial in hsm.serials) != sorted(cluster.serials):
         return "the serial numbers of the individual HSMs do not match the cluster's"
     for hsm in hsms:
@@ -64,7 +72,12 @@ def drop_changing_keys(
 ) -> tuple[ReportedListing, list[ReportedListing]]:
     """Return the latest listings of the cluster and of each HSM, without keys that changed during the check.
 
-    A key that the cluster never listed is kept if an HSM lists it both times, so that it shows as a contradiction.
+    The listings are made one after another, so a key that an application creates or deletes meanwhile looks like a
+    difference. The caller therefore lists the cluster and each doubtful HSM a second time.
+
+    A key that is not the same in the cluster's two listings is dropped everywhere. A key that the cluster never listed
+    is dropped from an HSM that has it in only one of its two listings, because it was short-lived. If the HSM lists it
+    both times, it is kept, so that it shows as a contradiction.
 
     Args:
         before: The cluster's listing before the HSMs were read.
@@ -72,14 +85,14 @@ def drop_changing_keys(
         hsms: The first listing of each HSM.
         second_listings: The second listing of the HSMs that were read twice, by their index in `hsms`.
     """
-    references = before.keys.keys() | after.keys.keys()
+    cluster_references = before.keys.keys() | after.keys.keys()
     changed_references = {
-        reference for reference in references if before.keys.get(reference) != after.keys.get(reference)
+        reference for reference in cluster_references if before.keys.get(reference) != after.keys.get(reference)
     }
     steady_hsms = []
     for index, first_listing in enumerate(hsms):
         latest_listing = second_listings.get(index, first_listing)
-        transient_references = (first_listing.keys.keys() ^ latest_listing.keys.keys()) - references
+        transient_references = (first_listing.keys.keys() ^ latest_listing.keys.keys()) - cluster_references
         steady_hsms.append(_without(latest_listing, changed_references | transient_references))
     return _without(after, changed_references), steady_hsms
 
