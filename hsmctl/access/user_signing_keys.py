@@ -10,7 +10,9 @@ ends MFA; `restoring_steps` undoes that. AWS's guide says that enrolling registe
 or not it does.
 
 A step has the input `replaces` if the user already has MFA, perhaps with another key. It has `after_setting` if an
-earlier step sets the user's password, which this step then reuses instead of asking for it.
+earlier step sets the user's password, which this step then reuses instead of asking for it. It then also has that
+step's `sink`, which says where the new password is kept, and `rotate`, which is set if the sink still holds the old
+one.
 """
 
 from __future__ import annotations
@@ -46,14 +48,19 @@ from hsmctl.password.passwords import Passwords
 if TYPE_CHECKING:
     from hsmctl.host.io.cli_session import CliSession
 
-_SETTING_ACTIONS = (AccessAction.CHANGE_PASSWORD, AccessAction.REMOVE_MFA)
+_PASSWORD_SETTING_ACTIONS = (AccessAction.CHANGE_PASSWORD, AccessAction.REMOVE_MFA)
 
 
 class UserSigningKeys(Service):
     """Plans and runs the steps that give the HSMs a user's key."""
 
     def runners(self) -> Mapping[str, Runner]:
-        """Return the runner of each step."""
+        """Return the functions that perform each kind of step, by its action.
+
+        A `Runner`'s first function runs the step. Its second is called on resuming, and returns the results if the step
+        has happened already, or None to run it again; a renewal is always run again. `uses` names the hosts and files
+        that the step needs, and `secrets` what it may prompt for, so that the terminal UI can ask first.
+        """
         return {
             AccessAction.ENROL_MFA: Runner(
                 self._enrol, self._find_enrolment, uses=setting_uses, secrets=self._enrolment_secrets
@@ -106,17 +113,25 @@ class UserSigningKeys(Service):
     def restoring_steps(self, access: AdminAccess, user: HsmUser, steps: Sequence[Step]) -> tuple[Step, ...]:
         """Return the steps that restore the MFA and the registration which the given steps will end.
 
+        If the given steps remove MFA, it is enabled again. If the user is an approver, the registration is renewed.
+        Both use the password that the last of the given steps to set one has set.
+
         There are none if the user's key is not available, or if the given steps set no password.
         """
-        setting_steps = [step for step in steps if step.action in _SETTING_ACTIONS]
-        if not setting_steps or not (user.mfa or user.quorum):
+        password_steps = [step for step in steps if step.action in _PASSWORD_SETTING_ACTIONS]
+        if not password_steps or not (user.mfa or user.quorum):
             return ()
         key = self._usable_key(access, user.name)
         if not key:
             return ()
-        setting = RoleInputs.of(setting_steps[-1].inputs)
+        password_inputs = RoleInputs.of(password_steps[-1].inputs)
         inputs = MfaInputs(
-            name=user.name, role=setting.role, sink=setting.sink, rotate=setting.rotate, key=key, after_setting="yes"
+            name=user.name,
+            role=password_inputs.role,
+            sink=password_inputs.sink,
+            rotate=password_inputs.rotate,
+            key=key,
+            after_setting="yes",
         )
         restoring = []
         if any(step.action == AccessAction.REMOVE_MFA for step in steps):
@@ -173,6 +188,11 @@ class UserSigningKeys(Service):
         return fingerprint(admins.signing_key(key).public_key) not in known_fingerprints
 
     def _enrol(self, step: Step, earlier_results: StepResults) -> Wait[StepResults]:
+        """Enable MFA for the step's user with the step's key, yielding progress messages.
+
+        `Admins.act` logs in as the step's admin, collects the approvals that the quorum for user changes requires, and
+        calls `enrol`. If an approver's MFA key is replaced, the key for approvals changes with it (`change_quorum`).
+        """
         user = MfaInputs.of(step.inputs)
         key = self.use(Admins).signing_key(user.key)
         password = yield from self._user_password(step, earlier_results)
@@ -195,7 +215,11 @@ class UserSigningKeys(Service):
         return None
 
     def _renew_registration(self, step: Step, earlier_results: StepResults) -> Wait[StepResults]:
-        """Register the user as an approver again, unless the registration has survived with the same key."""
+        """Register the user as an approver again, unless the registration has survived with the same key.
+
+        The user logs in itself, because `_renewal_step` names it as the step's admin. No approval is needed, so `act`
+        gets None as the quorum topic.
+        """
         user = MfaInputs.of(step.inputs)
         if self._read_step_user(step).quorum == ENABLED and not user.replaces:
             return {}
@@ -220,7 +244,10 @@ class UserSigningKeys(Service):
         yield from self._user_secrets(step, operation)
 
     def _user_secrets(self, step: Step, _: Operation) -> Iterator[StepSecret]:
-        """Yield the passphrase of the user's key, and the user's password."""
+        """Yield the passphrase of the user's key, and the user's password, as secrets that the step may prompt for.
+
+        `is_new` makes the terminal UI ask for the password twice, to catch a typing error.
+        """
         user = MfaInputs.of(step.inputs)
         cluster_id = AdminAccess.of(step.inputs).cluster_id
         yield self.use(Admins).key_secret(user.key)
@@ -237,7 +264,11 @@ class UserSigningKeys(Service):
 
 
 def lost_access_results(user: HsmUser, *, had_mfa: bool, was_approver: bool) -> dict[str, str]:
-    """Return step results that say whether a change has cost the user its MFA or its registration."""
+    """Return step results that say whether a change has cost the user its MFA or its registration.
+
+    `user` is the state after the change. The result has `mfa` ("off" or "inconsistent") if MFA was lost, and
+    `registration` ("ended" or "inconsistent") if that was.
+    """
     results = {}
     if had_mfa and user.mfa != ENABLED:
         results["mfa"] = user.mfa or "off"

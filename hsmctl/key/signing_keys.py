@@ -60,6 +60,7 @@ class SigningKeyOpener(Service):
                     "key generate", "rsa", cluster=SAME_CLUSTER, options={"--size": "2048", "--label": Blank("LABEL")}
                 ),
             )
+        # An RSA key of unknown size (None) is not refused.
         if for_hsm and (is_ec or key.bits not in (None, BITS)):
             raise UsageError(
                 place,
@@ -76,7 +77,11 @@ class SigningKeyOpener(Service):
             return self.use(KeySignatures).sign((replica,), name, [data], options, seconds=seconds_left()).signature
 
         def sign_data(data: bytes) -> bytes:
-            """Sign the data with SHA-256, which recipients expect, or with a stronger hash if that is refused."""
+            """Sign the data with SHA-256, which recipients expect, or with a stronger hash if that is refused.
+
+            In FIPS mode, CloudHSM refuses a hash that is weaker than the key's curve (`WeakHash`). A P-384 key then
+            signs with SHA-384, and a P-521 key with SHA-512.
+            """
             try:
                 return sign(data)
             except WeakHash:
@@ -89,6 +94,10 @@ class SigningKeyOpener(Service):
         return SigningKey(public_pem.decode(), partial(sign, prehashed=True), sign_data)
 
     def _token_for_uri(self, uri: Uri) -> Replica:
+        """Return the token that the URI's `token=` names: one of the context's by its name, or a cluster's by its id.
+
+        Raises Conflict if the URI names no token, or an unknown one.
+        """
         tokens = self._tokens()
         name = (uri.token or b"").decode(errors="replace")
         if name not in tokens and is_id(name):

@@ -1,8 +1,12 @@
 """The commands that change existing keys: `key delete|disable|enable|set|rename|rotate|copy|share|unshare`.
 
 Each command turns key names or --filter into a `_Selection`, and gives `run_change` a function that asks a service for
-a `Plan`. `run_change` shows the plan, asks for confirmation and runs it. `choice` is the cluster or token that the
-command line selects, a *replica* is one HSM or token, and a *half* is the private or public key of a pair.
+a `Plan`. The service lists the token's objects and calls the selection's `pick` on them. `run_change` shows the plan,
+asks for confirmation and runs it.
+
+`choice` is the cluster or token that the command line selects. Within its `explain_missing_key` block, the error for an
+unknown key also says which other crypto user may have that key. A *replica* is one HSM or token, and a *half* is the
+private or public key of a pair. A *bundle* is the file in which a key's quorum approvers sign a request.
 """
 
 from __future__ import annotations
@@ -221,6 +225,7 @@ def set_attributes(
     selection = _choose_keys(choice, (key,), "", pair=pair)
     id_words = [word for word in attributes if word.lower().startswith(("id=", "cka_id="))]
     settings = parse_attributes((word for word in attributes if word not in id_words), also_settable=(TRUSTED,))
+    # A prefix, as in `public.verify`, never selects another key. It must fit the named key, and is then dropped.
     if pair and any("." in name for name in settings):
         raise UsageError(
             "--pair does not take the prefixes public. and private.",
@@ -243,6 +248,11 @@ def set_attributes(
         wanted["id"] = _new_id(id_words[-1])
 
     def plan() -> Plan:
+        """Plan the change as the key's owner or, for `trusted` on a cluster, as an admin.
+
+        On a cluster only an admin can set `trusted`, so it cannot be combined with the owner's changes. On any other
+        token it is set like every other attribute.
+        """
         connection = session.connection
         scope = _change_scope(choice, selection.names, bundle)
         cluster_id = scope.replicas[0].cluster_id
@@ -618,7 +628,11 @@ def _pick_no_public_key(pick: ChooseKeys, keys: Sequence[Key]) -> Sequence[Key]:
 
 
 def _resolve_name(name: KeyName, keys: Sequence[Key]) -> Key:
-    """Find the object with this name. Of several take the private or secret key, unless the name gives a class."""
+    """Return the one object among `keys` that has this name.
+
+    If several match, as the halves of a pair do, the secret or private key is taken, unless the name is a URI with a
+    class. Raises NoSuchKey if none matches, and Conflict if the name is still ambiguous.
+    """
     if name.uri.object_class is not None or sum(name.fits(key) for key in keys) == 1:
         return choose(name, keys, ())
     return choose(name, keys, (ObjectClass.SECRET, ObjectClass.PRIVATE))
@@ -755,7 +769,12 @@ def _cluster_of(session: Session, name: str) -> str:
 
 
 def _copy_end(session: Session, name: str, cluster: str | None, crypto_user: str) -> CopyEnd:
-    """Resolve --from or --to to a token of the context, an HSM, or the first HSM of a cluster."""
+    """Resolve the value of --from or --to, `name`, to the token or HSM that the copy uses.
+
+    A token entry of the context comes first; it logs in as `crypto_user` only if it names a cluster. A cluster id gives
+    the first of the cluster's replicas that can be read. An HSM id gives that HSM, which is looked for in `cluster` or
+    else in the only cluster. Any other name raises Conflict.
+    """
     connection = session.connection
     name = token_name(connection.context, name)
     entry = next((entry for entry in connection.context.tokens if entry.name == name), None)

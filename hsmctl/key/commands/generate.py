@@ -1,8 +1,11 @@
 """The command `key generate`, which creates a key for one purpose and checks that every HSM has it.
 
 This file turns the options into a `KeySpec`, lets `Keys.generate` create the key, and shares it if requested. `key
-import`, `key unwrap` and `key derive` reuse its option parsers, its exit code and its lines of output. A *replica* is
-an HSM or token; *coverage* says whether every HSM of a cluster has the key.
+import`, `key unwrap` and `key derive` reuse its option parsers, its exit code and its lines of output.
+
+A *replica* is an HSM or token; *coverage* says whether every HSM of a cluster has the key. `choice` is the cluster or
+token that the options select, and `access` has the users and quorum of --share-with and the quorum options. The result
+is a `CreatedKeys`, which is `late` if an HSM is known not to have listed the new key in time.
 """
 
 from __future__ import annotations
@@ -133,11 +136,13 @@ def generate_key(
     choice = TokenChoice(session=session, cluster=cluster, name=replica, client=only_host, user=crypto_user)
     with choice.fill_key_in_hints(), choice.report_used_token():
         replicas = choice.whole_cluster()
+        # Refuse a key that CloudHSM's limits rule out, and sharing that cannot be granted, before anything is created.
         session.connection.use(CloudHsmLimits).check(replicas, f"create {label}", lambda hsm: hsm.generate_limit(spec))
         check_access(choice, access, spec.label, allow_duplicate=allow_duplicate)
         created = session.connection.use(Keys).generate(
             replicas, spec, seconds=choice.seconds, allow_duplicate=allow_duplicate, access=access
         )
+        # The key to share is the secret key, or the private key of a pair: False sorts before True.
         key = min(created.keys, key=lambda half: half.identity.object_class is ObjectClass.PUBLIC)
         document = replace(created_document(created), sharing=grant_access(choice, key, access))
     warnings = attribute_warnings(with_secret_defaults(requested, extractable=extractable), created.keys)
@@ -152,7 +157,13 @@ def creation_exit_code(created: CreatedKeys) -> ExitCode:
 
 
 def suggest_after_creation(choice: TokenChoice, replica: Replica, created: CreatedKeys) -> None:
-    """Suggest the next command: `sync check` if an HSM lacks the new objects, otherwise `key list`."""
+    """Suggest the next command: `sync check` if an HSM lacks the new objects, otherwise `key list`.
+
+    `key list` names the cluster, unless --on selected one HSM or token (`choice.name`) or the token has no cluster.
+
+    Args:
+        replica: The HSM or token on which the objects were created.
+    """
     as_user = {"--crypto-user": choice.user}
     if created.late:
         choice.session.suggest(Command("sync check", cluster=replica.cluster_id))
@@ -172,7 +183,13 @@ def _build_key_spec(
     *,
     extractable: bool,
 ) -> KeySpec:
-    """Return the key's specification; raises UsageError if CloudHSM would reject it."""
+    """Return the key's specification; raises UsageError if CloudHSM would reject it.
+
+    Args:
+        size: The value of --size; None for the type's default, the first of its `SIZES`.
+        attributes: The boolean attributes of each object to create, under "secret" or under "private" and "public",
+            such as `{"private": {"sign": True}, "public": {"verify": True}}`.
+    """
     for half in attributes.keys() - {"public"}:
         check_extractable(attributes[half], extractable=extractable)
     spec = KeySpec(

@@ -1,7 +1,10 @@
 """Builds the PKCS#11 templates of imported, unwrapped and derived objects from the operator's options.
 
 `Imported` is the parsed content of a file, and `ImportOptions` (`wanted`) holds the values of --label, --id, --for and
---attr. Every use is set explicitly, so that the result does not depend on a token's defaults.
+--attr. A template maps attribute names, in lower case and without CKA_, to their values.
+
+A *use* is an attribute that permits an operation, such as sign or unwrap. Every use is set explicitly, so that the
+result does not depend on a token's defaults.
 """
 
 from __future__ import annotations
@@ -44,6 +47,7 @@ class ImportOptions:
     purpose: Purpose | None = None
     """The value of --for, which selects the uses; None for the default of the key's type."""
     attributes: Mapping[str, bool] | None = None
+    """The values of --attr by name, such as `sign` or `public.verify`; None if there are none."""
     extractable: bool = False
     allow_duplicate: bool = False
     offers_duplicate: bool = True
@@ -55,8 +59,14 @@ class ImportOptions:
 def import_attributes(kind: KeyKind, object_class: ObjectClass, wanted: ImportOptions) -> dict[str, bool | int | bytes]:
     """Return the attributes that the options give a key: label, id, uses and protections.
 
+    Every use starts as false. A secret or private key is private and sensitive, and extractable only on request. The
+    uses of --for and the values of --attr then override these. Without --for, the key gets the default uses of its
+    type, unless --attr names a use.
+
     Raises UsageError if the requested attributes contradict each other, or such an object cannot have them.
     """
+    # `half` is "secret", "private" or "public"; `attributes_for` returns the attributes of a key or pair under these
+    # names.
     half = HALVES[object_class]
     requested = attributes_for(kind, wanted.purpose, attributes_of_half(half, wanted.attributes or {})).get(half, {})
     check_extractable(requested, extractable=wanted.extractable)
