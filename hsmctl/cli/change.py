@@ -92,6 +92,7 @@ def changes(function: Callable[..., int]) -> Callable[..., int]:
         click.option("--dry-run", is_flag=True, help="Show the plan without changing anything."),
     ):
         option(call)
+    # `@verb` reads this attribute as the default of --timeout, because AWS's changes are slow.
     vars(call)["usual_limit"] = LONG
     return call
 
@@ -139,6 +140,11 @@ def run_change(
     reads_ahead: bool = False,
 ) -> int:
     """Make a plan, show it, ask for confirmation if needed, run it, and show the result.
+
+    Before the plan is shown, it gains warnings (such as about drift, or services that it can stop), the updates of
+    client hosts, its preconditions, and a step that saves settings. `plan.unmet` are the preconditions that fail; with
+    any, a dry run exits with CONFLICT. A long plan is shown as a summary, but always runs in full, through the
+    *playbook*: the functions that perform the steps of its command group (`plan.noun`).
 
     Return the exit code. If the command was started from a form of the terminal UI, the plan is only handed over.
 
@@ -348,7 +354,16 @@ class _ProgressReporter:
     """How long the current step had been running when that message was shown."""
 
     def report_event(self, event: Event) -> None:
-        """Print the line for one event of the operation, if it needs one."""
+        """Print the line for one event of the operation, if it needs one.
+
+        A step that starts is printed with the number of its row in the displayed plan. A wait that shares the row of
+        its request has no number. With `headings`, those are printed instead of the steps.
+
+        A step has a `group` if it is about one of many keys. In a plan with too many such steps to list
+        (`is_summarized`), they are only counted, as in "step 51 of 400".
+
+        A running step's progress messages are printed when `_is_due` says so.
+        """
         match event:
             case OperationStarted(operation_id, plan):
                 self.operation_id = operation_id

@@ -47,7 +47,16 @@ _STORED_EVERY = 5000
 
 
 class EntryLog:
-    """The entries in the bucket, this machine's copy of them, and its unsent entries. It is thread-safe."""
+    """The entries in the bucket, this machine's copy of them, and its unsent entries. It is thread-safe.
+
+    `pull` downloads new entries; the methods that read, such as `records`, answer as of the last download. To write,
+    call `send`, or `queue` and later `flush`.
+
+    `_copy` is the local SQLite file with the objects and the queue, and `_entries` reads it as numbered entries.
+    `_summary` saves the chain in that file (`store`) and in the bucket (`share`). The chain is built on first use from
+    the stored summary and the later entries. Setting `_loaded_chain` to None has it rebuilt in that way;
+    `_discard_summary` has it rebuilt from the copied entries alone.
+    """
 
     def __init__(self, bucket: BucketAccess, copy: StateCopy) -> None:
         self._bucket = bucket
@@ -63,7 +72,10 @@ class EntryLog:
         self._has_sought_summary = False
 
     def summary(self) -> JournalSummary:
-        """Return the summary of the records as last read, including the unsent ones."""
+        """Return what the journal's records add up to as last read, including the unsent ones.
+
+        The chain's `summarizer` keeps this `JournalSummary` up to date; it is not the stored form of the whole chain.
+        """
         with self._lock:
             return self._chain.summarizer.summary_with(self._unsent_records())
 
@@ -118,6 +130,7 @@ class EntryLog:
 
         Raises Conflict if the journal is damaged.
         """
+        # Reads are numbered as they begin, and `_pulls_done` is the number of the last one that succeeded.
         pulls_before_call = self._pulls_begun
         with self._lock:
             if self._pulls_done <= pulls_before_call:
@@ -249,7 +262,11 @@ class EntryLog:
             self._loaded_chain = None
 
     def _put(self, entry: SharedEntry) -> bool:
-        """Write an entry under the next number. Return False if another writer has taken that number."""
+        """Write an entry under the next number. Return False if another writer has taken that number.
+
+        The write is conditional: None demands that the object does not exist yet. It returns the new ETag, or None if
+        the object exists.
+        """
         key = entry_key(self._chain.last + 1)
         # `previous` is the hash of this machine's last entry, and `after` that of the journal's last.
         body = replace(entry, previous=self._last_digest_of(entry.machine), after=self._chain.last_digest).encoded()

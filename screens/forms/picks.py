@@ -3,6 +3,10 @@
 A `Pick` is one entry, with the value for the command and a few words that explain it. `with_picks` adds the lists to a
 command's fields once, on a thread, before the form opens. The values come from the settings, from AWS, or from what the
 screen has listed.
+
+A `FormSituation` is what is known when the form opens. Its `filled` has the values that the screen supplies by field
+name, such as the selected key, and `listed` has the keys, users, HSMs and tokens that the screen knows. A form's `path`
+is the words of its command, such as `("backup", "restore")`.
 """
 
 from __future__ import annotations
@@ -54,7 +58,11 @@ def argument_kind(form: Form, field: Field) -> ArgumentKind:
 
 
 def with_picks(situation: FormSituation) -> Form:
-    """Return the form with what can be picked in each field that is asked for. It may ask AWS."""
+    """Return the form with a list of choices in each text field that the screen has not filled. It may ask AWS.
+
+    A field that usually names a file becomes a file field instead. A required region starts with the first region of
+    its list as the suggested value.
+    """
     form = situation.form
     fields = []
     for field in form.fields:
@@ -71,7 +79,10 @@ def with_picks(situation: FormSituation) -> Form:
 
 
 def _may_be_file(form: Form, field: Field) -> bool:
-    """Return whether a text usually names a file, although its command takes other names too."""
+    """Return whether a text field usually names a file, although its command takes other values too.
+
+    For example, `key` in `posture report` is the signer's private key: a PEM file, or else a PKCS#11 URI.
+    """
     if field.name == "key":
         return form.path[0] in ("posture", "quorum", "recovery", "user")
     return (form.path[0], field.name) in (("cluster", "ca_key"), ("mtls", "file"))

@@ -2,6 +2,9 @@
 
 Each accepted finding becomes a `Waiver` in the context's settings: a rule id, the keys that it covers, a reason and an
 end date. Audits then list the finding as accepted. Unlike most forms, this one runs no shell command.
+
+`row` is the selected key or key pair, and its `violations` are the findings. Each has the broken `rule`, the `key` that
+breaks it, and in `saw` a phrase such as "is extractable". The form has a checkbox for each rule.
 """
 
 from __future__ import annotations
@@ -60,10 +63,17 @@ def waiver_form(row: KeyGroupRow, place_name: str, today: date) -> Form:
 
 
 def typed_waivers(row: KeyGroupRow, place: str, values: FieldValues, today: date) -> list[Waiver]:
-    """Return the waivers for the values of the form; `place` is the id of the cluster, or the name of the token.
+    """Return a waiver for each finding that is ticked in the filled-in form, without duplicates.
 
-    Raises:
-        UsageError: a value is missing or invalid.
+    A waiver's `about` says which keys it covers. It is `place` for all keys there, and otherwise the key's label, or
+    its id if it has no label. The label is escaped, because `about` is read as a pattern with wildcards.
+
+    Raises UsageError if a value is missing or invalid.
+
+    Args:
+        place: The id of the cluster, or the name of the token.
+        values: The entered values of each field, by its name. A checkbox is named by its rule id, and is empty unless
+            it is ticked.
     """
     reason = first(values, "reason").strip()
     until = first(values, "until").strip()

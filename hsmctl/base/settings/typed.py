@@ -28,6 +28,9 @@ _FLAGS = {"true": True, "yes": True, "on": True, "false": False, "no": False, "o
 def typed_value(key: SettingKey, text: str) -> object:
     """Convert the text that was typed for a key to its TOML value.
 
+    Placeholders such as NAME (`BLANKS`) are refused in the key and in the value, so that a hint that is pasted
+    unchanged does no harm. Only a list may be empty.
+
     Raises UsageError if the key takes no value, or not this one. No error repeats the text, which could be a password.
     """
     if key.kind not in _READERS:
@@ -48,6 +51,10 @@ def typed_value(key: SettingKey, text: str) -> object:
 
 def typed_settings(values: Mapping[str, Any], above: str = "") -> dict[str, str]:
     """Flatten TOML values to dotted keys with the text that would be typed. None is left out.
+
+    For an array of tables, `NAMED_BY` gives the field whose value names each table in the dotted key. For example,
+    `{"clients": [{"name": "app1", "host": "a.example"}]}` gives `clients.app1.name` and `clients.app1.host`. The table
+    of a password's source becomes one text, and lists and booleans are written as JSON.
 
     Args:
         above: The dotted name of the enclosing table, with its final dot.
@@ -71,7 +78,11 @@ def typed_settings(values: Mapping[str, Any], above: str = "") -> dict[str, str]
 
 
 def typed_source(source: Source) -> str:
-    """Return the source of a secret as it is typed, such as `file:PATH`."""
+    """Return the source of a secret as it is typed, such as `file:PATH`.
+
+    `source.where` has the parts of its location, such as a path, a keyring's service and user, or a command's words. An
+    `exact` command is one whose output is used even if it looks like a mistake.
+    """
     if source.kind is SourceKind.PROMPT:
         return source.kind
     if source.kind is SourceKind.COMMAND:
@@ -156,6 +167,10 @@ def _parse_key_location(text: str) -> str:
 
 
 def _parse_source(text: str) -> dict[str, object]:
+    """Convert a typed password source to its TOML table; `keyring:hsm/app` gives `{"keyring": ["hsm", "app"]}`.
+
+    Text in no known form is refused, because it may be the password itself.
+    """
     kind, _, location = text.partition(":")
     service, _, user = location.partition("/")
     if text == SourceKind.PROMPT:

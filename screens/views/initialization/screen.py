@@ -2,13 +2,18 @@
 
 It also finishes an existing cluster, all at once or one step at a time. An *operation* is a plan recorded in the
 journal, possibly by another process; a *run* (`RunningChange`) is a change that this UI executes. The wizard changes
-nothing itself: it opens the forms of the commands.
+nothing itself: it opens the forms of the commands. `fleet` is the UI's shared state, with all clusters and runs.
 
 Each step of the wizard is a `Stage`, and `ClusterProgress` says how far the cluster is, from AWS and the journal.
 `passed` maps each completed stage to its mark, and `current` is the next stage, or None after the last. `operation` is
 the cluster's last `cluster up`, which is also the `open_operation` while it has steps left. `interrupted` lists the
 cluster's unfinished operations that no process is running. `after_pause` is the command that continues once an offline
 CA has signed the CSR.
+
+The progress also describes the initialization alone. `status.stage` is no `Stage` but an `InitializationStep`, the
+state reached so far, such as VERIFIED. `initialization` has the stored hashes of the verified CSR and the signed
+certificate, each empty until that step is done. `sources` says whom the security group lets reach an HSM that is not
+activated yet; it is None if there is no such danger.
 """
 
 from __future__ import annotations
@@ -230,7 +235,13 @@ class InitializationScreen(BaseScreen):
         return values
 
     async def action_begin(self) -> None:
-        """Open the form for a new cluster. If an unfinished one is shown, the first key press only warns."""
+        """Open the form for a new cluster.
+
+        A wizard that was opened for one cluster leaves that to the app's command `new`. Otherwise this wizard is
+        reused. If it shows an unfinished operation, the first key press only warns, which `_warned_operation_id`
+        remembers. Then the shown operation becomes `_hidden_operation_id`, so that later reads show an empty wizard
+        until another operation starts.
+        """
         operation = self._progress.operation
         unfinished = self._progress.open_operation
         if self._requested_cluster:
@@ -313,7 +324,11 @@ class InitializationScreen(BaseScreen):
     async def _refresh_progress(self) -> None:
         """Read the progress until no reload is pending.
 
-        The cursor follows the current step unless the user moved it away.
+        `reload` sets `_stale`, so a request that arrives during a read causes one more read. A failed read keeps the
+        last progress and sets `_error`. The progress of the hidden operation is replaced with an empty one.
+
+        If the next step has changed, the cursor moves to it, or to the last step once all are done. It stays where it
+        is if the user had moved it to another step.
         """
         while self._stale:
             self._stale = False
@@ -499,6 +514,10 @@ class InitializationScreen(BaseScreen):
         return []
 
     def _detail(self, room: Size) -> list[Spans]:
+        """Return the lines about the selected step, and update the panel's title and keys.
+
+        The transcript is added only on a wide terminal, and only if all of it fits.
+        """
         stage = self.steps.current
         if stage:
             self._step_panel.entitle(f"Step {self._progress.number_of(stage)}: {stage.title}")
