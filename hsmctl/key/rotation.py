@@ -1,10 +1,20 @@
 """Plans and runs `key rotate`, which creates a key with an old key's type, size, uses, users and quorum.
 
-The plan creates the key, checks that every HSM has it, shares it, and optionally disables the old key. A rotation *in
-place* (--rename-old) instead moves the old label to the new key. A *claim* in a step's inputs makes the step fail if an
-unrelated key has taken the label in the meantime.
+A normal rotation (`KeyRotation.plan`) creates the key under a new label, checks that every HSM has it, shares it, and
+optionally disables the old key. A rotation *in place* (--rename-old, `plan_in_place`) ends with the new key under the
+old label: with `--rename-old sign-2024`, the label `sign` then finds the new key, and `sign-2024` the old one.
 
-The new id is chosen when the plan is made, so that a resumed operation finds the key instead of creating a second one.
+Planning changes nothing. A `Plan` is a list of steps and preconditions, which is confirmed, stored and then run by the
+functions in `runners`. So that an interrupted run can be resumed, each step has its arguments as strings in `inputs`.
+The new key's id is chosen when the plan is made, so that a resumed operation finds the key instead of creating a second
+one. Steps that create or rename the new key return its URI as the result "made".
+
+A precondition is `met` if it `holds` or the operator has waived it. `unknown` means that it could not be fully checked;
+if it also `holds`, the plan may go on.
+
+PKCS#11 does not keep labels unique, so they are checked in three ways. `_free_label_checks` searches the token, which
+on a cluster shows only one HSM. `LabelChecks` asks cloudhsm-cli for keys that only some HSMs have. While the plan runs,
+a *claim* in a step's inputs makes the step fail if an unrelated key has taken the label in the meantime.
 """
 
 from __future__ import annotations
@@ -115,9 +125,18 @@ class KeyRotation(Service):
     ) -> Plan:
         """Plan to create a replacement key with `label`, check that every HSM has it, and share it.
 
+        The old key is read from the first replica that answers, and its users and quorum from cloudhsm-cli. The new key
+        is shared with the same users; of a pair, only the private key is shared. `LabelChecks` is asked only if all
+        other preconditions are met, and not for the temporary label of a rotation in place.
+
+        With `disable`, the steps that disable the old key come last. If its users could be read, those steps first
+        check that each of them has the new key, because the old one may have been shared since. Without `disable`, the
+        plan's last warning gives the command that disables the old key later.
+
         Raises Conflict if no key matches, hsmctl cannot create a key of its type or size, or it has no uses.
 
         Args:
+            name: Selects the old key, which must be a secret or private key.
             disable: Also disable the old key at the end.
             old_label: For a rotation in place, the label that the old key will get; `label` is then only temporary.
         """
@@ -125,6 +144,11 @@ class KeyRotation(Service):
         def read_old_key(
             replica: Replica, token: Token
         ) -> tuple[Replica, Mapping[str, str], Key, KeySpec, list[Precondition], str]:
+            """Read what the plan needs while the token is open.
+
+            Returns the replica, the step inputs that identify its token, the old key, the new key's specification, the
+            checks of its labels, and the old key's name for a later `key disable`.
+            """
             key = find_one(token, name, _ROTATABLE, replica.name)
             spec = replacement_spec(token, key, label)
             label_checks = _free_label_checks(
@@ -147,7 +171,8 @@ class KeyRotation(Service):
         create = _add_label_claim(create_step(spec, old_key, token_inputs, access.wanted), spec.label, [spec.key_id])
         (shared_identity,) = (identity for identity in identities if identity.object_class is not ObjectClass.PUBLIC)
         share_steps = [_share_step(shared_identity, user, token_inputs) for user in access.wanted.users]
-        # With a value, the check stops the plan unless every HSM is known to have the new key.
+        # If `needed_for` names a later step, the replication check stops the plan unless every HSM is known to have
+        # the new key.
         needed_for = None
         if disable:
             needed_for = "disable the old key"
@@ -182,9 +207,13 @@ class KeyRotation(Service):
         """Plan a rotation after which the new key has the old one's label, and the old key `old_label`.
 
         The plan has three phases. First the new key is created and shared under a temporary label (`rotation`). Then it
-        gets the old key's label (`take_over`). Last the old key, its public key and its certificates are renamed
-        (`retiring`). In this order the label always finds a key. The first step of each phase checks that no unrelated
-        key has the label.
+        gets the old key's label (`take_over`); a new public key gets that of the old public key, if there is one. Last
+        the old key, its public key and its certificates are renamed (`retiring`). In this order the label always finds
+        a key.
+
+        The first step of each phase checks that no unrelated key has the label. The first step of the second phase also
+        checks that the old objects' future labels are still free (`still_free`), because otherwise the third phase
+        would fail and leave two keys under one label.
 
         Raises Conflict if no key matches, hsmctl cannot create a key of its type or size, or it has no uses.
 
@@ -192,26 +221,33 @@ class KeyRotation(Service):
         """
 
         def read_old_labels(replica: Replica, token: Token) -> tuple[dict[Key, bytes], list[Precondition], list[bytes]]:
+            """Return each old object's future label, the checks of those, and the ids under the present label."""
             key = find_one(token, name, _ROTATABLE, replica.name)
             retired = _retired_labels(key, related_keys(token, key), old_label.encode(errors="surrogateescape"))
             holder_ids = [holder.identity.key_id for holder in token.objects.find({"label": key.identity.label})]
             return retired, _free_label_checks(replica, token, retired.values(), "--rename-old"), holder_ids
 
-        retired, label_checks, holder_ids = self.connection.token_opener.read(scope.replicas, seconds, read_old_labels)
+        future_labels, label_checks, holder_ids = self.connection.token_opener.read(
+            scope.replicas, seconds, read_old_labels
+        )
         if not old_label:
             # An empty label has failed its check, so this raises.
             label_checks[0].check()
         temporary = f"hsmctl-rotating-{secrets.token_hex(4)}"
         rotation = self.plan(scope, name, temporary, disable=False, seconds=seconds, old_label=old_label)
-        renamings = [self._plan_renaming(scope, retired, label, seconds) for label in dict.fromkeys(retired.values())]
+        renamings = [
+            self._plan_renaming(scope, future_labels, label, seconds) for label in dict.fromkeys(future_labels.values())
+        ]
         create = rotation.steps[0]
-        labels = {key.identity.object_class: key.identity.label for key in retired}
-        # `retired` maps each old object to its future label, and begins with the private or secret key.
-        old = next(iter(retired)).identity
+        present_labels = {key.identity.object_class: key.identity.label for key in future_labels}
+        # The first entry is the private or secret key.
+        old_identity = next(iter(future_labels)).identity
         identities = new_identities(spec_of_inputs(create.inputs))
-        new_labels = {identity: labels.get(identity.object_class, old.label) for identity in identities}
+        new_labels = {
+            identity: present_labels.get(identity.object_class, old_identity.label) for identity in identities
+        }
         take_over = [_rename_step(create, identity, label, scope.bundle) for identity, label in new_labels.items()]
-        still_free = FreeLabelsInputs(free_labels=tuple(sorted({label.hex() for label in retired.values()})))
+        still_free = FreeLabelsInputs(free_labels=tuple(sorted({label.hex() for label in future_labels.values()})))
         take_over[0] = replace(take_over[0], inputs={**take_over[0].inputs, **still_free.stored()})
         try:
             for label in new_labels.values():
@@ -220,7 +256,7 @@ class KeyRotation(Service):
             fix = "give the new key another label: " + Command(
                 "key rotate", name.text, cluster=SAME_CLUSTER, options={"--label": Blank("NEW")}
             )
-            raise UsageError(f"the new key cannot take over the label {old}", error.why, fix) from error
+            raise UsageError(f"the new key cannot take over the label {old_identity}", error.why, fix) from error
         preconditions = [*label_checks, *rotation.preconditions]
         for renaming in renamings:
             preconditions += [check for check in renaming.preconditions if check not in preconditions]
@@ -236,12 +272,13 @@ class KeyRotation(Service):
         retiring = [step for renaming in renamings for step in renaming.steps]
         phases = (rotation.steps, take_over, retiring)
         claiming_phases = [
-            (*(_add_label_claim(step, old.label, allowed_ids) for step in phase[:1]), *phase[1:]) for phase in phases
+            (*(_add_label_claim(step, old_identity.label, allowed_ids) for step in phase[:1]), *phase[1:])
+            for phase in phases
         ]
         return replace(
             rotation,
             title=self.use(PlannedTokens).title(
-                f"rotate {old} and rename the old key to {old_label}", scope.replicas[0]
+                f"rotate {old_identity} and rename the old key to {old_label}", scope.replicas[0]
             ),
             steps=tuple(step for phase in claiming_phases for step in phase),
             preconditions=self._mark_unconfirmed_labels(scope.replicas[0], label_checks, preconditions),
@@ -249,22 +286,26 @@ class KeyRotation(Service):
         )
 
     def _mark_unconfirmed_labels(
-        self, replica: Replica, free: Sequence[Precondition], checks: Sequence[Precondition]
+        self, replica: Replica, label_checks: Sequence[Precondition], checks: Sequence[Precondition]
     ) -> tuple[Precondition, ...]:
-        """Return `checks`, with the passed label checks in `free` marked unknown unless cloudhsm-cli confirmed them.
+        """Return `checks`, with the passed `label_checks` marked unknown unless cloudhsm-cli confirmed them.
 
         On a cluster those checks rest on the listing of one HSM. They count as confirmed if there is a client host and
-        no check is failed or unknown.
+        no check is failed or unknown, because `LabelChecks` has then found nothing. A token without a cluster needs no
+        confirmation. A marked check still holds, so it does not stop the plan.
         """
         is_doubted = any(check.unknown or not check.holds for check in checks)
         if not replica.cluster_id or (self.connection.host_names(replica.cluster_id) and not is_doubted):
             return tuple(checks)
         why = "known only of the HSM that answered"
         return tuple(
-            replace(check, unknown=True, why=why) if check in free and check.holds else check for check in checks
+            replace(check, unknown=True, why=why) if check in label_checks and check.holds else check
+            for check in checks
         )
 
     def _plan_renaming(self, scope: ChangeScope, retired: Mapping[Key, bytes], label: bytes, seconds: float) -> Plan:
+        """Plan to rename those old objects whose future label, according to `retired`, is `label`."""
+
         def choose(keys: Sequence[Key]) -> list[Key]:
             return [key for key in keys if retired.get(key) == label]
 
@@ -279,6 +320,15 @@ class KeyRotation(Service):
 
     def _read_access(self, replica: Replica, old: Key, added_label: str, seconds: float) -> _Access:
         """Ask cloudhsm-cli for the old key's users and quorum, and check that the new key can get them.
+
+        PKCS#11 does not show these. Without a cluster or a client host, the new key therefore gets neither, with a
+        warning unless the token does not look like CloudHSM. If cloudhsm-cli fails, the result has a failed
+        precondition.
+
+        Otherwise the logged-in user will own the new key, and the old key's other users, including its owner, get it
+        shared. The HSMs must agree on the old key's quorum and users (`unmet_for_rotation`). To share, the client host
+        must be connected to every HSM, because nothing repairs one that cloudhsm-cli misses, and each user must be a
+        crypto user on all HSMs.
 
         Args:
             added_label: The label that the rotation adds to those users' keys; none of them may have it already.
@@ -316,7 +366,11 @@ class KeyRotation(Service):
 
     @property
     def runners(self) -> Mapping[str, Runner]:
-        """For each kind of step: the functions that run it and that tell, on resume, whether it has happened."""
+        """The functions that perform each kind of step.
+
+        `before` is called when the step starts, and `run` makes the change. On resume, `look` returns the results of an
+        interrupted step, or None if it has not happened. `uses` names the tokens and settings that the step needs.
+        """
         making = Runner(run=self._create_key, look=self._results_if_created, before=self._check_claim, uses=token_uses)
         renaming = Runner(run=self._rename, look=self._results_if_renamed, before=self._check_claim, uses=change_uses)
         changing = replace(self.use(KeyChange).runners[KeyAction.CHANGE_KEY], before=self._check_claim)
@@ -363,6 +417,10 @@ class KeyRotation(Service):
         return {}
 
     def _create_key(self, step: Step, results: StepResults) -> Wait[StepResults]:
+        """Create the new key, yielding a progress text first. A key with a quorum is also shared here.
+
+        The claim is checked again afterwards, to notice another rotation that has created a key at the same time.
+        """
         spec = spec_of_inputs(step.inputs)
         yield f"creating {text(spec.label)}"
         with self.use(PlannedTokens).open_step_token(step, results) as (replica, _):
@@ -428,6 +486,7 @@ class KeyRotation(Service):
         warn_of_unchecked(checks)
 
     def _results_if_renamed(self, step: Step, results: StepResults) -> StepResults | None:
+        """Return the results of an interrupted renaming if the object has its new label, or else None."""
         renamed = identity_after(key_of_inputs(step.inputs).identity, attributes_of_inputs(step.inputs))
         with self.use(PlannedTokens).open_step_token(step, results) as (_, token):
             namesakes = token.objects.find({"label": renamed.label, "id": renamed.key_id})
