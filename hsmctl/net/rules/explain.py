@@ -156,7 +156,15 @@ class _PairCheck:
         return self._check_endpoint(None, _EndFindings(self.client.name, (reason,)))
 
     def _check_endpoint(self, end: Endpoint | None, ends: _EndFindings) -> tuple[PairResult, ...]:
-        """Check the paths from one located client. If either end was not found, only report why."""
+        """Check the paths from one located client. If either end was not found, only report why.
+
+        A Kubernetes pod that connects to another VPC over IPv4 may send from its node's address, and is checked with
+        both. For any other client, a cached result is used if there is one and neither end has findings of its own.
+
+        Args:
+            end: The client as one address; None if it was not found.
+            ends: The findings about the client and the HSM themselves, which every result includes.
+        """
         hsm = self._hsm
         named_findings = tuple(add_reason(self._snapshot.accounts, finding) for finding in ends.client_findings)
         ends = ends._replace(client_findings=named_findings)
@@ -219,6 +227,11 @@ class _PairCheck:
 
 
 def _merge_node_and_pod_results(as_node: PairResult, as_pod: PairResult) -> PairResult:
+    """Merge the results for the two addresses from which a pod may send.
+
+    If both are blocked, only the node's result is reported. If just one is, its blocking findings become unknown,
+    because it is not known which address applies.
+    """
     if as_node.verdict is NetVerdict.BLOCKED and as_pod.verdict is NetVerdict.BLOCKED:
         return as_node
     return merge_alternatives((as_node, as_pod), NetSeverity.UNKNOWN)
@@ -415,7 +428,14 @@ CAUSES: Mapping[FindingCode, frozenset[FindingCode]] = {
 
 
 def causes_first(findings: Sequence[NetFinding]) -> tuple[NetFinding, ...]:
-    """Mark the causes among one direction's findings, and move each before the finding that it explains."""
+    """Mark the causes among one direction's findings, and move each before the finding that it explains.
+
+    For example, a route is missing because both VPN tunnels are down. The tunnels come later on the path, but their
+    finding is moved before that of the route, and gets the route's code in `cause_of`.
+
+    `CAUSES` says which code explains which. A finding that explains several others is assigned to the first of them.
+    The consequence then takes over the cause's fix if `_cause_fix_is_enough`. All other findings keep their order.
+    """
     if len(findings) < 2:
         return tuple(findings)
     consequence_index_of_cause: dict[int, int] = {}
@@ -442,8 +462,8 @@ def causes_first(findings: Sequence[NetFinding]) -> tuple[NetFinding, ...]:
 def _cause_fix_is_enough(cause: NetFinding, consequence: NetFinding) -> bool:
     """Return whether the cause's fix should replace that of the consequence.
 
-    That is so if the cause blocks, and either the consequence's fix changes nothing or propagation brings its missing
-    route.
+    The cause must block the path. Its fix is then better in two cases: the consequence's fix is only a describe command
+    (`only_shows_details`), or the cause is disabled route propagation, and enabling it will add the missing route.
     """
     brings_route = cause.code is FindingCode.VGW_PROPAGATION_OFF and consequence.code is FindingCode.RT_NO_ROUTE
     return cause.blocks and (consequence.only_shows_details or brings_route)

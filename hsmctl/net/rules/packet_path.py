@@ -116,8 +116,8 @@ class PacketPath:
     def avoids(self, route: Route) -> bool:
         """Return whether the route leads to a public NAT gateway that counts as a dead end.
 
-        It does if the flow says so, or if it is a regional gateway whose own route table has no private route to the
-        destination.
+        It does if `flow.avoids_public_nat` is set. A regional NAT gateway, which has a route table of its own, is also
+        a dead end if that table has no private route to the destination.
         """
         gateway = self.snapshot.nat_gateways.get(route.target)
         if gateway is None or not gateway.public:
@@ -130,7 +130,11 @@ class PacketPath:
         self.flow = self.flow._replace(source=sender)
 
     def redirect(self, destination: Endpoint) -> None:
-        """Address a reply that has reached a NAT gateway to the sender that the gateway had replaced."""
+        """Address a reply that has reached a NAT gateway to the sender that the gateway had replaced.
+
+        `left_subnets` detects routing loops. It is cleared, because a packet with a new destination may pass a subnet
+        again.
+        """
         self.flow = self.flow._replace(destination=destination)
         self.left_subnets.clear()
 
@@ -187,7 +191,16 @@ class PacketPath:
             self.references = references
 
     def follow_links(self, gateway: SiteGateway) -> None:
-        """Leave or enter AWS through the links of a gateway; each link that has findings is a hop of its own."""
+        """Add the hops for the VPN or Direct Connect links by which the packet leaves or enters AWS.
+
+        A gateway can have several links, but the path shows one as the way: `links.best`, which is a working Direct
+        Connect interface or else the link with the best verdict. Without any link, a placeholder stands for it. If no
+        link is known to work, that hop also gets the findings about links that are missing or were not read
+        (`relevant_gaps`).
+
+        Every other link becomes a hop only if it has findings, so that lost redundancy is reported. This includes the
+        `backups`, to which no route leads now. For a reply, the hops are added in reverse order.
+        """
         self.site_gateway = gateway
         # The end that is in a VPC is the HSM; the other one is on premises.
         if self.flow.source.vpc_id:

@@ -200,7 +200,8 @@ def _describe_command(table: RouteTable) -> str:
 
 
 _LINK_IS_UP = frozenset({FindingCode.VGW_PROPAGATION_OFF, FindingCode.VPN_STATIC_ROUTE_MISSING})
-"""The causes of a missing route to a site for which the link works, so that a static route is still a fix."""
+"""The causes of a missing route to a site that leave the link itself working. With these, adding a static route still
+helps, so the finding keeps that fix."""
 
 
 def missing_route(path: PacketPath, table: RouteTable, subnet: Subnet) -> Iterator[NetFinding]:
@@ -254,7 +255,12 @@ def add_reroute_fix(path: PacketPath, subnet: Subnet, finding: NetFinding | None
 
 
 def _add_route_fix(path: PacketPath, table: RouteTable, cidr: Cidr) -> str | list[FixStep]:
-    """Return the step that routes the prefix to the destination; it replaces a route that would take precedence."""
+    """Return the fix that routes `cidr` to the peering or gateway that leads to the destination.
+
+    Normally it creates a route. If the route that the packet takes now is for `cidr` or a part of it, a new route would
+    be a duplicate or lose to the longer prefix, so that route is replaced instead. If nothing connects the two
+    networks, the fix only describes the route table.
+    """
     target = missing_route_target(path, table.vpc_id)
     if target is None:
         return _describe_command(table)
@@ -302,7 +308,12 @@ def _why_missing(path: PacketPath, table: RouteTable) -> Iterator[NetFinding]:
 
 
 def vanished_peering(path: PacketPath, vpc_id: str, peering_id: str) -> Iterator[NetFinding]:
-    """Explain a blackhole route to a peering that AWS no longer lists, as happens soon after its deletion."""
+    """Explain a blackhole route to a peering that AWS no longer lists, as happens soon after its deletion.
+
+    If a newer peering joins the two VPCs, it is reported only if it is not active yet. If nothing joins them, the
+    finding says that the old peering is gone, with the fix that connects them. That is not claimed for a VPC whose
+    owner was not read (`is_shared`), because its connections may be hidden.
+    """
     if successor := peering_to_destination(path, vpc_id):
         yield from filter(None, (check_state(successor, path.direction),))
     elif path.destination.vpc_id and not path.snapshot.is_shared(vpc_id) and not missing_route_target(path, vpc_id):
@@ -350,6 +361,10 @@ def missing_route_target(path: PacketPath, vpc_id: str) -> RouteTarget | None:
 
 
 def _site_gateway_target(snapshot: Snapshot, vpc_id: str) -> RouteTarget | None:
+    """Return the VPC's first gateway to a site as a route target, or None.
+
+    A gateway with `attachments` is a transit gateway, and one without is a virtual private gateway.
+    """
     gateways = site_gateways(snapshot, vpc_id)
     if not gateways:
         return None
@@ -363,6 +378,10 @@ def _transit_gateways_of(snapshot: Snapshot, vpc_id: str) -> set[str]:
 
 
 def _missing_route_prefix(path: PacketPath) -> Cidr:
-    """Return the prefix for a missing route: the VPC's prefix with the destination, or the range that it stands for."""
+    """Return the prefix for which a route should be added.
+
+    It is the CIDR block of the destination's VPC that contains the address. If no such block is known, it is
+    `prefixes[0]`: the range or subnet that the destination represents, or else its single address.
+    """
     destination = path.destination
     return path.snapshot.vpc_cidr_at(destination.vpc_id, destination.address) or destination.prefixes[0]
