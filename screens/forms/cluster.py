@@ -1,16 +1,19 @@
 """The UI's forms for `hsm add` and `cluster up`, which creates, finishes or restores a cluster.
 
-Each form function gets the `FormSituation` (the command's fields and what the screen knows) and returns a `Layout`, a
-function that builds the form from the current values after every key press. `situation.typed` has the values typed
-after `:`, and `situation.filled` those that the screen supplies. These forms also show what the new HSMs cost.
+Each form function gets the `FormSituation` and returns a `Layout`, a function that builds the form from the current
+values after every key press. `situation.form` has one generated field for each parameter of the command, and the
+layouts relabel, reorder and hide these. `situation.typed` has the values typed after `:`, and `situation.filled` those
+that the screen supplies. These forms also show what the new HSMs cost.
 
-A `Pick` is one choice with its label, a `rare` field is folded under "Advanced", `usual` says what an empty field
-means, and `fixed` values go to the command without being shown. `setting` is a pattern for the configuration key that a
-field sets or makes unnecessary. A *sink* is the place where a generated password is saved.
+Of a field's attributes, `hidden` means that it does not apply and has no value, and `rare` that it is folded under
+"Advanced". `suggested` is its initial value, `usual` says what leaving it empty means, and `written` marks a file that
+the command writes. `setting` is a pattern for the configuration key that it sets or makes unnecessary. A `Pick` is one
+choice with its label, and a form's `fixed` values go to the command without being shown.
 
-A cluster's *table* is its own section in the configuration file, with its client hosts and CA file; `context.cluster`
-has the tables by cluster name or id. `conveniences.own_secrets` is true only in the lab (emulated AWS), which has its
-own CA and a place for the admin's password.
+A *context* is a named set of settings, and a cluster's *table* is its own TOML section in it, with its client hosts and
+CA file; `context.cluster` has the tables by cluster name or id. A *sink* is the place where a generated password is
+saved. `conveniences.own_secrets` is true only in the lab (emulated AWS), which has its own CA and a place for the
+admin's password.
 """
 
 from __future__ import annotations
@@ -115,7 +118,11 @@ def cluster_up(situation: FormSituation) -> Layout:
 
 
 def _restore_layout(situation: FormSituation) -> Layout:
-    """Return the form that creates a cluster from the backup that was typed or selected."""
+    """Return the form that creates a cluster from the backup that was typed or selected.
+
+    If the backup is among the rows of a cluster's screen, that cluster is taken as its `original`. The form then
+    suggests a name like `orders-restored`, and does not require subnets.
+    """
     form = situation.form
     context = situation.connection.context
     backup_id = first(situation.typed, "backup")
@@ -153,7 +160,15 @@ def _restore_layout(situation: FormSituation) -> Layout:
 
 
 def _host_fields(context: Context, values: FieldValues) -> tuple[Field, ...]:
-    """Ask which hosts serve the cluster, and offer to add one: those of the context may all serve other clusters."""
+    """Return the fields that choose the cluster's client hosts, and those that add a new host.
+
+    The choice is hidden if the context has fewer than two hosts, or if the cluster has a table already. A host is
+    "free" if it serves no other cluster.
+
+    Since there may be no free host, a new one can be entered, but only in a named AWS context (`takes_new_hosts`). The
+    fields for its details appear once a name is typed that the context does not have; a known name is shown as an
+    error.
+    """
     hosts = Field(
         name=HOSTS,
         setting="cluster.*.clients",

@@ -2,6 +2,10 @@
 
 `Navigation` resolves typed names to a cluster, token or HSM, and warns if that fails. It then calls the app, which
 keeps the stack of screens. A *noun* is the name of a screen, such as `sync`.
+
+The screens have levels. At the top, FLEET lists all clusters, and TOKENS the configured PKCS#11 tokens. Below them are
+the tabs of one cluster or token, such as OVERVIEW, KEY, SYNC and CLUSTER, which lists the HSMs. The screen of one HSM
+is lowest. The app remembers whose tabs were shown last, in `last_cluster` and `last_token`; FLEET clears both.
 """
 
 from __future__ import annotations
@@ -35,7 +39,18 @@ class Navigation:
         return self._postponed is not None
 
     def go(self, noun: str, name: str = "") -> None:
-        """Open a screen, for the named or the current cluster. If the clusters are not known yet, open it later."""
+        """Open the screen `noun`, as for the typed line `:sync orders`.
+
+        The first of these cases applies. If a token is meant, the screen opens for that token. If a cluster is needed
+        but AWS has not listed the clusters yet, the request waits for `go_if_postponed`; one is needed if a name was
+        typed, or if the screen's command accepts an argument (`takes`). The HSM screen opens for the named or selected
+        HSM. Any other screen opens for the cluster that was found, or without one if no name was typed.
+
+        What remains is a name that several clusters have, or none, and the user is warned.
+
+        Args:
+            name: A cluster or token, or for the HSM screen the end of an HSM's id; empty for the current one.
+        """
         screen = self._screen
         cluster = self._find_cluster(name)
         needs_cluster = name or any(command.name == noun and command.takes for command in screen.commands)
@@ -66,7 +81,12 @@ class Navigation:
             self.go(noun, name)
 
     def go_up(self) -> None:
-        """Go from an HSM to all, from a tab to the overview or to all tokens, and from there to all clusters."""
+        """Open the screen one level above this one.
+
+        An HSM leads to its cluster's list of HSMs, and a token's KEY or SYNC tab to the list of tokens. Other screens
+        that were opened from a token lead back to its keys. A cluster's tabs lead to its overview, and everything else
+        to the list of clusters.
+        """
         screen = self._screen
         app = screen.hsmctl_app
         if screen.noun == HSM.name:
@@ -108,7 +128,12 @@ class Navigation:
         return fleet.clusters is None and fleet.error is None
 
     def _find_cluster(self, name: str) -> Cluster | None:
-        """Return the cluster of this name, first of the screen's own context; without a name, the current one."""
+        """Return the named cluster or, without a name, the current one; None if there is none.
+
+        The UI can show several contexts (sets of settings and AWS credentials), and a name is looked up in the screen's
+        own context first. A screen that shows a token may have no current cluster; if only one cluster exists, that is
+        taken.
+        """
         screen = self._screen
         if name:
             return screen.session.fleet.cluster(name) or screen.hsmctl_app.sessions.fleet.cluster(name)
@@ -122,7 +147,8 @@ class Navigation:
     def _find_token(self, noun: str, name: str) -> ShownToken | None:
         """Return the token that the screen `noun` should show, or None if a cluster is meant.
 
-        That is the named token, unless a cluster has the same name, or without a name the current token.
+        That is the named token, unless a cluster has the same name. Without a name it is the token shown now or last. A
+        context without AWS has no clusters, so there the first token is the default.
         """
         screen = self._screen
         app = screen.hsmctl_app

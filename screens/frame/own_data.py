@@ -36,7 +36,12 @@ _PROGRESS_INTERVAL = 0.5
 
 
 def missing_host_fix(screen: DataScreen) -> Fix:
-    """Return the step that adds a client host, if the screen could not read its data and its cluster has no host."""
+    """Return the step that adds a client host, if the screen could not read its data and its cluster has no host.
+
+    A client host runs cloudhsm-cli for hsmctl. The result is `NO_FIX`, which is false, if the screen shows a PKCS#11
+    token, or if no host can be added because the settings are read-only or not those of a named AWS context
+    (`takes_new_hosts`).
+    """
     cluster = screen.cluster
     if cluster is None or screen.token or not screen.read_errors:
         return NO_FIX
@@ -115,6 +120,11 @@ class OwnData(Generic[Data]):
         screen.update_header()
 
     def _error_lines(self, error: HsmctlError) -> list[Spans]:
+        """Return the text that an empty table shows for an error.
+
+        If the screen's key `f` adds the missing client host (`selected_fix`), the text offers that key instead of the
+        error's own hint.
+        """
         screen = self._screen
         width = screen.table.size.width
         if (fix := missing_host_fix(screen)) and fix == screen.selected_fix:
@@ -122,6 +132,11 @@ class OwnData(Generic[Data]):
         return error_lines(error, width, screen.runnable)
 
     async def _ask_with_progress(self) -> Data:
+        """Read the data, while a timer shows how far the read has come.
+
+        Listings count their items in the `Activity`. After a timeout the progress is shown once more, so that the table
+        gets what had arrived by then.
+        """
         activity = Activity()
         self._progress = ""
         timer = self._screen.set_interval(_PROGRESS_INTERVAL, partial(self._show_progress, activity))
@@ -135,6 +150,11 @@ class OwnData(Generic[Data]):
             timer.stop()
 
     def _show_progress(self, activity: Activity) -> None:
+        """Update the banner and the partial results, if there is no result yet and the progress has changed.
+
+        `activity.slowest` is the unfinished listing with the most time to go, and `with_estimate` its progress as text.
+        The error of an earlier attempt is cleared, because the banner would show it instead of the progress.
+        """
         tally = activity.slowest
         if self.value is None and tally and tally.with_estimate != self._progress:
             self._progress = tally.with_estimate

@@ -54,7 +54,13 @@ class _Sources(NamedTuple):
 
 
 class KnownFacts:
-    """The facts of the last status, and what was read since."""
+    """The facts of the last status read, and what was read since.
+
+    The facts about a cluster are built in layers, of which later ones win. `take` stores the base, which is a whole
+    status read. `add` stores single facts on top of it, until a status read that began after them replaces them.
+    `add_hosts` stores checks of client hosts, which no status read replaces. `judge` merges the layers, adds the UI's
+    own sync check, and applies the rules.
+    """
 
     def __init__(self) -> None:
         self.newer: dict[str, NewerFacts] = {}
@@ -62,8 +68,8 @@ class KnownFacts:
         self.repairs = WatchedRepairs()
         self._hosts: dict[str, HostChecks] = {}
         """By cluster id. A status does not ask the hosts, so it does not replace these."""
-        self._read: dict[str, Facts] = {}
-        self._judged: dict[str, tuple[_Sources, ClusterStatus]] = {}
+        self._status_facts: dict[str, Facts] = {}
+        self._status_cache: dict[str, tuple[_Sources, ClusterStatus]] = {}
 
     def take(self, statuses: Iterable[ClusterStatus], before: Mapping[str, NewerFacts]) -> None:
         """Store the facts of a new status read.
@@ -71,7 +77,7 @@ class KnownFacts:
         Args:
             before: A copy of `self.newer` from when the read began. Those facts are dropped; later ones stay.
         """
-        self._read = {status.cluster.cluster_id: status.facts for status in statuses if status.facts}
+        self._status_facts = {status.cluster.cluster_id: status.facts for status in statuses if status.facts}
         for cluster_id, facts in self.newer.items():
             earlier = before.get(cluster_id, {})
             self.newer[cluster_id] = {name: fact for name, fact in facts.items() if earlier.get(name) is not fact}
@@ -102,7 +108,7 @@ class KnownFacts:
         """Forget all facts."""
         self.newer.clear()
         self._hosts.clear()
-        self._read = {}
+        self._status_facts = {}
 
     def judge(self, fleet: FleetState, context: Context, now: datetime, running_ids: frozenset[str]) -> FleetState:
         """Return the fleet with the status and the problems of each cluster.
@@ -115,14 +121,14 @@ class KnownFacts:
             running_ids: The ids of the operations that are running, and so must not be reported as interrupted.
         """
         for cluster in fleet.clusters or ():
-            facts = self._read.get(cluster.cluster_id)
+            facts = self._status_facts.get(cluster.cluster_id)
             if facts and _is_serving(cluster) and not _is_serving(facts.cluster):  # it had no backups or metrics then
-                del self._read[cluster.cluster_id]
-        self._judged = {
+                del self._status_facts[cluster.cluster_id]
+        self._status_cache = {
             cluster.cluster_id: self._cluster_status(cluster, fleet, context, now, running_ids)
             for cluster in fleet.clusters or ()
         }
-        statuses = {cluster_id: status for cluster_id, (_, status) in self._judged.items()}
+        statuses = {cluster_id: status for cluster_id, (_, status) in self._status_cache.items()}
         checks = dict(fleet.checks)
         for cluster_id, status in statuses.items():
             self.repairs.watch(status, now)
@@ -135,13 +141,17 @@ class KnownFacts:
             finished_repairs=dict(self.repairs.finished),
             opened_at=fleet.opened_at or now,
             problems={cluster_id: self._shown_problems(status, fleet, now) for cluster_id, status in statuses.items()},
-            statuses={cluster_id: status for cluster_id, status in statuses.items() if cluster_id in self._read},
+            statuses={
+                cluster_id: status for cluster_id, status in statuses.items() if cluster_id in self._status_facts
+            },
         )
 
     def _shown_problems(self, status: ClusterStatus, fleet: FleetState, now: datetime) -> tuple[Problem, ...]:
         """Return the cluster's problems, with repair steps that this UI started shown as running.
 
-        A step counts as running until its effect has been read from AWS.
+        A step counts as running until its effect has been read from AWS: `fleet.unread_runs` are the changes that still
+        run, or ended after the clusters were listed. `fleet.step_checks` has the clusters whose running repair step is
+        a check.
         """
         cluster_id = status.cluster.cluster_id
         plans = [run.plan for run in fleet.unread_runs if run.plan.cluster_id == cluster_id]
@@ -153,7 +163,7 @@ class KnownFacts:
     ) -> tuple[_Sources, ClusterStatus]:
         """Return a cluster's status with its inputs, from the cache if those are unchanged."""
         check = fleet.check(cluster)
-        status_facts = self._read.get(cluster.cluster_id)
+        status_facts = self._status_facts.get(cluster.cluster_id)
         newer = self.newer.get(cluster.cluster_id)
         hold = _hold_outcome(cluster, fleet)
         hosts = self._hosts.get(cluster.cluster_id)
@@ -161,7 +171,7 @@ class KnownFacts:
             (cluster, hold, running_ids),
             (status_facts, newer, hosts, check.coverage, check.judgement, check.error, check.at),
         )
-        previous = self._judged.get(cluster.cluster_id)
+        previous = self._status_cache.get(cluster.cluster_id)
         if previous and previous[0].matches(sources):
             return previous
         size = intended_size(for_cluster(context, cluster.cluster_id, cluster.name))
@@ -191,7 +201,11 @@ def _is_outdated(check: SyncCheck, facts: Facts, problems: Iterable[Problem]) ->
 
 
 def _hsms_of_failed_check(check: SyncCheck) -> set[str]:
-    """Return the ids of the HSMs that a failed check was about; empty if it found no problem."""
+    """Return the ids of the HSMs that a check with problems was about; empty if it found none.
+
+    For a `coverage` result these are all HSMs that were active then. For a comparison they are the keys of `reasons`,
+    which has only those with a problem. A comparison of tokens, whose `noun` is "token", has no HSM ids.
+    """
     if check.coverage and check.coverage.problems:
         return set(check.coverage.evidence.active)
     if check.judgement and check.noun == "HSM":
@@ -228,7 +242,11 @@ def _hold_outcome(cluster: Cluster, fleet: FleetState) -> Outcome[Hold | None]:
 
 
 def _with_own_check(facts: Facts, check: SyncCheck) -> Facts:
-    """Return the facts with the results or the error of the UI's own sync check."""
+    """Return the facts with the results or the error of the UI's own sync check.
+
+    A comparison has seen every key if its scope was full and every HSM could be read. One that read the HSMs through a
+    client host has also stored its problems, and the rules then show the stored ones instead.
+    """
     if check.error:
         facts = replace(facts, own_check=Failed(check.error))
     if check.coverage and check.at:
