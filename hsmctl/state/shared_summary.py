@@ -36,7 +36,13 @@ _logger = logging.getLogger("hsmctl.team")
 
 
 class SharedSummary:
-    """Loads and stores a `Chain` as a summary, locally and in the bucket."""
+    """Loads and stores a `Chain` as a summary, locally and in the bucket.
+
+    `load` and `store` use `copy`, this machine's database with copies of the bucket's objects and named values
+    ("notes"). `download` and `share` use the bucket. `chain.last` is the number of a chain's last entry, and
+    `_stored_up_to` is that number for the local summary, or 0 if there is none. A chain with `problems` comes from a
+    damaged journal and is never written.
+    """
 
     def __init__(self, bucket: BucketAccess, copy: StateCopy) -> None:
         self._bucket = bucket
@@ -56,7 +62,11 @@ class SharedSummary:
         return chain
 
     def store(self, chain: Chain) -> None:
-        """Store the summary on this machine, unless it has that already or the journal is damaged."""
+        """Store the summary on this machine, unless it has that already or the journal is damaged.
+
+        A summary drops the ids of old entries. Those of entries that are still in this machine's upload queue
+        (`awaited_ids`) are kept, so that such an entry is not sent twice.
+        """
         if chain.problems or chain.last == self._stored_up_to:
             return
         with suppress(Unreachable):  # a full disk only costs time
@@ -80,6 +90,11 @@ class SharedSummary:
 
     def share(self, chain: Chain, *, is_verified: bool = False) -> None:
         """Write the summary to the bucket, unless that has one which is nearly as new.
+
+        S3 is not asked at all while the local note says that the bucket's summary lacks at most `_MOST_BEHIND` entries.
+        Otherwise the summary is downloaded, because another machine may have renewed it. If it is new enough and the
+        journal has its last entry, only the note is updated. If not, it is replaced, provided that its version is still
+        the one that was read.
 
         A failure is only logged, because a role without permission to write it loses nothing.
 

@@ -39,7 +39,15 @@ _FIRST_VENDOR_NUMBER = 0x80000000
 
 
 class LibraryAssumptions:
-    """The tests of the library. They run in order after those of cloudhsm-cli, whose results they use."""
+    """The tests of the library. They run in order after those of cloudhsm-cli, whose results they use.
+
+    A test returns `holds`, `wrong`, a warning, or `not_tested` if something that it needs is missing. A message such as
+    "see cli-keys" names the other test that explains why.
+
+    Only the first test, `mechanisms`, opens the library. It leaves the library's description in `_library` and the
+    number of certificates in `_certificate_count`, which stay None if it did not get that far. If it could not tell
+    which slot is the cluster's, it leaves that error in `_slot_error`.
+    """
 
     def __init__(self, connection: Connection, cluster: Cluster, aws: AwsAssumptions, cli: CliAssumptions) -> None:
         self._connection = connection
@@ -60,7 +68,14 @@ class LibraryAssumptions:
         }
 
     def _test_mechanisms(self) -> Tested:
-        """Read the library, keep the result for later tests, and test its vendor mechanisms."""
+        """Read the library, keep the result for later tests, and test its vendor mechanisms.
+
+        No login is tried if the password would have to be typed, or if cloudhsm-cli's login may have been refused,
+        because failed logins lock the user.
+
+        If a configured token cannot be read, the error is raised. An implied one only leaves the assumption untested,
+        because the operator never said that the client host has the library.
+        """
         connection = self._connection
         try:
             replicas = connection.key_replicas(self._cluster)
@@ -95,7 +110,12 @@ class LibraryAssumptions:
         return holds("the library has the expected vendor mechanisms" + _unnamed_mechanisms(facts))
 
     def _test_slots(self) -> Tested:
-        """Test that a library which serves several clusters has one slot for this cluster."""
+        """Test that a library which serves several clusters has one slot for this cluster.
+
+        hsmctl picks the slot by giving the library a configuration with only this cluster, and assumes that exactly one
+        slot remains. `_slot_error` shows that this failed. Success proves something only if the host's own
+        configuration has several clusters.
+        """
         if self._slot_error:
             return wrong("with one cluster in its configuration, the library has no single slot", str(self._slot_error))
         if self._library is None:

@@ -4,12 +4,13 @@ Each decorator declares a rule. Its function gets the fact `policies`, which is 
 values and trust anchors, and all facts of the cluster. It yields findings: `broken` (failed), `kept` (passed),
 `unknown` or `not_applicable`.
 
-In `report.evidence`, `users`, `values` and `anchors` are None if they were not read. `values` has the approvals that
-each quorum service needs: 0 if its quorum is off, and None if the HSMs disagree. A user's `locked` is `true`, `false`,
-`inconsistent` or `unknown`, and `mfa` is `enabled`, `inconsistent` or empty.
+CloudHSM has a quorum value for each "service" (`QuorumTopic`): `user` for managing users, `quorum` for changing these
+values, and `cluster` for mTLS. An approver is an admin who has registered a key for quorum authentication. A bundle is
+the file in which a command collects their approvals, so a suggested command gets `--bundle` if a quorum applies to it.
 
-An approver is an admin who has registered a key for quorum authentication. A bundle is the file in which a command
-collects their approvals, so a suggested command gets `--bundle` if a quorum applies to it.
+In `report.evidence`, `users`, `values` and `anchors` are None if they were not read. `values` has the approvals that
+each service needs: 0 if its quorum is off, and None if the HSMs disagree. A user's `locked` is `true`, `false`,
+`inconsistent` or `unknown`, and `mfa` is `enabled`, `inconsistent` or empty.
 """
 
 from __future__ import annotations
@@ -100,7 +101,11 @@ def _user_bundle(report: CoverageReport, change_name: str) -> str:
 
 
 def _later_user_bundle(report: CoverageReport, change_name: str) -> str:
-    """Return the bundle for a fix that is printed below the fix of US-02, which may enable the quorum first."""
+    """Return the bundle for a user change that the operator will run after the fix of US-02.
+
+    Fixes are meant to be run in the order of the report. If there are enough approvers, that of US-02 turns the quorum
+    on, so the later change needs a bundle even if the quorum is off now.
+    """
     if _can_have_quorum(report):
         return f"approve-{change_name}.json"
     return _user_bundle(report, change_name)
@@ -333,9 +338,12 @@ def _mtls_steps(report: CoverageReport, facts: ClusterFacts) -> str:
 def check_mutual_tls(report: CoverageReport, facts: ClusterFacts) -> Iterator[PostureFinding]:
     """Check that mutual TLS is enforced (CR-05).
 
-    The rule does not apply to a cluster with a KMS key store. `evidence.enforcement` is empty if the setting could not
-    be read, which takes a crypto user's login. The fix is then to add such a user, unless one has logged in or tried
-    to, or the client host failed.
+    The rule does not apply to a cluster with a KMS key store. Reading the setting takes a crypto user's login, and
+    without one `evidence.enforcement` is empty and the result is unknown. `evidence.failures` then says whether the
+    login or the client host failed.
+
+    The fix is to add a crypto user to the settings, but only if none was tried. If one has logged in (`as_user`) or
+    failed to (`failed_logins`), or the host failed, another user would not help, and the fix points to troubleshooting.
     """
     evidence = report.evidence
     if facts.cluster.hsm_type == _TYPE_WITHOUT_MTLS:
@@ -355,7 +363,11 @@ def check_mutual_tls(report: CoverageReport, facts: ClusterFacts) -> Iterator[Po
 
 
 def _has_key_store(facts: ClusterFacts) -> bool:
-    """Return whether `status` has seen a KMS key store that uses the cluster."""
+    """Return whether `status` has seen a KMS key store that uses the cluster.
+
+    `status` has one KMS finding for each such store, healthy or not, with the store's name in `about`. The finding that
+    there is no store has no name. Findings of unknown severity do not count.
+    """
     problems = facts.status.value.findings if isinstance(facts.status, Ok) else ()
     return any(
         problem.topic is StatusTopic.KMS and problem.about and problem.severity is not StatusSeverity.UNKNOWN

@@ -1,8 +1,9 @@
 """Checks the files of this machine's state folder for `hsmctl doctor`.
 
-The folder has the journal, holds, locks and results of checks. This module finds a full disk, wrong owners and modes,
-damaged files and files of a newer release. Each problem has a next step for the operator. If it can be fixed without
-losing anything, it also has a function that `doctor --repair` calls.
+The folder has the journal (the log of changes), holds (marks that block deletions from a cluster), locks and results of
+checks. This module finds a full disk, wrong owners and modes, damaged files and files of a newer release. Each problem
+has a next step for the operator. If it can be fixed without losing anything, it also has a function that `doctor
+--repair` calls.
 """
 
 from __future__ import annotations
@@ -54,7 +55,15 @@ class StateProblem:
 
 
 def state_problems(folder: Path, clock: Clock, read: Callable[[Path], object]) -> Iterator[StateProblem]:
-    """Yield every problem of a state folder; `read` reads a file as commands do, and raises their error."""
+    """Yield every problem of a state folder.
+
+    A folder that does not exist yet is no problem as long as it could be created, so only its closest existing parent
+    is tested. Otherwise the disk, the permissions of folders and files, and the content of each readable file are
+    checked.
+
+    Args:
+        read: Reads a file as the commands do, and raises their error if it is damaged.
+    """
     nearest = next(path for path in (folder, *folder.parents) if os.path.lexists(path))
     if nearest != folder or not folder.is_dir():
         yield from _check_writable(folder, nearest)
@@ -120,7 +129,15 @@ def _check_permissions(path: Path, mode: int) -> Iterator[StateProblem]:
 
 
 def _check_journal(journal: FileJournal, path: Path) -> Iterator[StateProblem]:
-    """Yield a problem if lines of the journal are unreadable or were changed. Its repair accepts those lines."""
+    """Yield a problem if lines of the journal are unreadable or were changed.
+
+    Each line stores the hash of the line before it. `journal.broken` has the numbers of the lines where that does not
+    match, so the change lies before them. Unreadable lines are reported first, because they may hide an unfinished
+    operation.
+
+    The repair restores nothing. `journal.accept` appends a record that these lines are known, so that they are not
+    reported again.
+    """
     try:
         damaged = journal.unreadable()
         changed = journal.broken()

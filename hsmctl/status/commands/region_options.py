@@ -57,22 +57,26 @@ def region_readers(
             account = regional_connection.account  # made here, not in the worker threads
             # A command that ends after one result may cache AWS's responses; one that keeps running may not.
             if session.reads_once:
+                # From here on, each distinct request is sent only once.
                 account.keep_answers()
             finder = regional_connection.use(UnfinishedWorkFinder)
             read_statuses: Callable[[], tuple[ClusterStatus, ...]]
             if clusters:
                 if options.reach and not region:  # the clients are in the context's own region
+                    # Start to read their network interfaces in the background.
                     regional_connection.use(NetCollector).read_ahead()
                 read_statuses = partial(regional_connection.use(StatusChecks).read_statuses, options)
                 if every_check:
                     read_statuses = _prepare_every_check(session, regional_connection, options, may_prompt=not region)
                 read_unfinished = partial(finder.read, options.seconds)
             else:
+                # Calling `tuple` returns no statuses.
                 read_statuses = tuple
                 read_unfinished = partial(finder.read_unprobed, options.seconds)
             # The options that a suggested command needs in order to address this context and region.
             flags = replace(session.shell_flags, region=region or session.flags.region)
             if context:
+                # --lab selects the emulator's context, and cannot be combined with another one.
                 flags = replace(flags, context=context, lab=False)
             shell_context = shell_context_of(regional_connection.context, flags)
             readers.append(RegionReader(context, account.region, read_statuses, read_unfinished, shell_context))

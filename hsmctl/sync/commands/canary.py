@@ -64,6 +64,7 @@ def canary_sync(session: Session, cluster: str | None, count: int, crypto_user: 
         raise Denied("sync canary", "the context does not allow test keys", config_set({"canary": "true"}))
     session.check_account(cluster)
     replicas = key_replicas(session, cluster, crypto_user)
+    # Keep the named cluster's replicas. If none matches, all are tested.
     cluster_replicas = [replica for replica in replicas if replica.cluster_id == cluster] or replicas
     with apply_limit(TimeLimit(typed=current_limit().typed)):  # each key has the whole limit
         run = connection.use(Canaries).run(
@@ -74,7 +75,15 @@ def canary_sync(session: Session, cluster: str | None, count: int, crypto_user: 
 
 
 def _document(run: CanaryRun, replicas: Sequence[Replica]) -> SyncCanary:
-    """Summarize a run. The exit code is 1 if a key was late, and 6 if one is left over or cloudhsm-cli failed."""
+    """Summarize a run, and choose its exit code.
+
+    The code is 1 (NO) if a key was `late`, which means that an HSM or token did not get it in time. Otherwise it is 6
+    (PARTIAL) if a key could not be destroyed, or if cloudhsm-cli was `asked` and could not tell whether every HSM has
+    it (`everywhere` is None). If there was no cluster or client host to ask, the sentence says so, but the code stays
+    0.
+
+    HSMs that are still being created (`run.joining`) are not tested, so the sentence then speaks only of ACTIVE ones.
+    """
     has_hsms = any(replica.cluster_id or is_cloudhsm(replica) for replica in replicas)
     late_canaries = [canary for canary in run.canaries if canary.late]
     unknown_coverages = [
@@ -114,6 +123,12 @@ def _longest_seconds(run: CanaryRun) -> float:
 
 
 def _lines(answer: SyncCanary, page: Page) -> Iterator[str]:
+    """Yield the result line, the next steps, and a table of the test keys.
+
+    The line is marked as not checked if no key was late but the coverage of one is unknown, and as failed for any other
+    exit code than 0. A success is REPORTED if it rests on cloudhsm-cli's answer, and PROVED if hsmctl saw the key on
+    each replica itself.
+    """
     coverages = [canary.coverage for canary in answer.canaries if canary.coverage]
     if any(coverage.everywhere is None for coverage in coverages) and answer.exit != ExitCode.NO:
         mark = Mark.UNPROVEN
