@@ -42,9 +42,12 @@ class ExpectedClients(Service):
         return served_ids
 
     def admission_advice(self, cluster: Cluster, host: str) -> tuple[str, str]:
-        """Return advice for a host that the cluster's security group does not allow.
+        """Return a caution and a command for a host that the cluster's security group does not allow.
 
-        The result is a caution and the hsmctl command that allows the host. Either may be empty.
+        If the host is known to serve another cluster, there is only a caution, which says how to list it for this
+        cluster too. Otherwise the command is `client add`, which allows the host, provided that hsmctl can run programs
+        on it (`remote`). A caution is then added only if there are other clusters and nothing says which one the host
+        serves. An absent caution or command is an empty string.
         """
         section = ClusterSection(cluster.cluster_id)
         # A section by id hides the section by name.

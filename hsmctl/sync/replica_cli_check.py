@@ -2,8 +2,12 @@
 
 A client normally sees only the whole cluster. Here cloudhsm-cli runs on a client host in isolation, so that it reaches
 a single HSM. AWS does not document that, so the whole cluster is listed too, and the listings of the HSMs are trusted
-only if they agree with it. Each HSM then becomes a replica, one column of the same `Report` that a comparison of tokens
-gives.
+only if they agree with it. A session's `serials` are the serial numbers of the HSMs that it reached, and show whether
+the isolation worked.
+
+The result is the same `Report` that a comparison of PKCS#11 tokens gives: a table with a row for each key and a column
+for each HSM, which is there called a replica. Rows go by *identity* (class, id and label), and listings by
+cloudhsm-cli's key *reference*. A listed key's `differing` names the attributes that differ between HSMs.
 
 A crypto user that cannot log in to the whole cluster is left out. After that, the first failure ends all readings, and
 logins are made one at a time. So at most one login is refused, and no user gets locked.
@@ -73,23 +77,34 @@ class ReplicaCliChecks(Service):
     def check(self, cluster: Cluster, host: str | None, memory: Memory, deadline: float, *, may_prompt: bool) -> Report:
         """Read every ACTIVE HSM, and those that differ once more. Keys that come or go meanwhile are left out.
 
+        The comparison is then completed in three steps. Missing keys that are new are marked as still being copied. The
+        report is told whose keys it covers; if a required crypto user failed, a pass becomes incomplete. Last it gets
+        its *observation*, the record to store for later commands. That record can close earlier problems only if every
+        HSM was read, which is not so while a DEGRADED HSM may hold keys.
+
         Raises HsmctlError if an HSM was not read, or the listings cannot be trusted. That says nothing about any key.
 
         Args:
+            host: The client host to use; None for one that serves the cluster.
             memory: The cluster's stored observations, which tell the age of keys and the problems that are open.
+            deadline: The end of the time limit, on the monotonic clock.
+            may_prompt: Whether the operator may be asked for passwords.
         """
-        report, made_at, listed, listing = run_within(
+        report, made_at, keys_by_identity, cluster_key_listing = run_within(
             lambda: self._read_and_compare(cluster, host, memory, deadline, may_prompt=may_prompt),
             "the client host",
             clock=self.clock,
             deadline=deadline + 1,
         )
         checks = self.use(ReplicaChecks)
+        # Marking new keys builds a new report, whose scope would lose the crypto users who listed keys.
         report = replace(checks.with_new_keys(report, memory, made_at), scope=report.scope)
-        failures = user_failures(listing)
-        report = with_key_scopes(report, {cluster.cluster_id: listing.scope}, failures)
+        failures = user_failures(cluster_key_listing)
+        report = with_key_scopes(report, {cluster.cluster_id: cluster_key_listing.scope}, failures)
         degraded = [hsm for hsm in cluster.hsms if hsm.state is HsmState.DEGRADED and not hsm.creation_failed]
-        return checks.with_observation(report, memory, listed, report.scope.users, deadline, every_hsm=not degraded)
+        return checks.with_observation(
+            report, memory, keys_by_identity, report.scope.users, deadline, every_hsm=not degraded
+        )
 
     def users(self, cluster: Cluster, *, seconds: float) -> Mapping[str, Sequence[HsmUser]]:
         """Return the users of each ACTIVE HSM, by HSM id. Raises HsmctlError if an HSM cannot be read alone."""
@@ -173,8 +188,14 @@ class ReplicaCliChecks(Service):
     ) -> tuple[Mapping[Identity, datetime], str]:
         """Return the creation times of the missing keys that the audit logs show to be new.
 
-        A key is left out if an HSM that lacks it had it earlier, or if an HSM logged its deletion. The second value
-        says what is wrong with the logs, if that leaves the age of a key unknown; else it is empty.
+        A missing key is one that is not on every HSM. The logs of the last 15 minutes (`SETTLED`) are read, which is
+        longer than a copy takes. A key is not new if an earlier check saw it on all HSMs, if an HSM logged its
+        deletion, or if an HSM logged having it (`events.holders`) and no longer lists it: such a key was lost.
+
+        The second value says what is wrong with the logs, if that leaves the age of a key unknown; else it is empty.
+
+        Args:
+            listings: The listing of each HSM, by HSM id.
         """
         evidence = ClusterEvidence(
             cluster_id=cluster.cluster_id, active=tuple(listings), keys=tuple(cluster_listing.keys.values())
@@ -205,7 +226,13 @@ class ReplicaCliChecks(Service):
 
 
 class _ListingRun:
-    """Lists the whole cluster and its single HSMs for one check, and stops all threads at the first failure."""
+    """Lists the whole cluster and its single HSMs for one check, and stops all threads at the first failure.
+
+    `list_whole_cluster` must be called first. It moves each user whose login is refused from `logins` to `left_out`, a
+    listing without keys that says why crypto users were not listed. It also sets `_differing`, the references of the
+    keys whose attributes differ between HSMs. `list_hsms` then logs in with the remaining `logins`, and needs
+    attributes only for those keys. Both may be repeated; `listed_keys` is called at the end.
+    """
 
     def __init__(
         self,
@@ -224,9 +251,9 @@ class _ListingRun:
         self._sessions = threading.Semaphore(_MAX_PARALLEL_HSMS)
         self._login_lock = threading.Lock()
         self._failures: list[HsmctlError] = []
-        self._has_listed = False
+        self._has_listed_cluster = False
         self._differing: list[str] = []
-        self._listed: dict[str, tuple[ReportedKey, str]] = {}
+        self._keys_and_listers: dict[str, tuple[ReportedKey, str]] = {}
         """By reference, every key that the cluster has listed, and the user who did."""
 
     def listed_keys(self, listings: Mapping[str, ReportedListing]) -> ListedKeys:
@@ -236,7 +263,7 @@ class _ListingRun:
         check is in no HSM's listing, and so does not count as agreeing.
         """
         listed: dict[Identity, list[ListedKey]] = {}
-        for reference, (key, user) in self._listed.items():
+        for reference, (key, user) in self._keys_and_listers.items():
             copies = {name: listing.keys[reference] for name, listing in listings.items() if reference in listing.keys}
             agrees = len(copies) == len(listings) and not key.differing
             versions = list(copies.values()) if key.differing else []
@@ -260,12 +287,12 @@ class _ListingRun:
                 try:
                     session.log_in(login)
                 except Denied as error:
-                    if self._has_listed:
+                    if self._has_listed_cluster:
                         raise
                     self.left_out = self.left_out.with_error(login.user.lower(), error)
                     continue
                 user_keys = _by_reference(session.keys())
-            self._listed |= {
+            self._keys_and_listers |= {
                 reference: (key, login.user) for reference, key in user_keys.items() if reference not in keys
             }
             keys = user_keys | keys
@@ -273,7 +300,7 @@ class _ListingRun:
         if not self.logins:
             no_user = UsageError("the context has no crypto user", "keys cannot be listed", ADD_CRYPTO_USER)
             raise next(iter(self.left_out.errors.values()), no_user)
-        self._has_listed = True
+        self._has_listed_cluster = True
         self._differing = [reference for reference, key in keys.items() if key.differing]
         return ReportedListing(session.serials, keys)
 

@@ -62,12 +62,19 @@ def zone_doubts(
     """Find the doubtful zones from AWS's list, which is only an indication, and recent operations.
 
     An unlisted zone is doubtful unless the cluster has a working HSM there. The operations of the last day then apply
-    in order. A step that created an HSM, and so has its id among its results, clears the doubt. A CreateHsm whose error
-    ended its operation makes the zone doubtful. So does an HSM that failed after it was accepted, if the zone has no
-    working HSM and the cluster has more than two zones.
+    in order, with their steps that request an HSM or wait for one:
+
+    A step that created an HSM clears the doubt. Its results (`found`) have the HSM's id under the step's input `name`.
+
+    A CreateHsm whose error became the `reason` for closing its operation makes the zone doubtful. The zone moves to the
+    end of `reasons`, so that it is tried again last.
+
+    An HSM that AWS began to create and that then failed makes the zone doubtful only if it has no working HSM and the
+    cluster has more than two zones. With two zones, avoiding one would put all HSMs into the other.
 
     Args:
         unlisted: The cluster's zones for which AWS does not list CloudHSM.
+        operations: The changes that hsmctl has recorded in its journal, oldest first.
     """
     working_zones = {hsm.zone for hsm in cluster.hsms if not hsm.creation_failed}
     reasons = {zone: unlisted_reason(zone) for zone in unlisted if zone not in working_zones}
@@ -78,13 +85,13 @@ def zone_doubts(
             zone = record.step.inputs.get("zone", "")
             if record.step.action not in _CREATING or zone not in cluster.subnets:
                 continue
-            has_closed_operation = bool(record.error) and record.error == operation.reason
+            error_closed_operation = bool(record.error) and record.error == operation.reason
             if record.state is StepState.DONE and record.step.inputs.get("name") in record.found:
                 reasons.pop(zone, None)
-            elif has_closed_operation and record.step.action == ClusterAction.CREATE_HSM:
+            elif error_closed_operation and record.step.action == ClusterAction.CREATE_HSM:
                 reasons.pop(zone, None)
                 reasons[zone] = f"AWS recently refused an HSM in {zone}"
             # An HSM that was accepted and then failed is too little evidence to give up the second zone.
-            elif has_closed_operation and zone not in working_zones and len(cluster.subnets) > 2:
+            elif error_closed_operation and zone not in working_zones and len(cluster.subnets) > 2:
                 reasons[zone] = f"AWS recently failed to create an HSM in {zone}"
     return ZoneDoubts(cluster, reasons)

@@ -84,6 +84,12 @@ class AwsNetwork(Service):
         return details
 
     def _read(self, query: NetworkQuery, operation: AwsOperation) -> NetworkAnswer | NetworkFailure:
+        """Send the requests of a query, and return the rows of all of them, or the first failure.
+
+        `query.select_by` says how resources are selected, such as by id, and `query.values` has the ids or other
+        values. For each way of selecting, `operation.ask` has a function that turns the values into the parameters of
+        one or more requests. `operation.fixed` are parameters that every request gets.
+        """
         try:
             client = self.use(AccountSessions).session(query.account).client(operation.service, query.region)
             requests = operation.ask[query.select_by](query.values)
@@ -133,7 +139,11 @@ class AwsNetwork(Service):
 
 
 def _kept_rows(answer: Mapping[str, Any], operation: AwsOperation) -> Iterator[JsonObject]:
-    """Yield the rows of one page, reduced to the fields that `operation.kept` names."""
+    """Yield the rows of one page, reduced to the fields that `operation.kept` names, at any depth.
+
+    `operation.rows` has the keys of the nested lists that lead to the rows, outermost first, such as `Reservations` and
+    then `Instances`.
+    """
     rows: list[Mapping[str, Any]] = [answer]
     for key in operation.rows:
         rows = [row for parent in rows for row in parent.get(key) or ()]

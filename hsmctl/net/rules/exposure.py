@@ -85,7 +85,11 @@ class Exposure:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Registered:
-    """The clients that are meant to reach the HSMs, and the HSMs themselves."""
+    """The clients that are meant to reach the HSMs, and the HSMs themselves. Any other source is *unregistered*.
+
+    A client's `name` is an address, a prefix, or the id of an instance, interface, subnet or security group. A subnet
+    or group registers all of its interfaces.
+    """
 
     clients: tuple[Client, ...]
     hsms: tuple[Hsm, ...]
@@ -202,6 +206,7 @@ class _AllowedSources:
 
 
 def _allowed_sources(snapshot: Snapshot, hsm: Hsm, ports: tuple[int, ...]) -> _AllowedSources:
+    """Return what the HSM's inbound rules allow on these ports, with a gap for whatever was not read."""
     interface = (snapshot.interfaces or {}).get(hsm.eni_id)
     if interface is None:
         return _AllowedSources(
@@ -236,14 +241,20 @@ def _check_sources(
     snapshot: Snapshot,
     registered: Registered,
     allowed: _AllowedSources,
-    prefixes: Sequence[Cidr],
+    registered_prefixes: Sequence[Cidr],
     query: PathQuery,
     gaps: list[NetFinding],
 ) -> Iterator[tuple[AccessSource, tuple[PairResult, ...]]]:
-    """Yield each allowed, unregistered source with the analysis of its paths to one HSM.
+    """Yield each allowed, unregistered source with the results of its paths to one HSM.
+
+    A `PairResult` has the verdict for one client, HSM, port and IP version. Allowed prefixes come first. Each is split
+    wherever a subnet, route or rule has a narrower prefix, so that all addresses of a part are treated alike and one
+    address can stand for the part. For example, a subnet 10.0.1.0/24 splits an allowed 10.0.0.0/23 into two /24 parts.
+    The interfaces of allowed groups follow, once for each IP version that they have.
 
     Args:
         prefixes: The addresses of the registered clients and HSMs, which are skipped.
+        query: The HSM and the ports to check.
         gaps: A list to which findings about missing data are appended.
     """
     boundaries = [*snapshot.prefixes(), *(cidr for subnet in snapshot.subnets.values() for cidr in subnet.cidrs)]
@@ -254,7 +265,7 @@ def _check_sources(
             gaps.append(too_fragmented_finding(str(cidr)))
             continue
         for part in parts:
-            if not any(registered_prefix.covers(part) for registered_prefix in prefixes):
+            if not any(registered_prefix.covers(part) for registered_prefix in registered_prefixes):
                 gaps.extend(_unread_subnets(snapshot, part))
                 yield from _check_range(snapshot, part, replace(query, family=part.family))
     for interface in _unregistered_members(snapshot, registered, allowed.member_ids):
@@ -303,7 +314,11 @@ def _unregistered_members(snapshot: Snapshot, registered: Registered, group_ids:
 def _check_range(
     snapshot: Snapshot, part: Cidr, query: PathQuery
 ) -> Iterator[tuple[AccessSource, tuple[PairResult, ...]]]:
-    """Check these addresses from every subnet that contains them, or from outside AWS if no VPC has them."""
+    """Check the addresses `part` from every subnet that contains them, or from outside AWS if no VPC has them.
+
+    For a subnet, a made-up interface with such an address and unrestricted outgoing traffic is added to a copy of the
+    snapshot. Addresses that are in a VPC but in none of its visible subnets give no result.
+    """
     subnets = [subnet for subnet in snapshot.subnets.values() if any(cidr.covers(part) for cidr in subnet.cidrs)]
     for subnet in subnets:
         new_interface = Interface(

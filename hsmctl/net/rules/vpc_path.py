@@ -1,11 +1,21 @@
 """Follows a packet through VPCs: out of a subnet, along the chosen routes, into the destination's subnet.
 
 `explain.py` calls the public functions for the request and the reply between a client and an HSM. They walk through a
-network snapshot and return a `PacketPath`: the hops with their findings. After a problem the walk continues to the
+snapshot of the AWS network configuration and return a `PacketPath`: the hops, such as ACL, route table, peering, ACL.
+Each hop has findings, which say what is wrong or could not be checked there. After a problem the walk continues to the
 destination, so that all problems are found.
 
+The private functions extend `path` in place. `add_findings` attaches to the hop that was added last. `via=True` marks a
+gateway, peering or appliance, by which request and reply are later compared to detect asymmetric routing.
+`limit_references` records whether security group rules that name the other end's group still match after a hop. Where
+AWS has several alternatives, such as NAT addresses, `path.choose` takes the one with the index `flow.way`, and the
+caller repeats the walk for the others.
+
+A "site" is an on-premises network. An endpoint there has no `vpc_id` and no `subnet`; one in a VPC that no readable
+account can see has only the `vpc_id`. A section of the snapshot, such as `peerings`, is None if it was not read.
+
 `_FOLLOW` has one function for each type of route target. The findings are built in `route_findings`. Connections to
-other VPCs and to on-premises networks ("sites") have their own modules: `peering`, `transit_path`, `on_premises`.
+other VPCs and to sites have their own modules: `peering`, `transit_path`, `on_premises`.
 """
 
 from __future__ import annotations
@@ -94,7 +104,12 @@ def follow_from_site(snapshot: Snapshot, flow: PacketFlow, reply: PacketPath) ->
 
 
 def follow_from_hidden_vpc(snapshot: Snapshot, flow: PacketFlow, reply: PacketPath) -> PacketPath:
-    """Return the path of a packet from a VPC that is not visible: over the connections that the reply uses."""
+    """Return the path of a request from a VPC that no readable account can see.
+
+    Its route tables are unknown, so the request is assumed to use the connections of `reply` in reverse. If the reply
+    passes transit gateways, the request is followed through them. Otherwise each peering of the reply becomes a hop,
+    with a finding that the VPC is not in the snapshot.
+    """
     path = PacketPath(snapshot, flow)
     path.limit_references(reply.references)
     gateway_ids = [step.id for step in reply.steps if step.kind is HopKind.TRANSIT_GATEWAY]
@@ -110,7 +125,10 @@ def follow_from_hidden_vpc(snapshot: Snapshot, flow: PacketFlow, reply: PacketPa
 
 
 def _path_without_gateway(snapshot: Snapshot, flow: PacketFlow, reply: PacketPath) -> PacketPath:
-    """Return the path of a request for which no gateway leads into the VPC; the reply's findings say why."""
+    """Return the path of a request for which no gateway leads into the VPC.
+
+    To say why, it takes over those findings of the reply that concern requests too (`Direction.BOTH`).
+    """
     path = PacketPath(snapshot, flow)
     path.add_hop(HopKind.VPN_GATEWAY, flow.destination.vpc_id)
     path.add_findings(*(finding for finding in reply.findings if finding.direction is Direction.BOTH))
@@ -119,6 +137,11 @@ def _path_without_gateway(snapshot: Snapshot, flow: PacketFlow, reply: PacketPat
 
 
 def _follow_site_gateway(snapshot: Snapshot, flow: PacketFlow, gateway: SiteGateway) -> PacketPath:
+    """Return the path of a request from a site through one gateway.
+
+    `follow_links` adds the gateway's VPN or Direct Connect links as hops. A gateway with `attachments` is a transit
+    gateway, and any other is a virtual private gateway.
+    """
     path = PacketPath(snapshot, flow)
     path.follow_links(gateway)
     if gateway.attachments:
@@ -222,6 +245,7 @@ def _is_local(path: PacketPath, subnet: Subnet) -> bool:
 
 
 def _deliver_locally(path: PacketPath, subnet: Subnet, _route: Route) -> None:
+    """Follow a `local` route. If the destination is outside this VPC, report that the route captures its address."""
     if path.destination.vpc_id != subnet.vpc_id:
         cidr = path.snapshot.vpc_cidr_at(subnet.vpc_id, path.destination.address)
         path.add_findings(local_route_captures(subnet.vpc_id, cidr, path.destination, path.direction))
@@ -259,6 +283,15 @@ def _follow_transit_gateway(path: PacketPath, subnet: Subnet, route: Route) -> N
 
 
 def _follow_vpn_gateway(path: PacketPath, subnet: Subnet, route: Route) -> None:
+    """Follow a route to a virtual private gateway, which leads only to sites.
+
+    The gateway is checked first. If gateways were not read, that is reported. If AWS does not list this one although
+    the route is no blackhole, it belongs to another account, and nothing behind it can be checked. Any other gateway
+    must be attached to this VPC.
+
+    Then a destination in a VPC is reported as unreachable this way, with a fix that suggests the right connection. For
+    a site, the VPC's encryption control and the gateway's VPN or Direct Connect links are checked.
+    """
     path.add_hop(HopKind.VPN_GATEWAY, route.target, via=True)
     gateway = (path.snapshot.vpn_gateways or {}).get(route.target)
     if path.snapshot.vpn_gateways is None:
@@ -309,12 +342,13 @@ def _follow_firewall(path: PacketPath, subnet: Subnet, route: Route) -> None:
 def _follow_nat_gateway(path: PacketPath, subnet: Subnet, route: Route) -> None:
     """Follow a packet through a NAT gateway, which becomes its sender.
 
-    The gateway is an unsuitable target for replies, for IPv6, and if it is a public one that counts as a dead end
-    (`path.avoids`). If its subnet or address is unknown, the path ends here, because later rules depend on the source
-    address. Otherwise the packet enters the gateway's subnet and leaves it from one of the gateway's addresses.
+    The gateway is reported as an unsuitable target for replies, for IPv6, and if it is a public one that leads nowhere
+    (`path.avoids`). A public gateway leads nowhere if an earlier walk found the way through it blocked, or if it is a
+    regional one without a private route to the destination.
 
-    `public_nat_step` records where the first public gateway is, so that `explain.py` can tell which problems lie behind
-    it.
+    If its subnet or address is unknown, the path ends here, because later rules depend on the source address. Otherwise
+    the packet enters the gateway's subnet and leaves it from one of the gateway's addresses. `public_nat_step` records
+    where the first public gateway is, so that `explain.py` can tell which problems lie behind it.
     """
     gateway = path.snapshot.nat_gateways.get(route.target)
     if path.direction is Direction.RETURN or path.family == 6 or path.avoids(route):
@@ -342,7 +376,10 @@ def _follow_nat_gateway(path: PacketPath, subnet: Subnet, route: Route) -> None:
 
 
 def _regional_nat_finding(path: PacketPath, gateway: NatGateway) -> NetFinding:
-    """Return why the path is unknown behind a regional gateway that is no dead end."""
+    """Return why the path is unknown behind a regional NAT gateway.
+
+    Either the gateway's own route table or a prefix list in it was not read, or the source address is unknown.
+    """
     table = path.snapshot.tables.get(gateway.id)
     if table is None:
         return not_read_finding("RouteTables", f"the route table of {gateway.id}", path.direction)
@@ -379,6 +416,10 @@ def _follow_core_network(path: PacketPath, _subnet: Subnet, route: Route) -> Non
 
 
 def _report_unsuitable_target(path: PacketPath, _subnet: Subnet, route: Route) -> None:
+    """Report a route whose target cannot deliver the packet, such as an internet gateway.
+
+    The last hop of `path` must be the route table that has the route.
+    """
     table = next(table for table in path.snapshot.tables.values() if table.id == path.steps[-1].id)
     path.add_findings(*unsuitable_target(path, table, route))
     _enter_destination_subnet(path)
@@ -399,6 +440,11 @@ _FOLLOW: dict[TargetKind, Callable[[PacketPath, Subnet, Route], None]] = {
 
 
 def _check_encryption(path: PacketPath, vpc_id: str, kind: str) -> Iterator[NetFinding]:
+    """Yield a finding if the VPC enforces encryption in transit, and does not exempt this connection.
+
+    Args:
+        kind: The type of the connection as `vpc.exempt` names it, such as `VpcPeering`.
+    """
     vpc = path.snapshot.vpcs.get(vpc_id)
     if vpc is not None and vpc.enforces_encryption and kind not in vpc.exempt:
         yield encryption_enforced(vpc_id, path.steps[-1].id, path.direction)

@@ -1,5 +1,9 @@
 """Converts the facts of the posture check to a snapshot, which `posture diff` later compares with another.
 
+The posture check is a security audit. Its *facts* are what it has read from AWS and a client host, one field of
+`AccountFacts` or `ClusterFacts` for each topic. A fact is `Ok` with a value, `Failed` with an error, or a plain value
+such as the cluster itself. The `_Source` tables say which function converts each fact.
+
 A snapshot lists the objects that matter for security, such as HSMs, users and trails, each with its values as text. It
 has no secrets and no keys. It also lists what could not be read, so that a missing object does not look deleted.
 Snapshots are stored in files, so the names of kinds and values must not change.
@@ -123,7 +127,11 @@ class _ScopeFacts:
                     yield SnapshotObject(kind=kind.value, name=name, scope=self.scope, values=texts)
 
     def unread(self) -> Iterator[UnreadKind]:
-        """Yield the kinds of objects that could not be read, or only in part."""
+        """Yield the kinds of objects that could not be read, or only in part.
+
+        A failed fact leaves all of its kinds unread. Two facts can be incomplete although they are `Ok`: the report of
+        cloudhsm-cli on a client host (`CoverageReport`), and the trails, each of which has its own reason in `unread`.
+        """
         for source in self.sources:
             fact = getattr(self.facts, source.fact)
             if isinstance(fact, Failed):
@@ -163,6 +171,7 @@ def _cluster_objects(cluster: Cluster) -> _RawObjects:
 
 
 def _policy_objects(report: CoverageReport) -> _RawObjects:
+    """Yield the HSM users, quorum values and mutual TLS settings that cloudhsm-cli has reported."""
     evidence = report.evidence
     for user in evidence.users or ():
         values = {"role": user.role, "MFA": user.mfa or "off", "approver": user.quorum or "no", "locked": user.locked}
@@ -176,6 +185,10 @@ def _policy_objects(report: CoverageReport) -> _RawObjects:
 
 
 def _backup_objects(sharing: BackupSharing) -> _RawObjects:
+    """Yield with whom backups are shared, and the `marked` backups: those that never expire or were deleted early.
+
+    The other backups are left out, because they change daily.
+    """
     accounts = sorted({account for shared in sharing.accounts.values() for account in shared})
     yield ObjectKind.BACKUPS, "backups", {"shared with": ", ".join(accounts) or "nobody"}
     for backup in sharing.marked:

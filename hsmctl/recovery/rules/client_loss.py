@@ -33,7 +33,7 @@ class ClientPlace:
 
 @dataclass(frozen=True, slots=True)
 class ClientFacts:
-    """What was read about one client of the context, or the errors of reading it."""
+    """What was read about one client host of the settings. An `Outcome` is `Ok` with a value, or `Failed`."""
 
     name: str
     state: Outcome[ClientState] | None
@@ -43,7 +43,12 @@ class ClientFacts:
 
 
 def entries_for(state: ClientState, cluster: Cluster) -> dict[str, ConfiguredCluster]:
-    """Return the cluster's entry in the configuration of each Client SDK component that uses it, by component."""
+    """Return the cluster's entry in the configuration of each Client SDK component that uses it, by component.
+
+    A component is a part of the SDK with its own configuration file, such as the PKCS#11 library. `entry_for` also
+    returns a file's only entry if that has no cluster id. Such an entry could be for any cluster, so it counts only if
+    it has the address of one of this cluster's HSMs.
+    """
     entries = {
         component.name: component.configuration.entry_for(cluster.cluster_id)
         for component in state.components
@@ -74,18 +79,19 @@ def judge_client(
         lost_zone: The zone that is lost; empty if a single HSM is.
     """
     topic = f"client {client.name}"
-    place = client.place.value if isinstance(client.place, Ok) else ClientPlace()
+    position = client.place.value if isinstance(client.place, Ok) else ClientPlace()
     entries = entries_for(client.state.value, cluster) if isinstance(client.state, Ok) else {}
     unread_finding = _unread_finding(topic, client)
+    # No component uses this cluster, and none has an unreadable configuration (`problem`) that might.
     if (
         isinstance(client.state, Ok)
         and not entries
         and not any(component.problem for component in client.state.value.components)
     ):
         return
-    not_blocked = [hsm for hsm in remaining_hsms if hsm.hsm_id not in place.blocked]
-    reachable = [hsm for hsm in not_blocked if hsm.hsm_id not in place.unknown]
-    if lost_zone and place.zone == lost_zone:
+    not_blocked = [hsm for hsm in remaining_hsms if hsm.hsm_id not in position.blocked]
+    reachable = [hsm for hsm in not_blocked if hsm.hsm_id not in position.unknown]
+    if lost_zone and position.zone == lost_zone:
         yield RecoveryFinding(
             topic, WARN, f"runs in {lost_zone} and fails with it", "also run the application in a second AZ"
         )

@@ -1,9 +1,12 @@
 """Judges for `status` what DescribeClusters says of a cluster: its state, HSMs, zones and HSM type.
 
 `cluster_status` calls these functions. Each gives `Problem` values, which with the severity OK stand for a check that
-passed. The numbers of HSMs and zones are compared with the *intended size*, the settings `min_hsms` and `min_azs`. A
-*parked* cluster is one whose HSMs were all deleted on purpose, so that its keys exist only in a backup. For the states,
-see "life cycle" in the CloudHSM user guide.
+passed. `brief` is the text for a table cell, `says` the full sentence, and `cause` the category that code branches on.
+A `Remedy` has the next step: as `fix` if a script may run it, and as `suggestion` if an operator must decide.
+
+The numbers of HSMs and zones are compared with the *intended size*, the settings `min_hsms` and `min_azs`. A *parked*
+cluster is one whose HSMs were all deleted on purpose, so that its keys exist only in a backup. For the states, see
+"life cycle" in the CloudHSM user guide.
 """
 
 from __future__ import annotations
@@ -31,7 +34,12 @@ _UNKNOWN_STATE_ADVICE = Fix(says="this version of hsmctl does not know the state
 
 
 def judge_state(cluster: Cluster) -> Problem:
-    """Return the finding about the cluster's state."""
+    """Return the finding about the cluster's state. Each state has its own severity; this chooses the advice.
+
+    ACTIVE needs none. An INITIALIZED cluster must be activated, and a DEGRADED one is referred to AWS Support. In the
+    two states before INITIALIZED (`awaits_activation`), the setup should be continued. The severity UNKNOWN means that
+    hsmctl does not know the state. In any other state the advice is to wait.
+    """
     state = cluster.state
     words = state.replace("_", " ")
     finding = Problem(

@@ -4,6 +4,9 @@ Equal key counts do not prove equal keys. That takes a sync check that logs in a
 user, which a schedule runs less often than metrics are collected. These functions answer from a cluster's status and
 its stored checks, so a failed check still fails between two runs. The metrics and `metrics write --require-keys` use
 them.
+
+`status.problems` are the findings of `hsmctl status`. `status.facts` is the data behind them, or None if it was not
+read. Its `memory` holds the stored checks, which count as none if they could not be read.
 """
 
 from __future__ import annotations
@@ -21,6 +24,8 @@ from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceKind
 from hsmctl.sync.rules.required_keys import accept_command, unaccepted_users, why_unaccepted
 
 _DIFFERENCES = (Cause.MISSING, Cause.DIFFERS, Cause.LASTING_GAP, Cause.CHECK_FAILED)
+"""The causes that mean that HSMs differ: something is missing or different, an HSM's count stays behind for no known
+reason, or an earlier check failed."""
 _TOPICS = (StatusTopic.KEYS, StatusTopic.USERS)
 
 
@@ -91,6 +96,10 @@ def is_unchecked(problem: Problem) -> bool:
 
 def key_check_failure(status: ClusterStatus, max_age: timedelta) -> tuple[ExitCode, str] | None:
     """Return the exit code and the reason if a cluster does not meet `--require-keys`; None if it does.
+
+    A known difference between HSMs comes first, and gives NO. Three kinds of uncertainty give PARTIAL, in this order:
+    keys or users could not be checked, the last check left out a required crypto user, or all keys were last listed
+    more than `max_age` ago, or never.
 
     A key count that is unknown does not fail it, because the listing is better evidence.
     """

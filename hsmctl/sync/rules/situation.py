@@ -2,9 +2,14 @@
 
 `next_steps.py` and `repair_list.py` get a `Situation` and ask it questions, such as whether a replacement was ordered
 already or an HSM may have the last copy of a key. It combines the cluster as AWS describes it, its hold (a mark that
-blocks deletions), its observations (the stored results of earlier checks) and the journal (hsmctl's record of changes).
+blocks deletions), its observations and the journal (hsmctl's record of changes).
 
-"Recent" means within the last 24 hours. A reading is a check that read each HSM separately.
+An *observation* is the stored result of an earlier command, and only that of a sync check has a `verdict`. Its `scope`
+says which HSMs and subjects it covered, and by which method. A *reading* is a check that read each HSM separately.
+"Recent" means within the last 24 hours.
+
+`leaving` holds the ids of HSMs that the advice would remove. The *removal guard* is the set of checks that refuse to
+delete an HSM with the last copy of a key or user. Its rules are reused here, so that advice and guard agree.
 """
 
 from __future__ import annotations
@@ -168,11 +173,12 @@ class Situation:
         return ""
 
     def was_read_since(self, moment: datetime, problems: Sequence[OpenProblem]) -> bool:
-        """Return whether a recent check read each present HSM separately, after these problems arose.
+        """Return whether a recent check read each ACTIVE HSM separately, after these problems arose.
 
         Args:
-            moment: The earliest time at which the problems can have arisen. Counts give it only to the minute, so a
-                reading after it is still ignored if it did not know the problems.
+            moment: The earliest time at which the problems can have arisen. CloudWatch's counts give it only to the
+                minute, so a reading just after it may still be older than a problem. `_predates` rules such readings
+                out.
         """
         hsm_ids = {hsm.hsm_id for hsm in self.cluster.active_hsms}
         readings = (
@@ -210,7 +216,10 @@ class Situation:
         return counts.total() >= 2 and all(counts[zone] == max(counts.values()) for zone in zones)
 
     def is_shown_on(self, problem: OpenProblem, hsms: Sequence[Hsm], leaving: Collection[str]) -> bool:
-        """Return whether a problem's key is shown to be on one of these HSMs, as the guard of a removal requires."""
+        """Return whether the key or user of a problem would survive on one of `hsms` if `leaving` were removed.
+
+        The removal guard decides that: a recent check must show it on a healthy HSM that remains.
+        """
         return not is_at_risk(problem, leaving, self._evidence(hsms), self.now)
 
     def copies_at_risk(self, leaving: Collection[str]) -> list[OpenProblem]:
@@ -239,6 +248,10 @@ class Situation:
 
 
 def _predates(reading: Observation, problem: OpenProblem) -> bool:
-    """Return whether a reading is older than a problem: it covered the key, but neither knew nor found the problem."""
+    """Return whether a reading is older than a problem: it covered the subject, but has no trace of the problem.
+
+    A later reading would have the problem's id in its `findings`, or in its `sightings`, which say what became of
+    problems that were reported earlier.
+    """
     known_ids = {*reading.sightings, *(finding.problem_id for finding in reading.findings)}
     return problem.finding.subject in reading.scope.subjects and problem.finding.problem_id not in known_ids

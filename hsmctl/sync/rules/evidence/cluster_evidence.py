@@ -49,7 +49,7 @@ COPYING = "being copied"
 GONE = "gone"
 """The cause of a finding about a reported key or user that no HSM lists any more."""
 LASTING_GAP = "lasting gap"
-"""The cause of a finding about a count that stays behind."""
+"""The cause of a finding about an HSM whose CloudWatch count of keys or users stays behind that of the others."""
 
 
 class EvidenceLevel(StrEnum):
@@ -116,7 +116,11 @@ class Clue:
 
 
 class StepAction(StrEnum):
-    """What kind of thing a next step is. HOLD blocks deletions on the cluster, and EVIDENCE asks for support."""
+    """What kind of thing a next step is.
+
+    HOLD puts a hold on the cluster, which blocks deletions. RELEASE lifts the hold, or dismisses a problem. EVIDENCE
+    asks for support.
+    """
 
     HOLD = "hold"
     WAIT = "wait"
@@ -152,7 +156,10 @@ class NextStep:
 
     @property
     def fix(self) -> Fix:
-        """The step's command, or its sentence if there is nothing to run."""
+        """The step in short form: its command with the title, or text if there is nothing to run.
+
+        That text is `says` alone for a REPAIR, and includes the title for any other step.
+        """
         if self.command:
             return Fix(command=self.command, title=self.title)
         if self.action is StepAction.REPAIR:
@@ -185,6 +192,7 @@ class SyncFinding:
     source: EvidenceLevel
     """The level of evidence that showed the finding."""
     grade: Grade = Grade.REPORTED
+    """How reliable the finding is: proved by the HSM, reported by AWS or the HSM, or inferred from counts or logs."""
     repair: str = ""
     """The command that repairs it; empty if there is none."""
     _: KW_ONLY
@@ -199,7 +207,7 @@ class SyncFinding:
     candidates: tuple[str, ...] = ()
     """Other HSMs that may have the problem."""
     holders: tuple[str, ...] = ()
-    """The HSMs known to have the key or user, from recent counts that the listing explains in full."""
+    """The HSMs known to have the key or user, because recent CloudWatch counts show that only others lack it."""
     certainty: Certainty = Certainty.UNKNOWN
     since: datetime | None = None
     """The earliest time at which the problem is known to have existed."""
@@ -233,7 +241,11 @@ class SyncFinding:
 
     @property
     def identity(self) -> tuple[str, str, str]:
-        """The values by which the same finding is recognized in the next check."""
+        """The values by which the same finding is recognized in the next check.
+
+        They are its kind and name, and its first key reference, because keys can share a label. Without a reference,
+        the crypto user whose login showed the problem takes that place.
+        """
         if self.references:
             return self.kind, self.name, self.references[0]
         return self.kind, self.name, self.listed_by
@@ -317,7 +329,7 @@ class ClusterEvidence:
     counts: Mapping[str, Mapping[str, int]] = field(default_factory=dict)
     """The latest CloudWatch values by metric and HSM; of one minute, if the HSMs have one in common."""
     series: Mapping[str, Samples] = field(default_factory=dict)
-    """All CloudWatch values that were read, by metric and HSM."""
+    """All CloudWatch values that were read: the timed samples, by metric and then by HSM id."""
     has_uncounted_key: bool = False
     """Whether the audit logs show a key that is newer than the counts, and was not listed."""
     host: str = ""
@@ -360,8 +372,10 @@ class ClusterEvidence:
     enforcement: str = ""
     """Whether mutual TLS is enforced: `none`, `cluster`, or another word of cloudhsm-cli. Empty without a login."""
     keys: tuple[ReportedKey, ...] | None = None
+    """The keys that the crypto users listed. A key's `token` is its CKA_TOKEN, which is false for a session key."""
     refused_listings: Mapping[str, KeyUnavailable] = field(default_factory=dict)
-    """By crypto user, the error of a listing that the key availability check has refused as a whole."""
+    """By crypto user, the error of a listing that the key availability check has refused as a whole. That check of the
+    Client SDK refuses keys that are on fewer than two HSMs."""
     unavailable_keys: tuple[ReportedKey, ...] = ()
     """The keys that caused those refusals, as far as they are known."""
     total: int | None = None
