@@ -1,8 +1,9 @@
 """Works out how the settings should change when a crypto user is created or deleted.
 
-A crypto user sees only the keys that it owns or that are shared with it. To cover all keys, checks must therefore know
-every crypto user and where its password is stored (its *place*, such as `file:PATH`). `user create` and `user delete`
-attach these changes of the *context*, the active configuration, to their plans. Nothing is written here.
+A crypto user sees only the keys that it owns or that are shared with it. The sync checks, which compare the keys of a
+cluster's HSMs, must therefore know every crypto user and where its password is stored (its *place*, such as
+`file:PATH`). `user create` and `user delete` attach these changes of the *context*, the active configuration, to their
+plans. Nothing is written here.
 
 A *section* is the part of the context that applies to one cluster. `section_if_needed` returns None, so that the
 context's own settings change, if there is only this cluster and it has no section.
@@ -24,16 +25,19 @@ class UserSettings(Service):
     """Finds the settings for the plans of `user create` and `user delete`."""
 
     def settings_after_creation(self, cluster: Cluster, name: str, place: str) -> NewSettings | None:
-        """Return the settings that let checks log in as a new user; None if no change is needed.
+        """Return the settings that let sync checks log in as a new user; None if no change is needed.
 
-        None is needed if checks already read the password from this place.
+        `place` decides. `FROM_CONTEXT` means that the settings already name a source that cannot be written to, such as
+        a command, so nothing changes.
+
+        An empty place means that the password is typed. The user is then added to `crypto_users` so that checks prompt
+        for it, unless it is named already or is the user of KMS.
+
+        Any other place is saved as that of the user's password, unless checks already read it from there.
 
         Args:
             name: The new user's name.
-            place: Where the user's password is stored. `FROM_CONTEXT` means that the settings already name a source
-                that cannot be written to, such as a command. If it is empty, the password is typed, and the user is
-                added to `crypto_users` so that checks prompt for it, unless it is named there already or is the user of
-                KMS.
+            place: Where the user's password is stored.
         """
         source = self.connection.checking_source(cluster.cluster_id, name)
         if place in (FROM_CONTEXT, ""):
@@ -59,9 +63,10 @@ class UserSettings(Service):
         return self._settings(cluster, "the remaining crypto users", {"crypto_users": ",".join(remaining)})
 
     def unused_settings_advice(self, cluster: Cluster, name: str) -> tuple[str, ...]:
-        """Return advice to remove the settings for a deleted user's password and key.
+        """Return advice to unset `passwords.NAME` and `admin_keys.NAME` (the MFA key) of a deleted user.
 
-        A setting that other clusters may share is left out.
+        A setting in the cluster's section is named by its full path. One of the context itself is named only if the
+        account has a single cluster, because other clusters may have a user of the same name.
         """
         section = section_if_needed(self.context, cluster, self.account)
         cluster_settings = self.context.cluster.get(section.name) if section else None

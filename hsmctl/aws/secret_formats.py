@@ -26,17 +26,20 @@ _FIELD_NAME = re.compile(r"[A-Za-z_.-]{1,40}\d?")
 def password_in(value: str, user: str, what: str, field: str = "") -> Secret:
     """Return the password of `user` from a stored value.
 
-    A JSON object has it in `field`, or else under a usual name, and may name its owner. Other text is `owner:password`
-    if it has a colon and there is a user, and otherwise the password alone. A chosen field may also hold a PIN, whose
-    `user:` is removed.
+    For the user `app`, the values `{"username": "app", "password": "pw"}`, `app:pw` and `pw` all give `pw`. Text is
+    split at its first colon only if there is a `user`.
 
-    Raises UsageError if there is none, it is another user's, or it looks like a mistake of copying, such as quotes or
-    spaces around it. So no login attempt is wasted on it.
+    If the value names its owner, that must be `user`. The exception is a `field` with an unusual name, such as
+    `app_pin`: that secret may hold several users' passwords, so its username is ignored. Any `field` may hold a PIN,
+    whose `user:` is removed.
+
+    Raises UsageError if there is no password, it is another user's, or it looks like a mistake of copying, such as
+    quotes or spaces around it. So no login attempt is wasted on it.
 
     Args:
         user: The HSM user; empty for a token without users.
         what: Names the secret in errors.
-        field: The JSON field that holds the password; empty for the usual names.
+        field: The JSON field that holds the password; empty for one of `_PASSWORD_FIELDS`.
     """
     text = value.removeprefix("\ufeff").rstrip("\r\n")
     owner = user
@@ -66,7 +69,11 @@ def password_in(value: str, user: str, what: str, field: str = "") -> Secret:
 
 
 def with_password(old: str | None, user: str, password: Secret, field: str = "") -> str:
-    """Return the value to store: the new password in the format of `old`, or as JSON if that is None."""
+    """Return the value to store: the new password in the format of `old`, or as JSON if that is None.
+
+    Plain text keeps its `user:` prefix, if it has one. In a JSON object only the password's field changes. It keeps
+    such a prefix only if it was chosen with `field`, because only then does `password_in` remove the prefix again.
+    """
     if old is None:
         return json.dumps({"username": user, field or "password": password.reveal()})
     members = _parse_json_object(old.removeprefix("\ufeff"))

@@ -1,8 +1,11 @@
 """Checks that the label for a new or renamed key is not held by a key that exists on only some HSMs.
 
 The PKCS#11 library lists only the keys of the HSM that answers, so such a label can look free. cloudhsm-cli asks all
-HSMs, and the stored sync checks also know keys that have vanished since. Plans include the result of `preconditions`;
-commands without a plan call `check`.
+HSMs, and the stored sync checks also know keys that have vanished since.
+
+A *plan* is a change that is shown before it runs. It includes the result of `preconditions`, and is refused if one does
+not hold. Commands without a plan call `check`. `replica` is the HSM or token that gets the key, and `new` has the
+class, id and label (`Identity`) of each new object.
 """
 
 from __future__ import annotations
@@ -53,7 +56,9 @@ class LabelChecks(Service):
     ) -> tuple[Precondition, ...]:
         """Return a failed precondition for each label in `new` that a key on only some HSMs has.
 
-        If not every HSM could be asked, the result is one precondition that is marked unknown.
+        The stored sync checks are consulted first. If they show no conflict, cloudhsm-cli is asked, provided that the
+        token belongs to a cluster with a client host and `new` has a key with a label. If not every HSM could be asked,
+        the result is one precondition that is marked unknown.
 
         Raises HsmctlError if the host has cloudhsm-cli and it gave no answer, or earlier checks cannot be read.
 
@@ -77,17 +82,21 @@ class LabelChecks(Service):
         """Ask cloudhsm-cli whether a key on only some HSMs has one of the labels of `keys`.
 
         If cloudhsm-cli answers, each such key gives a failed precondition. Without one, the result is empty if the host
-        is connected to every HSM, and otherwise *unknown*, which lets a plan go on without a tick.
+        is connected to every HSM. Otherwise it is *unknown*: the plan may go on, but does not show the check as passed.
 
         If cloudhsm-cli never started (`connected_hsms` is None) and `_may_skip_cli` allows that, the result is unknown
-        too. Any other error stops the command, with one exception: a listing that is refused with fewer than
-        `NEEDED_HSMS` connected HSMs says nothing about the label, and counts as an empty answer.
+        too.
+
+        Any other error stops the command, with one exception. The Client SDK's key availability check refuses keys that
+        fewer than two HSMs (`NEEDED_HSMS`) have. So with fewer connected HSMs, a refused listing (Conflict) says
+        nothing about the label, and counts as an empty answer.
         """
         labels = {key.label for key in keys}
         statement = f"label {list_names(sorted(map(text, labels)))} is free on every HSM"
         deadline = self.clock.monotonic() + seconds_left()
         reports: Sequence[ReportedKey] = ()
         try:
+            # `ask` queues the request, and returns a function that waits for the answer.
             reports = session.ask(partial(keys_with_labels, labels=labels), deadline)()
         except HsmctlError as error:
             if session.connected_hsms is None and self._may_skip_cli(replica, error):

@@ -135,14 +135,18 @@ def resume(session: Session, operation: str, options: ChangeOptions) -> int:
     begin_change(session, options)
     connection = session.connection
     open_operation = connection.operations.find_open(operation)
+    # If the plan was made for a certain client host, continue through that host.
     connection.use(PlannedTokens).use_planned_host(open_operation.plan)
     playbook = playbook_of(connection, open_operation.plan.noun)
     session.out.risk = playbook.risk(open_operation)
+    # This refuses if a remaining step would now use other files, hosts or tokens than were planned.
     open_operation = playbook.prepare_resume(open_operation)
     if options.dry_run:
         return session.show(PLAN, plan_document(open_operation.plan), region=open_operation.plan.region)
+    # `runnable` adds the cluster and context to suggested commands.
     for line in _step_lines(session.out.runnable(_operation_document(open_operation, None))):
         session.out.say(line)
+    # The operator types `confirmation`, usually the end of the target's id, or gives it with --confirm.
     if open_operation.destructive:
         why = confirmation_reason(record.step for record in open_operation.left)
         confirm(
@@ -155,6 +159,7 @@ def resume(session: Session, operation: str, options: ChangeOptions) -> int:
     finished = run_with_progress(
         session, connection.operations.resume(open_operation.operation_id, playbook, confirmed=True)
     )
+    # Settings that the plan needs are not saved here; a warning has the command that saves them.
     warnings = settle_settings(session, open_operation.plan, save=False)
     return session.show(
         CHANGE,
@@ -182,6 +187,7 @@ def abandon(session: Session, operation: str, reason: str, break_glass: str, *, 
     document = _operation_document(
         stored_operation, operations.holder(stored_operation), operations.running_elsewhere(stored_operation)
     )
+    # Warn if the cluster stays initialized but not activated: anyone who reaches it can set the admin's password.
     session.out.risk = takeover_warning_after(stored_operation)
     leftovers = leaves_behind(connection, stored_operation, ask_aws=True)
     return session.show(SHOW, replace(document, left_behind=leftovers), region=stored_operation.plan.region)

@@ -36,12 +36,15 @@ class SetupInterview:
     """Asks the questions of one run of the setup, and records omissions and failures."""
 
     dialog: Dialog
+    """Shows messages and asks questions. Its `can_ask` is false if nobody is there to answer."""
     answers: Answers
+    """The answers that command-line options give in advance."""
     omissions: list[Omission] = field(default_factory=list)
     has_failed: bool = False
     """Whether an answer has failed and nobody could give another."""
     denied_places: set[str] = field(default_factory=set)
-    """The stored passwords that IAM has denied so far, so that the last suggested policy covers all."""
+    """The AWS secrets and parameters with passwords that IAM has denied so far. Each suggested IAM policy covers all of
+    them, so that the operator needs only the last one."""
 
     def ask(self, question: SetupQuestion) -> str:
         """Return the answer; empty if it is skipped."""
@@ -72,7 +75,7 @@ class SetupInterview:
         return False
 
     def fail(self, error: HsmctlError) -> None:
-        """Show why an answer did not work."""
+        """Show why an answer did not work. That fails the setup only if nobody can be asked for another answer."""
         fix = error.hint
         if isinstance(error, PasswordDenial):
             self.denied_places.add(error.place)
@@ -102,11 +105,11 @@ class Draft:
         return self._saved.context
 
     def section(self, cluster: Cluster) -> ClusterSection | None:
-        """Return the section for a cluster's own settings.
+        """Return the section for a cluster's own settings: its table within the context, keyed by cluster id or name.
 
         Return None if it is the context's only cluster and has no section, so that its settings go into the context
-        itself. If the cluster shares a section by name with another cluster, the result is a new section by id, and its
-        `like` names the shared section of which it starts as a copy.
+        itself. If two clusters share a section because they have the same name, the result is a new section by id. It
+        starts as a copy of the shared section, whose name is in its field `like`.
         """
         return section_if_needed(self.context, cluster, self.connection.account)
 

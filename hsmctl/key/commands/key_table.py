@@ -36,7 +36,9 @@ class KeyRow:
     attributes: tuple[str, ...]
     """The boolean attributes that are true, sorted."""
     fingerprint_kind: str | None
+    """What the fingerprint was computed from: public, modulus or check-value; null if there is none."""
     fingerprint: bytes | None
+    """The SHA-256 of the public value or modulus, or the CKA_CHECK_VALUE; null if there is none."""
     uri: str
     """PKCS#11 URI (RFC 7512)."""
     owner: str | None = None
@@ -59,7 +61,11 @@ class KeySharing:
 
     @classmethod
     def of(cls, report: ReportedKey) -> KeySharing:
-        """Return the part of a report that PKCS#11 does not show."""
+        """Return the part of a report that PKCS#11 does not show.
+
+        `report.shared` has the coverage for each user, which is `FULL` if the key is shared with that user on every
+        HSM.
+        """
         return cls(
             reference=report.reference,
             owner=", ".join(report.owners),
@@ -93,6 +99,8 @@ SHARING_TITLES = ("reference", "owner", "shared with", "quorum")
 
 def key_rows(keys: Sequence[Key], token: str = "") -> list[KeyRow]:
     """Return a row for each key, with a fingerprint in its URI where that is needed to make it unique.
+
+    That is needed if several keys have the same `identity`: class, id and label. A key's `material` is its fingerprint.
 
     Args:
         token: The token's label for the URIs; empty to leave it out.

@@ -4,6 +4,10 @@ A PKCS#11 login sees only one crypto user's keys, and on a cluster only those of
 commands therefore also say what a list may lack: its *scope* tells whose keys were listed, and warnings name keys that
 are not on every HSM. Owners, sharing and quorums come from the *reports* of cloudhsm-cli, or are a `Doubt` if it cannot
 be used. `choice` is the cluster or token that the command line selects, and a *replica* is one HSM or token.
+
+`_build_list` reads, sorts and filters the keys, and `_show_list` prints the resulting `KeyList` through a `View`, which
+defines the output in each format. A view's `nothing` is the message for an empty list. The exit code PARTIAL (6) means
+that the list is incomplete, and UNKNOWN that the listing timed out.
 """
 
 from __future__ import annotations
@@ -199,6 +203,7 @@ def list_keys(
         store_key_names(session.connection.settings, document.replica, (key.label for key in document.keys))
     view = LIST
     code = ExitCode.PARTIAL if has_failed else ExitCode.OK
+    # The warnings are about missing or undecided keys, so an empty list does not prove that there are none.
     if warnings and not document.keys:
         view = replace(LIST, nothing="no key is known to match the filter" if terms else "no key was listed")
         code = ExitCode.PARTIAL
@@ -294,6 +299,7 @@ def show_key(session: Session, choice: TokenChoice, key: str) -> int:
         with session.connection.use(Keys).share_cli_process(choice.replicas(name.uri)):
             replica, matched, document = _describe_key(choice, name)
     except Conflict as error:
+        # Mostly no key was found. If a sync check has reported it, other HSMs may have it, so warn against a duplicate.
         replicas = choice.replicas(parsed_name.uri)
         if replicas and (
             problems := _open_problems(session, replicas[0], parsed_name.uri.label or b"", parsed_name.reference)
@@ -358,7 +364,15 @@ def _add_report(document: KeyShown, report: ReportedKey | None) -> KeyShown:
 
 
 def _find_key_or_pair(search: KeySearch, name: KeyName, where: str) -> Key:
-    """Return the one object that a name matches; the private key if it matches just one pair and its certificates."""
+    """Return the object that `key show` describes for a name.
+
+    One label often names a private key, its public key and certificates. If the matches, apart from certificates, are
+    one key or one pair, that key or the pair's private key is returned. Otherwise `choose` returns the only match, such
+    as a lone certificate, and raises Conflict if there are none or several.
+
+    Args:
+        where: The name of the HSM or token, for error messages.
+    """
     named = search.find_named([name])
     groups = group_pairs(key for key in named if key.identity.object_class is not ObjectClass.CERTIFICATE)
     # `is_shared` marks a URI that was printed for several indistinguishable keys.
@@ -394,20 +408,20 @@ def _add_other_half(document: KeyShown, key: Key, search: KeySearch) -> KeyShown
 
 
 def _add_sync_and_sharing(
-    answer: _ListResult, listed: _UnfilteredListing, rows: Sequence[tuple[Key, KeyRow]], *, sharing: bool
+    list_result: _ListResult, listed: _UnfilteredListing, rows: Sequence[tuple[Key, KeyRow]], *, sharing: bool
 ) -> _ListResult:
     """Add to the result which of its keys are not on every HSM and, with `sharing`, their owners and users.
 
     Args:
         rows: All keys with their rows, before filter and limit.
     """
-    document = answer.document
+    document = list_result.document
     reports = listed.reports
     sharing = sharing and bool(document.keys)
     if isinstance(reports, Doubt) and sharing:
-        return answer._replace(document=replace(document, sharing_unknown=reports.why))
+        return list_result._replace(document=replace(document, sharing_unknown=reports.why))
     if reports is None or isinstance(reports, Doubt):
-        return answer
+        return list_result
     from hsmctl.key.cluster_keys import keys_on_some_hsms, missing_on_hsm_warnings, only_match  # slow to import
 
     shown_uris = {row.uri for row in document.keys}
@@ -418,8 +432,8 @@ def _add_sync_and_sharing(
         uri_counts = Counter(row.uri for _, row in rows)  # two owners can have the same key under the same name
         matches = {uri: only_match(key, reports) for key, uri in uris.items() if uri_counts[uri] == 1}
         document = replace(document, sharing={uri: KeySharing.of(report) for uri, report in matches.items() if report})
-    warnings = answer.warnings + missing_on_hsm_warnings(not_on_every_hsm, listed.replica.cluster_id)
-    return answer._replace(document=document, warnings=warnings)
+    warnings = list_result.warnings + missing_on_hsm_warnings(not_on_every_hsm, listed.replica.cluster_id)
+    return list_result._replace(document=document, warnings=warnings)
 
 
 def _no_match_message(document: KeyList, terms: str) -> str:
@@ -431,7 +445,16 @@ def _no_match_message(document: KeyList, terms: str) -> str:
 def _build_list(
     choice: TokenChoice, query: str, sort: str, limit: int | None, *, sharing: bool, all_users: bool
 ) -> _ListResult:
-    """List the keys, sort and filter them, and collect the warnings; shared by `key list` and `key find`."""
+    """List the keys, sort and filter them, and collect the warnings; shared by `key list` and `key find`.
+
+    A filter that names an owner lists the keys of all users, unless --crypto-user chose one. The reports of
+    cloudhsm-cli are fetched only for a cluster, and only if the output or the filter needs them. Keys that a sync check
+    knows to be missing are named in a warning; without any, the vaguer warnings from AWS's key counts are used.
+
+    Args:
+        query: The terms of the filter; empty for all keys.
+        sharing: Whether to add owners, sharing and quorum values, as `-o wide` also does.
+    """
     if all_users and choice.user:
         raise UsageError(
             "--all-users with --crypto-user", "one lists all users, the other only one", "give one of them"
@@ -474,8 +497,8 @@ def _build_list(
         all_users=all_users,
         key_scope=listed.scope,
     )
-    answer = _ListResult(document, warnings, listed.has_failed)
-    return _add_sync_and_sharing(answer, listed, tuple(zip(keys, rows, strict=True)), sharing=sharing)
+    list_result = _ListResult(document, warnings, listed.has_failed)
+    return _add_sync_and_sharing(list_result, listed, tuple(zip(keys, rows, strict=True)), sharing=sharing)
 
 
 def _add_cli_reports(choice: TokenChoice, listed: _UnfilteredListing) -> _UnfilteredListing:

@@ -59,16 +59,22 @@ class CheckedRequest:
     ) -> IssuedCertificate:
         """Build the certificate, have it signed with `sign`, and return it with its chain and warnings.
 
-        Raises Conflict if the CA's certificate or chain does not permit the new certificate.
+        The CA's chain is checked twice. Before signing, it has only the operator's certificates, and a fault raises
+        Conflict. Afterwards it also has `stored_issuers`, and a fault is only a warning. Conflict is also raised if the
+        CA's own certificate does not permit the new one.
+
+        The returned chain is the one that a TLS server sends: the new certificate and its issuers, without the root.
 
         Args:
             chain: The CA's certificate, followed by any others that the operator gave, as DER.
-            stored_issuers: Further issuers from the token that complete the chain. The operator has not named them and
-                they may be outdated, so a fault in them is only a warning.
+            sign: Signs with the CA's private key on the token.
+            stored_issuers: Further issuers from the token that complete the chain. The operator has not named them, and
+                they may be outdated.
         """
         issuer, *others = (x509.load_der_x509_certificate(der) for der in chain)
         authorities = CertificateChain.of(issuer, others, now)
         _check_issuer(issuer, self._order, now)
+        # For the path lengths of the CA's issuers: the CA is one level below them, and a new CA would be a second.
         new_levels = 2 if self._order.is_for_ca else 1
         if fault := authorities.fault(now, new_levels):
             raise Conflict(
@@ -78,19 +84,19 @@ class CheckedRequest:
             authorities = CertificateChain.of(
                 issuer, [*others, *map(x509.load_der_x509_certificate, stored_issuers)], now
             )
-        key = key_on_token(certified_key(chain[0]), sign)
-        end = self._order.expiry(now, issuer.not_valid_after_utc)
-        builder = new_certificate(self._subject, self._request.public_key(), now, end).issuer_name(issuer.subject)
+        ca_signing_key = key_on_token(certified_key(chain[0]), sign)
+        expiry = self._order.expiry(now, issuer.not_valid_after_utc)
+        builder = new_certificate(self._subject, self._request.public_key(), now, expiry).issuer_name(issuer.subject)
         # Verifiers compare this identifier with the one in the CA's certificate, however that was computed.
         issuer_key_id = extension(issuer, x509.SubjectKeyIdentifier) or x509.SubjectKeyIdentifier.from_public_key(
-            key.public_key()
+            ca_signing_key.public_key()
         )
         builder = builder.add_extension(x509.AuthorityKeyIdentifier(issuer_key_id.digest, None, None), critical=False)
         for value, critical in self._extensions():
             builder = builder.add_extension(value, critical)
-        certificate = builder.sign(key, signature_hash(key, self._order.hash))
+        certificate = builder.sign(ca_signing_key, signature_hash(ca_signing_key, self._order.hash))
         warnings = [
-            *_issuer_warnings(authorities, end),
+            *_issuer_warnings(authorities, expiry),
             *omission_warnings(self._request, certificate, self._order.purposes),
         ]
         if fault := authorities.fault(now, new_levels):
@@ -129,7 +135,11 @@ class CheckedRequest:
             raise UsageError("cannot issue a server certificate", "the request names no host", hint) from None
 
     def _extensions(self) -> Iterator[tuple[x509.ExtensionType, bool]]:
-        """Yield the extensions that the purposes require, each with whether it is critical."""
+        """Yield the extensions that the purposes require, each with whether it is critical.
+
+        Only a server's RSA key may also encrypt, for RSA key exchange in TLS. The alternative names are critical if the
+        subject is empty, as RFC 5280 requires.
+        """
         ca = self._order.is_for_ca
         encrypts = self._order.is_for_server and isinstance(self._request.public_key(), rsa.RSAPublicKey)
         path_length = self._order.path_length if ca else None

@@ -1,8 +1,11 @@
 """The checks of `key lint` that need only the attributes in a key listing: KY-01 to KY-06, KY-08 and KY-10.
 
-`lint.py` runs each `RuleCheck` on every key; the rules' texts are in `lint_rules.py`. A check returns `Broken` for a
-violation, `Doubt` if it cannot decide, and None if the key passes. An attribute that the token does not report
-(`key.unknown`) is neither true nor false, so a check that depends on it returns a `Doubt`.
+`lint.py` runs each `RuleCheck` on every key; the rules' texts are in `lint_rules.py`. A check returns
+`Broken(violation, fix)` for a violation, `Doubt(why, fix)` if it cannot decide, and None if the key passes.
+
+`key.attributes` has the names of the boolean attributes that are true, such as `extractable` for CKA_EXTRACTABLE.
+`key.unknown` has those that the token does not report, so a check that depends on one returns a `Doubt`. An attribute
+in neither set is false.
 """
 
 from __future__ import annotations
@@ -25,6 +28,8 @@ SECRET_CLASSES = frozenset({ObjectClass.PRIVATE, ObjectClass.SECRET})
 """Classes with a secret value."""
 _ANY_KEY = SECRET_CLASSES | {ObjectClass.PUBLIC}
 _CONFLICTING_USES = (("wrap", "decrypt"), ("unwrap", "encrypt"), ("sign", "decrypt"), ("sign", "unwrap"))
+"""The uses that one key must not combine, because one can expose what the other protects. For example, a key that may
+wrap and decrypt can wrap another key and then decrypt the result."""
 _APPROVED_CURVES = frozenset({"P-256", "P-384", "P-521", "P-224", "Ed25519"})
 _OBSOLETE = frozenset({"DES", "DES3", "DES2", "DSA", "DH", "SHA1-HMAC"})
 _HMACS = frozenset({"GENERIC", "SHA224-HMAC", "SHA256-HMAC", "SHA384-HMAC", "SHA512-HMAC"})
@@ -100,12 +105,14 @@ _ORIGIN_VIOLATIONS = {
 
 
 def _check_wrap_with_trusted(key: Key) -> RuleCheckResult:
+    """Check KY-03: an extractable key must have `wrap_with_trusted`."""
     if "extractable" not in key.attributes or "wrap_with_trusted" in key.attributes:
         return _doubt_if_unreported(key, "extractable")
     return _doubt_if_unreported(key, "wrap_with_trusted") or Broken("can be wrapped by any wrapping key")
 
 
 def _check_trusted_not_extractable(key: Key) -> RuleCheckResult:
+    """Check KY-04: a trusted key must not be extractable. It passes if either attribute is known to be false."""
     if {"trusted", "extractable"} <= key.attributes:
         return Broken("is trusted and extractable")
     lacks_either = any(name not in key.attributes | key.unknown for name in ("trusted", "extractable"))
@@ -163,7 +170,10 @@ def _conflicting_uses_violation(key: Key, pairs: Sequence[tuple[str, str]]) -> B
     """Return the violation for conflicting uses, with advice on moving one use of each pair to a new key.
 
     A secret key keeps decrypt and unwrap, to read what it has protected. A private key keeps sign, because certificates
-    refer to it.
+    refer to it. The other uses are surplus. `PURPOSE_WORDS` gives the value of `key generate --for` that covers a use;
+    the new key is for data if any surplus use is, and else for the first one's purpose.
+
+    The result also has the first surplus use, and in `stops` what no longer works once those uses are turned off.
     """
     kept_uses = {"sign"} if key.identity.object_class is ObjectClass.PRIVATE else {"decrypt", "unwrap"}
     surplus_uses = list(dict.fromkeys(use for pair in pairs for use in pair if use not in kept_uses))
@@ -182,6 +192,11 @@ def _conflicting_uses_violation(key: Key, pairs: Sequence[tuple[str, str]]) -> B
 
 
 def _check_no_transport_key(key: Key) -> RuleCheckResult:
+    """Check KY-10: no transport key may remain, because it can still wrap other keys.
+
+    A transport key is a temporary wrapping key that hsmctl creates to copy or import a key. Its label starts with
+    `PREFIX`.
+    """
     if key.identity.label.startswith(PREFIX):
         return Broken("is a leftover transport key")
     return None

@@ -167,9 +167,16 @@ def age_check(
     now: datetime,
     cluster_created: datetime | None,
 ) -> RuleCheck:
-    """Return the check for KY-07.
+    """Return the check for KY-07: a private or secret key must not be older than its maximum age.
+
+    The first case that applies decides. If the records could not be read, every key is in doubt. A key passes if it was
+    generated on a cluster that is itself young enough. A key is in doubt if it has no origin, or shares its class, id
+    and label with another key, to which the origin could belong. A key whose origin is too long ago is broken. With a
+    more recent origin it passes only if that is its creation (`made`), because otherwise it may be older.
 
     Args:
+        origins: The origins by identity (class, id and label), or why the records could not be read.
+        keys: All keys of the token, to find those that share an identity.
         periods: The maximum ages from --max-age; NIST's cryptoperiods apply to keys that match none.
         cluster_created: When the cluster was created, if it started without keys; otherwise None.
     """
@@ -204,12 +211,16 @@ def _was_created_here(record: Mapping[str, Any], cluster_id: str, replica_names:
 
 
 def _created_identity(spec: Mapping[str, Any]) -> Identity:
-    """Return the identity of the secret key, or of the private key of a pair."""
+    """Return the identity of the secret key, or of the private key of a pair.
+
+    `spec` has the `kind` of key, which is in `PAIRED` for a key pair, and its `key_id` and `label` as hex.
+    """
     half = ObjectClass.PRIVATE if spec["kind"] in PAIRED else ObjectClass.SECRET
     return Identity(half, bytes.fromhex(spec["key_id"]), bytes.fromhex(spec["label"]))
 
 
 def _record_identity(record: Mapping[str, Any]) -> Identity:
+    """Return the identity in a journal record, whose `id` and `label` are hex."""
     return Identity(
         ObjectClass(str(record["class"])), bytes.fromhex(str(record["id"])), bytes.fromhex(str(record["label"]))
     )
