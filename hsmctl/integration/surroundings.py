@@ -1,8 +1,12 @@
 """Checks what an integration depends on but hsmctl does not write for it.
 
-An integration is a server or program on a client host that uses keys on an HSM. Its surroundings are the cluster, the
-configuration of the CloudHSM client, SELinux, and for Oracle the database installation. `integration apply` turns these
-findings into preconditions and warnings, and `integration check` prints them.
+An integration is a server or program on a client host that uses keys on an HSM. Its `library` is the means by which it
+reaches the HSM, such as AWS's OpenSSL provider. `NEEDS[library].component` names the part of the Client SDK behind that
+library, which has its own configuration file.
+
+Its surroundings are the cluster, the configuration of the CloudHSM client, SELinux, and for Oracle the database
+installation. Each finding is ok, a problem with its fix, or unknown (`unread`) if an error prevented the check.
+`integration apply` turns these findings into preconditions and warnings, and `integration check` prints them.
 """
 
 from __future__ import annotations
@@ -46,10 +50,11 @@ class EnvironmentChecks:
             yield from self._check_oracle()
 
     def needed_files(self) -> list[str]:
-        """Return the files that every worker reads when it loads the library.
+        """Return the files that every worker process of the server reads when it loads the library.
 
-        That is the library's module and, for a real CloudHSM cluster (`on_cloudhsm`), the configuration file of the
-        Client SDK component that the library uses, with the certificates and the TLS key that it names.
+        That is the library's shared object (`module`) and, for a real CloudHSM cluster (`on_cloudhsm`), the
+        configuration file of the Client SDK component that the library uses, with the certificates and the TLS key that
+        it names.
         """
         integration = self.integration
         files = [self.integration.module]
@@ -64,7 +69,9 @@ class EnvironmentChecks:
     def _check_cluster_and_client(self) -> Iterator[Finding]:
         """Check the cluster and, unless it is emulated, SELinux and the host's CloudHSM client.
 
-        Only the component of the Client SDK that the integration's library uses is considered.
+        A token that belongs to no cluster gives no findings. The cluster is compared with the size that the settings
+        intend. Of the findings of `client check`, only those about the library's component count; if there are none,
+        that component is not configured. Oracle also needs Client SDK 5.6 or later.
         """
         integration = self.integration
         if not integration.cluster_id:

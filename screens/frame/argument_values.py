@@ -1,7 +1,11 @@
-"""Supplies the values that tab completion offers for the argument of a `:` command.
+"""Supplies the values that tab completion offers for the argument of a `:` command in the terminal UI.
 
-Each command declares the kind of its argument, an `ArgumentKind`. The values come from the settings and from data that
-the UI already has; nothing is requested from AWS or an HSM.
+Each command declares the kind of its argument, an `ArgumentKind`. Most kinds name what is completed. CHECK stands for
+the options of `:check`, the sync check that compares the keys of a cluster's HSMs. BUNDLE is the file in which that
+check's evidence is saved for AWS Support, and FILE the file to which a screen is exported.
+
+The values come from the settings and from data that the UI already has; nothing is requested from AWS or an HSM.
+`fleet` holds the clusters that were read, and the last sync check of each.
 """
 
 from __future__ import annotations
@@ -85,12 +89,13 @@ def _file_names(screen: DataScreen) -> list[str]:
     """Suggest a name in each format, made of the cluster, the screen and the time."""
     from hsmctl.screens.frame.export import FORMATS, file_name
 
+    # The breadcrumb that opens the overview has the cluster's name; a screen without a cluster has none.
     clusters = [name for name, command in screen.crumbs if command.name == "overview"]
     return [file_name((*clusters, screen.noun), _timestamp(screen), ending) for ending in FORMATS]
 
 
 def _compared_keys(screen: DataScreen) -> Iterable[Key]:
-    """Return the keys that the last check of this cluster found."""
+    """Return the keys that the last sync check listed on single HSMs; `judgement` is their comparison."""
     if screen.cluster is None:
         return ()
     judgement = screen.session.fleet.check(screen.cluster).judgement
@@ -100,7 +105,10 @@ def _compared_keys(screen: DataScreen) -> Iterable[Key]:
 
 
 def _reported_labels(screen: DataScreen) -> set[str]:
-    """Return the labels of the keys that the cluster reported at the last check."""
+    """Return the labels of the keys that the cluster as a whole listed at the last sync check.
+
+    A check has this `coverage` report if the HSMs cannot be asked one by one.
+    """
     if screen.cluster is None:
         return set()
     report = screen.session.fleet.check(screen.cluster).coverage

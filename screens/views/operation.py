@@ -85,7 +85,11 @@ class OperationEntry:
 
     @property
     def mark(self) -> Mark:
-        """Return the symbol of its state."""
+        """The symbol of its state.
+
+        A running one is PENDING, and otherwise the journal's state decides. Without a journal entry it is BAD after an
+        error, ATTENTION after a nonzero exit code, and else REPORTED, which is a tick.
+        """
         if self.running:
             return Mark.PENDING
         if self.journaled is not None:
@@ -188,7 +192,11 @@ def _output_lines(result: BackgroundResult) -> list[Spans]:
 
 
 def state_lines(entry: OperationEntry, width: int) -> Iterator[Spans]:
-    """Yield an operation's error or interruption and how to continue, or the other process that runs it."""
+    """Yield an operation's error or interruption and how to continue, or the other process that runs it.
+
+    A warning comes first if the interruption may have left a cluster initialized but not activated, because anyone who
+    reaches its HSM can then set the admin's password.
+    """
     reason = entry.journaled.reason if entry.journaled else ""
     if entry.interrupted and entry.journaled and (risk := takeover_warning_after(entry.journaled)):
         yield from note_lines(sign(Mark.BAD), risk, width)
@@ -313,7 +321,13 @@ _REASON_WINDOW_WIDTH = 96
 
 
 class OperationScreen(BaseScreen):
-    """The list of operations."""
+    """The table of operations, with a summary banner (`verdict`) and a pane for the selected one (`detail`).
+
+    `read` loads the journal on a thread, at the start and then every `reload_seconds` or on request. It keeps the
+    newest records in `_page`, which is reused while the journal is unchanged, their operations in `_journaled`, and who
+    else runs each in `_other_processes`. If it fails, `_error` is set and the old data stays. `show` merges that data
+    with this UI's runs and redraws, and `tick` is called every second.
+    """
 
     commands: ClassVar[tuple[UiCommand, ...]] = (*BaseScreen.commands, RESUME, ABANDON)
     reload_seconds = 5.0
@@ -455,7 +469,7 @@ class OperationScreen(BaseScreen):
         return capital(entry.plan.title), lines
 
     async def action_fix(self) -> None:
-        """Resume the selected operation."""
+        """Handle the fix key, `f`: resume the selected operation if it is interrupted, else act as on other screens."""
         if self.current:
             await self.perform(RESUME)
         else:
@@ -504,6 +518,7 @@ class OperationScreen(BaseScreen):
             self.app.push_screen(ResultWindow(f"Abandoned: {closed.plan.title}", lines))
         except HsmctlError as error:
             self.warn(error_text(error))
+        # Make all screens read their data again.
         self.hsmctl_app.look_anew()
 
     def _entries(self) -> list[OperationEntry]:
@@ -536,6 +551,12 @@ class OperationScreen(BaseScreen):
         )
 
     def _verdict(self, room: Size) -> list[Spans]:
+        """Return the banner that sums up the list.
+
+        The first case that applies decides: the journal is unreadable, an operation is interrupted, one is running, the
+        journal is still being read, or the newest operation failed and was not abandoned. Otherwise the banner says
+        "idle", and mentions older operations if the journal was too long to read in full (`left_out`).
+        """
         entries = self.operations.rows.items
         width = room.width
         running = [entry for entry in entries if entry.running]

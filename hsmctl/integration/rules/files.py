@@ -1,8 +1,13 @@
 """Lists the files that an integration has on its host, and tells them from other people's files.
 
-An integration is a server or program that hsmctl sets up to use keys on an HSM. `parts_of` derives all its parts, whole
-files and marked blocks in existing files, from its settings. Plans write those parts, and `integration check` compares
-the host with them. A foreign file is one at such a path that hsmctl did not write; it is never replaced or deleted.
+An integration is a server or program that hsmctl sets up to use keys on an HSM. `parts_of` derives all its parts from
+its settings: whole files (`OwnFile`), and marked blocks in existing files. Plans write those parts, and `integration
+check` compares the host with them and reports a difference under the part's `topic`. A foreign file is one at such a
+path that hsmctl did not write; it is never replaced or deleted.
+
+`integration.path(name)` is a file in the integration's own folder, /etc/hsmctl/integrations/NAME. That folder holds the
+*record*, `integration.json`, which stores the settings that were installed. Except for Oracle, it also has the files
+`pin` and `environment`, and the script `run`.
 """
 
 from __future__ import annotations
@@ -43,9 +48,13 @@ def parts_of(
 ) -> tuple[FilePart, ...]:
     """Return the integration's files and blocks in the order in which they are written; none for None.
 
+    The record comes first. It is not `derived`, which means that its content is not compared with the host's copy.
+
     Args:
+        pin: The PIN with which the service logs in. The default is enough if the files are not to be written.
         values: The values of the token's environment variables. Missing ones become a placeholder.
-        references: The reference PEM file of each key, by key type, such as `rsa`.
+        references: By key type, such as `rsa`, the PEM from cloudhsm-cli that points to the key on the HSM and takes
+            the place of a private key file.
     """
     if integration is None:
         return ()
@@ -97,6 +106,7 @@ def foreign_files(
         host_files: The files that exist on the host, by path.
     """
     recorded = set(paths_of(installed))
+    # The script `run` is hsmctl's if it names the integration's environment file.
     if (
         installed is None
         and integration.path("environment") in host_files.get(integration.path("run"), HostFile()).content

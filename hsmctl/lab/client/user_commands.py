@@ -1,8 +1,15 @@
 """The commands of the lab's emulated cloudhsm-cli for activation, login and user management.
 
 `cloudhsm_cli.py` calls a handler with the running tool (`session`) and the parsed command line (`asked`), and prints
-the result as the `data` of the JSON answer (user guide, cloudhsm_cli-user and its pages). Users are not replicated, so
-a change is sent to each connected HSM, and a listing shows `inconsistent` where the HSMs differ.
+the result as the `data` of the JSON answer (user guide, cloudhsm_cli-user and its pages).
+
+Users are not replicated, so a listing shows `inconsistent` where the HSMs differ, and `cluster.change` sends a request
+to each connected HSM. Its parameter `settled` is the refusal code of an HSM that does not need the change, which is an
+error only if all HSMs give it. `session.approval` returns the quorum signatures from the file of `--approval` as
+request arguments, or nothing without that option.
+
+"Token" never means a PKCS#11 token here. `--token` names a file with one challenge from each HSM, which the user signs
+to prove possession of a private key, and `tokens` are that file's entries.
 """
 
 from __future__ import annotations
@@ -106,8 +113,8 @@ def change_password(session: ToolSession, asked: ParsedCommand) -> Data:
 def change_mfa(session: ToolSession, asked: ParsedCommand) -> Data:
     """Register or remove the key for MFA; this also sets the password.
 
-    To register a key, the user signs one challenge from each HSM. `tokens(hsm)` returns the signed entry that belongs
-    to that HSM.
+    To register a key, the user signs one challenge from each HSM. Each HSM then gets the public key and the signature
+    of its own challenge.
     """
     if asked.has_option("token") == asked.has_option("deregister"):
         raise CommandError("Either --token or --deregister must be provided")
@@ -118,9 +125,9 @@ def change_mfa(session: ToolSession, asked: ParsedCommand) -> Data:
     if asked.has_option("deregister"):
         cluster.change("user mfa", args)
         return _user_arguments(asked)
-    tokens = cluster.signed_token_arguments(_prompt_for_signed_tokens(session, cluster, asked))
+    signed_arguments_for = cluster.signed_token_arguments(_prompt_for_signed_tokens(session, cluster, asked))
     key = session.read_file(session.prompt.path(KEY_PATH)).decode(errors="replace")
-    cluster.change("user mfa", lambda hsm: {**args, "public_key": key, **tokens(hsm)})
+    cluster.change("user mfa", lambda hsm: {**args, "public_key": key, **signed_arguments_for(hsm)})
     return _user_arguments(asked)
 
 
@@ -131,13 +138,18 @@ def register_quorum(session: ToolSession, asked: ParsedCommand) -> Data:
     if credentials is None:
         raise CommandError("You must be logged in to run this command")
     key = session.read_file(asked.text("public-key")).decode(errors="replace")
-    tokens = cluster.signed_token_arguments(session.read_json(asked.text("signed-token")).get("tokens") or ())
-    cluster.change("user quorum", lambda hsm: {"public_key": key, **tokens(hsm)})
+    signed_arguments_for = cluster.signed_token_arguments(
+        session.read_json(asked.text("signed-token")).get("tokens") or ()
+    )
+    cluster.change("user quorum", lambda hsm: {"public_key": key, **signed_arguments_for(hsm)})
     return {"username": credentials.username, "role": credentials.role}
 
 
 def replicate(session: ToolSession, asked: ParsedCommand) -> Data:
-    """Copy a user, with its credentials, to a clone of its cluster."""
+    """Copy a user, with its credentials, to a clone of its cluster. All source HSMs must agree about the user.
+
+    Both logins come from environment variables; those for the destination have the prefix `DESTINATION_`.
+    """
     source = session.log_in_from_environment(asked.text("source-cluster-id"), "")
     destination = session.log_in_from_environment(asked.text("destination-cluster-id"), "DESTINATION_")
     source_copies = [answer["user"] for answer in source.ask_all("user read", **_user_arguments(asked))]

@@ -141,13 +141,20 @@ class AuditTrail:
     def handle(self, place: HsmPlace, event: Mapping[str, Any]) -> None:
         """Log an event of an HSM process, if CloudHSM logs such events.
 
-        `event["event"]` is the kind. `login` has the `user`, the `role`, and a CKR_* name as `response`. `user` is a
-        change of a user or a quorum action, and `key` is a change, wrap or unwrap of a key; both name the action in
-        `what`, a key of `_OPCODES`. `certificate` has the `fields` of an entry for certificate storage.
+        `event["event"]` is the kind, and decides which other fields there are. The acting user is `by`, or else `user`.
 
-        `key`, `created` and `destroyed` list the SoftHSM object files in `names`; for a wrap, the wrapping key comes
-        last. The acting user is `by`, or else `user`. Objects that are certificates are skipped here, because they have
-        their own event.
+        `login` has the `user`, the `role`, and a CKR_* name as `response`.
+
+        `user` is a change of a user or a quorum action, which `what` names with a key of `_OPCODES`. Its fields `user`
+        and `role` describe the affected user, and it is logged in the session of the admin who logged in last.
+
+        `key` is a change, wrap or unwrap of a key, also named in `what`. `key`, `created` and `destroyed` list the
+        SoftHSM object files in `names`; for a wrap, the wrapping key comes last.
+
+        `activated` means that the first admin has set a password.
+
+        `certificate` has the `fields` of an entry for certificate storage. That is why `created` and `destroyed` are
+        skipped for certificates.
         """
         actor = event.get("by") or event.get("user", "")
         match event["event"]:
@@ -210,7 +217,11 @@ class AuditTrail:
             self._next[path, boot] = number + 1
 
     def _next_sequence_number(self, path: Path, boot: str) -> int:
-        """Return the sequence number of a stream's next entry for this reboot counter."""
+        """Return the sequence number of a stream's next entry for this reboot counter.
+
+        The first call counts the entries already in the file. From then on `_append` keeps the number up to date in
+        `_next`.
+        """
         if (path, boot) not in self._next:
             self._next[path, boot] = path.read_text().count(boot) if path.exists() else 0
         return self._next[path, boot]
@@ -244,6 +255,11 @@ def session_key_request(user: str) -> tuple[str, ...]:
 
 def convert_to_second_layout(text: str) -> str:
     """Convert an entry from the user guide's layout to the other one that AWS's own parser accepts.
+
+    The emulated CloudWatch Logs does that while the fault `logs-second-layout` is injected. That layout adds `Version
+    No` and `User id`, which is taken from the session handle without its lower 14 bits. A change of a user has `Target
+    User Name` and `Target User Type`, and one `Key Handle` can replace the two handles. Text without an opcode, such as
+    the JSON of certificate storage, is returned unchanged.
 
     UNCONFIRMED: which opcodes have `Key Handle`. Here it is every entry about one key that does not create the key.
     """

@@ -4,8 +4,12 @@
 connection's login and the JSON arguments, and returns the JSON answer. Changes apply to this HSM only: the client
 repeats them on the others.
 
-Permissions follow the user guide (HSM user permissions table). Refusals have the messages of cloudhsm-cli; where AWS
-documents none, the wording is UNCONFIRMED.
+To log in with MFA or to register a key, a user first requests a challenge and signs it. The argument `tokens` then has
+the entries of cloudhsm-cli's signed token file, each a challenge with its signature; they are not PKCS#11 tokens.
+
+Permissions follow the user guide (HSM user permissions table). `Refused(code, message)` has the message of
+cloudhsm-cli; where AWS documents none, the wording is UNCONFIRMED. The code is a CKR_* name, empty, or `exists` or
+`missing`, which tell the client that this HSM does not need a creation or deletion.
 """
 
 from __future__ import annotations
@@ -82,10 +86,13 @@ def _activate(hsm: Administration, _: ClientLogin, args: Arguments) -> Answer:
 
 
 def _challenge(_: Administration, client: ClientLogin, args: Arguments) -> Answer:
-    """Create a challenge for a user to sign, the digest of random data; it replaces the previous one."""
+    """Create a challenge for a user to sign; it replaces the previous one.
+
+    The answer has random `data`, and as `number` its SHA-256, which is the challenge. Both are in base64.
+    """
     data = secrets.token_bytes(NUMBER_BYTES)
-    number = client.challenges[str(args["username"]).lower()] = hashlib.sha256(data).digest()
-    return {"number": base64.b64encode(number).decode(), "data": base64.b64encode(data).decode()}
+    digest = client.challenges[str(args["username"]).lower()] = hashlib.sha256(data).digest()
+    return {"number": base64.b64encode(digest).decode(), "data": base64.b64encode(data).decode()}
 
 
 def _sign_in(hsm: Administration, client: ClientLogin, args: Arguments) -> Answer:
@@ -181,6 +188,7 @@ def _read_user(hsm: Administration, _: ClientLogin, args: Arguments) -> Answer:
 
 
 def _write_user(hsm: Administration, client: ClientLogin, args: Arguments) -> Answer:
+    """Store a user that `_read_user` has exported from a clone of this cluster, with its credentials."""
     user = user_from(args["user"])
     hsm.approve(client, ProtectedService.USER, args)
     hsm.put_user(user)

@@ -1,8 +1,11 @@
 """Builds the Clients, Backups and Capacity panels of a cluster's Overview tab and of the fleet screen.
 
-The input is the cluster's `ClusterStatus`: the findings of `hsmctl status`, and in `facts` the raw values behind them.
-It is None until it has been read. `sign_of` chooses a row's symbol from the `KnownProblems`, so that all screens agree.
-A line is `Spans`, a tuple of (text, style role) pairs.
+The input is the cluster's `ClusterStatus`, which is None until it has been read. Its `findings` are all results of
+`hsmctl status`, its `problems` those that are not OK, and its `facts` the raw values behind them.
+
+A `Mark` is a status symbol, whose `tone` is its colour; `NO_FINDING` is the tick for "nothing wrong". `sign_of(matches,
+known_problems, mark)` returns the mark of the worst known problem that matches, or `mark` if that is worse, so that all
+screens agree. A line is `Spans`, a tuple of (text, style role) pairs.
 """
 
 from __future__ import annotations
@@ -236,6 +239,10 @@ def capacity_lines(cluster: Cluster, status: ClusterStatus | None, width: int, *
 def key_count_note(status: ClusterStatus | None, listed_in_keys: int | None) -> str:
     """Return a note that explains why CloudWatch's key count differs from a listing; empty if they agree.
 
+    CloudWatch counts the keys of all users and lags behind, whereas a listing has only the keys that its users see. The
+    listings are those of the Keys tab and of the last sync check. There is no note if the count is unknown, or if the
+    first meter shows asymmetric keys instead of all keys.
+
     Args:
         listed_in_keys: The number of keys that the Keys tab has listed, if it was opened.
     """
@@ -247,14 +254,15 @@ def key_count_note(status: ClusterStatus | None, listed_in_keys: int | None) -> 
     check = status.facts.last_check
     listed_by_check = check.key_count.total if check and check.key_count else None
     # The listed counts that are known and differ from CloudWatch's, which is `part` times the limit.
-    listed = {listed_in_keys, listed_by_check} - {None, round(meter.part * meter.most)}
-    return "Keys of all users, delayed" if listed else ""
+    differing_counts = {listed_in_keys, listed_by_check} - {None, round(meter.part * meter.most)}
+    return "Keys of all users, delayed" if differing_counts else ""
 
 
 def _meters(cluster: Cluster, status: ClusterStatus | None) -> Iterator[_Meter]:
-    """Yield the usage of keys, sessions, HSMs and users.
+    """Yield the usage of keys, sessions, HSMs and users, in that order.
 
-    The limit on asymmetric keys replaces that on keys if it has a problem.
+    A capacity finding names its resource in `about`, and has the used fraction in `measurement.value`. The limit on
+    asymmetric keys replaces that on keys if it has a problem.
     """
     type_limits = limits(cluster.hsm_type)
     findings = status.findings if status else ()
