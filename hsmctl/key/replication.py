@@ -475,5 +475,5 @@ def _replication_steps(
             yield Step(action=CloneAction.REPLICATE_KEYS, says=says + ", ".join(map(key_name, batch)), inputs=inputs)
     if references := tuple(key.reference for key in (*own_keys, *foreign_keys)):
         says = f"compare them with every HSM of {route.clone}"
-        inputs = replace(route, items=references).stored()
+        inputs = replace(route, admin="", items=references).stored()
         yield Step(action=CloneAction.COMPARE_CLONE, says=says, effect=Effect.WAIT, inputs=inputs)

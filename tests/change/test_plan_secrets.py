@@ -9,6 +9,7 @@ import pytest
 from support.access.approval_files import write_key
 from support.host.memory_clients import ADMIN_PASSWORD
 from support.initialization.empty_region import CONTEXT, EmptyRegion
+from support.key.clones import CLONE, Clones, key
 from support.world import CLUSTER, World, aws_context
 
 from hsmctl.app import forms
@@ -18,6 +19,7 @@ from hsmctl.base.errors import PinRefused, UsageError
 from hsmctl.base.secret import Prompt, PromptKind, Secret, SecretCache, Source, SourceKind
 from hsmctl.change.rules.operation import StepState, new_operation
 from hsmctl.cluster.change_preconditions import admin_uses
+from hsmctl.key.replication import KeyReplication, Replication
 
 NEW = "horse-41x-battery"
 
@@ -67,6 +69,16 @@ def test_cluster_up_asks_once_for_a_new_crypto_user(tmp_path: Path) -> None:
     assert [question.prompt for question in answers] == ["new password of app"]
     assert secrets.accept(answers) is None
     list(connection.operations.apply(plan, secrets.playbook))
+
+
+def test_replicating_a_users_own_keys_asks_for_no_password_of_an_admin(tmp_path: Path) -> None:
+    clones = Clones(World(), tmp_path)
+    clones.cluster.keys = (key(1, "data"),)
+    connection = clones.world.hsmctl(folder=tmp_path)
+    route = Replication(source=CLUSTER, clone=CLONE, host="app1", admin="admin")
+    plan = connection.use(KeyReplication).plan(route, None)
+    questions = PlanSecrets(connection, new_operation("", plan)).questions()
+    assert [question.prompt for question in questions if "admin" in question.prompt] == []
 
 
 def test_a_wrong_password_is_sent_once_and_can_be_corrected(tmp_path: Path) -> None:
