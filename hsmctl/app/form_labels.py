@@ -137,9 +137,14 @@ def form_title(path: Sequence[str]) -> str:
 def field_label(parameter: click.Parameter) -> str:
     """Return the label of a parameter's field.
 
-    An entry in `_LABELS` comes first; that for `--ca` is meant for a file, and not for a flag of that name. An option
-    that is a preposition is labelled after its metavar, so `--to CLUSTER` becomes "Target cluster", or without a
-    metavar after the parameter's name. Any other option is spelled out.
+    The first case that applies decides. An entry in `_LABELS` is used as it is, except that the entry for `--ca` is
+    meant for a file, and not for a flag of that name.
+
+    An option that is a preposition is labelled after its metavar, so `--to CLUSTER` becomes "Target cluster". Without a
+    metavar, the parameter's name is the label. So it is for `total`, the number of HSMs in `cluster scale --to`.
+
+    `--sign` becomes "Sign with" and the parameter's name. Any other option is spelled out, by its first long name;
+    later names are old ones.
     """
     name = str(parameter.name)
     option = current_names(parameter)[-1].lstrip("-")
@@ -159,7 +164,12 @@ def field_label(parameter: click.Parameter) -> str:
 
 
 def field_help(parameter: click.Parameter) -> tuple[str, str]:
-    """Return a parameter's help text, and what applies if the parameter is left out."""
+    """Return a parameter's help text, and a short text on its value or its default.
+
+    An option that overrides a safety check takes the operator's reason as its value, and the second text says so. For
+    any other, the second text is what follows "Default:" in the help, such as "now" for "Default: now."; empty if the
+    help names no default.
+    """
     help_text = (parameter.help or "") if isinstance(parameter, click.Option) else ""
     default = re.search(r"Default: (.+?)\.(?: |$)", help_text)
     return help_text, "a reason, saved in the journal" if overrides_check(parameter) else default[1] if default else ""

@@ -28,7 +28,11 @@ _CIPHERS = {
 
 
 def encrypt_or_decrypt(situation: FormSituation) -> Layout:
-    """Ask for a file to encrypt or decrypt, and offer the algorithms of the key's type and the cluster's mode."""
+    """Ask for a file to encrypt or decrypt, and offer the algorithms of the key's type and the cluster's mode.
+
+    A cluster in FIPS mode is not offered PKCS#1 v1.5. A key that is neither AES nor RSA gets the generated default
+    form.
+    """
     form = situation.form
     key = chosen_key(situation)
     if key is None or key.key_type not in _CIPHERS:
@@ -37,6 +41,15 @@ def encrypt_or_decrypt(situation: FormSituation) -> Layout:
     ciphers = [pick for pick in _CIPHERS[key.key_type] if not (is_fips and pick is _PKCS1)]
 
     def layout(values: FieldValues) -> Form:
+        """Build the form from the current values; `first` returns a field's first value, or "".
+
+        The suggested output for `report.pdf` is `report.pdf.enc`, and decrypting that suggests `report.pdf`. If the
+        name is taken, `output_file_field` puts a number before the suffix, as in `report-2.pdf`; therefore it gets the
+        stem and the suffix separately.
+
+        The fields of GCM and of OAEP are shown only for their algorithm. `with_remaining_fields` appends the command's
+        other fields, the optional ones under "Advanced".
+        """
         name = first(values, "file")
         algorithm = first(values, "algorithm") or ciphers[0].value
         if form.path[-1] == "encrypt":
@@ -59,7 +72,11 @@ def encrypt_or_decrypt(situation: FormSituation) -> Layout:
 
 
 def with_suggested_file(situation: FormSituation) -> Layout:
-    """Return the generated form of export or issue, with a name for the file that it writes."""
+    """Return the generated form of export or issue, with a name for the file that it writes.
+
+    A certificate is named after its request, so `web.csr` gives `web.crt`. An export is named after the key, with the
+    chosen encoding as its suffix.
+    """
     key = chosen_key(situation)
     default_layout = generated_layout(situation)
     if key is None:

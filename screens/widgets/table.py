@@ -326,7 +326,10 @@ class TableView(ScrollView, Generic[Item]):
 
     @property
     def filling_width(self) -> int:
-        """The width of the column that takes the spare room, beside a scrollbar whether or not that is shown."""
+        """The width that the column which takes the spare room (`fills`) has beside a scrollbar.
+
+        The scrollbar's width is subtracted even if none is shown, so the result stays the same when one appears.
+        """
         self._fit()
         width = sum(width for column, width in self._layout.columns if column.fills)
         return width + self.size.width - self._room - self.styles.scrollbar_size_vertical
@@ -345,7 +348,7 @@ class TableView(ScrollView, Generic[Item]):
         return self.size.width
 
     def _is_visible(self, column: TableColumn[Item]) -> bool:
-        """Return whether there is room for the column and it is not hidden."""
+        """Return whether the column is not hidden, and the table has the least width it asks for."""
         return self.size.width >= column.from_width and column.name not in self.hidden
 
     def _heading_strip(self, y: int) -> Strip:
@@ -400,7 +403,16 @@ def _heading_height(columns: Sequence[TableColumn[Any]]) -> int:
 
 
 class Table(TableView[Item], can_focus=True):
-    """A table with a cursor that keys and the mouse move."""
+    """A table with a cursor that keys and the mouse move.
+
+    The item at the cursor is the selected one. If a refresh removes that item, `is_selection_gone` is set and
+    `_gone_identity` remembers the item. Nothing is selected then, until the item returns, another is selected, or the
+    user sorts or filters.
+
+    A screen can also ask for an item that is not listed yet, with `select_when_listed`, `select_result` or
+    `select_returned`. There is one such request at a time (`_awaited`), and it is tried again after every `show`. It
+    ends when the item is selected, or when the user moves the cursor, clicks a row or changes the filter.
+    """
 
     BINDINGS: ClassVar[list[BindingType]] = [
         Binding("up,k", "move(-1)", "one row up", show=False),
@@ -619,6 +631,7 @@ class Table(TableView[Item], can_focus=True):
             self._awaited = None
 
     def _select_row(self, row: int) -> None:
+        """Select a row. If the cursor is there already but was not shown, redraw it and post `Moved`."""
         was_gone = self.is_selection_gone
         self.is_selection_gone = False
         if was_gone and row == self.cursor:

@@ -191,6 +191,11 @@ def _build_document(timeline: Timeline, *, sessions: bool, alarms: bool) -> Time
 
 
 def _event_row(event: TimelineEvent) -> TimelineEventRow:
+    """Convert an event to a row, in which empty optional texts become None.
+
+    `says` is the event in words. `grade` tells whether its source reported it, or hsmctl inferred it, as with a gap in
+    a log.
+    """
     return TimelineEventRow(
         at=event.at,
         source=event.source,
@@ -209,6 +214,12 @@ def _event_row(event: TimelineEvent) -> TimelineEventRow:
 
 
 def _source_row(source: SourceRead, timeline: Timeline) -> SourceReadRow:
+    """Convert the result of reading one source to a row, with the reason and a hint if it is incomplete.
+
+    A source that could not be read has an `error`, which supplies both. One that was read only in part has the reason
+    in `remark`. If it is an audit log that lacks only events below the importance of alarms (`has_all_alarms`), the
+    hint is to repeat the command with --alarms.
+    """
     why = source.remark
     hint = ""
     if source.error:
@@ -233,6 +244,11 @@ def _source_row(source: SourceRead, timeline: Timeline) -> SourceReadRow:
 
 
 def _lines(shown: TimelineShown, page: Page) -> Iterator[str]:
+    """Yield the heading, the table of events, a line on what was left out, and the incomplete sources.
+
+    Repeated entries of the audit logs share a row, except in the wide format. Of the notes about large audit logs only
+    one is shown, and it replaces the number of hidden logins.
+    """
     yield f"{page.clusters.full(shown.cluster_id)}  {instant(shown.since)} to {instant(shown.until)}"
     columns: tuple[Column[EventGroup[TimelineEventRow]], ...] = (
         Column(title="", cell=lambda line: Importance(line.first.weight).mark.glyph),

@@ -58,7 +58,12 @@ class _QuestionAsked(Message):
 
 
 class SetupScreen(Screen[str | HsmctlError]):
-    """The setup dialog. It is dismissed with the saved context's name, or with the error that prevented saving."""
+    """The setup dialog. It is dismissed with the saved context's name, or with the error that prevented saving.
+
+    While the service runs, the screen shows either an open question (`_question`) or "Working". `_context_name` is set
+    once the service reports the context. When the service is done, `_has_ended` is set, and enter dismisses the screen.
+    `_has_closed` means that the screen is gone, so that no question can be answered any more.
+    """
 
     COMPONENT_CLASSES: ClassVar[set[str]] = set(ROLES)
     BINDINGS: ClassVar[list[BindingType]] = [
@@ -69,8 +74,18 @@ class SetupScreen(Screen[str | HsmctlError]):
         Binding("ctrl+c", "app.quit", priority=True),
     ]
     can_ask = True
+    """Tells the service that somebody is there to answer; otherwise it would skip every question."""
 
     def __init__(self, command: Session, wanted: SetupWanted) -> None:
+        """Create the screen.
+
+        Args:
+            command: The session of the command line that started the UI. It supplies the environment and opens
+                connections.
+            wanted: What the user has chosen before. `flags` has the context's name, profile and region, `answers` has
+                the answers that are given in advance, and `prompts` says whether signing in may ask for something at
+                the terminal.
+        """
         super().__init__()
         self._command = command
         self._setup_request = wanted
@@ -113,7 +128,7 @@ class SetupScreen(Screen[str | HsmctlError]):
         return typed
 
     def tell(self, mark: Mark, text: str, fix: str = "") -> None:
-        """Show a message. This runs on the service's thread."""
+        """Show a result line with its status symbol and any next step (`fix`), from the service's thread."""
         self.post_message(_ResultReported(mark, text, fix))
 
     def action_submit(self) -> None:
@@ -124,7 +139,7 @@ class SetupScreen(Screen[str | HsmctlError]):
             self._reply(self._answer_input.value)
 
     def action_skip(self) -> None:
-        """Leave the question unanswered."""
+        """Skip the question, by answering with the word `skip`."""
         self._reply(SKIP)
 
     def action_scroll(self, pages: int) -> None:

@@ -110,7 +110,15 @@ def hop_lines(forward: NetPath, reply: NetPath) -> Sequence[HopLine]:
 
 
 def path_lines(reachability: Reachability, pair: PairResult, room: Size) -> list[Spans]:
-    """Return a table with a row for each hop. If not all fit, the hops that block nothing are only counted."""
+    """Return a table with a row for each hop, and the result of the request and of the reply in it.
+
+    If the rows and the heading do not fit in `room`, the hops that let the packets pass are left out, except the client
+    and the HSM. If that is still too high, these two go as well. A last line counts what was left out. A hop that does
+    not pass is always shown, and its row is tinted by the worse of its two directions.
+
+    The first column, with the part of the network, is left out below a width of 96. Spare width goes to the gaps
+    between the columns, which have 2 to 8 characters.
+    """
     hops = hop_lines(pair.forward, pair.reply)
     rows = list(zip(_location_labels(hops), hops, strict=True))
     visible_rows = rows
@@ -166,6 +174,11 @@ def _location_labels(lines: Sequence[HopLine]) -> Iterator[str]:
 
 
 def _cells(reachability: Reachability, pair: PairResult, line: HopLine) -> Sequence[Spans]:
+    """Return the cells of a hop's row: its kind, its resource, and the results of the request and the reply.
+
+    A security group lets the reply to an allowed request pass, so its reply cell only says "stateful". A hop that
+    stands for several security groups or network ACLs has their ids joined with `|`.
+    """
     kind = line.hop.kind
     if kind is HopKind.CLIENT:
         name = reachability.client_name(pair)
@@ -328,18 +341,26 @@ def _test_result_text(reachability: Reachability, pair: PairResult) -> str:
 
 
 def probe_words(reachability: Reachability, pair: PairResult) -> str:
-    """Return the result of the connection test in a few words, such as "connected in 1.2 ms"."""
-    answer = reachability.answer(pair)
-    if answer is None and (test := reachability.past_test(pair)):
+    """Return the result of the connection test in a few words, such as "connected in 1.2 ms".
+
+    `reachability.answer` gives the result or the error of a probe that this screen ran. Without either, a stored
+    earlier test is "passed" or "failed", and without that the path is "not tested". An error is "could not test".
+
+    A result is "connected" if the probe and the configuration together show that the path is reachable (`Mark.PROVED`).
+    Any other is the name of the probe's outcome, such as "timed out". The time, if connections opened, is the median of
+    their opening times (`p50`).
+    """
+    probe = reachability.answer(pair)
+    if probe is None and (test := reachability.past_test(pair)):
         return "passed" if test.verdict is NetVerdict.REACHABLE else "failed"
-    if not isinstance(answer, ProbeResult):
-        return "could not test" if answer else "not tested"
+    if not isinstance(probe, ProbeResult):
+        return "could not test" if probe else "not tested"
     if reachability.mark(pair) is Mark.PROVED:
         result_text = "connected"
     else:
-        result_text = answer.answer.replace("_", " ").replace("tls", "TLS")
-    if answer.p50:
-        return f"{result_text} in {answer.p50 * 1000:.1f} ms"
+        result_text = probe.answer.replace("_", " ").replace("tls", "TLS")
+    if probe.p50:
+        return f"{result_text} in {probe.p50 * 1000:.1f} ms"
     return result_text
 
 
