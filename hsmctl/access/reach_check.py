@@ -1,6 +1,11 @@
 """Keeps plans from deleting the only HSM that a client reaches, and warns of new HSMs that a client cannot reach.
 
-`net` finds out which HSMs and zones each client reaches (a `ClientPath`). This file adds the result to the plans.
+A plan is the stored list of steps of a change. A step has preconditions, which are checked when it is planned and again
+just before it runs. `ClientPathReader` finds out which HSMs and zones each client reaches (a `ClientPath`), and this
+file adds the result to the plans.
+
+The precondition is `no_client_cut_off`. It fails if a client's best path to the HSMs that stay is worse than its best
+path to those that are deleted, where reachable is better than unknown, and unknown better than blocked.
 """
 
 from __future__ import annotations
@@ -72,7 +77,10 @@ class ReachCheck(Service):
         return replace(plan, steps=tuple(steps), warnings=(*plan.warnings, *_zone_warnings(cluster, paths, new_zones)))
 
     def added_to(self, playbook: Playbook) -> Playbook:
-        """Teach a playbook to repeat this check, and to add it to every deletion that lacks it."""
+        """Return the playbook, extended to repeat this check and to add it to every deletion that lacks it.
+
+        A playbook holds the functions that run the steps of plans and recheck their preconditions.
+        """
         return playbook.with_required_check(
             ClusterAction.DELETE_HSM, SafetyCheck.REACH, self._recheck, _add_missing_check
         )
@@ -83,6 +91,11 @@ class ReachCheck(Service):
         return self.account.read_once(("paths to all zones", cluster.cluster_id), read)
 
     def _recheck(self, planned: Precondition, results: StepResults) -> Precondition:
+        """Repeat the check just before a deletion, with the HSMs and paths as they are now.
+
+        It passes without reading any path if the operator has waived it, or if it is no longer needed. HSMs that
+        earlier steps have created exist by now, so no planned zones are counted.
+        """
         cluster = self.account.cluster(results["cluster_id"])
         leaving = _ReachInputs.of(planned.inputs).leaving
         if planned.waived or not _needs_check(cluster, leaving, ()):
@@ -94,8 +107,11 @@ class ReachCheck(Service):
 def _needs_check(cluster: Cluster, leaving: Sequence[str], new_zones: Sequence[str]) -> bool:
     """Return whether clients can use an HSM that is removed, and the cluster is meant to serve them afterwards.
 
-    Removing every HSM is an intended outage, which has a waiver of its own. `new_zones` are the zones in which the plan
-    adds HSMs before the removal.
+    Three things must be true: the cluster was activated (`has_keys`), one of the `leaving` HSMs is usable, and a usable
+    or new HSM is left. Removing every HSM is an intended outage, which has a waiver of its own.
+
+    Args:
+        new_zones: The zones in which the plan adds HSMs before the removal.
     """
     usable_ids = {hsm.hsm_id for hsm in existing_hsms(cluster) if not hsm.creation_failed}
     return has_keys(cluster) and not usable_ids.isdisjoint(leaving) and bool(usable_ids - {*leaving} or new_zones)
@@ -107,7 +123,10 @@ def _leaving_hsm_ids(step: Step, plan: Plan) -> tuple[str, ...]:
 
 
 def _new_zones(steps: Sequence[Step]) -> list[str]:
-    """Return the zones in which these steps create an HSM with a new address."""
+    """Return the zones in which these steps create an HSM with a new address.
+
+    A creation that prescribes the HSM's IP address (`address`) does not count.
+    """
     creations = (HsmCreation.of(step.inputs) for step in steps if step.action == ClusterAction.CREATE_HSM)
     return sorted({creation.zone for creation in creations if not creation.address})
 
@@ -128,5 +147,8 @@ def _with_check(step: Step, check: Precondition, leaving: tuple[str, ...]) -> St
 
 
 def _add_missing_check(step: Step, plan: Plan) -> Step:
-    """Add the check to a deletion that was planned without it. The paths are read just before the deletion."""
+    """Add the check to a deletion that was planned without it.
+
+    With no paths, the check holds for now. It only makes `_recheck` read the paths just before the deletion.
+    """
     return _with_check(step, no_client_cut_off(plan.target, (), (), ()), _leaving_hsm_ids(step, plan))

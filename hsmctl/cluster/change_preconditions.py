@@ -117,10 +117,19 @@ class ChangeEffects:
 
 
 class ChangePreconditions(Service):
-    """Checks a client host and its cluster before a change, and again before each step."""
+    """Checks a client host and its cluster before a change, and again before each step.
+
+    Each check fills in a `Precondition`: `what` is the requirement, `holds` the result, and `why` what was found.
+    `problem` and `fix` are shown if it does not hold. A console is a running cloudhsm-cli on the client host.
+    """
 
     def preconditions(self, access: AdminAccess, effects: ChangeEffects) -> tuple[Precondition, ...]:
-        """Check the preconditions of a change now. Each can be checked again later."""
+        """Check the preconditions of a change now. Each can be checked again later.
+
+        Args:
+            access: How the change reaches the cluster: the client host, the admin, and the file for quorum approvals
+                (`bundle`).
+        """
         with self.connection.console.open(access.cluster_id, access.host) as console:
             return self.check_with_console(console, access, effects)
 
@@ -227,6 +236,9 @@ def _check_approval_possible(precondition: Precondition, _: Cluster, console: Cl
     A quorum service is a group of HSM commands that need the same number of approvals. A bundle is the file in which
     the approvers' signatures are collected. The first result of `console.quorum()` has that number for each service: 0
     if its quorum is off, and None if the HSMs disagree.
+
+    Only hsmctl needs a bundle file, so that part is marked `ONLY_FOR_HSMCTL`. If it fails, the plan may still show how
+    to make the change by hand, which it withholds when a safety check fails.
     """
     inputs = _PreconditionInputs.of(precondition.inputs)
     quorum_values = console.quorum()[0]
@@ -263,7 +275,9 @@ def _check_approval_possible(precondition: Precondition, _: Cluster, console: Cl
 def _check_connected(precondition: Precondition, cluster: Cluster, console: CliConsole) -> Precondition:
     """Check that the host is connected to every ACTIVE HSM, and to every DEGRADED member.
 
-    DEGRADED members count, except for a repair, because a number of connections does not show which HSM is missing.
+    A DEGRADED member is a DEGRADED HSM that has keys and users, unlike one whose creation failed. Only the numbers are
+    compared, so a connection to such a member could hide a missing one to an ACTIVE HSM. Therefore these members are
+    required too, except for a repair.
     """
     members = len(cluster.active_hsms)
     states = "ACTIVE"

@@ -81,8 +81,12 @@ class ServiceHostStep:
     def run(self) -> None:
         """Run the step, and roll back the change if it fails on the host.
 
-        Raises Conflict if the host or its record is not the one that was planned for, or if the backup cannot be made
-        or deleted. Raises OperationFailed if another step failed and the earlier state was restored.
+        A failure on the host is a Conflict, and has one of three results. If the step makes or deletes the backup,
+        there is nothing to roll back, and the Conflict is passed on. If no file can have changed yet, only the backup
+        is deleted. Otherwise the earlier state is restored. The last two cases raise OperationFailed, which closes the
+        operation, so that it cannot be resumed.
+
+        Also raises Conflict if the host or its record is not the one that was planned for.
         """
         self._check_host()
         try:
@@ -109,12 +113,17 @@ class ServiceHostStep:
         """Write or delete the integration's files.
 
         `parts_of` derives the parts from the settings: whole files that hsmctl owns, and marked blocks of lines in
-        other files. A removal has no new parts, so all old ones are deleted. AWS's OpenSSL libraries (`BY_REFERENCE`)
-        also need a PEM file that points to each key.
+        other files. A removal has no new parts, so all old ones are deleted. The parts also need the PIN and the values
+        of the token's environment variables (`token_values`); `check_text` refuses values that the files cannot hold.
+        AWS's OpenSSL libraries (`BY_REFERENCE`) also need a PEM file that points to each key.
 
         Two preconditions of the plan are checked again first: no foreign file, which is one that hsmctl did not write,
-        would be overwritten, and no other site would lose requests. Files that hsmctl only edits are read again, so
-        that changes made since the plan are kept.
+        would be overwritten, and no other site would lose requests. Broken symbolic links (`dangling`) count as
+        existing files.
+
+        `file_changes` then turns the old parts into the new ones. `own_parts` are the old ones without the files that
+        somebody has replaced with their own. Files that hsmctl only edits are read again, so that changes made since
+        the plan are kept.
         """
         change = self.change
         after = self.change.after
@@ -263,6 +272,7 @@ class ServiceHostStep:
         host_files = files.read(self.change.paths)
         pin = host_files.get(integration.path("pin"))
         foreign_paths = foreign_files(integration, parts_of(integration), integration, host_files)
+        # The paths must keep the positions that they had in `save`; an empty one is skipped.
         files.restore(["" if path in foreign_paths else path for path in self.change.paths], self.change.saved)
         if edits := edits_to_preserve(
             integration.name, parts_of(integration), parts_of(before), host_files, files.read(self.change.paths)

@@ -181,6 +181,12 @@ def _suitable_key_hint(key: Key, use: str) -> str:
 def _parameter_cause(facts: TokenFacts, use: str, mechanism: Mechanism) -> _Cause | None:
     """Return which mechanism or parameter the token probably does not support, and the fix; else None.
 
+    The return value does not name the parameter, so the first suspect that applies is blamed. The order is: a mechanism
+    that the token lists under neither its standard nor CloudHSM's name, OAEP on SoftHSM, a mask (MGF1) with another
+    hash than the main one, an OAEP label on CloudHSM, any other OAEP, GCM's lengths, and a setting of CloudHSM.
+
+    For encrypt and decrypt, the fix also suggests --local-padding, with which the options can stay as they are.
+
     Args:
         facts: The token's description of itself; `offers` says whether it lists a mechanism.
     """
@@ -231,10 +237,19 @@ def check_session_keys(facts: TokenFacts, what: str) -> None:
 
 
 def generate_or_explain(replica: Replica, token: Token, spec: KeySpec) -> tuple[Key, ...]:
-    """Generate a key.
+    """Generate a key, and explain a refusal as exactly as possible.
 
-    Raises:
-        DeviceError: The token refused; the error says what it lacks.
+    If the token reports the operation as unsupported, `explain_unsupported` says which generating mechanisms the key
+    type needs (`MAKES`), and which of all those that hsmctl uses (`GENERATES`) the token has instead. For an
+    unsupported curve, the error names the curve instead.
+
+    If CloudHSM refuses Ed25519 or ML-DSA, the hint becomes the SDK version and HSM type that these need.
+    CKR_FUNCTION_FAILED is not taken as a refusal of the key type, and keeps its hint.
+
+    Raises DeviceError if the token refused.
+
+    Args:
+        replica: The HSM or token that `token` has opened; only its name is used.
     """
     article = "a" if spec.kind is KeyKind.GENERIC else "an"
     what = f"{replica.name} cannot create {article} {spec.kind} key"
@@ -252,10 +267,14 @@ def generate_or_explain(replica: Replica, token: Token, spec: KeySpec) -> tuple[
 
 
 def explain_unsupported_type(replica: Replica, token: Token, kind: KeyKind | None, error: DeviceError) -> None:
-    """If a token refuses a key and lists no mechanism for its type, explain that.
+    """Raise a clearer DeviceError if the token has refused a key because of its type; otherwise return.
 
-    Raises:
-        DeviceError: The token does not support the key type.
+    Three cases are recognized: CloudHSM cannot import Ed25519 keys, the token lacks the curve of an EC key, or it lists
+    none of the mechanisms that generate keys of the type (`MAKES`).
+
+    Args:
+        kind: The type of the refused key; with None, nothing is explained.
+        error: The token's refusal.
     """
     facts = token.objects.describe()
     if kind is KeyKind.ED25519 and facts.is_cloudhsm:

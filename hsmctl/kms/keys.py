@@ -1,9 +1,10 @@
 """Plans and runs the creation, enabling, disabling, deletion and recovery of KMS keys.
 
 The `kms key` commands get a `Plan` from `KmsKeys`: steps and preconditions as plain data, with their inputs stored as
-strings. After confirmation, a `Runner` performs each step. Its second function serves to resume after a crash: it
-returns the step's results if the step has already happened, and None if it must run again. The runners are generators
-that yield progress messages while they wait.
+strings. After confirmation, each step is performed by the `Runner` of its action (see `KmsKeys.runners`). Steps pass
+results to later steps as strings by name, such as the id of a new key.
+
+Only keys in a CloudHSM key store and imported keys are changed here; `KmsOrigin` has just these two origins.
 """
 
 from __future__ import annotations
@@ -204,7 +205,15 @@ class KmsKeys(Service):
         )
 
     def runners(self) -> Mapping[str, Runner]:
-        """Return the runner of each action on a KMS key."""
+        """Return the runner of each action on a KMS key.
+
+        A `Runner` has up to two functions here. The first performs the step; it is a generator that yields progress
+        messages while it waits, and returns the step's results. The second is asked when an interrupted operation is
+        resumed: it returns the results if the step has already happened, and None if the step must run again.
+
+        `repeat` always returns None, because enabling or disabling twice does no harm. `late` is for how many seconds
+        an unanswered CreateKey can still take effect; the search for the key is repeated for that long.
+        """
         return {
             KmsAction.CREATE_KMS_KEY: Runner(self._create, self._find_creation, late=self.connection.grace_time),
             KmsAction.WAIT_KMS_KEY: Runner(self._wait_for_state),
@@ -257,6 +266,7 @@ class KmsKeys(Service):
         return self.connection.plan("kms", step.says, None, (step_with_key,), subject=key.key_id, warnings=warnings)
 
     def _recheck_unusable(self, before: Precondition, _: StepResults) -> Precondition:
+        """Check the key's state again, and keep the reason with which the operator waived the check."""
         key = self.use(KmsKeyReader).find(KmsKeyInputs.of(before.inputs).kms_key_id or "")
         return _check_unusable(key).waived_by(before.waived)
 
@@ -319,6 +329,7 @@ class KmsKeys(Service):
         return {} if key is None or key.state == KmsKeyState.PENDING_DELETION else None
 
     def _find_cancellation(self, step: Step, earlier_results: StepResults) -> StepResults | None:
+        """Return empty results if the key exists and is no longer pending deletion; else None."""
         return {} if self._find_deletion(step, earlier_results) is None else None
 
 

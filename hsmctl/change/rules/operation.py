@@ -108,7 +108,10 @@ class Operation:
 
     @property
     def confirmation(self) -> str:
-        """The characters that an operator types to confirm resuming it."""
+        """The characters that an operator types to confirm resuming it.
+
+        They are the text that the plan asks for, or else the last six characters of the target.
+        """
         return self.plan.confirmed_by or self.target[-CONFIRMED_BY:]
 
     @property
@@ -149,7 +152,14 @@ def operations(records: Iterable[Mapping[str, Any]]) -> tuple[Operation, ...]:
 
 
 def apply_record(operations_by_id: dict[str, Operation], record: Mapping[str, Any]) -> None:
-    """Add the operation that a record starts, or replace the one that it changes."""
+    """Add the operation that a record starts, or replace the one that it changes.
+
+    A record has its `kind`, the id of its `operation`, its time `at`, and in a team's shared journal the `machine` that
+    wrote it. A record of a step also has the step's `number`, and by kind `before` (started), `found` (done) or `error`
+    (failed or hindered). Records that belong to no known operation are ignored.
+
+    Texts in a record can contain suggested hsmctl commands; `restore_advice` turns those back into `Command` objects.
+    """
     operation_id = record.get("operation")
     if not isinstance(operation_id, str):
         return
@@ -216,6 +226,7 @@ def _mark_done(step: StepRecord, record: Mapping[str, Any]) -> StepRecord:
 
 
 def _mark_failed(step: StepRecord, record: Mapping[str, Any]) -> StepRecord:
+    """Mark a step as failed if it is `certain` to have changed nothing; otherwise it stays uncertain."""
     state = StepState.FAILED if record.get("certain") else StepState.UNCERTAIN
     return replace(step, state=state, error=str(record["error"]))
 

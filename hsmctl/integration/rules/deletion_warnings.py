@@ -22,8 +22,10 @@ from hsmctl.key.rules.change_steps import KeyAction
 from hsmctl.token.rules.key import text
 
 APPLIED = "integration-applied"
+"""The kind of the journal record that an integration was set up or changed."""
 REMOVED = "integration-removed"
 MASTER_KEY_SEEN = "master-key-seen"
+"""The kind of the journal record that an inspection has found a new master key of an Oracle database."""
 _KEY_ACTIONS = (KeyAction.DELETE_KEY, KeyAction.CHANGE_KEY)
 _RISKY_ACTIONS = (
     *_KEY_ACTIONS,
@@ -72,6 +74,12 @@ def _integrations_in_use(records: Iterable[_Record]) -> list[_Record]:
 
 
 def _step_warnings(plan: Plan, step: Step, integrations: Iterable[_Record]) -> Iterator[str]:
+    """Yield the warnings about one step.
+
+    A key whose label begins with `MASTER_KEY` is a master key of Oracle TDE, and gets a warning even if no integration
+    is known to use it. Each integration that depends on the step gets one too. For Oracle it adds that the database
+    could never be decrypted again (`DATA_LOSS`), unless the step only changes a password.
+    """
     if step.action in _KEY_ACTIONS and (label := bytes.fromhex(step.inputs.get("label", ""))).startswith(MASTER_KEY):
         yield f"{text(label)} is a master key of Oracle TDE: {DATA_LOSS}"
     for record in integrations:

@@ -93,7 +93,11 @@ def parse_ports(text: str) -> range | None:
 
 
 def parse_endpoint(text: str, default_ports: range | None) -> tuple[str, range | None]:
-    """Parse PORT, ADDRESS or ADDRESS:PORT into an address and ports; the ports are None for a variable."""
+    """Parse PORT, ADDRESS or ADDRESS:PORT into an address and ports; the ports are None for a variable.
+
+    `443` listens on every address, and a lone variable such as `${PORT}` is taken for a port too. `10.0.0.1` and
+    `[::1]` have no port, and get `default_ports`. `10.0.0.1:*` has every port.
+    """
     if parse_ports(text) or ("$" in text and ":" not in text):
         return ANY, parse_ports(text)
     if text.endswith("]") or ":" not in text:
@@ -130,8 +134,14 @@ def line_at(text: str, offset: int) -> int:
 def haproxy_listeners(files: Mapping[str, str], variables: Mapping[str, str]) -> Iterator[Listener]:
     """Yield a listener for each TCP address in HAProxy's `bind` and `stats socket` lines.
 
+    A line has addresses separated by commas, each of the form `[FAMILY@][ADDRESS]:PORTS`, such as `:443` or
+    `ipv6@:8000-8010`. Without an address, it is the wildcard of its family. Unix sockets, file descriptors, UDP and
+    QUIC are skipped. An unknown variable stays in the text, so as a port it gives None.
+
     Args:
         files: The text of each configuration file, by path.
+        variables: The environment variables from the service's defaults file. `setenv` and `presetenv` lines override
+            them.
     """
     all_variables = {**variables, **dict(_SETENV.findall("\n".join(files.values())))}
     for file, text in files.items():
@@ -152,6 +162,12 @@ def haproxy_listeners(files: Mapping[str, str], variables: Mapping[str, str]) ->
 
 def tomcat_listeners(main_path: str, read: ReadFiles) -> Iterator[Listener]:
     """Yield a listener for each of Tomcat's connectors and for its shutdown port.
+
+    The files are server.xml (`main_path`) and those that it includes as XML entities. `${name}` is replaced with its
+    value in catalina.properties.
+
+    The port of `<Server>` is the shutdown port, on localhost by default; a `<Connector>` listens on every address by
+    default. An element without a port, or with -1, does not listen. The server's `portOffset` is added to every port.
 
     Raises Conflict if a file that server.xml includes is missing.
     """
