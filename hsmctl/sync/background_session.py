@@ -40,6 +40,14 @@ class BackgroundSession:
     """
 
     def __init__(self, connection: Connection, replica: Replica) -> None:
+        """Start the thread, which opens cloudhsm-cli on a client host of the token's cluster.
+
+        `FanOut` runs `_serve` on a daemon thread at once, and keeps the error that ends it. `_end` is completed when
+        `_serve` ends for any reason. None in `_questions` tells the thread to stop.
+
+        Args:
+            replica: The token. It gives the cluster, and the crypto user who logs in.
+        """
         self.cluster_id = replica.cluster_id
         self.host = ""
         self.connected_hsms: int | None = None
@@ -82,6 +90,12 @@ class BackgroundSession:
             wait([self._end], _CLOSING_SECONDS)
 
     def _wait_for(self, answer: Future[T], deadline: float) -> T:
+        """Return a question's answer, or raise the reason why none has come by `deadline`.
+
+        If the thread has failed, that is its error. `outcomes` yields the error only once, so `_error` keeps it for the
+        other questions. Otherwise `_error` still has its initial value: a time-out that names the SDK's slow key
+        availability check as a likely cause.
+        """
         events: list[Future[Any]] = [answer, self._end]
         wait(events, max(0.0, deadline - self._clock.monotonic()), FIRST_COMPLETED)
         if answer.done():

@@ -54,12 +54,20 @@ def refresh_differing_keys(
 ) -> tuple[Sequence[ReportedKey], int | None]:
     """Return the listing with its inconsistent keys read again after a pause, and the corrected total.
 
-    Keys that were deleted meanwhile are dropped. If a later listing fails, the one before it is returned.
+    If the first listing has fewer keys than it announced, keys came or went between its pages, so it is first repeated
+    in full.
+
+    Then every key that differs in any way is read again, after a pause. Without `wait`, that is all. With it, further
+    rounds read the keys that some HSM still lacks (their `coverage` is inconsistent) and that `wait` selects. The
+    rounds end when no such key is left, or when one more, taking as long as the last, would end after the wait.
+
+    Keys that were deleted meanwhile are dropped, and subtracted from the total. If a later listing fails, the one
+    before it is returned.
 
     Args:
         keys: The first listing.
         total: The number of keys that cloudhsm-cli announced with it; None if it gave none.
-        wait: Says which keys to poll further; without it, keys are read again only once.
+        wait: Says which keys to poll further, and for how long.
     """
     if (total or 0) > len(keys):  # keys that came or went have shifted the pages
         with suppress(HsmctlError):

@@ -80,16 +80,24 @@ def _with_consequences(problem: Problem, consequences: tuple[Problem, ...]) -> P
 def _is_consequence(problem: Problem, cause: Problem, facts: Facts) -> bool:
     """Return whether `problem` is a symptom of `cause`, or of the repair of `cause`.
 
-    A check that passed is no symptom, nor is a problem that is worse than `cause` (a lower `rank` is worse).
+    A check that passed is no symptom, nor is a problem that is worse than `cause` (a lower `rank` is worse). Otherwise
+    the kind of `cause` decides.
 
     A blocked path explains the other clients that the same resource blocks in the same way, and a check's failure to
     connect. An expired certificate explains the hosts that report it. A missing metric explains the problems with the
     same sentence.
 
-    Any other cause is an HSM that has failed or is to be replaced. It explains what is pending while HSMs come and go,
-    except for a key store, and the evidence that a check could not get in that time. Beyond that, a problem of the HSM
-    itself explains what `_follows_from_failed_hsm` lists, and a problem with a key explains the hold that was set for
-    it.
+    Any other cause is a failed HSM, or a problem (of an HSM or a key) whose repair replaces an HSM. For these, the
+    first case that applies decides:
+
+    1. A pending problem that is expected while HSMs come and go is a symptom, unless it is about a KMS key store.
+
+    2. While an HSM is joining or leaving, a sync check's finding about its connections is a symptom if it only says
+    that something could not be seen (`NOT_SEEN`). A refused login, for example, is not.
+
+    3. If `cause` is about the HSM itself, `_follows_from_failed_hsm` decides.
+
+    4. If `cause` is about a key, it explains only the hold that was set because of it.
     """
     if problem.severity is StatusSeverity.OK or problem.severity.rank < cause.severity.rank:
         return False
@@ -139,11 +147,14 @@ def _has_changing_hsms(facts: Facts) -> bool:
 
 
 def _follows_from_failed_hsm(problem: Problem, failed: Problem) -> bool:
-    """Return whether the failed HSM explains a problem.
+    """Return whether `failed`, the problem of a failed HSM, explains `problem`.
 
     It explains that the cluster is degraded, and that there are too few HSMs or AZs, but not that there are too few
-    approvers among the users. Other problems must be unknown ones. Of these it explains those about the same HSM, an
-    incomplete sync check unless a login was refused, and a failure to connect whose next command is the same as the
+    approvers among the users.
+
+    Any other problem must have the severity UNKNOWN, and be one of three kinds. It concerns the same HSM (`about` names
+    the HSM, key, user or client that a problem is about). Or it says that the last sync check was incomplete, for a
+    reason other than a refused login. Or it is a failure to connect whose checklist has the same next command as the
     failed HSM's.
     """
     if problem.topic is StatusTopic.STATE:
@@ -199,9 +210,11 @@ def adjust_for_repairs(
 
 
 def _link_to_repair(problem: Problem, cause: Problem) -> Problem:
-    """Make a client's problem a consequence of the repair, if replacing an HSM explains it.
+    """Make a client's problem a consequence of `cause`, whose HSM is being replaced, if that explains it.
 
-    A client learns of a new HSM after it has joined, and loses an old one before AWS says that it is gone.
+    Two problems are expected then. One is a warning about the client's set-up, such as outdated HSM addresses, because
+    a client learns of a new HSM only after it has joined. The other is a blocked path to none but the HSMs of `cause`,
+    because a client loses an old HSM before AWS says that it is gone.
     """
     is_outdated = problem.cause is Cause.CLIENT_SETUP and problem.severity is StatusSeverity.WARNING
     if is_outdated or (problem.path.cut_off_hsms and {*problem.path.cut_off_hsms} <= {*cause.hsms}):
@@ -210,6 +223,12 @@ def _link_to_repair(problem: Problem, cause: Problem) -> Problem:
 
 
 def _apply_repair_progress(problem: Problem, running_verbs: Sequence[str], now: datetime) -> Problem:
+    """Return the problem with the progress of its repair; unchanged if it has no repair.
+
+    The repair is marked as running if its due step is one of `running_verbs`, such as `hsm add`. If only the final
+    check is left, the problem becomes pending, but only while its evidence (`as_of`) is at most 24 hours old
+    (`RECENT`).
+    """
     repair = problem.remedy.repair
     if repair and repair.due_command_is(*running_verbs):
         problem = replace(problem, remedy=replace(problem.remedy, repair=replace(repair, is_running=True)))

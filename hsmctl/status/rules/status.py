@@ -158,9 +158,15 @@ def exit_code(
 def _collect_findings(facts: Facts, oldest_backup: timedelta) -> Iterator[Problem]:
     """Yield all findings. Within one severity, their order here is the order in which they are shown.
 
+    Each `judge_…` function turns one kind of fact into findings. This function only decides which of them to leave out.
+
     A client's fault is reported once, by its most basic cause. If its network path is blocked, the stored problem that
-    it did not connect (`cut_off_id`) is dropped. If it has any problem with its path, probes or set-up, so are this
-    run's findings that a check could not connect through it, or had to skip it.
+    it did not connect (`cut_off_id`) is dropped. If it has any problem with its path, probes or set-up, this run's
+    findings that a check could not connect through it, or had to skip it, are dropped too. So is the finding that no
+    client host was usable, if every host has a problem of its own (`follows_from_hosts`).
+
+    A parked cluster has no HSMs on purpose, so `judge_parking` replaces the findings about its state, its HSMs and the
+    age of its backups. A failure to read the backups is still reported.
 
     The temporary cluster of a running restore test gets a single finding, and is not judged.
     """
@@ -226,6 +232,7 @@ def _collect_findings(facts: Facts, oldest_backup: timedelta) -> Iterator[Proble
     yield from _judge_source(facts.open_operations, StatusTopic.OPERATION, "operations", lambda _: ())
     yield from _judge_source(facts.journal_losses, StatusTopic.OPERATION, "operations", journal_damage_problems)
     yield from stored_problems
+    # `own_check` is set if the last sync check of this process failed as a whole.
     if facts.own_check:
         yield replace(unread_problem(StatusTopic.KEYS, "keys not checked", facts.own_check.error), brief="not checked")
 
@@ -250,11 +257,13 @@ def _judge_source(
 def _with_comparison(findings: list[Problem], facts: Facts) -> list[Problem]:
     """Merge in the problems from the terminal UI's own comparison of the HSMs, if the facts have one.
 
-    They replace the findings that say the same in less detail, such as a stored verdict.
+    The comparison is a sync check that has read each HSM separately. Its problems replace the findings that say the
+    same in less detail, such as a stored verdict.
 
-    The comparison is ignored if the stored observations make it redundant. That needs an observation which has read
-    each HSM separately too (`Method.READING`), and either the comparison has stored its own problems, or keys were
-    listed again after it.
+    It is ignored if the stored observations make it redundant. For that, at least one observation must be as exact as
+    the comparison, by having read each HSM separately too (`Method.READING`). In addition, either the comparison has
+    stored its own problems, which would otherwise appear twice, or the keys were listed again after it, which makes it
+    outdated.
     """
     comparison = facts.comparison
     if comparison is None:

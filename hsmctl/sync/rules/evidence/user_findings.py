@@ -46,7 +46,11 @@ _TROUBLE_PHRASES = {
 
 
 def user_findings(evidence: ClusterEvidence) -> Iterator[SyncFinding]:
-    """Yield a finding for each user that is locked, inconsistent or incompletely listed."""
+    """Yield a finding for each user that is locked, inconsistent or incompletely listed.
+
+    Only `evidence.whole_logs` are consulted: the audit logs without known gaps, in which a missing entry means
+    something.
+    """
     users_with_problems = [user for user in evidence.users or () if user.troubles]
     if not users_with_problems:
         return
@@ -72,6 +76,15 @@ def _count_missing_users(evidence: ClusterEvidence) -> int:
 
 
 def _user_finding(user: HsmUser, evidence: ClusterEvidence, changes: Sequence[MissedChange]) -> SyncFinding:
+    """Return the finding for one user with `troubles`.
+
+    If the only trouble is an incomplete listing (UNKNOWN), nothing is known to be wrong. The finding then has the
+    severity UNSEEN ("could not be checked") and no repair. Any other trouble makes it DRIFT ("something is wrong"),
+    with repair steps. The HSMs that it names are inferred, so they are at best PROBABLE.
+
+    Args:
+        changes: The changes of this user that some HSMs logged and one did not.
+    """
     troubles = user.troubles
     hsms, since, clues = _locate_problem(user, evidence, changes)
     says = " and ".join(_TROUBLE_PHRASES[trouble] for trouble in troubles)
@@ -170,9 +183,13 @@ def _hsms_without_users(evidence: ClusterEvidence) -> tuple[str, ...]:
 
 
 def _holders(user: HsmUser, evidence: ClusterEvidence) -> tuple[str, ...]:
-    """Return the HSMs known to have a missing user: those with the fewest free slots in fresh counts.
+    """Return the HSMs known to have a user who is missing elsewhere: those with the fewest free user slots.
 
-    Return none unless the counts also show which HSMs lack the user.
+    With 1000, 1000 and 1001 free slots, these are the first two HSMs. In `counts.gaps`, an HSM's gap is how many users
+    it has fewer than the fullest HSM, so theirs is 0.
+
+    Return none if the user's role differs too, if the counts do not also show which HSMs lack the user, or if they are
+    more than five minutes old (`FRESH`).
     """
     if (
         UserDefect.COVERAGE not in user.troubles
@@ -210,7 +227,23 @@ def kms_user_repair(cluster_id: str) -> Command:
 
 
 def _repair_steps(user: HsmUser, evidence: ClusterEvidence) -> Iterator[NextStep]:
-    """Yield the commands that can repair the user. If there are several, the operator chooses one."""
+    """Yield the commands that can repair the user. If there are several, the operator chooses one.
+
+    The first case that applies decides:
+
+    1. If kmsuser, as which KMS logs in, is only locked or missing, its key store is repaired. `user repair` is the
+    alternative for a cluster without a key store.
+
+    2. If the roles differ, one is kept and the user with the other role is deleted. Keeping the admin is not offered if
+    this check has logged in, or tried to, as that crypto user (`as_users`, `failed_logins`), because the crypto user's
+    keys would be lost.
+
+    3. A user who is only locked is unlocked.
+
+    4. If only the quorum key differs, it is registered again.
+
+    5. Anything else is left to `user repair`.
+    """
     cluster_id = evidence.cluster_id
     name = user.name
     troubles = set(user.troubles)
