@@ -45,6 +45,7 @@ class StoredSecrets(Service):
             secrets_by_source.setdefault(secret.source, []).append(secret)
         errors: dict[StoredSecret, HsmctlError | None] = {}
         for secrets in secrets_by_source.values():
+            # False sorts first: required before optional, then checks before changes. A tie goes to the last.
             secret = min(reversed(secrets), key=lambda candidate: (candidate.is_optional, candidate.is_for_changes))
             try:
                 self.connection.secret(secret.source, Prompt(PromptKind.PASSWORD, secret.owner), None)
@@ -56,8 +57,14 @@ class StoredSecrets(Service):
     def _list_secrets(self, clusters: Sequence[Cluster]) -> Iterator[StoredSecret]:
         """Yield the passwords that can be read without a prompt: the tokens', then each cluster's.
 
-        A token's source is skipped if it still has `{cluster}` in it. `checked_users` are the crypto users whose keys a
-        sync check lists. Their passwords are always required; those of all other users serve only changes.
+        A token's source is skipped if it still has `{cluster}` in it. For a cluster, `context_of` gives the settings
+        with that cluster's own values applied and the templates filled in, while `self.context` has them as they were
+        written.
+
+        `checked_users` are the crypto users whose keys a sync check lists: the default `user` and the `crypto_users`.
+        Their passwords are always required, and those of all other users serve only changes. Such a password is also
+        optional if the context gives its source as a template, because a template applies to every cluster, even one
+        without that user.
         """
         for token in self.context.tokens:
             if token.password and is_stored(token.password) and not is_template(token.password):

@@ -85,13 +85,15 @@ class PeriodicSyncChecks(Service):
         return sorted(due, key=lambda cluster: ages[cluster.cluster_id], reverse=True)
 
     def _time_since_check(self, cluster: Cluster, every: timedelta) -> timedelta:
-        """Return the time since the keys of all checked users were listed, or since this process last tried.
+        """Return the time since the cluster's keys were last checked, or since this process last tried.
 
-        The checked users are those with a stored password, or else all that the settings name. The one whose keys were
-        listed longest ago decides. Without any user, the empty name finds the last check that listed all it tried to,
-        or had nothing to list.
+        The history is searched for each user's last check that listed its keys, and the oldest of these decides. The
+        users are those with a stored password, or else all that the settings name. If the settings name none, the
+        search is made with an empty name. It then finds the last check that listed the keys of every user that it
+        tried, or that only had to count keys.
 
-        A check that is dated more than one interval ahead is ignored, so that a wrong clock cannot suspend the checks.
+        A missing check counts as `long_ago`, which makes the cluster due. So does a check that is dated more than one
+        interval ahead, so that a wrong clock cannot suspend the checks.
         """
         now = self.clock.now()
         long_ago = now - max(timedelta(days=1), every)
@@ -102,7 +104,11 @@ class PeriodicSyncChecks(Service):
         return now - max(self._attempts.get(cluster.cluster_id, long_ago), listed_at)
 
     def _check(self, cluster: Cluster, deadline: float) -> Iterator[str]:
-        """Check a cluster as the users whose passwords are stored, and yield a message for each other user."""
+        """Check a cluster as the users whose passwords are stored, and yield a message for each other user.
+
+        Raises UsageError if no useful check is possible: the cluster has no client host, its settings name no crypto
+        user although keys must be listed, or none of the named users has a stored password.
+        """
         if not self.connection.host_names(cluster):
             raise UsageError("it has no client host", hint=ADD_CLIENT)
         named_users = self.connection.named_crypto_users(cluster.cluster_id)
@@ -112,6 +118,7 @@ class PeriodicSyncChecks(Service):
         stored_users = self._stored_users(cluster)
         if named_users and not stored_users:
             raise UsageError(f"the password of {named_users[0]} is not stored", "an exporter cannot ask for it")
+        # The set of all `EvidenceLevel`s asks for every kind of evidence.
         self.use(SyncChecks).check_cluster(cluster, frozenset(EvidenceLevel), deadline=deadline, may_prompt=False)
         for user in named_users:
             if user not in stored_users:

@@ -52,6 +52,7 @@ class SettingType(Enum):
 
 
 Keys = Mapping[str, SettingType]
+"""The keys that one TOML table allows, each with the type of its value."""
 
 CONTEXT_KEYS: Keys = {
     "kind": SettingType.CONTEXT_KIND,
@@ -85,6 +86,7 @@ CONTEXT_KEYS: Keys = {
     "price_per_hour": SettingType.PRICE,
     "waivers": SettingType.WAIVERS,
 }
+"""The keys of a context, which is a named set of settings such as the AWS profile, region and users."""
 LAB_KEYS: Keys = {
     **CONTEXT_KEYS,
     "access_key_id": SettingType.TEXT,
@@ -92,6 +94,7 @@ LAB_KEYS: Keys = {
     "closed_groups": SettingType.FLAG,
     "workload": SettingType.FLAG,
 }
+"""The keys of the context of the lab, hsmctl's emulated CloudHSM, which has some of its own."""
 TOKEN_KEYS: Keys = {
     "name": SettingType.TEXT,
     "module": SettingType.LIBRARY,
@@ -193,7 +196,12 @@ def parse_key(text: str) -> SettingKey:
 
 
 def _parse_in_table(text: str, keys: Keys) -> SettingKey:
-    """Parse a dotted name relative to a table that allows `keys`."""
+    """Parse a dotted name relative to a table that allows `keys`.
+
+    The forms are tried in this order: a member by its index (`clients[0]` or `clients[0].host`), a key of the table
+    itself (`region`), an entry of a map (`passwords.alice`), and a member by its name (`clients.app1` or
+    `clients.app1.host`). Any other text gives a key of the type UNKNOWN, with the table's keys as its `siblings`.
+    """
     if indexed := re.fullmatch(rf"({'|'.join(NAMED_BY)})\[([0-9]{{1,6}})\](?:\.(.+))?", text):
         member_keys = MEMBER_KEYS[CONTEXT_KEYS[indexed[1]]]
         inner = _parse_in_table(indexed[3], member_keys) if indexed[3] else SettingKey((), SettingType.MEMBER)

@@ -2,7 +2,12 @@
 
 `cloudhsm_cli.py` calls a handler with the running tool (`session`) and the parsed command line (`asked`), and prints
 the result as the `data` of the JSON answer (user guide, cloudhsm_cli-qm-token and its pages). A quorum token consists
-of one random value from each connected HSM. It is written to a file, to which the approvers add their signatures.
+of one random value from each connected HSM; concatenated, they are its approval data. It is written to a file, to which
+the approvers add their signatures.
+
+On a connected cluster, `ask_all` runs a named operation on every HSM and returns one answer for each, and `change`
+makes a change on each HSM in turn. `common_value` gives the value on which all HSMs agree, or "inconsistent".
+`coverage` gives "full" if all HSMs have an item, or "inconsistent".
 """
 
 from __future__ import annotations
@@ -89,7 +94,10 @@ def list_values(session: ToolSession, asked: ParsedCommand) -> Data:
 
 
 def set_value(session: ToolSession, asked: ParsedCommand) -> Data:
-    """Set the number of approvals that a service requires."""
+    """Set the number of approvals that a service requires.
+
+    This change can need a quorum itself, so the signed token file of `--approval`, if given, is sent with it.
+    """
     if not asked.text("value").isdecimal():
         raise CommandError(f"Quorum value {asked.text('value')} is not allowed for service {asked.text('service')}")
     args = {"service": asked.text("service"), "value": int(asked.text("value")), **session.approval(asked)}

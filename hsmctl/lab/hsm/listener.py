@@ -39,12 +39,19 @@ _RESET = struct.pack("ii", 1, 0)
 
 
 class HsmListener:
-    """Accepts connections to one HSM for as long as its process lives."""
+    """Accepts connections to one HSM for as long as its process lives.
+
+    It keeps three TLS contexts: `_outer`, `_inner` for clients, and `_inner_for_lab`, which never requires a client
+    certificate. `apply_network_faults` rebuilds the first, and `certify` the other two. A connection uses those that
+    are current when it arrives.
+    """
 
     def __init__(self, hsm: Administration, block: Callable[[socket.socket], bool] = block_clients) -> None:
         """Prepare the server for an HSM.
 
         Args:
+            hsm: The state that all connections share: users, policies and quorum tokens. Its `node` has the HSM's
+                folder and its SoftHSM module.
             block: Makes the kernel drop the packets of clients on a socket; returns False if that is not possible.
         """
         self._hsm = hsm
@@ -148,6 +155,11 @@ class HsmListener:
                 return
 
     def _is_blocked(self, connection: socket.socket) -> bool:
+        """Return whether a fault demands that this connection is reset.
+
+        If the fault names client hosts, the host is looked up by the connection's source port. Otherwise all
+        connections are reset or none is.
+        """
         if not self._blocked_hosts:
             return self._resets
         lab = LabFolder(self._node.folder.path.parents[1])
@@ -166,7 +178,13 @@ class HsmListener:
 
 
 class _ConnectionHandler:
-    """Connects one client to the HSM's operations, and delays answers until changes are replicated."""
+    """Connects one client to the HSM's operations, and delays answers until changes are replicated.
+
+    `conversation` answers the client's requests. It gets the PKCS#11 operations by name: those that only read are
+    unchanged, and those that create, delete or change objects also report that for replication. `total` counts the
+    objects of all users, and `lock` is held for each call into SoftHSM. The HSM calls `conversation.reopen` after each
+    restart of SoftHSM, to open the client's session again.
+    """
 
     def __init__(self, hsm: Administration, write: Callable[[bytes], None], *, mutual: bool) -> None:
         node = hsm.node

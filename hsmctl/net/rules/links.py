@@ -199,7 +199,12 @@ def _successors(link: Link, in_use: Sequence[Link], spares: Sequence[Link]) -> t
 
 
 def _links_towards(snapshot: Snapshot, site: Endpoint, hsm: Endpoint) -> SiteLinks:
-    """Return the links behind the reply's route, or those of every gateway: links that are down leave no route."""
+    """Return the VPN and Direct Connect connections over which the HSM's reply could reach the site.
+
+    Normally these are the connections of the gateway to which the reply is routed. A connection that is down leaves no
+    route, however. So if the reply reaches no such gateway, the connections of all gateways that lead from the HSM's
+    VPC to sites are returned, with no backups.
+    """
     reply = follow_from_subnet(snapshot, PacketFlow(direction=Direction.RETURN, source=hsm, destination=site))
     if reply.site_gateway:
         return check_gateway_links(snapshot, reply.site_gateway, site, hsm)
@@ -212,8 +217,9 @@ def _links_towards(snapshot: Snapshot, site: Endpoint, hsm: Endpoint) -> SiteLin
 def _expand_site_link(snapshot: Snapshot, site_link: SiteLink, site: Endpoint) -> list[Link]:
     """Convert a checked site connection to links: one for a virtual interface, or one per tunnel of a VPN.
 
-    A finding that blocks makes the link down, unless all such findings are only about routes: then it is up but
-    `lacks_route`. Without one, missing data makes its state unknown.
+    A finding `decides` if it makes the path blocked, unknown or degraded, and `blocks` if it alone stops the
+    connection. A finding that blocks makes the link down, unless all such findings are only about routes: then it is up
+    but `lacks_route`. Without one, missing data makes its state unknown.
     """
     kind = LinkKind.VPN_TUNNEL if site_link.kind is HopKind.VPN else LinkKind.DIRECT_CONNECT
     link = Link(kind=kind, id=site_link.id, state=LinkState.UP, family=site.address.family)
@@ -235,6 +241,12 @@ def _expand_site_link(snapshot: Snapshot, site_link: SiteLink, site: Endpoint) -
 
 
 def _tunnel_link(connection: Link, tunnel: Tunnel) -> Link:
+    """Return the link of one tunnel of a VPN connection.
+
+    A tunnel that AWS reports as DOWN is down, and one that is neither DOWN nor UP is unknown. A tunnel that is UP takes
+    the state of its connection. If that is down or unknown, `since` stays empty, because the time at which the tunnel
+    came up does not date that state.
+    """
     link = replace(connection, tunnel=tunnel.outside)
     if tunnel.status == "DOWN":
         why = f"AWS reports {tunnel.message or tunnel.status}."

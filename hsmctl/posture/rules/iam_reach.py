@@ -6,11 +6,16 @@ way (an `AccessPath`).
 
 An actor is the user or role whose credentials were stolen, and the means is the IAM or STS action by which it
 escalates. A takeover is assuming a role, passing it to a service, rewriting its trust policy, joining a group, or
-creating credentials for a user. A verdict is YES, NO (which is false) or unknown; the `min` of verdicts is their "and",
-and the `max` is their "or".
+creating credentials for a user. For example, if alice may create an access key for bob, who may delete clusters, then
+her way has the means `iam:CreateAccessKey` and goes through bob.
+
+A verdict (`IamDecision`) is NO, unknown or YES, in this order, so the `min` of verdicts is their "and", and the `max`
+is their "or". Only NO is false. An unknown verdict also carries its reason; `verdict.answer` is the verdict without it,
+for comparing certainty alone.
 
 `evaluator.may` gives the verdict of a principal's policies on one request without MFA and from an outside network.
-`grants` only finds Allow statements for an action, whatever their resources and conditions.
+`evaluator.sample_resources` yields made-up resources that stand for all of a kind, including one for each pattern that
+the actor is granted. `grants` only finds Allow statements for an action, whatever their resources and conditions.
 """
 
 from __future__ import annotations
@@ -126,7 +131,12 @@ class PrincipalReach:
         return {principal.name: ways[principal.name] for principal in self.principals if ways[principal.name].verdict}
 
     def dependent_role(self, role: Principal) -> Principal | None:
-        """Return another role that may need to assume this role. A role cannot use MFA, so it would be locked out."""
+        """Return another role that may need to assume this role; None if there is none.
+
+        A role cannot use MFA, so requiring MFA here would lock that role out. A role that the trust policy names comes
+        first. If the trust policy admits the whole account, a role of a service or identity provider also counts, if
+        its own policies allow assuming this one.
+        """
         named_role = next((caller for caller in self.trust.named_principals(role) if caller.kind == "role"), None)
         return named_role or (self._assumed_by.get(role.name) if self.trust.admits_account(role) else None)
 
@@ -181,6 +191,7 @@ class PrincipalReach:
         Args:
             direct_way: Returns what a principal's own policies allow.
         """
+        # With NO as the minimum, unknown verdicts pass too; a NO itself never does, because it is false.
         for min_verdict in (YES, NO):
             changed = actor
             verdict = YES
@@ -339,7 +350,11 @@ class PrincipalReach:
             yield from targets.matching(pattern)
 
     def _is_grant_usable(self, actor: Principal, means: str) -> bool:
-        """Return whether a grant for all resources can be used at all. This saves trying each of thousands of roles."""
+        """Return whether a grant for all resources can be used at all. This saves trying each of thousands of roles.
+
+        Passing a role is useless without an action that makes a service run with it. Otherwise the means is tried on
+        sample resources. A sample name without a path, which has no kind, is tried as a user, a group and a role.
+        """
         if means == _ROLE_PASSING and not any(
             grants(actor, action) for actions in _RUNS_CODE.values() for action in actions
         ):
@@ -362,7 +377,7 @@ class PrincipalReach:
         """
         improved: dict[str, Principal] = {}
 
-        def offer(actor: Principal, means: str, target: Principal, step: IamDecision) -> bool:
+        def record_if_better(actor: Principal, means: str, target: Principal, step: IamDecision) -> bool:
             """Record the way through the target if it is better than the actor's; return whether it exists."""
             verdict = min(step, ways[target.name].verdict)
             if verdict.answer > ways[actor.name].verdict.answer:
@@ -372,12 +387,12 @@ class PrincipalReach:
 
         for role in able:
             for caller, verdict in self.trust.callers(role):
-                offer(caller, ASSUME, role, verdict)
+                record_if_better(caller, ASSUME, role, verdict)
         for means, (targets, can_take_over) in self._takeovers(able).items():
             for actor in self.principals if means == ASSUME else self._iam_writers:
                 if ways[actor.name].verdict != YES and (means != _JOIN_GROUP or actor.kind == "user"):
                     for target in self._candidates(actor, means, targets):
-                        if target is not actor and offer(actor, means, target, can_take_over(actor, target)):
+                        if target is not actor and record_if_better(actor, means, target, can_take_over(actor, target)):
                             break
         return list(improved.values())
 

@@ -4,6 +4,11 @@ The HSMs of a real cluster cannot be read one by one without special means. The 
 CloudWatch's counts of keys and users, and what cloudhsm-cli on a client host reports about all HSMs together. That
 never proves that the HSMs are equal, so the best verdict is "no difference seen", not "in sync". A known error counts
 more than missing evidence.
+
+In a `ClusterEvidence`, the listings are `keys`, `users`, `anchors` (the trust anchors of mutual TLS) and `values` (the
+quorum values). Each is None if it was not requested or not answered. `counts` has CloudWatch's latest values by metric
+and HSM, and `series` has all that were read. `key_scope` says which crypto users have listed their keys; a crypto user
+sees only its own and shared keys.
 """
 
 from __future__ import annotations
@@ -115,7 +120,12 @@ class CoverageReport:
 
     @property
     def headline(self) -> str:
-        """Return the result in one sentence: the worst problem, or what agrees."""
+        """Return the result in one sentence: the worst problem, or what agrees.
+
+        Without a problem, the sentence names the best evidence that there is: listed keys, else listed users, else the
+        counts. If there are only counts, and the check has notes or the counts change too quickly to show a single key,
+        it only says that no difference has lasted.
+        """
         if problems := self.problems:
             sentence = problems[0].sentence
             if len(problems) > 1:
@@ -190,7 +200,11 @@ class CoverageReport:
 
     @property
     def hsms(self) -> tuple[HsmCounts, ...]:
-        """Return the counts of each ACTIVE HSM."""
+        """Return the counts of each ACTIVE HSM.
+
+        CloudWatch's metric for users is how many more an HSM can take, so it is subtracted from the limit of the HSM
+        type.
+        """
         evidence = self.evidence
         keys = evidence.counts.get(KEY_METRIC, {})
         free_slots = evidence.counts.get(USER_METRIC, {})
@@ -230,6 +244,7 @@ def _compared_items(evidence: ClusterEvidence, problems: Sequence[SyncFinding]) 
         EvidenceKind.ANCHOR: evidence.anchors,
     }
     for kind, listing in listings.items():
+        # A problem counts once for each key reference that it has, such as two for a pair, and at least once.
         wrong_count = sum(
             len(problem.references) or 1 for problem in problems if problem.kind is kind and problem.cause != GONE
         )
@@ -276,7 +291,12 @@ def judge(evidence: ClusterEvidence, vanished: Sequence[SyncFinding] = ()) -> Co
 
 
 def judge_parked(cluster_id: str, parking: Parking, now: datetime) -> CoverageReport:
-    """Return the report on a parked cluster, which passes while a backup keeps its keys safe."""
+    """Return the report on a parked cluster, which was scaled to no HSMs and has its keys only in a backup.
+
+    The cluster passes unless something threatens those keys, such as the backup's expiry (`parking.risk`). In that
+    case, the only finding of `judge`, that there is no HSM, keeps its severity and gets the text and the fix of that
+    risk.
+    """
     report = replace(judge(ClusterEvidence(cluster_id=cluster_id, active=(), at=now)), parking=parking)
     if not parking.risk:
         return replace(report, findings=(), verdict=SyncVerdict.PARKED)
