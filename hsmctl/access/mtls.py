@@ -85,6 +85,8 @@ _FIXES: Mapping[str, str] = {
     ADMIN: Command("user list", cluster=SAME_CLUSTER),
 }
 _EFFECTS = ChangeEffects(service=QuorumTopic.CLUSTER)
+"""Says that an mTLS change needs the approvals of the quorum service `cluster`. `_plan`, of the base class, derives the
+usual preconditions from it, such as the host's connections and enough approvals."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -129,7 +131,15 @@ class MutualTls(AdminPlans):
     noun = "mtls"
 
     def playbook(self) -> Playbook:
-        """Return the runners for the steps of mTLS plans, and the functions that recheck preconditions."""
+        """Return the runners for the steps of mTLS plans, and the functions that recheck preconditions.
+
+        A `Runner` gets the function that performs a step. For a change it gets a second one, which tells a resumed
+        operation whether the step has already happened. For enforcement that always says no, so the level is set again.
+        `uses` names the hosts and files that the step needs, and `secrets` what it may prompt for.
+
+        A *reader* checks one precondition again, and is found by the precondition's `key`. `_preconditions` has the
+        readers that all changes by an admin share.
+        """
         as_admin = partial(Runner, secrets=self.use(Admins).secrets)
         runners: dict[str, Runner] = {
             AccessAction.REGISTER_ANCHOR: as_admin(
@@ -196,9 +206,11 @@ class MutualTls(AdminPlans):
     def plan_deregister(self, cluster: Cluster, access: AdminAccess, reference: str) -> Plan:
         """Plan to remove a trust anchor.
 
-        Raises:
-            Conflict: there is no such anchor, or it is the only one and mTLS is enforced.
-            Unreachable: it is the only one, and reading whether mTLS is enforced has failed.
+        If other anchors remain, `MtlsGuard` adds the preconditions that no client host's certificate depends on this
+        one. If it is the only one, `_check_last_anchor` decides.
+
+        Raises Conflict if there is no such anchor, or it is the only one and mTLS is enforced. Raises Unreachable if it
+        is the only one, and reading whether mTLS is enforced has failed.
         """
         certificates = {anchor.reference: anchor.certificate for anchor in self._read_anchors(cluster, access.host)}
         if reference not in certificates:
@@ -270,6 +282,7 @@ class MutualTls(AdminPlans):
         warnings = ("connections without a client certificate are dropped immediately",)
         plan = self._plan(cluster, access, "enforce mutual TLS", (step,), _EFFECTS, warnings)
         host_checks: tuple[Precondition, ...] = ()
+        # `HOSTS` needs only two good hosts. `MtlsGuard` checks that no registered host at all would be cut off.
         if anchors := tuple(anchor.certificate for anchor in self._read_anchors(cluster, access.host)):
             host_checks = self.use(MtlsGuard).check_policy(cluster, MtlsPolicy(anchors=anchors, is_enforced=True))
         return replace(plan, preconditions=(*plan.preconditions, *enforcement_checks, *host_checks, sources))

@@ -29,11 +29,18 @@ _PATH_ONLY_OPTIONS = ("-out", "--bundle", "--file")
 def guard_command_files(ctx: click.Context, session: Session) -> Iterator[None]:
     """Check the command's output files, and protect its input files while it runs.
 
-    Outputs are the parameters of type `OutputPath`. Any other path or free text counts as a possible input, which
-    matters only if it is the same file as an output. If an output is `-`, everything else that the command prints goes
+    Outputs are the parameters of type `OutputPath`. An option that ends in `-out` but has another type, such as
+    `--csr-out FOLDER`, is neither an output nor an input. Any other path or free text counts as a possible input, which
+    matters only if it is the same file as an output.
+
+    `protect_inputs` registers the inputs for the `with` block, so that no output may replace them, or hsmctl's
+    configuration and state, which `environ` locates. `check_outputs` tests each output before the command starts,
+    without writing.
+
+    If an output is `-`, the real standard output is reserved for it, and everything else that the command prints goes
     to standard error.
 
-    Raises HsmctlError if `check_outputs` refuses an output file.
+    Raises UsageError if `-` is given to an option that needs a path, and HsmctlError if an output file is refused.
     """
     inputs: list[Path] = []
     outputs: list[tuple[Path, FileKind]] = []

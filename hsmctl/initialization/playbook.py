@@ -42,9 +42,12 @@ class AllClusterSteps(Service):
     def playbook(self) -> Playbook:
         """Return the combined playbook.
 
-        `RemovalCheck` and `ReachCheck` add the checks that deleting an HSM loses no last copy of a key and cuts off no
-        client. The playbook's `risk` gives the warning about an operation that stops halfway, and `starting` adjusts a
-        plan once it is confirmed.
+        It starts from the basic steps for clusters and HSMs. `RemovalCheck` and `ReachCheck` add the checks that
+        deleting an HSM loses no last copy of a key and cuts off no client. The step that waits for a cluster's deletion
+        is wrapped, so that it then reports what is left, such as backups and security group rules.
+
+        `risk` gives the warning for an operation that stops between initialization and activation, when anyone who
+        reaches the HSM can set the admin's password. `starting` adjusts a plan once it is confirmed.
         """
         cluster_playbook = self.use(RemovalCheck).added_to(self.use(ClusterSteps).playbook())
         cluster_playbook = self.use(ReachCheck).added_to(cluster_playbook)
@@ -64,7 +67,11 @@ def _copy_waiver_reasons_to_steps(plan: Plan) -> Plan:
     """Return the plan with the reasons for waived checks copied into the steps' inputs.
 
     A check's `waiver` is the option that overrides it, and `waived` is the reason that the operator gave with that
-    option. Some steps repeat one of two checks of the plan when they run, and must know that it was waived.
+    option. The steps in `_REASON_INPUTS` repeat a check of the plan when they run, and must know that it was waived.
+    The check is either that the client host reaches the HSMs (`--allow-unreachable`), or that the host is not taken
+    from another cluster (`--switch-client`).
+
+    For example, `--switch-client "old cluster retired"` gives the step SET_UP_CLIENT the input `switch` with that text.
     """
     reasons = {check.waiver: check.waived for check in plan.preconditions if check.waived}
     steps = []

@@ -44,9 +44,11 @@ class Context:
     emulator: bool = False
     """Whether the endpoint of an ordinary context is a lab on this machine."""
     closed_groups: bool = False
-    """Whether the lab was created with --closed-groups; only the lab's own context has it."""
+    """Whether the lab was created with --closed-groups; only the lab's own context has it. A new cluster's security
+    group then admits nobody, as in AWS."""
     workload: bool = False
-    """Whether the lab was created with --workload; only the lab's own context has it."""
+    """Whether the lab was created with --workload; only the lab's own context has it. The lab then runs applications
+    that create, use and delete keys."""
     profile: str | None = None
     region: str | None = None
     endpoint_url: str | None = None
@@ -117,7 +119,16 @@ class Context:
 
     @property
     def conveniences(self) -> Conveniences:
-        """The timings and shortcuts in force. Only the lab's own context differs from AWS's values."""
+        """The timings and shortcuts in force, such as how often to poll; no setting changes them.
+
+        Only the lab's own context differs from AWS's values (`ORDINARY`): it polls faster, and assumes that replication
+        and key counts are immediate. Two options of the lab take part of that back.
+
+        With `closed_groups`, a new cluster's security group does not admit the client hosts from the start
+        (`joins_groups`). With `workload`, AWS's values apply to the period over which key counts are compared
+        (`counts_span`), to their delay (`late_counts`), and to the time that a new key may take to reach every HSM
+        (`replication_grace`).
+        """
         if self.kind is ContextKind.AWS:
             return ORDINARY
         conveniences = LAB_CONVENIENCES

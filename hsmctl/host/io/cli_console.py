@@ -3,9 +3,14 @@
 A `CliConsole` runs the commands that need no login, and its `login` yields a `CliSession` for the others. Every login
 is preceded by `user list`, and passes the `LoginGate`, which keeps a refused password from being sent again.
 
-The interactive mode is preferred: every new process connects to every HSM again, and a single command has the PIN in
-its environment, which root and other processes of the same user can read. One channel (the "reader") serves all
-commands without a login and stays open. A login takes it over and closes it at the end.
+Commands go through a `CliChannel`, in one of two modes: one *interactive* process for many commands, or *single
+commands*, each in a process of its own. Unless the settings fix the mode, the first command tries the interactive one
+and falls back to the other; a `ModeChoice` remembers the result for the host. The interactive mode is preferred: every
+new process connects to every HSM again, and a single command has the PIN in its environment, which root and other
+processes of the same user can read.
+
+One channel (the "reader") serves all commands without a login and stays open. A login takes it over and closes it at
+the end.
 
 SDK 5 addresses clusters and never a single HSM, so every answer covers the HSMs that the host is connected to. A change
 that ends in Unreachable may have happened; check before repeating it.
@@ -298,13 +303,22 @@ class CliConsole:
     ) -> Iterator[CliSession]:
         """Log in. The session and its tokens end with the context.
 
-        `factor` is the MFA key. A user with MFA cannot log in without it. Only `doctor` turns `checks_user` off,
-        if it has found that `user list` cannot be read.
+        What is bound to fail is refused before the password is sent. That includes a crypto user's login with single
+        commands while only one HSM is connected and the SDK's key availability check is on: such a login is tested with
+        `key list`, which would fail after a long wait.
 
-        Raises:
-            Denied: the password was not sent: the user is locked or differs between HSMs, or it was refused before.
-            PinRefused: the cluster refused the password.
-            NoSession: MFA needs the interactive mode, and the host has none.
+        A password can also turn out to be wrong inside the `with` block. Either another HSM rejects it, so that a
+        command fails with "You must be logged in", or a later single command is refused. The password is then blocked
+        too. PinRefused replaces the block's error; if the block ends without an error, the refusal is only recorded.
+
+        Raises Denied if the password was not sent because the user is locked or differs between HSMs, or the password
+        was refused before. Raises PinRefused if the cluster refused the password, NoSession if MFA needs the
+        interactive mode and the host has none, and Conflict if the key availability check lacks a second HSM.
+
+        Args:
+            factor: The MFA key. A user with MFA cannot log in without it.
+            checks_user: Whether to consult `user list` first. Only `doctor` turns this off, if it has found that `user
+                list` cannot be read.
         """
         if checks_user:
             self._check_user(login, role, factor)
@@ -468,6 +482,11 @@ class CliConsole:
         return self._known_configuration
 
     def _read_configuration(self) -> ClientConfiguration:
+        """Read and parse the configuration, and keep the text of the default CA file in `_default_ca`.
+
+        If the host's regular file cannot be read, the host may have only Client SDK 3; `check_no_sdk3` then raises an
+        error that says so.
+        """
         try:
             text, self._default_ca = self._files.read_with_optional(self._config, self._default_ca_path)
         except Conflict:

@@ -1,8 +1,12 @@
 """Parses the configuration of Apache httpd to find its virtual hosts and ports.
 
-`server_configuration.py` supplies a function that reads files from the host, and gets `Listener` objects back.
-`other_sites.py` then decides from them whether the TLS site that hsmctl adds conflicts with an existing one. Includes,
-variables, macros and conditional sections are followed as far as possible without running Apache.
+`server_configuration.py` supplies a function that reads files from the host, and gets `Listener` objects back, each one
+address and port. `other_sites.py` then decides from them whether the TLS site that hsmctl adds conflicts with an
+existing one. Includes, variables, macros and conditional sections are followed as far as possible without running
+Apache.
+
+A parsed `Directive` has a `name` in lower case and its arguments in `values`. A section keeps its `<`, and has its
+content in `body`: `<VirtualHost *:443>` has the name `<virtualhost` and the values `["*:443"]`.
 """
 
 from __future__ import annotations
@@ -44,8 +48,13 @@ class ApacheConfiguration:
     def listeners(self, main_path: str) -> tuple[list[Listener], list[Listener]]:
         """Return two lists: the addresses of the virtual hosts, and the `Listen` directives.
 
-        A `Listen` directive counts as a site if the main server has content or TLS. Raises Conflict if the
-        configuration cannot be parsed or an included file is missing.
+        The *main server* is what is configured outside all virtual hosts. If it has content or TLS, it is a site of its
+        own, so the listeners of the `Listen` directives have `site` set like those of virtual hosts.
+
+        Raises Conflict if the configuration cannot be parsed or an included file is missing.
+
+        Args:
+            main_path: The main configuration file. It is read through a made-up `Include` directive.
         """
         top_level = list(self._expand_directives([Directive(main_path, 1, "include", [main_path])], {}, 0))
         inherited = [
@@ -197,7 +206,12 @@ def _short_module_name(name: str) -> str:
 
 
 def _parse_file(file: str, text: str) -> list[Directive]:
-    """Parse a file into a tree of directives; raise Conflict if its sections are not balanced."""
+    """Parse a file into a tree of directives; raise Conflict if its sections are not balanced.
+
+    A line that ends in a backslash continues on the next. `sections` is a stack: the file's top level, then the `body`
+    of each section that is still open. A directive is added to the last of these, and a section then pushes its own
+    body.
+    """
     sections: list[list[Directive]] = [[]]
     line_number = 1
     for raw_line in re.split(r"(?<!\\)(?<!\\\r)\n", text):

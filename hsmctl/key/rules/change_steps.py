@@ -2,10 +2,11 @@
 
 A step is stored in the journal, so its *inputs* are a mapping of strings. The key services use this file to convert
 keys, tokens and attribute values to and from that form. A key's `identity` is its class, id and label, and its
-`material` is its fingerprint.
+`material` is its fingerprint. A step's `group` is its text without the key's name; a long plan shows each group once.
 
-When a key is disabled, the journal records its previous uses and its token, because several tokens can hold the same
-key. When a key is renamed, the journal records both names, so that its earlier records are still found.
+A key's *uses* are those of its flags encrypt, decrypt, sign, verify, wrap, unwrap and derive that are on. To *disable*
+a key is to turn them off. The journal then records the previous uses, and also the token, because several tokens can
+hold the same key. When a key is renamed, the journal records both names, so that its earlier records are still found.
 """
 
 from __future__ import annotations
@@ -277,9 +278,16 @@ DISABLING_RECORDS = ("key-disabled", "key-enabled", "key-renamed")
 
 
 def disabled_keys(records: Iterable[Mapping[str, Any]], token: str) -> Callable[[Key], Disabled | None]:
-    """Return a function that finds the journal's record of disabling a key on `token`; renames are followed.
+    """Return a function that finds the journal's record of disabling a key on `token`, or None.
 
-    `token` is a permanent identity. The oldest records name no token, and apply to every token.
+    The records are replayed in order. `key-disabled` marks a key, and `key-enabled` removes the mark. `key-renamed`
+    copies the mark to the new name, and drops any that an earlier key of that name has left.
+
+    Args:
+        records: Each has its `kind`, the fields of `key_inputs`, and the token in `place`. `key-disabled` adds the time
+            `at` and the space-separated `uses`. `key-renamed` adds the new name in `to_class`, `to_id`, `to_label` and
+            `to_material`. The oldest records have no `place`, and apply to every token.
+        token: The token's permanent identity, as in `ChangedToken.identity`.
     """
     disabled: dict[tuple[Any, ...], Disabled] = {}
     names = ("class", "id", "label", "material")

@@ -49,6 +49,9 @@ class HostDrillFiles(Service):
     def write(self, host: str, cluster: Cluster, template_index: int) -> str:
         """Write the configuration file for the temporary cluster, and return its path.
 
+        The file lists the cluster's active HSMs with port 2223. It turns off the SDK's key availability check, which
+        refuses keys that fewer than two HSMs have.
+
         Args:
             template_index: The position, in the host's regular configuration, of the cluster whose certificates are
                 used.
@@ -75,7 +78,11 @@ class HostDrillFiles(Service):
 
 
 def _derive_configuration(client: ConnectedClient, index: int, settings: Mapping[str, object]) -> str:
-    """Return the host's configuration as JSON, with only the cluster at this index and these settings replaced."""
+    """Return the host's configuration as JSON, with only the cluster at this index and these settings replaced.
+
+    The file has the form `{"clusters": [{"cluster": {…}}, …]}`, and `settings` replace members of the inner object.
+    `parse_configuration` is called only to raise DamagedConfiguration if the file has another form.
+    """
     path = f"{client.entry.config_folder or CLI_FOLDER}/cloudhsm-cli.cfg"
     text = client.files.read(path)
     parse_configuration(f"{client.entry.name}: {path}", text)
