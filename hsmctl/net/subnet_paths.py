@@ -58,6 +58,7 @@ class SubnetPaths(Service):
         hsms = _present_and_planned_hsms(cluster, new_zones)
         ends = Endpoints(cluster=replace(cluster, hsms=hsms), clients=(client,), families=client.families or (4,))
         inquiry = load(self.use(NetCollector).collect(ends).document)
+        # `asked` would select one HSM for an additional, separate result, which is not needed here.
         pairs = explain(replace(inquiry, asked=None)).pairs
         findings = [finding for pair in pairs for finding in pair.findings if finding.code not in NOT_ON_THE_WAY]
         return replace(
@@ -74,7 +75,13 @@ def _present_and_planned_hsms(cluster: Cluster, new_zones: Collection[str]) -> t
 
 
 def _identify_client(snapshot: Snapshot, client: Client) -> SubnetPath:
-    """Return a `SubnetPath` with only the client's addresses and ids filled in."""
+    """Return a `SubnetPath` with only the client's addresses and ids filled in.
+
+    A security group has only its id, and a subnet or an address range only its prefix. Any other client (an instance,
+    an interface or an address) is looked up in the snapshot, by its first IP version or else IPv4. It gets its one
+    address as the prefix and, if its security groups are known, their ids and those of its interface and instance. A
+    client that is not found gets nothing.
+    """
     if client.kind is ClientKind.GROUP:
         return SubnetPath(names=(client.name,))
     client = resolve_subnet_to_range(snapshot, client, 4)

@@ -296,6 +296,8 @@ class _FormRun:
     about: Sequence[Spans]
     """Lines of text that name what the command will change."""
     settings: TypedSettings
+    """The client host or cluster settings typed into the form, which apply only while it is planned. `save` writes them
+    to the configuration file before the plan's first step; `drop` undoes any that were not saved."""
     earlier_rows: Sequence[object]
     """The table's rows before the command, by which a newly created row is recognized."""
 
@@ -369,6 +371,7 @@ class _FormRun:
         confirm_changes_allowed = None
         if self.form.changes:
             confirm_changes_allowed = partial(changes_allowed, self.session, self.window)
+        # `prompt` lets the form offer and apply the `config set` commands that an error advises.
         prompt = await self.window.wait(call(partial(settings_prompt, self.screen.hsmctl_app, self.session.connection)))
         if prompt is None:
             return
@@ -420,7 +423,15 @@ class _FormRun:
         )
 
     async def _confirm(self, plan: Plan, values: FieldValues, fields: Sequence[Field] = ()) -> bool:
-        """Show the plan and apply it if confirmed; return whether it was. Unsaved typed settings are dropped."""
+        """Show the plan and apply it if confirmed; return whether it was.
+
+        Just before its first step, the settings typed into the form are saved, and the table is told to select the
+        resulting row. If the plan is cancelled, those settings are dropped.
+
+        Args:
+            values: The values from which the plan was made, and with which its window can make it again.
+            fields: The fields that the form has shown; empty if it was skipped.
+        """
         equivalent_shell_line = shell_line(self.form, values, context_options(self.session.connection.context))
         verb = " ".join(self.form.path)
         plan_again = partial(self._plan_again, values)
@@ -458,7 +469,11 @@ class _FormRun:
             self.screen.table.select_result(name, self.earlier_rows)
 
     def _target_names(self, form: Form) -> str:
-        """Name the cluster and the token that the screen has filled in, unless a field shows them."""
+        """Name the cluster and the token that the screen has filled in, unless a field shows them.
+
+        Depending on the command, the token's field is called `on`, `replica` or `source`. A cluster's name replaces its
+        id if no other cluster has that name.
+        """
         shown_field_names = {field.name for field in form.shown}
         targets = []
         for field_name in ("cluster", "on", "replica", "source"):

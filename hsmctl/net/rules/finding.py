@@ -323,7 +323,11 @@ class PairResult:
         """The type of connection between client and HSM, such as "VPN" or "same VPC"; empty if unknown.
 
         A path with several types of links gets the first in `_LINKS`. One without a link is "same VPC" if it is
-        reachable, or if both directions take a local route and the addresses do not belong to another network too.
+        reachable.
+
+        If it is not reachable, the link may be just what is missing, so "same VPC" needs three signs. Both directions
+        take a local route. The path has a security group, so one end is a known network interface. And the addresses do
+        not belong to another network too.
         """
         kinds = {hop.kind for hop in self.forward.hops}
         for kind, name in _LINKS.items():
@@ -343,7 +347,10 @@ class PairResult:
 
     @property
     def causes(self) -> list[NetFinding]:
-        """Return the findings that decide the verdict, without those that the fix of an earlier one also repairs."""
+        """Return the findings that decide the verdict, without those that the fix of an earlier one also repairs.
+
+        A finding is left out only if an earlier one blocks the path, and has the same fix and the same address ranges.
+        """
         causes: list[NetFinding] = []
         for finding in self.findings:
             same_fix = (cause for cause in causes if (cause.fix, cause.ranges) == (finding.fix, finding.ranges))
@@ -459,7 +466,10 @@ def too_fragmented_finding(name: str) -> NetFinding:
 
 
 def _merge_key(finding: NetFinding) -> tuple[object, ...]:
-    """Return what equal findings about two parts have in common: everything but the addresses."""
+    """Return what equal findings about two parts have in common: everything but the addresses.
+
+    Evidence with a `/` is an address range, and the sentence may name one, so both are left out.
+    """
     resources = tuple(evidence for evidence in finding.evidence if "/" not in evidence)
     return (finding.code, finding.severity, finding.direction, resources, finding.fix)
 

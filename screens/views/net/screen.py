@@ -302,7 +302,11 @@ class NetScreen(ClusterBaseScreen):
 
     @property
     def _fix_runs_here(self) -> bool:
-        """Whether the fix is a UI command that leads somewhere else, as opposed to a command to copy."""
+        """Whether the UI can run the selected fix itself; otherwise the fix can only be copied.
+
+        `action.line` is the UI command, as typed after `:`. It is of no use if it is empty, or is this screen's own
+        name (`noun`), which would only open this screen again.
+        """
         action = fix_action(self.selected_fix)
         return action is not None and action.line not in ("", self.noun)
 
@@ -397,9 +401,12 @@ class NetScreen(ClusterBaseScreen):
             self._redraw_matrix()
 
     async def action_fix(self) -> None:
-        """Open hsmctl's fix for the path, or copy the fix if hsmctl cannot run it.
+        """Handle the key `f`. The first case that applies decides.
 
-        If this path needs no fix, select the client that has a problem.
+        A fix that the UI can run is opened, and any other fix is copied to the clipboard. If the shown path has no fix
+        and the screen's problem is not about the selected client, that problem's client is selected. During the first
+        read, a message says that it is still running. Otherwise the base class chooses, for example the fix of the
+        cluster's worst problem.
         """
         problem = self.problem
         selected = self.matrix.current
@@ -435,10 +442,15 @@ class NetScreen(ClusterBaseScreen):
 
     @work(group="second probe", exclusive=True)
     async def _repeat_overruled_probe(self, probing: Worker[None], checking: Worker[None]) -> None:
-        """Probe again if the check of the client hosts, which ran at the same time, replaced a failed probe.
+        """Wait for a probe and a simultaneous check of the cluster, and probe again if they disagree.
 
-        A host that connects to every HSM is stored as a passed probe. Otherwise the header would say that there are no
-        problems while this screen shows a failed path.
+        Both store their results, and the check stores a passed test for each host that connects to every HSM. So it can
+        overwrite a probe that has just failed. The header, which reads the stored results, would then say that there
+        are no problems while this screen shows a failed path. A second probe stores its result last.
+
+        Args:
+            probing: The worker that runs `probe`.
+            checking: The worker that runs the check.
         """
         with suppress(WorkerCancelled):  # by a newer probe
             await asyncio.shield(asyncio.gather(probing.wait(), checking.wait()))
