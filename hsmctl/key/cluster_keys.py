@@ -2,7 +2,10 @@
 
 A *report* (`ReportedKey`) is cloudhsm-cli's description of one key; a `Key` is the same key as PKCS#11 lists it. The
 services that change, share or list keys use this file to match the two. PKCS#11 shows no key reference, so they are
-matched by class, id and label, and if that is ambiguous by fingerprint (`Material`).
+matched by `Identity` (class, id and label). `Reports` maps each identity to the reports that have it.
+
+If that is ambiguous, the key's *fingerprint* (`Material`) decides: its CKA_CHECK_VALUE, or the SHA-256 of its public
+values.
 """
 
 from __future__ import annotations
@@ -81,7 +84,15 @@ class ClusterKeys(Service):
         return [only_match(key, reports) for key in keys]
 
     def explain_quorum(self, replicas: Sequence[Replica], name: KeyName, error: DeviceError, seconds: float) -> None:
-        """Raise `error` again with a better explanation if the named key has a quorum; otherwise return."""
+        """Raise `error` again with a better explanation if the named key has a quorum; otherwise return.
+
+        A key has one quorum value for its use and one for changes. `approvals` turns the values 0 and 1, which mean no
+        quorum, into 0. If the key or its report cannot be read, this returns too, so that the caller raises the
+        original error.
+
+        Args:
+            error: The refusal of the PKCS#11 library, which may be due to a quorum.
+        """
         if not replicas or not replicas[0].cluster_id:
             return
         try:
@@ -138,7 +149,10 @@ def reports_for(session: CliSession, keys: Sequence[Key]) -> Reports:
 
 
 def matching_reports(key: Key, reports: Reports) -> Sequence[ReportedKey]:
-    """Return the reports that may describe a key; several candidates are narrowed down by fingerprint."""
+    """Return the reports that may describe a key; several candidates are narrowed down by fingerprint.
+
+    The candidates are the reports with the key's identity, except those that are known to have another owner.
+    """
     candidates = reports_about(key, reports)
     if len(candidates) > 1:
         return [report for report in candidates if has_fingerprint(report, key.material)]
@@ -154,7 +168,11 @@ def only_match(key: Key, reports: Reports) -> ReportedKey | None:
 
 
 def keys_on_some_hsms(keys: Sequence[Key], reports: Reports | Doubt | None) -> set[Key]:
-    """Return the keys that cloudhsm-cli reports as missing on at least one HSM; none without reports."""
+    """Return the keys that cloudhsm-cli reports as missing on at least one HSM; none without reports.
+
+    Args:
+        reports: None if there are none, or a `Doubt` that says why they could not be read.
+    """
     if reports is None or isinstance(reports, Doubt):
         return set()
     return {key for key in keys if any(report.is_on_some_hsms for report in matching_reports(key, reports))}
@@ -180,7 +198,8 @@ def has_fingerprint(key: ReportedKey, material: Material | None) -> bool:
 def token_fingerprint(key: ReportedKey) -> Material | None:
     """Compute from a report the fingerprint that a PKCS#11 listing gives the same key.
 
-    This works for RSA keys and public EC keys. Return None for keys that have only a check value.
+    This works for RSA keys and public EC keys. A private RSA key has the digest of its public key, but the kind
+    MODULUS, because those values do not prove the private one. Return None for keys that have only a check value.
     """
     if key.object_class == ObjectClass.PUBLIC and public_values(key):
         return Material(MaterialKind.PUBLIC, _public_digest(key))
@@ -190,6 +209,7 @@ def token_fingerprint(key: ReportedKey) -> Material | None:
 
 
 def _public_digest(key: ReportedKey) -> bytes:
+    """Return the SHA-256 of a key's public values, each first converted to the encoding that most tokens use."""
     names = ("modulus", "public-exponent") if key.key_type == "rsa" else ("ec-point",)
     parts = filter(None, (from_hex(str(key.attributes.get(name, ""))) for name in names))
     return hashlib.sha256(b"".join(map(usual_encoding, parts))).digest()

@@ -3,6 +3,11 @@
 PKCS#11 does not link the two *halves* of a pair. An RSA private key exposes its public values, and so does an EC key on
 CloudHSM. For other keys they are in a public key object or, after keytool, only in a certificate. A unique id
 identifies that object; otherwise the private key signs random data, and the candidate that verifies the signature wins.
+
+A `Key` is any listed object, also a certificate. Its `attributes` are the boolean ones that are true, so `sign` stands
+for CKA_SIGN. A `KeyGroup` is a private `key` with the `public` key objects that seem to belong to it, or another object
+alone; `joined_by` names the evidence, from the same public value down to only the same label.
+
 All public keys here are DER, and empty bytes mean unknown.
 """
 
@@ -53,6 +58,10 @@ def known_public_key(token: Token, key: Key) -> bytes:
 def public_key_of(token: Token, key: Key) -> bytes:
     """Return the public key of an object, if necessary by making a test signature.
 
+    The object's own values and its unique id are tried first, because they need no use of the key. Then a key that may
+    sign makes one test signature, which is verified with each possible public key. A key that may not sign gets the
+    public key object with the same public value or check value.
+
     Raises Conflict if the public key is not on the token.
     """
     if public_key := known_public_key(token, key):
@@ -68,6 +77,8 @@ def public_key_of(token: Token, key: Key) -> bytes:
 
 def own_public_key(token: Token, key: Key, candidates: Sequence[bytes]) -> bytes:
     """Return the one of `candidates` that is the public key of `key`; empty if none is.
+
+    If the key may sign, its public key need not be on the token: a test signature is then verified with each candidate.
 
     Raises Conflict if the key's public key is not on the token and the key may not sign.
     """
@@ -138,7 +149,11 @@ def find_renamed(token: Token, private: Key, public_key: bytes) -> Key | None:
 
 
 def signer(token: Token, private: Key) -> Sign:
-    """Return the function that signs with a key, in the format for X.509."""
+    """Return the function that signs with a key, in the format for X.509.
+
+    The function takes the data, an algorithm such as `rsa-pss` (empty for the default of the key's type), and the name
+    of a hash (empty for SHA-256).
+    """
 
     def sign(data: bytes, algorithm: str, digest: str) -> bytes:
         signing = signing_method(private, algorithm, digest or "sha256")

@@ -1,8 +1,11 @@
 """The plan step that waits until every HSM of a cluster lists the keys that a copy or rotation has created.
 
 CloudHSM spreads a new key to the other HSMs by itself, but that can lag or fail. `KeyCopy` and `KeyRotation` add the
-step with `replication_check`, and `ReplicationCheck` runs it. For a cluster that PKCS#11 shows as one token, its
-*coverage* says whether every HSM has the keys.
+step with `replication_check`, and `ReplicationCheck` runs it.
+
+A *replica* is a token or an HSM whose keys can be listed through PKCS#11. CloudHSM's library shows a whole cluster as
+one token, so a listing does not tell which HSMs have a key. For such a cluster, cloudhsm-cli is asked for the keys'
+*coverage*, which says whether every HSM has them.
 """
 
 from __future__ import annotations
@@ -36,6 +39,7 @@ class _CheckInputs(Inputs):
     to: str
     to_cluster: str
     to_chosen_user: str | None = None
+    """The crypto user who logs in instead of the configured one; None for the configured one."""
     needed_for: str | None = None
     """The following change, such as "disable the old key", if it requires evidence that every HSM has the keys."""
 
@@ -50,7 +54,13 @@ class _CheckInputs(Inputs):
 def replication_check(
     keys: Sequence[Key], target: Replica, cluster_id: str | None, needed_for: str | None = None
 ) -> tuple[Step, ...]:
-    """Return the step that checks keys created on `target`; no step if that belongs to no cluster."""
+    """Return the step that checks keys created on `target`; no step if that belongs to no cluster.
+
+    Args:
+        cluster_id: The cluster of `target`, or None.
+        needed_for: A later change that is safe only if every HSM has the keys, such as "disable the old key". With it,
+            the step also fails if the coverage is unknown.
+    """
     if cluster_id is None:
         return ()
     identities = (key.identity for key in keys)
@@ -75,6 +85,13 @@ class ReplicationCheck(Service):
 
     def _run(self, step: Step, _: StepResults) -> Wait[StepResults]:
         """Wait until every HSM lists the keys, and return where they were seen.
+
+        The keys are first listed where they were created, and then awaited on the cluster's other replicas.
+        `missing_on` names those that did not list them in time or could not be read.
+
+        The coverage is judged next. It is None if the HSMs are read one by one, so that the listings suffice. Otherwise
+        `coverage.everywhere` is True (the step passes), False (it fails), or None for unknown, as without a client
+        host. Unknown coverage fails the step only if a later change depends on it (`needed_for`).
 
         Raises Conflict if the HSM on which the keys were created does not list them.
 

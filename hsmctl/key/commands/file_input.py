@@ -1,7 +1,7 @@
 """Reads the input files of key commands, or standard input for `-`, within the command's time limit.
 
 `read_all` is for small files such as keys and certificates, and has a size limit. `read_parts` streams data of any size
-that is to be signed, encrypted or decrypted, in chunks of `PIECE` bytes.
+that is to be signed, encrypted or decrypted, in chunks of `PIECE` bytes (1 MiB).
 """
 
 from __future__ import annotations
@@ -49,7 +49,12 @@ def read_all(path: str, what: str, seconds: float) -> bytes:
 
 
 def _check_not_damaged(data: bytes, path: str, what: str) -> None:
-    """Raise UsageError for damaged PEM or DER here, because the later parsers cannot name the file."""
+    """Raise UsageError for damaged PEM or DER here, because the later parsers cannot name the file.
+
+    `pem_blocks` is called only for its error about an incomplete or damaged block. JSON is exempt, although a string in
+    it may contain PEM. A certificate or request must also be in a known format: `file_parts` returns the objects that
+    it recognizes.
+    """
     if b"-----BEGIN " in data and not data.lstrip().startswith((b"{", b"[")):
         pem_blocks(data, path)
     if what in ("certificate", "request") and not file_parts(data):
@@ -79,7 +84,7 @@ def read_parts(path: str, seconds: float) -> Iterator[bytes]:
 def streaming_time_limit(path: str, seconds: float) -> float:
     """Return the time limit for streaming a file: `seconds`, plus one second for each MiB.
 
-    Nothing is added if the operator has set the time limit.
+    Nothing is added if the operator has set the limit with --timeout, which is then in `current_limit().typed`.
     """
     with suppress(OSError):
         if current_limit().typed is None:
@@ -89,6 +94,11 @@ def streaming_time_limit(path: str, seconds: float) -> float:
 
 
 def _next_part(stream: BinaryIO, deadline: float) -> bytes:
+    """Read `PIECE` bytes, or fewer at the end of the input.
+
+    Raises TimeoutError at the monotonic `deadline`, or earlier if no data arrives for `LONG_SILENCE_SECONDS`.
+    `deadline_for_answer` returns the earlier of those two times, and allows a longer silence if --timeout does.
+    """
     try:
         descriptor = stream.fileno()
     except io.UnsupportedOperation:  # data in memory

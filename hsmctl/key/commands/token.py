@@ -2,7 +2,12 @@
 
 They describe the PKCS#11 tokens of the current context, hsmctl's named set of settings. `token doctor` also tries
 mechanisms with temporary session keys, because a token may list a mechanism that does not work. A *replica* is one HSM
-or token, and `TokenFacts` is its description of itself.
+or token, and `TokenFacts` is its description of itself. A replica `is_implied` if it is the token of a cluster for
+which the context has no token entry.
+
+`TokenChoice` resolves --cluster and --on into replicas, and has the `seconds` that are left for the command. The
+`token_opener` logs in to the first replica that answers and calls a function with it. Its `read` may repeat that
+function on another replica; its `change` calls it only once.
 """
 
 from __future__ import annotations
@@ -94,6 +99,7 @@ def list_tokens(session: Session, choice: TokenChoice) -> int:
             session.connection.login(replica)
     end = clock.monotonic() + choice.seconds
     last = len(replicas) - 1
+    # Each token but the last gets half of the remaining time, so that one that hangs does not use all of it.
     rows = tuple(
         _read_token_row(session, replica, time_share(end, clock, last - index))
         for index, replica in enumerate(replicas)
@@ -109,7 +115,9 @@ def show_token(session: Session, choice: TokenChoice) -> int:
     """Show a cluster or token and its mechanisms."""
 
     def describe(replica: Replica, token: Token) -> TokenShown:
+        # With `only_to_show`, a client host without python-pkcs11 may answer too.
         facts = token.objects.describe(only_to_show=True)
+        # If hsmctl has chosen the token, the operator is told afterwards which one answered.
         choice.note_answer(replica)
         return TokenShown(name=replica.name, uri=_token_uri(replica, facts), facts=facts)
 
@@ -172,6 +180,7 @@ def _token_uri(replica: Replica, facts: TokenFacts) -> str:
 
 
 def _tried_row(facts: TokenFacts, tried: Tried) -> TriedRow:
+    """Return the row for one test, with the explanation of a PKCS#11 error if hsmctl knows it."""
     ended = tried.ended
     meaning = None
     if ended not in ("ok", "wrong") and (return_value := explain(ended)):

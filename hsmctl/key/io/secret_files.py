@@ -22,8 +22,10 @@ def secret_bytes(data: bytes, encoding: str, lengths: Sequence[int] = ()) -> byt
     Raises UsageError if the file does not have this encoding, or could have several.
 
     Args:
-        encoding: "raw", "text", "hex", "base64" or "auto".
-        lengths: The lengths that the key's type allows; empty for any.
+        encoding: "raw" takes every byte; "text" takes the text without final newlines; "hex" and "base64" decode it.
+            "auto" takes the file as raw unless it is at least four characters of printable ASCII, whose encoding is
+            then detected.
+        lengths: The lengths in bytes that the key's type allows; empty for any.
     """
     if encoding == "raw":
         return data
@@ -44,9 +46,22 @@ def secret_bytes(data: bytes, encoding: str, lengths: Sequence[int] = ()) -> byt
 def _detect_and_decode(data: bytes, text: str, lengths: Sequence[int]) -> bytes:
     """Decide whether a text file is hex, base64 or the key itself, and raise UsageError if that is ambiguous.
 
-    The text is decoded if that gives one of `lengths`, and either it is clearly encoded (hex, or base64 that ends in
-    "=") or its own length is not allowed. It is taken as the key itself only if its length is allowed, it does not look
-    like an encoded key, and the file has no white space or byte-order mark around it. Everything else is refused.
+    The text is decoded as hex, or else as base64. Hex, and base64 that ends in "=", count as *clearly encoded*, because
+    a password rarely looks like that. The first case that applies decides. The examples are for AES, with 16, 24 or 32
+    bytes.
+
+    1. The decoded length is one of `lengths`, and the text is clearly encoded or has no allowed length itself: the
+    decoded bytes are the key. So 32 hex digits give a key of 16 bytes. With empty `lengths` this never applies.
+
+    2. Neither the decoded bytes nor the text have an allowed length: refused.
+
+    3. The text could be the key, but could also encode one: refused. 32 letters, for example, are also base64 for 24
+    bytes. A decoded value of any length from 16 bytes on counts too, if the text is clearly encoded or the file has
+    something around it, such as a final newline.
+
+    4. The file has white space or a byte-order mark around the text, which may or may not belong to the key: refused.
+
+    5. Otherwise the file's bytes are the key.
 
     Args:
         data: The file's bytes.
@@ -54,23 +69,23 @@ def _detect_and_decode(data: bytes, text: str, lengths: Sequence[int]) -> bytes:
         lengths: The lengths that the key's type allows; empty for any.
     """
     encoding = "hex"
-    value = from_hex(text)
-    if not value:
+    decoded = from_hex(text)
+    if not decoded:
         encoding = "base64"
-        value = from_base64(text)
+        decoded = from_base64(text)
     nothing_stripped = data == text.encode()
     is_clearly_encoded = encoding == "hex" or text.endswith("=")
-    if len(value) in lengths and (is_clearly_encoded or len(text) not in lengths):
-        return value
+    if len(decoded) in lengths and (is_clearly_encoded or len(text) not in lengths):
+        return decoded
     if lengths and len(text) not in lengths:
-        if value:
-            why = f"the file is {encoding} text for {len(value)} bytes"
+        if decoded:
+            why = f"the file is {encoding} text for {len(decoded)} bytes"
         else:
             why = "the file is text, but not hex or base64"
         raise UsageError("cannot read the key", why, f"such a key has {' or '.join(map(str, lengths))} bytes")
-    looks_encoded = len(value) >= _MIN_ENCODED_KEY_BYTES and (is_clearly_encoded or not nothing_stripped)
-    if len(value) in lengths or looks_encoded:
-        why = f"the file could be {encoding} for {len(value)} bytes, or a key of {len(text)} characters"
+    looks_encoded = len(decoded) >= _MIN_ENCODED_KEY_BYTES and (is_clearly_encoded or not nothing_stripped)
+    if len(decoded) in lengths or looks_encoded:
+        why = f"the file could be {encoding} for {len(decoded)} bytes, or a key of {len(text)} characters"
         raise UsageError("which encoding?", why, f"--encoding {encoding}, or --encoding text")
     if not nothing_stripped:
         why = "the file is text with a newline, spaces or a byte-order mark, which may not be part of the key"

@@ -1,8 +1,12 @@
 """The preconditions for sharing and unsharing a key of a cluster, and for other changes that need its owner.
 
 The key services pass cloudhsm-cli's reports of keys and users, and put the results into their plans. *Coverage* says
-whether every HSM has a key, a user or a share. A key with a quorum needs approvals from its owner and shared users, who
-sign a *bundle* file. See the user guide, cloudhsm_cli-key-share and key-quorum-auth-chsm-cli.
+whether every HSM has a key, a user or a share; it is `FULL` if so. A key's `owners` and `shared` map user names to that
+coverage.
+
+A key with a quorum needs approvals from its owner and shared users, who sign a *bundle* file. Its `manage_quorum`
+applies to changes such as sharing, and its `use_quorum` to using it. See the user guide, cloudhsm_cli-key-share and
+key-quorum-auth-chsm-cli.
 """
 
 from __future__ import annotations
@@ -30,7 +34,7 @@ class ShareInputs(Inputs):
     """The inputs of a step that shares or unshares a key, beside its token."""
 
     reference: str = ""
-    """Empty for a key that an earlier step creates; `new_key` then names it."""
+    """The key-reference of cloudhsm-cli. Empty for a key that an earlier step creates; `new_key` then names it."""
     new_key: str | None = None
     """A key that an earlier step creates, as `class:id:label` with id and label in hex."""
     with_user: str
@@ -130,7 +134,16 @@ def owner_checks(keys: Iterable[ReportedKey | None], user: str) -> tuple[Precond
 
 
 def key_checks(key: ReportedKey, owner: str, wanted: SharingWanted, users: Sequence[HsmUser]) -> list[Precondition]:
-    """Return the preconditions for changing who shares a key; `owner` is the user who logs in."""
+    """Return the preconditions for changing who shares a key.
+
+    The key must belong to `owner` and be on every HSM, and sharing must not exceed `MOST_USERS`. Its manage quorum must
+    be known; it is None if the HSMs disagree. Approvals are required only if something is left to change. Of these
+    requirements, only the bundle file is also listed when it is met.
+
+    Args:
+        owner: The user who logs in.
+        users: All users of the cluster, among whom the approvers are found.
+    """
     name = printable(key.label) or key.reference
     return [replace(check, key_label=name) for check in _key_checks(key, name, owner, wanted, users)]
 
@@ -216,4 +229,13 @@ def approval_checks(key: ReportedKey, users: Sequence[HsmUser], bundle: str) -> 
 
 
 def _failed_precondition(what: str, problem: str, why: str, fix: str, group: str = "") -> Precondition:
+    """Return a precondition that does not hold according to what the HSMs report.
+
+    Args:
+        what: The requirement, as a sentence that should be true.
+        problem: What is wrong, as the headline of the error.
+        why: What the check found.
+        fix: The next step for the operator.
+        group: The problem without the key's name. A long plan shows it once for all keys that have it.
+    """
     return Precondition(what=what, problem=problem, holds=False, grade=Grade.REPORTED, why=why, fix=fix, group=group)
