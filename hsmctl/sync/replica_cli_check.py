@@ -97,8 +97,7 @@ class ReplicaCliChecks(Service):
             deadline=deadline + 1,
         )
         checks = self.use(ReplicaChecks)
-        # Marking new keys builds a new report, whose scope would lose the crypto users who listed keys.
-        report = replace(checks.with_new_keys(report, memory, made_at), scope=report.scope)
+        report = checks.with_new_keys(report, memory, made_at)
         failures = user_failures(cluster_key_listing)
         report = with_key_scopes(report, {cluster.cluster_id: cluster_key_listing.scope}, failures)
         degraded = [hsm for hsm in cluster.hsms if hsm.state is HsmState.DEGRADED and not hsm.creation_failed]

@@ -88,6 +88,11 @@ def test_a_key_that_is_still_being_copied_does_not_agree_yet():
     assert mark_unconfirmed(compared([FIRST], []), ()).verdict == "incomplete"
 
 
+def test_marking_new_keys_keeps_the_reason_why_their_age_may_be_unknown():
+    report = replace(compared([FIRST], []), log_shortcoming="were not read")
+    assert with_new_keys(report, {}, NOW, timedelta(minutes=15)) == report
+
+
 def test_a_key_is_read_again_from_a_replica_that_holds_the_usual_value():
     assert replicas_to_compare(compared([SECOND], [], [FIRST], [FIRST])) == {2}
     assert replicas_to_compare(compared([FIRST], [SECOND])) == set()

@@ -159,5 +159,5 @@ def _with_cells(report: Report, new_cell: Callable[[ComparedKey, int, Cell], Cel
         for row in differences
     ]
     equal_rows = report.rows[len(differences) :]  # the differences are sorted first
-    new_report = build_report(report.readings, [*rows, *equal_rows])
-    return replace(new_report, reads=report.reads, uses=report.uses)
+    judged = build_report(report.readings, [*rows, *equal_rows])
+    return replace(report, rows=judged.rows, verdict=judged.verdict, proved=judged.proved, unproven=judged.unproven)
