@@ -7,7 +7,7 @@ from support.command_run import hsmctl
 from support.status.timeline_world import event, logged
 from support.world import CLUSTER, HSMS, World
 
-from hsmctl.base.errors import Conflict, Denied, ExitCode
+from hsmctl.base.errors import Conflict, Denied, ExitCode, UsageError
 
 
 def busy() -> World:
@@ -53,6 +53,20 @@ def test_if_no_source_is_readable_the_exit_code_says_why() -> None:
     world = World()
     world.trail.error = world.audit.errors[""] = Denied("denied")
     assert hsmctl(world, "timeline").code == ExitCode.DENIED
+
+
+@pytest.mark.parametrize(("audit_error", "code"), [(Denied("denied"), ExitCode.DENIED), (None, ExitCode.PARTIAL)])
+def test_an_unreadable_journal_does_not_count_as_a_source_of_aws(audit_error: Denied | None, code: ExitCode) -> None:
+    def refuse(since=None):
+        raise UsageError("cannot read the journal")
+
+    world = World()
+    world.journal.records = refuse
+    world.trail.error = Denied("denied")
+    world.audit.logs = {HSMS[0]: [logged(1, "CN_GENERATE_KEY")]}
+    if audit_error:
+        world.audit.errors[""] = audit_error
+    assert hsmctl(world, "timeline").code == code
 
 
 def test_a_cluster_without_events_in_any_source_is_not_found() -> None:

@@ -156,13 +156,13 @@ def _cluster_id(session: Session, cluster: str | None) -> str:
 def _exit_code(timeline: Timeline) -> ExitCode:
     """Return 6 if a source is incomplete, or, if no AWS source could be read, the code for the reason.
 
-    `timeline.looked` are all sources, and `unread` the incomplete ones. A source whose error is a Conflict does not
-    know the cluster.
+    `timeline.looked` are all sources, and `unread` the incomplete ones. An AWS source whose error is a Conflict does
+    not know the cluster.
 
     Raises Conflict if there is such a source, and no events were found.
     """
-    errors = [source.error for source in timeline.looked if source.error]
     aws_sources = [source for source in timeline.looked if source.source is not EventSource.JOURNAL]
+    errors = [source.error for source in aws_sources if source.error]
     has_events = bool(timeline.happenings) or any(source.found for source in aws_sources)
     if not has_events and any(isinstance(error, Conflict) for error in errors):
         raise Conflict(
