@@ -98,6 +98,10 @@ class ClientChecks(Service):
     ) -> tuple[ClientFinding, ...]:
         """Return the findings for a host that has already been read.
 
+        The clusters that the host is configured for and its client certificates are always recorded, for `status`. With
+        a connection test, its problems are stored too, and whether the SDK's key availability check makes it refuse
+        keys.
+
         Args:
             connect_until: The monotonic deadline for a connection test. With None there is no test, and the findings
                 are not stored.
@@ -227,6 +231,12 @@ class ClientChecks(Service):
     def _collect_findings(
         self, cluster: Cluster, state: ClientState, connect_until: float | None
     ) -> tuple[ClientFinding, ...]:
+        """Return the findings about a host's configuration and, if it can be tested, its connection.
+
+        A host that serves only other clusters gets the single finding that says so. The connection is tested only if
+        there is a deadline for it, the host has cloudhsm-cli (the component `cli`), and the cluster has a certificate
+        and an ACTIVE HSM.
+        """
         if served := self.other_served_clusters(cluster, state):
             return (self._other_cluster_finding(cluster, state.host, served),)
         findings = self.configuration_findings(cluster, state)
@@ -245,7 +255,15 @@ class ClientChecks(Service):
         connection: ClientFinding,
         deadline: float,
     ) -> tuple[ClientFinding, ...]:
-        """Add the result of the connection test, and before it the client certificates that the cluster rejects."""
+        """Add the result of the connection test, and before it the client certificates that the cluster rejects.
+
+        Certificates are not judged if the host has none and connects anyway. A component whose certificate already has
+        a finding gets no second one. If the test failed and the certificate of cloudhsm-cli is rejected, that rejection
+        becomes the stated cause and the fix of the failure.
+
+        Args:
+            connection: The finding of the connection test.
+        """
         is_connected = connection.level is not FindingLevel.BAD
         if is_connected and not any(certificate_paths(state, cluster.cluster_id).values()):
             return *findings, connection
@@ -337,6 +355,7 @@ class ClientChecks(Service):
 
         def connect() -> int:
             if has_tunnel:  # no login follows, so it does no harm if another cluster answers
+                # Unlike `console.open` below, this does not check which cluster the host serves.
                 with self.connection.console.consoles.open(host, cluster.cluster_id) as console:
                     return len(console.hsms())
             with self.connection.console.open(cluster.cluster_id, host) as console:

@@ -201,18 +201,33 @@ def _gcm_decrypt(token: Token, key: Key, data: bytes, mechanism: Mechanism) -> b
 
 
 def _rsa_encrypt(token: Token, key: Key, parts: Iterable[bytes], options: CipherOptions) -> bytes:
-    padding = _PKCS1_PADDING
+    """Encrypt one RSA block, on the token or on this machine.
+
+    It is done here, with the key's public values, in two cases. One is a private key that may decrypt: tokens do not
+    encrypt with private keys. The other is a public key that may encrypt, if `options.local_padding` asks for OAEP to
+    be computed here. Everything else goes to the token, including a key without that permission, so that the token's
+    refusal is reported.
+
+    `key.attributes` has the names of the boolean attributes that are true.
+    """
+    padding_bytes = _PKCS1_PADDING
     if options.algorithm == "rsa-oaep":
-        padding = 2 * hash_size(options.digest) + 2
-    data = _read_limited(parts, options, _modulus_size(key) - padding)
+        padding_bytes = 2 * hash_size(options.digest) + 2
+    data = _read_limited(parts, options, _modulus_size(key) - padding_bytes)
     # A private key does not encrypt on the token: its public values are used here, if it may decrypt the result.
-    use = "decrypt" if key.identity.object_class is ObjectClass.PRIVATE else "encrypt"
-    if use in key.attributes and (options.local_padding or use == "decrypt"):
+    required_use = "decrypt" if key.identity.object_class is ObjectClass.PRIVATE else "encrypt"
+    if required_use in key.attributes and (options.local_padding or required_use == "decrypt"):
         return rsa_encrypt(token.objects.values(key), options.rsa(), data)
     return _run_on_token(token, "encrypt", key, data, options.rsa()).data
 
 
 def _rsa_decrypt(token: Token, key: Key, parts: Iterable[bytes], options: CipherOptions) -> bytes:
+    """Decrypt one RSA block; raise Conflict if the data has another length than the modulus.
+
+    Normally the token removes the padding. With `options.local_padding` it computes only raw RSA, and OAEP is removed
+    here, which allows hashes that the token lacks. If that padding is invalid, all pairs of OAEP hash and MGF1 hash are
+    tried, only so that the error can name the options that would work.
+    """
     size = _modulus_size(key)
     data = read_at_most(parts, size)
     if key.bits and len(data) != size:

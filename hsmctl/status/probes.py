@@ -32,6 +32,7 @@ class Probes:
     clock: Clock
     regions: Sequence[RegionCollector]
     pacing: Pacing
+    """The limiter of the rate of requests to AWS, used here only for its own metrics."""
     exporters: Sequence[str]
     """The addresses of all exporters that share the clusters; empty if this is the only one."""
     _free_waits: Semaphore = field(default_factory=lambda: Semaphore(WAITING))
@@ -105,7 +106,20 @@ class Probes:
     def _probe_families(
         self, labels: Mapping[str, str], listing: Sequence[Collected | None], readings: Sequence[Collected | None]
     ) -> tuple[MetricFamily, ...]:
-        """Build the answer to a probe. None in `listing` or `readings` is a first reading that has not ended."""
+        """Return the metrics that answer a probe: `hsmctl_probe_success`, and the gauges of the clusters.
+
+        A reading's `read` says whether AWS answered, and its `status` is None if the cluster was not read or not found.
+        None in place of a reading means that the first one has not ended. The probe succeeds if every cluster has a
+        status, and the listing, if one was asked for, was read.
+
+        The reported age is that of the oldest reading of a cluster, or of the listing if there are no clusters.
+        Counters (`family.counts`) are left out: they count an exporter's collections, which a probe does not track.
+
+        Args:
+            labels: The Prometheus labels of the region.
+            listing: The reading of the region's list of clusters; empty for a probe of one cluster.
+            readings: One entry for each cluster that the probe covers.
+        """
         statuses = [reading.status for reading in readings if reading and reading.status]
         succeeded = len(statuses) == len(readings) and all(reading and reading.read for reading in listing)
         success = MetricFamily("hsmctl_probe_success", "Whether the target was found and read.", ((labels, succeeded),))

@@ -1,7 +1,8 @@
 """The check for last copies before HSMs are deleted: when the change is planned, and again before each deletion.
 
-A *last copy* is a key or user that only the HSMs to be removed have. This file gathers the facts, with a new sync check
-and the problems that earlier checks have left open. `rules/last_copy.py` judges them.
+A *last copy* is a key or user that only the HSMs to be removed have. This file gathers the facts, and
+`rules/last_copy.py` judges them. The facts come from a new sync check and from earlier ones. The stored result of a
+check is an *observation*, and a finding that no later observation has closed is an *open problem*.
 
 A key or user is *uneven* if only some HSMs have it, or have it with that value or role. *Unlisted owners* are crypto
 users as whom hsmctl has not logged in, so that their keys show only in CloudWatch's counts. A *waiver* is the
@@ -129,6 +130,10 @@ class _LastCopySearch:
 
     It runs a sync check. If a key or user is not on every HSM, it reads the HSMs one by one, once, to see where it is.
     While AWS may still be copying a key, it pauses and checks again.
+
+    That reading keeps the users of each HSM in `_users_by_hsm`. What it finds about keys is stored as an observation,
+    and so comes back through `_open_problems`. `_failure` and `_obstacle` are set along the way, and end up in the
+    result.
     """
 
     def __init__(self, service: RemovalCheck, cluster: Cluster, leaving: Collection[str]) -> None:
@@ -144,31 +149,35 @@ class _LastCopySearch:
         """Search until nothing is at risk, or waiting cannot help.
 
         Each round runs a sync check and takes the uneven keys and users from it. One that is seen on an HSM that
-        remains is safe from then on; the others are at risk. The HSMs are read one by one at most once: as soon as a
-        problem is not just a new key that is being copied, or after `PAUSES` pauses. A problem that only this reading
-        reveals is ignored in that round.
+        remains is safe from then on; the others are at risk. A key that first appears after the first round is ignored
+        for `PAUSES` (3) rounds, because a busy cluster is always copying some key.
+
+        The HSMs are read one by one at most once: as soon as a problem is not just a new key that is being copied, or
+        after `PAUSES` pauses. The problems are then loaded again, now with the HSMs that hold each key. A problem that
+        only this reading reveals is ignored in that round.
 
         The search pauses and repeats only while AWS may still be copying every key at risk. It ends at the shortest
         wait that `allowed_pauses` grants any of them, or when a check could not see all keys.
 
         If there are unlisted owners, an HSM to be removed that has missed a key is a risk too, because it may also have
-        a key of theirs that the others lack.
+        a key of theirs that the others lack. `owners_to_list`, the users whose passwords could settle the question, are
+        then all unlisted owners. Otherwise they are those whose listing could locate a key at risk.
         """
         began = self._service.clock.now()
-        first_listed: dict[str, int] = {}  # by key reference, after how many pauses
+        first_round_by_key: dict[str, int] = {}  # by key reference, after how many pauses
         safe_ids: set[str] = set()  # the problems whose key or user was seen on an HSM that remains
         has_read_each_hsm = False
         for pauses in count():
             report = self._check()
             for key in report.evidence.keys or ():
-                first_listed.setdefault(key.reference, pauses)
+                first_round_by_key.setdefault(key.reference, pauses)
             # A busy cluster is always copying some key, so a key that appears during the search counts only later.
-            just_made = {
+            recently_created = {
                 reference
-                for reference, first_pause in first_listed.items()
+                for reference, first_pause in first_round_by_key.items()
                 if first_pause and pauses - first_pause < PAUSES
             }
-            uneven = self._uneven_problems(report, just_made)
+            uneven = self._uneven_problems(report, recently_created)
             are_new = all(problem.finding.is_new for problem in uneven)
             if not has_read_each_hsm and (pauses >= PAUSES or not are_new):
                 has_read_each_hsm = True
@@ -176,7 +185,7 @@ class _LastCopySearch:
                 uneven_ids = {problem.finding.problem_id for problem in uneven}
                 uneven = [
                     problem
-                    for problem in self._uneven_problems(report, just_made)
+                    for problem in self._uneven_problems(report, recently_created)
                     if problem.finding.problem_id in uneven_ids
                 ]
             safe_ids.update(problem.finding.problem_id for problem in uneven if self._is_safe(problem, report))
@@ -208,7 +217,12 @@ class _LastCopySearch:
         )
 
     def _check(self) -> CoverageReport:
-        """Run the deepest sync check possible: users need only a client host, keys also a stored login."""
+        """Run the deepest sync check possible: users need only a client host, keys also a stored login.
+
+        The level CONTROL reads from AWS, HOST runs cloudhsm-cli without a login, and LOGIN lists keys as a crypto user.
+        If the check fails, the result is a report that has only the error. An incomplete check sets `_failure` if it
+        was meant to list keys; otherwise its failures are only logged.
+        """
         cluster = self._cluster
         levels = {EvidenceLevel.CONTROL}
         if self._service.connection.host_names(cluster):
@@ -227,12 +241,17 @@ class _LastCopySearch:
             _logger.warning("could not check fully for a last copy: %s", "; ".join(report.evidence.failures.values()))
         return report
 
-    def _uneven_problems(self, report: CoverageReport, just_made: Collection[str]) -> list[OpenProblem]:
-        """Return the open problems that a removal can turn into a loss, except for the keys in `just_made`."""
+    def _uneven_problems(self, report: CoverageReport, recently_created: Collection[str]) -> list[OpenProblem]:
+        """Return the open problems that a removal can turn into a loss.
+
+        Args:
+            recently_created: The references of keys to ignore.
+        """
         problems = uneven_copies(self._open_problems(report), report.evidence, len(self._leaving))
-        return [problem for problem in problems if _reference(problem.finding) not in just_made]
+        return [problem for problem in problems if _reference(problem.finding) not in recently_created]
 
     def _open_problems(self, report: CoverageReport) -> Sequence[OpenProblem]:
+        """Return the cluster's open problems, without locations of users that may rest on outdated counts."""
         observations = self._observations(report)
         return without_outdated_holders(
             open_problems(observations, self._cluster, self._service.clock.now()), observations

@@ -153,7 +153,15 @@ class ServiceHost:
         )
 
     def service(self, integration: Integration) -> ServiceState:
-        """Read the state, processes and worker limits of the integration's service; empty if it has no service."""
+        """Read the state, processes and worker limits of the integration's service; empty if it has no service.
+
+        Each process is searched for the HSM library among its mapped files. For CloudHSM's JCE provider, any file with
+        `cloudhsm` in its path counts. Worker limits are read only for web servers and proxies (`SERVERS`).
+
+        Args:
+            integration: The recorded set-up of one product on this host, with the name of its service in `unit`, its
+                HSM library in `module`, and its configuration folder in `home`.
+        """
         if not integration.unit:
             return ServiceState()
         facts = self._query(
@@ -178,7 +186,12 @@ class ServiceHost:
         )
 
     def run(self, command: HostCommand) -> None:
-        """Run a command. Its output goes to a file, because a daemon that it starts could keep a pipe open."""
+        """Run a command as its user, with a time limit. If it fails, the error has the start of its output.
+
+        The output goes to a temporary file, because a daemon that the command starts could keep a pipe open. The script
+        opens that file for writing as descriptor 3 and for reading as 4, and unlinks it at once, so that nothing stays
+        behind. The command gets it only as standard output and standard error.
+        """
         self.shell.run(
             command.says,
             'said=$(mktemp); exec 3>"$said" 4<"$said"; rm "$said"',

@@ -59,6 +59,13 @@ class CertificateChain:
     def fault(self, now: datetime, new_levels: int = 0) -> str:
         """Return why clients would reject the chain; empty if no reason is found.
 
+        A chain that ends before a root is a fault only if an unused certificate has the missing issuer's name, but did
+        not sign. The validity period of the first certificate is not checked.
+
+        Each issuer must be valid at `now`, must not have signed the certificate below it with MD5 or SHA-1, and must be
+        a CA whose key usage, if any, allows signing certificates. A root of X.509 version 1 counts as a CA, because
+        that version has no extensions. Finally, the issuers below it plus `new_levels` must not exceed its path length.
+
         Args:
             new_levels: The CA levels to add for the path length check: 1 if the first certificate is about to issue a
                 leaf certificate, 2 if it is about to issue a CA certificate.
@@ -66,6 +73,7 @@ class CertificateChain:
         top = self.path[-1]
         if self.missing_issuer and any(certificate.subject == top.issuer for certificate in self.unused):
             return f"{_name(top)} was not signed by the key of the given {self.missing_issuer}"
+        # `issuer` is `self.path[index + 1]`, so `self.path[index]` is the certificate that it has signed.
         for index, issuer in enumerate(self.path[1:]):
             constraints = extension(issuer, x509.BasicConstraints)
             usage = extension(issuer, x509.KeyUsage)
@@ -75,8 +83,8 @@ class CertificateChain:
             digest = self.path[index].signature_hash_algorithm
             if digest and digest.name in ("md5", "sha1"):
                 return f"{_name(self.path[index])} is signed with {digest.name}"
-            old_root = issuer.version is x509.Version.v1 and is_root(issuer)
-            is_ca = is_authority(issuer) or old_root
+            is_v1_root = issuer.version is x509.Version.v1 and is_root(issuer)
+            is_ca = is_authority(issuer) or is_v1_root
             if not is_ca or (usage and not usage.key_cert_sign):
                 return f"the issuer {_name(issuer)} is not a CA certificate"
             # Self-issued certificates do not count towards a path length.

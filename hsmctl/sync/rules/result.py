@@ -1,11 +1,13 @@
 """Joins what a sync check has found into its final verdict, sentence and exit code.
 
 There are two kinds of result. An `EvidenceResult` judges a real cluster by what AWS and a client host report. A
-`ComparisonResult` compares HSMs or tokens that were read separately. `checks.py` starts with a plain result, and each
-`with_…` function returns it with one more aspect: the clusters behind the tokens, or a requirement such as
-`--min-copies`.
+`ComparisonResult` compares *replicas*, which are HSMs or PKCS#11 tokens whose keys were listed separately. `checks.py`
+starts with a plain result, and each `with_…` function returns it with one more aspect: the clusters behind the tokens,
+or a requirement such as `--min-copies`.
 
-The exit code NO (1) means that something is wrong, and PARTIAL (6) that something could not be checked.
+The exit code NO (1) means that something is wrong, PARTIAL (6) that something could not be checked, and UNKNOWN (3)
+that there was no answer. A crypto user sees only some of an HSM's keys, so a check may cover fewer keys than exist. The
+keys that it covers are its *scope*.
 """
 
 from __future__ import annotations
@@ -127,19 +129,30 @@ def with_listed_keys(result: ComparisonResult, required: Mapping[str, RequiredUs
 def with_requirements(result: ComparisonResult, requirements: Requirements) -> ComparisonResult:
     """Return the result under the baseline, --min-copies, --require and --require-scope.
 
-    Sentences about unmet requirements are put before the result's own.
+    A baseline is a saved list of keys that must all still exist unchanged. `requirements.copies` is the number of HSMs
+    or tokens that must hold each key. A token that stands for a cluster counts once for each HSM with the key, so
+    copies are not counted if the evidence of a cluster could not be read.
+
+    A key that is missing, changed or has too few copies gives the exit code NO. It gives only PARTIAL if a replica or
+    some of its objects could not be read, because the key may be there. Sentences about such keys are put before the
+    result's own.
+
+    Two requirements make a passing check PARTIAL without adding a sentence: `proved`, if some keys were not verified
+    cryptographically on every replica, and `full_scope`, if a replica may have objects that the check could not see.
     """
     report = result.report
-    # If a replica or some of its objects could not be read, a key that seems missing may be there.
-    missing_code = ExitCode.PARTIAL if report.unreadable or report.unread_keys != report.user_failures else ExitCode.NO
+    # `unread_keys` is `user_failures` plus a sentence for each replica that refused to return some of its objects., a key that seems missing may be there.
+    missing_key_exit_code = (
+        ExitCode.PARTIAL if report.unreadable or report.unread_keys != report.user_failures else ExitCode.NO
+    )
     if requirements.baseline:
-        result = _with_baseline(result, requirements.baseline, missing_code)
+        result = _with_baseline(result, requirements.baseline, missing_key_exit_code)
     if requirements.copies and not result.clusters_error:
         clusters = [cluster.report for cluster in result.clusters]
         result = replace(result, scarce=find_scarce_keys(report, requirements.copies, clusters))
         if result.scarce:
             says = f"{pluralize(len(result.scarce), 'key')} with fewer than {requirements.copies} copies"
-            result = _add_failure(result, [says], missing_code)
+            result = _add_failure(result, [says], missing_key_exit_code)
         elif clusters and result.exit_code is ExitCode.OK:
             result = replace(result, says=f"No key has fewer than {requirements.copies} copies. {result.says}")
     lacks_proof = requirements.proved and report.unproven > 0
@@ -149,14 +162,20 @@ def with_requirements(result: ComparisonResult, requirements: Requirements) -> C
     return result
 
 
-def _with_baseline(result: ComparisonResult, baseline: Baseline, missing_code: ExitCode) -> ComparisonResult:
+def _with_baseline(result: ComparisonResult, baseline: Baseline, missing_key_exit_code: ExitCode) -> ComparisonResult:
     """Return the result with its changes since the baseline.
 
-    The keys of a user who could not be listed now are not called missing; they make the check incomplete. If no
-    replica could be read, nothing is compared.
+    If no replica could be read, nothing is compared, and the check is PARTIAL. So it is if the baseline has keys of a
+    crypto user who could not list them now (`unread_users`); those keys are not called missing. Any other key that is
+    gone or has another value fails the check. A user with keys of whom the baseline has nothing (`uncovered_users`) is
+    only mentioned.
+
+    `key_scopes` says for each cluster which crypto users listed their keys (`listed_by`) and which did not
+    (`unlisted`), and whether that covers every key (`complete`). `baseline.further_keys` has, by user name, the keys of
+    users other than the replicas' own.
 
     Args:
-        missing_code: The exit code if keys are missing or changed.
+        missing_key_exit_code: The exit code if keys are missing or changed.
     """
     if len(result.report.unreadable) == len(result.report.readings):
         return _add_failure(result, ["No keys were compared with the baseline"], ExitCode.PARTIAL)
@@ -174,7 +193,7 @@ def _with_baseline(result: ComparisonResult, baseline: Baseline, missing_code: E
         result = _add_failure(result, [says], ExitCode.PARTIAL)
     if not changes.kept:
         says = f"{len(changes.gone):,} missing and {len(changes.changed):,} changed since the baseline"
-        result = _add_failure(result, [says], missing_code)
+        result = _add_failure(result, [says], missing_key_exit_code)
     if changes.uncovered_users:
         result = replace(
             result, says=f"{result.says}. The baseline has no keys of {user_names(changes.uncovered_users)}"
@@ -183,7 +202,7 @@ def _with_baseline(result: ComparisonResult, baseline: Baseline, missing_code: E
 
 
 def _add_failure(result: ComparisonResult, sentences: Sequence[str], code: ExitCode) -> ComparisonResult:
-    """Return the result with these sentences put first, and with this exit code unless its own is worse."""
+    """Return the result with these sentences put first, and with this exit code in place of OK or PARTIAL."""
     if result.exit_code not in (ExitCode.OK, ExitCode.PARTIAL):
         code = result.exit_code
     return replace(result, says=". ".join([*sentences, result.says]), exit_code=code)
@@ -226,6 +245,11 @@ def _joined_verdict(comparison: SyncVerdict, evidence: set[SyncVerdict]) -> Sync
 
 
 def _joined_exit(comparison: ExitCode, evidence: set[ExitCode]) -> ExitCode:
+    """Return the overall exit code from that of the comparison and those of the clusters.
+
+    A cluster with NO decides. Any other failure of a cluster means that it was not fully checked, which makes a passing
+    comparison PARTIAL.
+    """
     if ExitCode.NO in evidence:
         return ExitCode.NO
     if comparison is ExitCode.OK and evidence - {ExitCode.OK}:
