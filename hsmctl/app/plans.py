@@ -76,13 +76,22 @@ _NEXT_BY_NOUN: Mapping[str, Command] = {
 def next_command(session: Session, plan: Plan, step_results: Mapping[str, str]) -> str:
     """Return the command that shows or continues the work of a finished plan.
 
-    The tables above give the default. It is replaced where it could not work or would show the wrong thing. After a
-    change of keys without a cluster, the command lists the token's keys, or all tokens. In a real cluster without an
-    entry under `tokens`, it is `sync check`. If a change has cost a user its MFA key or quorum registration, it is the
-    command that restores that.
+    The tables above give the default. It is replaced where it could not work or would show the wrong thing, depending
+    on the plan's `noun`, the command group that made it:
 
-    A plan's `subject` is what it changes: a token's name, "client-HOST" for one client host, or "clients" for several.
-    A plan without an `account` does not involve AWS.
+    `key`: without a cluster, the command lists the keys of the token that was changed, or all tokens if the context
+    lacks that one. With a cluster it is `sync check`, unless the context has tokens or is the lab, whose HSMs are
+    tokens (`hsms_are_tokens`).
+
+    `kms`: after a change of KMS keys, it lists those instead of the key stores.
+
+    `user`: if the change has cost a user its MFA key or quorum registration, it is the command that restores that.
+
+    `client`: a plan without an AWS `account` has only installed packages for key operations, and gets `token list`.
+    Otherwise the default `client check` gets the cluster of the last step, and the host if the plan was for one. The
+    plan's `subject` is "client-HOST" for one client host, and "clients" for several.
+
+    After a backup was copied, the command gets the region of the copy.
 
     Args:
         step_results: The results of the plan's steps, such as the id of a new cluster.
@@ -119,7 +128,12 @@ def next_command(session: Session, plan: Plan, step_results: Mapping[str, str]) 
 
 
 def playbook_of(connection: Connection, noun: str) -> Playbook:
-    """Return the playbook that runs the steps of a noun's plans."""
+    """Return the playbook that runs the steps of a noun's plans; raise Conflict for an unknown noun.
+
+    Three things are added to every playbook: the step that saves settings; the `surroundings`, by which a resumed
+    operation notices that a host, token or setting has come to mean something else; and a new check of stored problems
+    afterwards.
+    """
     if noun not in _PLAYBOOKS:
         raise Conflict(f"an operation of {noun}", "this version of hsmctl cannot resume it", "use the newer hsmctl")
     module, name = _PLAYBOOKS[noun]

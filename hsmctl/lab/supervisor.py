@@ -125,7 +125,22 @@ def _open_configuration(lab: LabFolder, options: Options) -> tuple[LabConfigurat
 
 
 class _Parts:
-    """The components of a lab, wired together. Callbacks that would form a cycle are assigned afterwards."""
+    """The components of a lab, wired together. Callbacks that would form a cycle are assigned afterwards.
+
+    The HSMs: `fleet` runs their processes, `audit` keeps their audit logs, `workload` runs optional sample applications
+    against them, and `sampler` measures them for CloudWatch. `clients` are the client hosts.
+
+    AWS: `cloudhsm` is the CloudHSM API, and `network` the emulated network, which also makes the HSMs refuse the hosts
+    that it blocks. `GroupRules` and `NetworkChanges` keep users' changes to that network. `history` generates a past
+    day of events for a demo.
+
+    `router` passes each AWS request to the first that applies: a service that the lab emulates as a whole, a handler of
+    one operation (a "gap" in moto, keyed by service and operation), or `moto`.
+
+    Faults: `injector` injects and clears them, `ActiveFaults` stores them, and `Effects` says what they do to the HSMs.
+    `TamperedService`, `ZonedService`, `SubnetFaults` and `ManyInterfaces` alter AWS's answers while certain faults are
+    active.
+    """
 
     def __init__(self, lab: LabFolder, configuration: LabConfiguration) -> None:
         active_faults = ActiveFaults(lab.faults)
@@ -293,7 +308,15 @@ def _serve(
     lock_descriptor: int,
     announce: Callable[[], None],
 ) -> None:
-    """Run the lab until `stopping` is set or the locked folder is deleted."""
+    """Run the lab until `stopping` is set or the locked folder is deleted.
+
+    It starts the gateway and the client hosts, waits for the HSMs, and applies the faults that were active before a
+    restart. It then writes its process id and port to the file `lab.supervisor`, and announces that it is ready. From
+    then on, each tick clears the faults whose time has passed (`heal`) and measures the HSMs that are due.
+
+    Two control calls are added here: `calls` returns the number of AWS requests by operation, and `skip` moves the
+    clock.
+    """
     control = SupervisorCalls(
         lab,
         parts.fleet,

@@ -81,14 +81,17 @@ class LabRunner(Service):
         An empty lab has subnets and a client host, but no cluster. A lab that has only clusters of other names is
         started, and they stay as they are.
 
-        Raises:
-            Conflict: a lab with other options exists, its cluster is in a final state, or a fault keeps an HSM from
-                becoming ACTIVE.
-            Unreachable: the process of an HSM is not running.
+        Otherwise plans are made and run until the cluster is complete. Seed keys are normally created just before the
+        second HSM, which gets them as a clone; a cluster with one HSM gets them at the end. Finally, every HSM's
+        process must be running, and the client host is configured for the cluster (`equip`).
+
+        Raises Conflict if a lab with other options exists, its cluster is in a final state, or a fault keeps an HSM
+        from becoming ACTIVE. Raises Unreachable if the process of an HSM is not running.
         """
         status = self._program.start(options)
         yield f"AWS endpoint of the lab: {status.endpoint_url}"
         for node in status.nodes:
+            # Objects that a killed HSM process left unfinished are set aside when it starts again.
             if node.quarantined:
                 yield f"{node.hsm_id} has {pluralize(node.quarantined, 'unfinished object')} in quarantine"
         if empty:

@@ -72,6 +72,7 @@ def check(session: Session) -> int:
         for name, context in contexts.items()
         for problem in find_problems(context, session.environ)
     ]
+    # A note is a missing file that a later command will create; it is only a warning.
     errors = [(problem.key, problem.why, problem.fix) for problem in findings if not problem.is_note]
     notes = tuple(f"{problem.key}: {problem.why}" for problem in findings if problem.is_note)
     if waivers := [waiver for context in contexts.values() for waiver in context.waivers]:
@@ -144,7 +145,7 @@ CHECK: View[ConfigChecked] = View(
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TokenSettings:
-    """One PKCS#11 token of a context."""
+    """One PKCS#11 token of a context. `module` is its library, in which `label`, `serial` or `slot` selects it."""
 
     name: str
     module: str
@@ -156,6 +157,7 @@ class TokenSettings:
     """Client host on which the library is; empty for this machine."""
     init_parameters: str = ""
     cluster: str
+    """The CloudHSM cluster to which the library connects; empty for any other token."""
     site: str
     user: str
     password: str | None
@@ -198,7 +200,10 @@ class AccountSettings:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ClusterSettings:
-    """The settings of one cluster that override the context's; null and empty values are inherited."""
+    """The settings of one cluster that override the context's; null and empty values are inherited.
+
+    Fields that `ContextDetails` has too mean the same as there.
+    """
 
     cluster: str
     """Its ID or Name tag."""
@@ -210,19 +215,22 @@ class ClusterSettings:
     crypto_users: tuple[str, ...] | None
     count_only_users: tuple[str, ...]
     retired_users: tuple[str, ...] = ()
+    """The users who are meant to stay locked."""
     customer_ca: str | None
     clients: tuple[str, ...] | None
     count_only: bool | None
+    """Whether comparing AWS's key counts is enough as the sync check, if the cluster has no client host."""
     min_hsms: int | None
     min_azs: int | None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class WaiverSettings:
-    """One accepted finding of the posture check."""
+    """One finding of the posture check, a security audit, that is accepted until a date."""
 
     rule: str
     about: str
+    """A pattern for what the waiver covers, such as a cluster, a key's label or a user."""
     reason: str
     until: str
 
@@ -233,6 +241,7 @@ class ContextDetails:
 
     name: str | None
     kind: str
+    """aws, or lab for the context of hsmctl's local emulator."""
     emulator: bool = False
     """Whether it is an ordinary context whose endpoint is a lab."""
     profile: str | None
@@ -250,9 +259,12 @@ class ContextDetails:
     admin_keys: Mapping[str, str] = field(default_factory=dict)
     """The path or pkcs11: URI of each admin's key for MFA and approvals."""
     crypto_users: tuple[str, ...]
+    """The crypto users besides `user` whose keys a sync check must list."""
     count_only_users: tuple[str, ...]
+    """The crypto users whose keys need not be listed, and are compared by count."""
     customer_ca: str | None
     hardware_roots: tuple[str, ...]
+    """The files of the AWS and manufacturer root certificates, which verify HSMs."""
     subnets: Mapping[str, str]
     tokens: tuple[TokenSettings, ...]
     clients: tuple[ClientSettings, ...]
@@ -260,18 +272,23 @@ class ContextDetails:
     """The settings of single clusters."""
     ssh_config: str | None
     deep_allow: tuple[str, ...]
+    """Label patterns of the keys that `sync check --deep` may use in test operations."""
     state: str | None
     """The S3 location of the state that a team shares; null if the state is local."""
     canary: bool
+    """Whether `sync canary` may create and delete test keys."""
     managed_by: str | None
+    """The tool that manages the clusters, such as terraform; plans then warn of drift."""
     waivers: tuple[WaiverSettings, ...]
     update_clients: bool = False
     protect: bool
+    """Whether changes are refused unless --break-glass gives a reason."""
     read_only: bool
     price_per_hour: str | None
     """USD per HSM, a decimal number as text."""
     ui: Ui
     config: str
+    """The path of the configuration file."""
     state_folder: str
     lab_home: str
 
@@ -522,6 +539,7 @@ def init(session: Session) -> int:
         for mistake in mistakes:
             if flags.region and mistake.key == "region":  # a missing profile can still be created
                 raise UsageError("--region", mistake.why, "write the region like eu-central-1")
+        # The examples before `account_id` are cut off, since the new context has its own header, profile and region.
         examples = EXAMPLE[EXAMPLE.index("# account_id") :].replace("[context.prod", f"[context.{context.name}")
         with edit_config(config_file, session.environ) as file:
             if file.text:

@@ -128,8 +128,15 @@ class ConfigFile:
     def set(self, context: str, settings: Mapping[str, str], *, add: bool = False, like: str = "") -> None:
         """Set values by dotted key, each as it is typed. A new client, token or cluster section is created.
 
+        The key `cluster.NAME.name` is special: it renames that section. Any other text is converted to the setting's
+        type (`key.kind`) and validated. Keys that begin with `ui` belong to the terminal UI, not to the context.
+
+        Changing a `user` without its `password` in the same call adds a warning. Keys that conflict with the new one
+        are removed: setting `clients.app1.exec` removes that client's `host`, `user` and `port`.
+
         Args:
-            add: Whether a list is extended instead of replaced.
+            add: Whether a list is extended instead of replaced. A command line, though stored as a list, is always
+                replaced.
             like: The cluster section of which a new one starts as a copy.
         """
         for name, text in settings.items():
@@ -167,7 +174,12 @@ class ConfigFile:
         self._add_table((*path, len(self._member_names(context, "waivers"))), values)
 
     def unset(self, context: str, name: str) -> None:
-        """Remove a setting, or a whole client, token or cluster; also a key that hsmctl does not know."""
+        """Remove a setting, or a whole client, token or cluster; also a key that hsmctl does not know.
+
+        A known setting that is not set is ignored. An unknown key that the file lacks, or a member that does not exist,
+        raises UsageError. A removed client is also taken off the `clients` lists of the clusters. Tables and lists that
+        become empty are removed, but the context itself stays.
+        """
         key = parse_key(name)
         path = self._path_of(context, key)
         removed_value = self._value(path)
@@ -428,8 +440,10 @@ def _check_value(key: SettingKey, value: object, path: Path) -> None:
 def _new_problems(before: ConfigFile, after: ConfigFile, environ: Mapping[str, str]) -> Iterator[str]:
     """Yield a warning for each new problem that may be resolved later, such as a missing file.
 
-    Raises UsageError if a change has made a setting wrong. A file that was already invalid only gets a warning, so that
-    it can be corrected step by step.
+    Those are the problems whose cause may lie in another file, a program or an AWS profile (`is_outside`), and missing
+    files that a later command will create (`is_note`). Any other new problem means that the change has made a setting
+    wrong, and raises UsageError. A file that was already invalid only gets a warning, so that it can be corrected step
+    by step.
     """
     try:
         old_contexts = before.contexts()

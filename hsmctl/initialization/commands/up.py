@@ -158,6 +158,8 @@ def up(
     if str(texts["csr_out"]) == "-":
         fix = "name a file; " + Command("cluster init csr", cluster=name) + " prints the CSR later"
         raise UsageError("--csr-out -", "the step that writes it may run in a resumed operation", fix)
+    # `authority` describes the CA that signs the CSR: its kind under `ca`, and its files. `identity` has the root
+    # certificates that verify the hardware.
     csr_out = ""
     if authority.get("ca") == "offline":
         csr_out = absolute(str(texts["csr_out"] or f"{name}.csr"))
@@ -172,6 +174,7 @@ def up(
     runs_here = not options.dry_run and session.hand_over is None
     service = connection.use(ClusterUp)
     operations = connection.operations
+    # An initialized cluster can be taken over until it is activated. The result or error then begins with that.
     if existing := service.find_any(name):
         session.out.risk = takeover_warning(existing)
     if runs_here and (earlier := _resume_or_abandon(connection, request)):
@@ -180,6 +183,7 @@ def up(
         events = operations.resume(earlier.operation_id, session.playbook(connection, NOUN), confirmed=True)
         return _finish(session, earlier.plan, events, None, save=options.save)
     plan = service.plan(request)
+    # No step is missing, so nothing is confirmed; only the checks run, and new settings are saved or suggested.
     if runs_here and not plan.steps:
         check_preconditions(operations.with_preconditions(plan))
         warnings = (*plan.warnings, *settle_settings(session, plan, save=options.save))
@@ -195,8 +199,9 @@ verbs = (up,)
 def _resume_or_abandon(connection: Connection, request: UpRequest) -> Operation | None:
     """Return the interrupted operation to resume, if there is one with the same options.
 
-    An interrupted operation is abandoned if the cluster has changed since, or if the options differ and a new plan can
-    take over without buying anything twice. Otherwise it stays open, and blocks the new plan.
+    An interrupted operation is abandoned if the cluster has changed since (`is_overtaken`), or if the options differ
+    and a new plan can take over without buying anything twice (`may_replace`). Otherwise it stays open, and blocks the
+    new plan.
     """
     resumption = connection.use(UpResumption)
     earlier = resumption.find_interrupted(request.name)
@@ -243,7 +248,9 @@ def _show_result(
 
     Args:
         step_results: What the steps returned. `sync_check` is the verdict of the last step, and `csr_file` the path of
-            an exported CSR. The keys named by the imported constants hold warnings.
+            an exported CSR. Other keys hold warnings: `NOT_SET_UP` plus a host's name says why that host was not set
+            up, `KEYS_UNCHECKED` why the sync check listed no keys, and `PASSWORDS_REFUSED` and `USERS_ABSENT` what to
+            do about refused passwords and missing crypto users.
     """
     cluster = session.connection.account.cluster(cluster_id)
     result = UpResult(
