@@ -141,7 +141,7 @@ def with_requirements(result: ComparisonResult, requirements: Requirements) -> C
     cryptographically on every replica, and `full_scope`, if a replica may have objects that the check could not see.
     """
     report = result.report
-    # `unread_keys` is `user_failures` plus a sentence for each replica that refused to return some of its objects., a key that seems missing may be there.
+    # `unread_keys` is `user_failures` plus a sentence for each replica that refused to return some of its objects.
     missing_key_exit_code = (
         ExitCode.PARTIAL if report.unreadable or report.unread_keys != report.user_failures else ExitCode.NO
     )
