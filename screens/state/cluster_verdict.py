@@ -1,13 +1,15 @@
 """Puts the state of a cluster into the mark, word and sentence that the screens' banners show.
 
-The input is a `FleetState`, the UI's snapshot of one context and region, with the problems that `status` has found. An
+A verdict is, for example, the mark ✓, the word "healthy" and the sentence "No problems found on 3 HSMs in 2 AZs". The
+input is a `FleetState`, the UI's snapshot of one context and region, with the problems that `status` has found. An
 *area* is one aspect of a cluster (HSMs, key sync, users, network, backups, certificates) and has its own mark.
 `last_known` condenses the verdicts for the next start of the UI.
 
-A `Mark` is a status symbol such as ✓; a lower `rank` is worse. `sign_of(subject, known, seen)` returns the mark of the
-worst known problem that the predicate `subject` selects, or `seen` if that is worse, and turns a pass into "not
-checked" if the problems are outdated. `screen_of` names the screen with a problem's details. A problem has a
-`sync_finding` if a sync check has found it.
+A `Mark` is a status symbol; a lower `rank` is worse. UNPROVEN means "not checked", and `NO_FINDING` is a pass.
+`sign_of(subject, known, seen)` returns the mark of the worst known problem that the predicate `subject` selects, or
+`seen` if that is worse. It turns a pass into "not checked" if the problems are outdated.
+
+`screen_of` names the screen with a problem's details. A problem has a `sync_finding` if a sync check has found it.
 """
 
 from __future__ import annotations
@@ -74,10 +76,15 @@ _OUTDATED = VerdictText(Mark.UNPROVEN, "outdated", "The status is not current. P
 def cluster_verdict(cluster: Cluster, fleet: FleetState) -> VerdictText:
     """Return the verdict; it is healthy only when every source has answered and the keys were checked.
 
+    `causes_of` returns the problems, worst first, without those that only follow from another. `cluster_mark` is the
+    mark of the worst; without problems it is a pass only if the status is current and the keys were checked.
+
     The first case that applies decides: the lab is stopped; anyone could still set the first admin's password
     (`takeover_warning`); the cluster is not activated; AWS could not be read; there are problems; the cluster has no
-    HSM; all is well. The remaining cases say why a pass is not certain: the status is old, reads are running, or the
-    keys were checked only earlier or never.
+    HSM; all is well. If only the status could not be read again (`status_error`), known problems are still shown.
+
+    The remaining cases say why a pass is not certain: the status is old, reads are running, or the keys were checked
+    only earlier or never.
     """
     problems = causes_of(cluster, fleet)
     mark = cluster_mark(cluster, fleet)
@@ -120,8 +127,12 @@ def problem_verdict(problem: Problem) -> VerdictText:
 def verdict_of(subject: Subject, known: KnownProblems, seen: tuple[Mark, str, str]) -> VerdictText:
     """Return the verdict on one part of a cluster, combining known problems with a screen's own result.
 
+    A known problem that is worse than the screen's result replaces it. Otherwise the screen's result stands, except
+    that a pass becomes "outdated" if the list of problems is not current, because a problem may be missing from it.
+
     Args:
         subject: A predicate that selects the problems about that part.
+        known: The problems that `status` has found, and whether they are outdated.
         seen: The mark, word and sentence for what the screen has read itself.
     """
     screen_verdict = VerdictText(*seen)
@@ -133,7 +144,11 @@ def verdict_of(subject: Subject, known: KnownProblems, seen: tuple[Mark, str, st
 
 
 def problem_word(worst: Problem) -> str:
-    """Return the banner's word, such as `critical`, for a cluster whose worst problem is this one."""
+    """Return the banner's word, such as `critical`, for a cluster whose worst problem is this one.
+
+    A critical problem of key sync or the network has a word of its own. A problem that is in progress (PENDING) is
+    "repairing" if it has a repair with a title, and else "changing".
+    """
     if worst.severity is StatusSeverity.CRITICAL:
         return _CRITICAL_WORD_BY_SCREEN.get(screen_of(worst), "critical")
     if worst.severity is StatusSeverity.PENDING and worst.remedy.repair and worst.remedy.repair.title:
@@ -178,16 +193,16 @@ def _problem_phrase(problem: Problem) -> str:
     if problem.topic is StatusTopic.CERTIFICATE and problem.cause is Cause.EXPIRY:
         return "certificate expired" if problem.severity is StatusSeverity.CRITICAL else "certificate expiring"
     screen = screen_of(problem)
-    subject = _TOPIC_BY_SCREEN.get(screen, "")
+    topic_word = _TOPIC_BY_SCREEN.get(screen, "")
     is_critical = problem.severity is StatusSeverity.CRITICAL
     if problem.severity is StatusSeverity.UNKNOWN:
-        return f"{subject or 'cluster'} not fully checked"
+        return f"{topic_word or 'cluster'} not fully checked"
     if screen == "backups" or (problem.sync_finding and not is_critical):
-        return subject
+        return topic_word
     is_degraded_hsm = screen == "hsm" and problem.cause is Cause.STATE and is_critical
-    if screen in ("sync", "user") or is_degraded_hsm or subject in problem.brief:
+    if screen in ("sync", "user") or is_degraded_hsm or topic_word in problem.brief:
         return problem.brief  # it names its subject
-    return f"{subject} {problem.brief}".strip()
+    return f"{topic_word} {problem.brief}".strip()
 
 
 def area_marks(cluster: Cluster, fleet: FleetState) -> Iterator[tuple[Mark | None, str]]:

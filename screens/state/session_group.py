@@ -1,8 +1,11 @@
 """Opens several contexts and regions, and merges their data so that the screens can show them together.
 
-Each has its own `ContextSession`, with its own connection, permission for changes and journal. `SessionGroup` merges
-their `FleetState` snapshots into one; the app has a group even for a single context. A context that cannot be read is
-shown as a problem and does not hide the others.
+A context is a named set of settings, such as an AWS profile. Each context and region has its own `ContextSession`, with
+its own connection, permission for changes and journal. A session's `fleet` is a `FleetState`: an immutable snapshot of
+its clusters and their problems, which is replaced after each change. Its `clusters` is None until AWS has answered.
+
+`SessionGroup` merges these snapshots into one; the app has a group even for a single context. A context that cannot be
+read is shown as a problem and does not hide the others.
 """
 
 from __future__ import annotations
@@ -75,7 +78,12 @@ def _regions_of(other_contexts: OtherContexts, context: str | None, regions: Seq
 
 
 class SessionGroup:
-    """The sessions of all contexts and regions that are shown; there is at least one."""
+    """The sessions of all contexts and regions that are shown; there is at least one.
+
+    `members` are the sessions, and `closed` the contexts that could not be opened. Three private attributes are caches.
+    `_merged` is the members' snapshots with their merge, and `_problems` is a snapshot with its problems; both are
+    renewed when a snapshot is another object. `_session_of` maps cluster ids to sessions, and is renewed by each merge.
+    """
 
     def __init__(self, members: Sequence[ContextSession], closed: Sequence[UnopenedContext] = ()) -> None:
         self.members = tuple(members)
@@ -108,7 +116,7 @@ class SessionGroup:
 
     @property
     def problems(self) -> tuple[Problem, ...]:
-        """Return everything that needs attention, worst first."""
+        """Return everything that needs attention, worst first; nothing until some data or an error has arrived."""
         fleet = self.fleet
         if fleet.answered and self._problems[0] is not fleet:
             from hsmctl.screens.state.cluster_problems import all_problems
@@ -137,7 +145,11 @@ class SessionGroup:
 
     @property
     def tokens(self) -> tuple[ShownToken, ...]:
-        """Return the tokens of all contexts; each once, however many regions of its context are shown."""
+        """Return the tokens of all contexts; each once, however many regions of its context are shown.
+
+        Every region's session lists the same tokens. The one in whose region AWS has listed the token's `cluster` is
+        preferred; otherwise the first counts.
+        """
         by_identity: dict[tuple[str, str], ShownToken] = {}
         for session in self.members:
             for token in session.tokens:
@@ -147,6 +159,7 @@ class SessionGroup:
 
     def of(self, cluster: Cluster) -> ContextSession | None:
         """Return the context that the cluster belongs to. If two show the same cluster, the first."""
+        # Reading `fleet` merges the snapshots if necessary, which brings `_session_of` up to date.
         if self.many and self.fleet:
             return self._session_of.get(cluster.cluster_id)
         return self.members[0]
@@ -162,7 +175,13 @@ class SessionGroup:
         return sum(session.fleet.clusters is not None and session.fleet.error is None for session in self.members)
 
     def _merge(self, fleets: Sequence[FleetState]) -> FleetState:
-        """Combine the data. A cluster that two contexts show is included once."""
+        """Combine the members' snapshots. A cluster that two contexts show is included once, from the first.
+
+        The read times are the oldest of any member. The merged snapshot has no error of its own, because one failed
+        region must not make all look unreadable: each member's error becomes a problem in `unread`. `awaited` counts
+        the members that have not answered yet. Fields that are not merged, such as the account, are those of the first
+        member.
+        """
         pairs = [(session, cluster) for session in self.members for cluster in session.fleet.clusters or ()]
         self._session_of = {cluster.cluster_id: session for session, cluster in reversed(pairs)}
         clusters = tuple(cluster for session, cluster in pairs if self._session_of[cluster.cluster_id] is session)
@@ -189,7 +208,11 @@ class SessionGroup:
         )
 
     def _unfinished_problems(self) -> Iterable[Problem]:
-        """Yield each piece of unfinished work once, with its context and region unless that is the first."""
+        """Yield each piece of unfinished work once, with its context and region unless that is the first.
+
+        Unfinished work is an interrupted operation or the leftovers of a restore test. A problem with an `error` says
+        that something could not be read, and is yielded for every session that has it.
+        """
         seen_identities: set[Hashable] = set()
         for session in self.members:
             if session is self.members[0]:

@@ -1,8 +1,12 @@
 """The screen of a cluster's backups: their age, expiry, copies in other regions and restore tests.
 
-A *drill* is a restore test by `hsmctl backup drill`; past drills are read from the journal. The verdict is the banner
-above the table, and rates the newest backup, copy and drill. `FORMS` and `REPORTS` make the `hsmctl backup` commands
-available as forms and as reports. Text is built as `Spans`: one line, made of (text, style role) pairs.
+A *drill* is a restore test by `hsmctl backup drill`; past drills are read from the journal, newest first. The verdict
+is the banner above the table, and rates the newest backup, copy and drill, each with a `Mark`: a status symbol, where
+REPORTED is a pass, ATTENTION a warning and UNPROVEN "not checked".
+
+`FORMS` and `REPORTS` make the `hsmctl backup` commands available as forms and as reports. A form with `at_once` is
+skipped if the screen supplies all required values. Text is built as `Spans`: one line, made of (text, style role)
+pairs.
 """
 
 from __future__ import annotations
@@ -200,7 +204,11 @@ class BackupsScreen(ClusterBaseScreen):
         return [*self._backup_verdict_lines(width), status_line((self._copy_status(), self._drill_status()))]
 
     def _copy_status(self) -> tuple[Mark, str]:
-        """Return a mark and a phrase for the newest READY copy in another region."""
+        """Return a mark and a phrase for the newest READY copy in another region.
+
+        A copy that is older than `OLDEST_COPY` is a warning. So is having none, unless a region that could not be read
+        may have one.
+        """
         if self._copies is None:
             return Mark.PENDING, "Looking for copies"
         own_copies = (copy for copy in self._copies.copies if copy.source_cluster == self.cluster.cluster_id)
@@ -217,7 +225,11 @@ class BackupsScreen(ClusterBaseScreen):
         return Mark.ATTENTION, "No copy in another region"
 
     def _drill_status(self) -> tuple[Mark, str]:
-        """Return a mark and a phrase for the restore tests. An unresolved failure outweighs a pass."""
+        """Return a mark and a phrase for the restore tests.
+
+        A failed test decides until the same backup or a newer one has passed. Otherwise the newest pass is shown, as a
+        warning if it is older than `PROOF_AGE`.
+        """
         now = self.session.connection.clock.now()
         failed = unresolved_failure(self.cluster.cluster_id, self._drills)
         if failed:
@@ -238,7 +250,13 @@ class BackupsScreen(ClusterBaseScreen):
         return [drill for drill in self._drills if drill.backup_id in backup_ids]
 
     def _backup_verdict_lines(self, width: int) -> list[Spans]:
-        """Return the banner with the status check's result for the backups, and the retention."""
+        """Return the banner with the status check's result for the backups, and the retention.
+
+        This screen does not judge the age of backups itself. `hsmctl status` does, and `self.fleet` has its result. If
+        it has found a problem with the backups (`self.problem`), that is shown. Otherwise its finding is shown as
+        "current", which `banner_verdict` replaces if the status is outdated. A status without any finding about backups
+        means that none is due. Without a status, the read is still running.
+        """
         status = self.fleet.statuses.get(self.cluster.cluster_id)
         finding = None
         if status:

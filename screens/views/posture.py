@@ -1,7 +1,10 @@
 """The screen of `hsmctl posture check`: audit rules for a cluster and its AWS account, with their results.
 
-Each row is a `PostureResult`: one rule, its outcome (broken, unknown, kept or not applicable), and its `observations`,
-the individual findings behind that outcome. The detail pane says why the rule matters and which commands fix it.
+Each row is a `PostureResult`: one rule, its `scope` (the id of the cluster or account), its outcome (broken, unknown,
+kept or not applicable), and its `observations`. These are the individual findings, such as one for each user without
+MFA; the most urgent decides the outcome. The detail pane says why the rule matters and which commands fix it.
+
+A `Mark` is a status symbol such as ✓. Text is built as `Spans`: one line, made of (text, style role) pairs.
 """
 
 from __future__ import annotations
@@ -82,6 +85,7 @@ class PostureScreen(ClusterBaseScreen):
     reload_seconds = 900.0
     main_commands: ClassVar[tuple[UiCommand, ...]] = (OPEN, FIX, COPY, REFRESH, FILTER)
     split = "-beside"
+    """The CSS class of the layout: the details stand beside the list from 100 columns on."""
     own: OwnData[PostureReport]
     """Runs the check in the background, and fills the table and the banner with its report."""
 
@@ -121,7 +125,12 @@ class PostureScreen(ClusterBaseScreen):
         return await call(lambda: self.session.connection.use(PostureChecks).check(options))
 
     def _detail(self, room: Size) -> list[Spans]:
-        """Describe what was seen, why it matters, and the next commands."""
+        """Describe what was seen, why it matters, and the next commands.
+
+        Only a rule that is broken or unknown is titled as a requirement and gets its reason. Each finding shows its
+        `grade` (proved, reported or inferred), the time of its data if that was not read just now, and the reason and
+        end date of a `waiver` that accepts it.
+        """
         result = self.rules.current
         width = room.width
         if result is None:
@@ -154,6 +163,7 @@ class PostureScreen(ClusterBaseScreen):
 
 
 def _fixes(result: PostureResult) -> Iterator[str]:
+    """Return the distinct next steps of a rule's findings, that of the most urgent finding first."""
     return iter(dict.fromkeys(observation.fix for observation in result.observations if observation.fix))
 
 

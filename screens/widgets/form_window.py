@@ -3,6 +3,9 @@
 The caller supplies the `Form`, initial values and a function that runs the command. Input stays until the command
 accepts it, so an error can be corrected in place. A running command cannot be cancelled: if the window is closed or its
 time limit ends, the caller gets a future and shows the result later.
+
+The window uses two forms. `self._form` is the command's original one, from which the shell command is built.
+`self._fields.form` is the one on display, which the caller's `layout` derives anew as the values change.
 """
 
 from __future__ import annotations
@@ -130,6 +133,7 @@ class FormWindow(Window[FormAnswer | Future[FormAnswer] | HsmctlError | None]):
         self._line = Detail(classes="line")
         self._line.scroll_keys = ("pgup", "pgdn")
         self._message = Static(classes="wrong")
+        # The button repeats the title's first word if that is the command's verb or "Create".
         verb = self._fields.form.title.split()[0]
         if form.plans:
             button_label = "Review plan"
@@ -186,6 +190,7 @@ class FormWindow(Window[FormAnswer | Future[FormAnswer] | HsmctlError | None]):
         keys for the window that opens next.
         """
         if not self.has_class(COVER):
+            # If a list has the focus, the entry under its cursor counts as chosen.
             self._fields.take_pick()
             self.add_class(COVER, update=False)
             self.send()
@@ -247,6 +252,11 @@ class FormWindow(Window[FormAnswer | Future[FormAnswer] | HsmctlError | None]):
 
     @on(FieldList.Changed)
     def _redraw_after_change(self, event: FieldList.Changed) -> None:
+        """Redraw after a change in the fields, and hide a message that no longer applies.
+
+        An edit withdraws the warning about discarding, so that escape must be pressed twice again. An error stays until
+        the fields' texts differ from those that caused it.
+        """
         if event.edited and self._warned_of_discarding:
             self._warned_of_discarding = False
             self._message.display = False
@@ -309,6 +319,7 @@ class FormWindow(Window[FormAnswer | Future[FormAnswer] | HsmctlError | None]):
             self._show_line(((self._note, TextRole.MUTED),))
             return
         try:
+            # `shown_as` has shorter values that mean the same, only for display.
             line = shell_line(self._form, {**self.filled, **self._fields.form.shown_as}, self._context_options)
         except UsageError as error:
             line = str(error)

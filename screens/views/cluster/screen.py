@@ -2,7 +2,7 @@
 
 The screen reads nothing itself. It draws `self.fleet`, the shared state that background reads keep current, and the
 base class calls `show` when that changes. `HsmFigures` holds one HSM's health mark and its counts of keys, users and
-sessions. The verdict is the banner above the table.
+sessions. A *mark* is a status symbol such as ✓, and the *verdict* is the banner above the table.
 """
 
 from __future__ import annotations
@@ -111,7 +111,13 @@ class ClusterScreen(ClusterBaseScreen):
         yield self._busiest
 
     def show(self) -> None:
-        """Redraw the table, the panes and the session plot from the shared state."""
+        """Redraw the table, the panes and the session plot from the shared state.
+
+        `status.facts` is the data that the status check has read. Its `sessions` is `Ok` with CloudWatch's samples for
+        each HSM, or `Failed` with the error. The plot gets the samples of all HSMs and keeps the highest in each
+        column. They are sorted by time and then value, because the last one is printed as the current figure of the
+        busiest HSM.
+        """
         cluster = self.cluster
         status = self.fleet.statuses.get(self.cluster.cluster_id)
         self._figures = {
@@ -151,12 +157,16 @@ class ClusterScreen(ClusterBaseScreen):
         """Return the banner: the worst problem of an HSM or the cluster, or else how many HSMs are active.
 
         A problem whose details belong to this tab or to an HSM's screen is shown in full. If HSMs are affected only by
-        problems of other tabs, such as a missing key, the banner counts those HSMs. Without HSMs, or if AWS could not
-        be read (`unread_because`), it shows the verdict on the whole cluster.
+        problems of other tabs, such as a missing key, the banner counts those HSMs.
+
+        The verdict on the whole cluster is shown if there is nothing reliable to say about the HSMs: the status has no
+        result for them (`mark` is None), the cluster has none, or AWS could not be read (`unread_because`). Otherwise
+        the banner reads like "3 HSMs active in 2 AZs", unless `banner_verdict` finds a worse problem or an outdated
+        status.
         """
         cluster = self.cluster
         # The first area of a cluster's health is its HSMs; its title is their count in words.
-        mark, count = next(area_marks(cluster, self.fleet))
+        mark, hsm_count_text = next(area_marks(cluster, self.fleet))
         problems = problems_of(cluster, self.fleet)
         worst = next((problem for problem in problems if screen_of(problem) in ("hsm", "cluster")), None)
         # Marks are ranked worst first, and all before PENDING mean that something is or may be wrong.
@@ -171,10 +181,10 @@ class ClusterScreen(ClusterBaseScreen):
             return verdict_lines(*cluster_verdict(cluster, self.fleet), room.width)
         zones = pluralize(len({hsm.zone for hsm in cluster.hsms}), "AZ")
         word = "checking" if mark is Mark.PENDING else "active"
-        return verdict_lines(*self.banner_verdict((mark, word, f"{count} in {zones}")), room.width)
+        return verdict_lines(*self.banner_verdict((mark, word, f"{hsm_count_text} in {zones}")), room.width)
 
     def _detail(self, room: Size) -> list[Spans]:
-        """Describe the changes in progress and the selected HSM."""
+        """Describe the changes in progress, a repair that has just ended, and the selected HSM."""
         cluster = self.cluster
         hsm = self.hsms.current
         lines = list(change_lines(self.session.fleet.runs, cluster))

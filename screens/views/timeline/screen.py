@@ -1,9 +1,13 @@
 """The Events tab: what happened to a cluster, who did it and where, newest first.
 
 It reads a `Timeline`, which merges CloudTrail, the HSMs' audit logs and hsmctl's journal, and names the sources that
-could not be read. Repeated events form an `EventGroup`, which takes one row until the user opens it. An event's
-`weight` says whether it is an alarm, a change or a login, and `on` lists the resources that it concerns. The HSM screen
-reuses the rows and columns.
+could not be read. An event's `weight` says whether it is an alarm, a change or a login, and `on` lists the resources
+that it concerns. Its `grade` says whether a source reported it or hsmctl inferred it, and `failed` is the reason of a
+failure, or empty.
+
+Events are combined in two ways. An *action* is one event that stands for the several source events in its `parts`,
+which only the details list. A *group* (`EventGroup`) is a run of audit log entries of one kind by one user, such as
+"Key generated (40 times)". It takes one row until the user opens it. The HSM screen reuses the rows and columns.
 """
 
 from __future__ import annotations
@@ -107,7 +111,11 @@ def event_rows(events: Sequence[TimelineEvent], opened: Collection[Hashable]) ->
 
 
 def event_details(row: TimelineRow, width: int) -> list[Spans]:
-    """Show all details of an event, or a summary of a group."""
+    """Return the lines of the detail pane: all details of an event, or a summary of a group.
+
+    An event with a status symbol (`mark`) gets its title as a headline; any other has it in the line "What". The last
+    section lists a group's newest events, or the source events of an action.
+    """
     first = row.fold.first
     last = row.last
     mark = event_mark(row.last)
@@ -145,41 +153,41 @@ def _part_fact(event: TimelineEvent) -> tuple[str, str]:
     return f"{event.at:%H:%M:%S}", f"{event_title(event)} ({', '.join(filter(None, origin))})"
 
 
-def _time_text(line: TimelineRow) -> str:
-    return f"{line.last.at:%m-%d %H:%M:%S}"
+def _time_text(row: TimelineRow) -> str:
+    return f"{row.last.at:%m-%d %H:%M:%S}"
 
 
-def _caller_text(line: TimelineRow) -> str:
-    name = line.last.who.rpartition("/")[2]
-    return f"{name}?" if line.last.is_who_inferred else name
+def _caller_text(row: TimelineRow) -> str:
+    name = row.last.who.rpartition("/")[2]
+    return f"{name}?" if row.last.is_who_inferred else name
 
 
-def _search_text(line: TimelineRow) -> str:
+def _search_text(row: TimelineRow) -> str:
     """Return the text that filters search: all events of a group."""
-    events = (part for event in line.fold.members for part in event.parts or (event,))
-    return "; ".join([line.what, *dict.fromkeys(event.says for event in events)])
+    events = (part for event in row.fold.members for part in event.parts or (event,))
+    return "; ".join([row.what, *dict.fromkeys(event.says for event in events)])
 
 
-def _what_cell(line: TimelineRow) -> Spans:
-    mark = event_mark(line.last)
-    if line.unfolded:
-        fold = "▼ "
-    elif line.is_group:
-        fold = "► "
-    elif line.within:
-        fold = "  "
+def _what_cell(row: TimelineRow) -> Spans:
+    mark = event_mark(row.last)
+    if row.unfolded:
+        fold_symbol = "▼ "
+    elif row.is_group:
+        fold_symbol = "► "
+    elif row.within:
+        fold_symbol = "  "
     else:
-        fold = ""
+        fold_symbol = ""
     if mark:
         bullet = sign(mark)
     else:
         bullet = SPACE
-    return bullet, (f" {fold}", TextRole.ACCENT), (line.what, TextRole.PLAIN)
+    return bullet, (f" {fold_symbol}", TextRole.ACCENT), (row.what, TextRole.PLAIN)
 
 
-def _where_cell(line: TimelineRow) -> Spans:
-    subjects = [name for name in line.last.on if not name.startswith("cluster-")]
-    return ((shorten(resource_text(subjects), _RESOURCE_WIDTH), TextRole.MUTED),)
+def _where_cell(row: TimelineRow) -> Spans:
+    resources = [name for name in row.last.on if not name.startswith("cluster-")]
+    return ((shorten(resource_text(resources), _RESOURCE_WIDTH), TextRole.MUTED),)
 
 
 EVENT_COLUMNS: tuple[TableColumn[TimelineRow], ...] = (
@@ -218,6 +226,7 @@ class TimelineScreen(ClusterBaseScreen):
     """The timeline of one cluster."""
 
     split = ""
+    """The CSS class of the layout. With none, the details stand beside the list only from 160 columns on."""
     commands: ClassVar[tuple[UiCommand, ...]] = (*ClusterBaseScreen.commands, *_TIMELINE_COMMANDS, CHECK)
     reload_seconds = 30.0  # CloudTrail allows only two requests per second
     main_commands: ClassVar[tuple[UiCommand, ...]] = (OPEN, SESSIONS, ALARMS, SINCE, FILTER)
@@ -260,13 +269,16 @@ class TimelineScreen(ClusterBaseScreen):
         return not self._until
 
     def action_open(self) -> None:
-        """Open a group, the operation of an event, or else the event's details."""
-        line = self.events.current
-        if line is not None and line.is_group:
-            self._open_groups ^= {line.identity}
+        """Open or close a group, open the operation of an event, or else show the event's details.
+
+        Only an event from hsmctl's journal has an operation, whose id is its `reference`.
+        """
+        row = self.events.current
+        if row is not None and row.is_group:
+            self._open_groups ^= {row.identity}
             self._show_timeline(self.own.value)
             return
-        event = line.last if line else None
+        event = row.last if row else None
         if event is None or event.source is not EventSource.JOURNAL or not event.reference:
             self.action_describe()
             return
@@ -350,7 +362,10 @@ class TimelineScreen(ClusterBaseScreen):
         return self._shows_logins or event.weight is not Importance.SESSION
 
     def _verdict(self, timeline: Timeline, width: int) -> Iterator[Spans]:
-        """Count alarms and changes, and name the sources that could not be read."""
+        """Yield the banner: count alarms and changes, and name the sources that could not be read.
+
+        "No alarms" is said only if every source was read; otherwise a period without alarms is "incomplete".
+        """
         alarms = self._counts[Importance.ALARM]
         changes = self._counts[Importance.CHANGE]
         says = f"{pluralize(alarms, 'alarm')} and {pluralize(changes, 'other event')}"
@@ -372,9 +387,9 @@ class TimelineScreen(ClusterBaseScreen):
             yield from note_lines(sign(Mark.UNPROVEN), note, width)
 
     def _detail(self, room: Size) -> list[Spans]:
-        line = self.events.current
-        if line:
-            return event_details(line, room.width)
+        row = self.events.current
+        if row:
+            return event_details(row, room.width)
         return []
 
 
