@@ -97,7 +97,11 @@ def _document(
 
 
 def _comparison_fields(report: Report) -> Mapping[str, object]:
-    """Return the file's fields for a comparison of replicas, without its sentence, which names crypto users."""
+    """Return the file's fields for a comparison of replicas, without its sentence, which names crypto users.
+
+    `reads` is how often replicas were read. In `scope`, `visible` is the most objects that the check saw on one
+    replica, `total` the most token objects that one has, whoever owns them, and `full` whether the check saw them all.
+    """
     return {
         "verdict": report.verdict,
         "says": f"{report.verdict}: {pluralize(len(report.differences), 'differing key')}",
@@ -108,7 +112,13 @@ def _comparison_fields(report: Report) -> Mapping[str, object]:
 
 
 def _coverage_fields(report: CoverageReport) -> Mapping[str, object]:
-    """Return the file's fields for a real cluster, without sentences, which can name keys, users and hosts."""
+    """Return the file's fields for a real cluster, without sentences, which can name keys, users and hosts.
+
+    Here `reads` is the number of crypto users that logged in, `visible` the number of keys that they listed, and
+    `total` the highest key count in CloudWatch. `connected` is the number of HSMs that the client host reached, and
+    `key_counts` an HSM's counts over time. A problem without key `references` is about no listed key, and goes into
+    `other_problems`.
+    """
     evidence = report.evidence
     counts = evidence.series.get(KEY_METRIC, {})
     total = max(evidence.counts.get(KEY_METRIC, {}).values(), default=None)
@@ -135,7 +145,12 @@ def _coverage_fields(report: CoverageReport) -> Mapping[str, object]:
 
 
 def _reported_key_entries(report: CoverageReport, *, names: bool) -> Iterator[Mapping[str, object]]:
-    """Yield the keys that cloudhsm-cli reports as inconsistent, numbered; the halves of a pair are two."""
+    """Yield the keys that cloudhsm-cli reports as inconsistent, numbered; the halves of a pair are two.
+
+    `reference` is cloudhsm-cli's number for the key, and `coverage` its word for whether all HSMs have it. `held`, the
+    copies on each replica, stays empty, because cloudhsm-cli merges the answers of the HSMs. `evidence` has only the
+    observations (clues) that come from CloudWatch or the audit log.
+    """
     keys_by_reference = {key.reference: key for key in report.evidence.known_keys}
     problem_keys = (
         (finding, keys_by_reference[reference]) for finding in report.problems for reference in finding.references
@@ -160,6 +175,10 @@ def _reported_key_entries(report: CoverageReport, *, names: bool) -> Iterator[Ma
 
 
 def _cell(finding: SyncFinding, hsm_id: str) -> Cell:
+    """Return a key's state on an HSM: missing if the finding names that HSM, and else "unproven".
+
+    No HSM was read by itself, so the key's value on the others was not compared.
+    """
     return Cell.MISSING if hsm_id in finding.hsms else Cell.UNPROVEN
 
 
@@ -243,7 +262,11 @@ def _holdings(row: ComparedKey) -> Sequence[tuple[Key, ...]]:
 
 
 def _holding_entries(holding: tuple[Key, ...]) -> list[Mapping[str, object]]:
-    """Return what one replica holds: attributes, and a short hash that shows which copies are equal."""
+    """Return what one replica holds: attributes, and a short hash that shows which copies are equal.
+
+    `attributes` are the boolean attributes that are true, and `not_told` those that the replica did not report. The
+    hash is of the key's fingerprint (`material`), such as its check value, and never of its secret.
+    """
     return [
         {
             "attributes": sorted(key.attributes),
@@ -261,7 +284,11 @@ def _short_hash(key: Key) -> str | None:
 
 
 def _past_check_entry(check: PastCheck) -> Mapping[str, object]:
-    """Return an earlier check without the names of its keys."""
+    """Return an earlier check without the names of its keys.
+
+    `scope` names the clusters or replicas that it compared, and `keys` is the number of compared keys. `wrong` is, by
+    replica, how many keys were missing, different or still changing there.
+    """
     return {
         "at": check.at,
         "scope": check.scope,

@@ -1,21 +1,24 @@
 """Reports for `status` whether all HSMs of a cluster have the same keys, users and policies.
 
-There are two sources. The *coverage* report is this run's evidence: CloudWatch's counts for each HSM and, with
-`--host`, a client host's report. The *open problems* are what earlier sync checks have stored, and no later one has
-seen fixed. Only those that logged in can name a key.
+The input is `Facts`, everything that was read about one cluster, and the output is `Problem`s, the lines of `status`. A
+check that passed is a `Problem` too, with the severity OK. There are three entry points:
 
-Both can describe one fault, which should then be reported once. If a stored problem says that the key `orders` is
-missing, a count that is lower by 1 is explained and left out; a count that is lower by 5 is still reported. A *lasting
-gap* is a key count that has been lower than the others for 15 minutes.
+`judge_open_problems` converts the *open problems*: what earlier sync checks have stored, and no later one has seen
+fixed. Only checks that logged in can name a key.
 
-A `SyncFinding` is one result of a check. Its `kind` and `name` say what it is about, such as a key and its label, or a
+`judge_coverage` converts the *coverage report*, which is this run's evidence: CloudWatch's counts for each HSM and,
+with `--host`, a client host's report. It leaves out what the open problems explain, so that one fault is reported once.
+If the key `orders` is known to be missing, a count that is lower by 1 is left out, and one that is lower by 5 is
+reported.
+
+`judge_last_check` adds one line about the sync checks themselves.
+
+Both sources hold `SyncFinding`s. The `kind` and `name` of one say what it is about, such as a key and its label, or a
 count and its metric. Its severity is DRIFT if something is wrong, UNSEEN if something could not be checked, and NOTE if
-it is only worth knowing. `KEY_METRIC` counts an HSM's keys, and `USER_METRIC` how many more users it can take.
+it is only worth knowing.
 
-An `OpenProblem` has the stored `finding`, and in `found_in` the stored result of the command that last reported it;
-that has a `verdict` only if it was a sync check. The finding's `details` are the whole `SyncFinding`, unless only a
-sentence was stored. The problem's `standing` is CURRENT, or OLD if nothing has confirmed it for a day, or says that its
-HSM or key has gone.
+`KEY_METRIC` counts an HSM's keys, and `USER_METRIC` how many more users it can take. A *lasting gap* is a key count
+that has been lower than the others for 15 minutes.
 """
 
 from __future__ import annotations
@@ -70,21 +73,22 @@ def judge_coverage(facts: Facts, stored: Sequence[Problem], report: CoverageRepo
     Findings about an HSM that is joining or leaving (`evidence.moving`), or about the state of an HSM, are left to the
     rules for HSMs. Counts that agree get an OK finding.
 
-    A stored problem explains nothing if it comes from a check that read each HSM separately (`Method.READING`) but saw
-    no part of the cluster completely (its `scope.subjects` are empty).
+    A stored problem explains nothing if it comes from an incomplete comparison of the HSMs. That is a sync check (it
+    has a `verdict`) that read each HSM separately (`Method.READING`), but missed an HSM or some of its objects. Such a
+    check stores no `scope.subjects`, the parts of the cluster that it has seen completely.
 
     Args:
         stored: The open problems, as `judge_open_problems` has converted them.
     """
     evidence = report.evidence
-    partly_read = {
+    names_from_incomplete_checks = {
         problem.finding.name
         for problem in facts.open_problems
         if problem.found_in.scope.method is Method.READING
         and problem.found_in.verdict
         and not problem.found_in.scope.subjects
     }
-    stored = [problem for problem in stored if problem.about not in partly_read]
+    stored = [problem for problem in stored if problem.about not in names_from_incomplete_checks]
     present_ids = {hsm.hsm_id for hsm in facts.cluster.hsms if hsm.state is not HsmState.DELETED}
     for finding in report.findings:
         if finding.name in evidence.moving or finding.kind is EvidenceKind.HSM:
@@ -124,6 +128,7 @@ def _count_explained_keys(problem: Problem, gap: SyncFinding) -> int:
     that is newer than a lasting gap cannot be its cause. A key pair has two `references`, and so explains two keys.
     """
     key_finding = problem.sync_finding
+    # Without a finding, only a sentence was stored, which does not say how many keys are missing.
     if key_finding is None or problem.severity is StatusSeverity.UNKNOWN:
         return 0
     if not (key_finding.cause in _ABSENT_CAUSES or problem.cause is Cause.COPYING):
@@ -255,16 +260,25 @@ def _count_finding(topic: StatusTopic, metric: str, count: int, noun: str, evide
 def judge_last_check(facts: Facts, clients_with_problems: set[str]) -> Iterator[Problem]:
     """Yield at most one finding about the sync checks themselves: the last one's result, or what they missed.
 
-    If a check could not see something, or stored only its verdict, and no other problem covers that, the worst such
-    result is shown instead of the last. The last check's own result is always OK, even if it failed, because what it
-    found is listed as separate problems.
+    The candidates are collected first, and the worst is yielded. They come from three sources:
+
+    A stored verdict without evidence, of a check that did not pass. `_convert_sentence` gives its severity.
+
+    A stored finding about something that a check could not see, such as an unreachable host. It is UNKNOWN. It is
+    dropped if another line of `status` already reports the reason (`_has_own_problem`), or if there is nothing left to
+    read. The latter is so for a cluster that is parked (kept without HSMs on purpose), for one whose settings accept
+    that no host lists its keys (`is_only_counted`), and for an OLD finding (not confirmed for a day) if the cluster has
+    no clients or no HSMs any more.
+
+    The last check itself. It is always OK, even if it failed or was incomplete (`UNFINISHED_VERDICTS`), because what it
+    found is listed as separate problems. So it is shown only if there is no other candidate.
 
     Args:
         clients_with_problems: The clients that already have a problem, which explains a failure to connect through
             them.
     """
     last_check = facts.last_check
-    results = []
+    candidates = []
     for problem in filter(_is_about_check, facts.open_problems):
         # The finding about what the check could not see; None if only the check's verdict was stored.
         unseen = from_details(problem.finding.details)
@@ -272,17 +286,19 @@ def judge_last_check(facts: Facts, clients_with_problems: set[str]) -> Iterator[
             continue  # the host or the HSMs that it could not read are gone
         if unseen and (facts.parking or facts.is_only_counted):
             continue  # there is nothing to read
-        which = "last" if problem.found_in is last_check else "earlier"
+        last_or_earlier = "last" if problem.found_in is last_check else "earlier"
         result = replace(
-            _convert_sentence(problem, facts), brief=problem.found_in.verdict, says=f"{which} {problem.finding.says}"
+            _convert_sentence(problem, facts),
+            brief=problem.found_in.verdict,
+            says=f"{last_or_earlier} {problem.finding.says}",
         )
         if unseen is None:
-            results.append(result)
+            candidates.append(result)
         elif not _has_own_problem(unseen, facts, clients_with_problems):
-            says = f"{which} sync check: incomplete: {unseen.sentence}"
+            says = f"{last_or_earlier} sync check: incomplete: {unseen.sentence}"
             result = replace(result, severity=StatusSeverity.UNKNOWN, cause=_cause_of(unseen), brief="incomplete")
             client = unseen.name if result.cause is Cause.NOT_CONNECTED and unseen.name in facts.clients else ""
-            results.append(replace(result, says=says, client=client))
+            candidates.append(replace(result, says=says, client=client))
     if last_check:
         result = Problem(
             topic=StatusTopic.KEYS,
@@ -297,9 +313,9 @@ def judge_last_check(facts: Facts, clients_with_problems: set[str]) -> Iterator[
             )
         elif not last_check.passed:
             result = replace(result, brief="checked", says="failed; its problems stay listed until they are fixed")
-        results.append(replace(result, says=f"last sync check: {result.says}"))
-    if results:
-        worst = min(results, key=lambda result: result.severity.rank)
+        candidates.append(replace(result, says=f"last sync check: {result.says}"))
+    if candidates:
+        worst = min(candidates, key=lambda result: result.severity.rank)
         yield replace(
             worst,
             about=LAST_CHECK,
@@ -321,7 +337,12 @@ def _is_about_check(problem: OpenProblem) -> bool:
 
 
 def _has_own_problem(unseen: SyncFinding, facts: Facts, clients_with_problems: set[str]) -> bool:
-    """Return whether what a check could not see is listed as a problem of its own now."""
+    """Return whether another line of `status` already reports why a check could not see something.
+
+    That is so for an HSM that is unhealthy now, and for a failed connection through a client that has a problem. It is
+    so for "no client host was usable" if this run has found a problem on each of them (`follows_from_hosts`). And it is
+    so if this run's coverage report has the same finding.
+    """
     if unseen.kind is EvidenceKind.HSM:
         return facts.is_unhealthy(unseen.name)
     if unseen.kind is EvidenceKind.CONNECTION and unseen.name in clients_with_problems:
@@ -336,14 +357,20 @@ def _has_own_problem(unseen: SyncFinding, facts: Facts, clients_with_problems: s
 def judge_open_problems(facts: Facts) -> Iterator[Problem]:
     """Yield the stored problems with keys, users, policies and client set-ups.
 
-    The two halves of a key pair are one problem. Keys for which no details were stored, so that `current_finding`
-    returns None, are summed up in one further problem, without those that were only being copied (`is_new`).
+    An `OpenProblem` has the stored `finding`, and in `found_in` the stored result of the command that last reported it;
+    that has a `verdict` only if it was a sync check. The finding's `details` are the whole `SyncFinding`, unless only a
+    sentence was stored. `current_finding` rebuilds the `SyncFinding`, worded for the present, or returns None if there
+    are no details.
+
+    A problem with details is yielded once for each identity and cause, so the two halves of a key pair are one. Keys
+    without details are summed up in one further problem, without those that were only being copied (`is_new`). Any
+    other problem without details is shown by its sentence.
 
     Addresses, key availability and probes are left to `client_findings.py`. Hosts that no longer belong to the cluster
     are skipped, and so is a user that is only locked, if the setting `retired_users` says that it is meant to be.
     """
     reported_identities: set[Hashable] = set()
-    further_keys = []
+    keys_without_details = []
     for problem in facts.open_problems:
         stored = problem.finding
         if stored.subject.topic in (Topic.ADDRESSES, Topic.AVAILABILITY, Topic.PROBE) or _is_about_check(problem):
@@ -354,7 +381,7 @@ def judge_open_problems(facts: Facts) -> Iterator[Problem]:
         if finding and finding.troubles == (UserDefect.LOCKED,) and finding.name.lower() in facts.retired_users:
             continue
         if finding is None and stored.key:
-            further_keys.append(problem)
+            keys_without_details.append(problem)
         elif finding is None:
             yield _convert_sentence(problem, facts)
         elif (finding.identity, finding.cause) not in reported_identities:
@@ -363,7 +390,7 @@ def judge_open_problems(facts: Facts) -> Iterator[Problem]:
                 yield from _judge_earlier_copy(finding, facts, problem.found_in.at)
             else:
                 yield _convert_finding(finding, problem.found_in.at)
-    if differing := [problem for problem in further_keys if not problem.finding.is_new]:
+    if differing := [problem for problem in keys_without_details if not problem.finding.is_new]:
         names = [shortened(problem.finding.name) for problem in differing]
         says = f"{pluralize(len(names), 'more problem')} with keys: {list_names(names)}"
         yield replace(_convert_sentence(differing[0], facts), says=says, discriminator=None)
@@ -401,8 +428,11 @@ def _are_equal_after(facts: Facts, report: CoverageReport, seen_at: datetime) ->
 def _convert_sentence(open_problem: OpenProblem, facts: Facts) -> Problem:
     """Convert an open problem for which only a sentence, and no evidence, was stored.
 
-    It is critical, with two exceptions. A key that was seen being copied less than 15 minutes ago is pending. A problem
-    that is no longer CURRENT, or was found by a check that did not finish, is unknown.
+    It is critical, with two exceptions. A key that was seen being copied (`is_new`) less than 15 minutes ago is
+    pending. A problem is unknown if the check that found it did not finish, or if its `standing` is no longer CURRENT:
+    nothing has confirmed it for a day, or its HSM or key has gone.
+
+    A problem with a client's set-up also names that client, and suggests checking it instead of a sync check.
     """
     cluster_id = facts.cluster.cluster_id
     stored = open_problem.finding

@@ -24,7 +24,7 @@ class ClusterKeyListing:
     keys: tuple[ReportedKey, ...] = ()
     """The keys, each once even if several users see it."""
     listed_by: tuple[str, ...] = ()
-    """The crypto users that listed keys, the context's own first."""
+    """The crypto users that listed keys. The first is the main one of the context (the selected settings)."""
     lister: Mapping[str, str] = field(default_factory=dict)
     """By reference, the first of these users that listed a key."""
     unlisted: tuple[UnlistedUser, ...] = ()
@@ -32,7 +32,7 @@ class ClusterKeyListing:
     errors: Mapping[str, HsmctlError] = field(default_factory=dict)
     """What failed, by user; also for a user that the context names and the cluster does not have."""
     missed_keys: int = 0
-    """How many keys the cluster announced to these users and did not list."""
+    """How many keys are lacking: the totals that cloudhsm-cli stated for these users, minus the keys it returned."""
     count: HighestKeyCount = field(default_factory=HighestKeyCount)
     """CloudWatch's count of token keys, which shows whether unlisted users have any."""
     accepted_users: frozenset[str] = frozenset()
@@ -40,7 +40,11 @@ class ClusterKeyListing:
 
     @property
     def scope(self) -> KeyScope:
-        """Whose keys were listed and whose were not, and whether CloudWatch counts more token keys than were listed."""
+        """Whose keys were listed and whose were not, and whether CloudWatch counts more token keys than were listed.
+
+        Session keys are left out of the number. `comparable_count` is CloudWatch's count, or None if that keeps
+        changing and so equals the number of listed keys only by chance.
+        """
         listed_keys = sum(key.token for key in self.keys)
         return KeyScope.of(listed_keys, self.listed_by, self.unlisted, self.count.comparable_count(listed_keys))
 
@@ -85,7 +89,11 @@ class ClusterKeyListing:
     def with_error(
         self, user: str, error: HsmctlError, reason: UnlistedReason = UnlistedReason.FAILED
     ) -> ClusterKeyListing:
-        """Return the listing with a user's error. The user becomes unlisted, unless its keys were listed already."""
+        """Return the listing with a user's error. The user becomes unlisted, unless its keys were listed already.
+
+        An error has a subject (`what`) and a reason (`why`). If the subject is just this user, only the reason is kept,
+        since the `UnlistedUser` names the user already.
+        """
         listing = replace(self, errors={**self.errors, user: error})
         if user in self.listed_by:
             return listing

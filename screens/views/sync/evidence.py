@@ -27,7 +27,14 @@ _SOURCES = {"": "", _INFERRED: _INFERRED, "audit log": "from the audit log"}
 
 
 def finding_lines(finding: SyncFinding, room: Size) -> list[Spans]:
-    """Return a finding's facts, evidence and conclusion. With less room, more is left out; the conclusion stays."""
+    """Return a finding's facts, evidence and conclusion. With less room, more is left out; the conclusion stays.
+
+    The first layout that fits is used: the facts and the whole chain, the chain alone, the chain with titles only, or
+    just its last clue.
+
+    A finding without clues gets a single one from its own sentence. Its source is CloudWatch if the finding is from
+    AWS's API (`EvidenceLevel.CONTROL`), and cloudhsm-cli if it is from a client host.
+    """
     source = "CloudWatch" if finding.source is EvidenceLevel.CONTROL else "cloudhsm-cli"
     sentence = finding.says[:1].upper() + finding.says[1:]
     clues = finding.clues or (Clue(f"{finding.kind.capitalize()} {finding.name}", sentence, source),)
@@ -86,20 +93,27 @@ def clue_lines(clues: Sequence[Clue], mark: Mark, width: int, *, short: bool = F
 
 
 def name_lines(title: str, names: Sequence[str], room: Size) -> list[Spans]:
-    """List as many names as fit, in columns."""
+    """List as many names as fit, in columns, below a blank line and a heading.
+
+    The heading notes if some are left out.
+    """
     if not names or room.height < 3:
         return []
-    width = min(40, max(map(len, names)) + 2)
-    count = max(1, (room.width - 1) // width)
-    rows = min(room.height - 2, -(-len(names) // count))
-    cells: list[Spans] = [((f" {name}", TextRole.MUTED),) for name in names[: rows * count]]
+    column_width = min(40, max(map(len, names)) + 2)
+    column_count = max(1, (room.width - 1) // column_width)
+    rows = min(room.height - 2, -(-len(names) // column_count))
+    cells: list[Spans] = [((f" {name}", TextRole.MUTED),) for name in names[: rows * column_count]]
     columns = [cells[start : start + rows] for start in range(0, len(cells), rows)]
     note = f"{len(cells):,} of {len(names):,}" if len(cells) < len(names) else ""
-    return [(), heading(title, note), *in_columns(columns, width)]
+    return [(), heading(title, note), *in_columns(columns, column_width)]
 
 
 def option_lines(options: Sequence[tuple[str, str]], room: Size) -> list[Spans]:
-    """Return the other ways to check. Each option is a UI command and its description."""
+    """Return the other ways to check. Each option is a UI command and its description.
+
+    The description goes below the command, with blank lines between the options if there is room. If the pane is too
+    low for that, each option gets one line.
+    """
     blocks = [
         [(SPACE, (line, TextRole.ACCENT)), *wrap_spans((("   ", TextRole.PLAIN), (says, TextRole.MUTED)), room.width)]
         for line, says in options

@@ -41,20 +41,26 @@ COUNTED = {KEY_METRIC: "keys", USER_METRIC: "free user slots"}
 def key_count_finding(evidence: ClusterEvidence, history: CountHistory, locator: KeyLocator) -> SyncFinding | None:
     """Return a finding about key counts that the listed keys do not explain; None if there is none.
 
-    Gaps that have lasted (`trend.lasting`) come first. A gap in only the latest counts must exceed the number of
-    missing keys. It must also reach `trend.smallest`, the smallest loss that stands out from this cluster's usual
-    fluctuation.
+    Gaps that have lasted (`trend.lasting`) come first. One is explained if at least that many listed keys are known to
+    be missing on some HSM. Any other fails the check, unless there are too few minutes of counts to tell.
+
+    Otherwise a gap in only the latest counts gives a note, on two conditions. It must exceed the number of listed keys
+    that are missing somewhere (`missing_keys`). It must also reach `trend.smallest`, the smallest loss that stands out
+    from this cluster's usual fluctuation. With 1 missing key and a `smallest` of 3, a gap of 2 is ignored and one of 3
+    is noted.
 
     Args:
+        evidence: Everything that the sync check has read about the cluster.
+        history: The key counts over time, and the gaps in them by HSM id.
         locator: Matches the missing keys with the counts, and so knows which gaps they explain.
     """
-    gaps = {hsm_id: gap for hsm_id, gap in history.trend.lasting.items() if not locator.explains(gap)}
-    if _is_too_early(evidence, gaps):
-        return _undecided_gap_finding(evidence, KEY_METRIC, gaps)
-    if gaps:
-        return _lasting_gap_finding(evidence, KEY_METRIC, history, gaps)
-    explained_size = max(len(evidence.missing_keys), history.trend.smallest - 1)
-    if max(history.latest_gaps.values(), default=0) > explained_size:
+    unexplained_gaps = {hsm_id: gap for hsm_id, gap in history.trend.lasting.items() if not locator.explains(gap)}
+    if _is_too_early(evidence, unexplained_gaps):
+        return _undecided_gap_finding(evidence, KEY_METRIC, unexplained_gaps)
+    if unexplained_gaps:
+        return _lasting_gap_finding(evidence, KEY_METRIC, history, unexplained_gaps)
+    largest_ignored_gap = max(len(evidence.missing_keys), history.trend.smallest - 1)
+    if max(history.latest_gaps.values(), default=0) > largest_ignored_gap:
         return _recent_gap_finding(evidence, KEY_METRIC, history)
     return None
 
@@ -96,6 +102,11 @@ def _undecided_gap_finding(evidence: ClusterEvidence, metric: str, gaps: Mapping
 def _lasting_gap_finding(
     evidence: ClusterEvidence, metric: str, history: CountHistory, gaps: Mapping[str, LastingGap]
 ) -> SyncFinding:
+    """Return the finding that fails the check for these gaps, which are by HSM id.
+
+    It quotes the latest counts only if they show exactly these gaps. Otherwise they would contradict the finding, so it
+    says about how far each HSM stays behind.
+    """
     sizes = {hsm_id: gap.size for hsm_id, gap in sorted(gaps.items())}
     if sizes == history.latest_gaps:
         says = describe_counts(evidence.counts[metric])
@@ -124,7 +135,12 @@ def _recent_gap_finding(evidence: ClusterEvidence, metric: str, history: CountHi
 
 
 def _base_finding(evidence: ClusterEvidence, metric: str, says: str, severity: SyncSeverity) -> SyncFinding:
-    """Return what all findings about counts have in common; `says` describes the counts."""
+    """Return what all findings about counts have in common; `says` describes the counts.
+
+    If the keys or users were not listed, the advice is a sync check, which lists them. If they were, the listing did
+    not explain the counts, so the finding names the remaining reasons. `EvidenceLevel.CONTROL` says that the evidence
+    is from AWS's API and not from a client host.
+    """
     listing = evidence.keys if metric == KEY_METRIC else evidence.users
     steps: tuple[NextStep, ...] = ()
     if listing is None:

@@ -62,7 +62,11 @@ class BaselineChanges:
 
 
 def make_baseline(readings: Sequence[Reading], taken_at: datetime) -> Baseline:
-    """Return a baseline of the token keys in these readings. Unreadable replicas are ignored."""
+    """Return a baseline of the token keys in these readings. Unreadable replicas are ignored.
+
+    Each readable replica gives an `Inventory`. Its `by_user` maps each crypto user to the keys that it sees, the
+    replica's own user first; `users` are those names, and `keys` are the keys of all of them together.
+    """
     inventories = inventories_of(readings)
     own_users = {inventory.users[0] for inventory in inventories}
     own_keys: list[Key] = []
@@ -86,8 +90,13 @@ def changes_since(
 ) -> BaselineChanges:
     """Return the changes from a baseline to these readings.
 
-    A key is unchanged if any user sees it with one of its old fingerprints. Otherwise it is gone if its own user no
-    longer lists it, changed if the fingerprints are comparable, and else not compared.
+    Each key of the baseline is stored under one user, and the first case that applies decides. It is unchanged if any
+    user on any replica now sees it with one of its old fingerprints, because it then still exists. It is gone if the
+    user under which it is stored no longer lists it on any replica. It is changed if its old and new fingerprints are
+    comparable, and otherwise it is not compared.
+
+    A key is new if a user of the baseline lists it now, and the baseline has it under no user. The keys of a user that
+    the baseline lacks are not counted as new; that user is named in `uncovered_users`.
 
     Args:
         unlisted_users: The crypto users whose keys the readings lack. Their keys in the baseline are not compared.
@@ -116,7 +125,7 @@ def changes_since(
                 changed.add(identity)
             else:
                 not_compared.add(identity)
-    further_now = make_baseline(readings, earlier_baseline.taken_at).further_keys
+    current_further_keys = make_baseline(readings, earlier_baseline.taken_at).further_keys
     return BaselineChanges(
         taken_at=earlier_baseline.taken_at,
         gone=tuple(sorted(gone, key=_by_label)),
@@ -124,7 +133,7 @@ def changes_since(
         new=len(current_identities.difference(*keys_by_user.values())),
         not_compared=len(not_compared),
         unread_users=tuple(unread_users),
-        uncovered_users=tuple(user for user, keys in further_now.items() if keys and user not in keys_by_user),
+        uncovered_users=tuple(user for user, keys in current_further_keys.items() if keys and user not in keys_by_user),
     )
 
 
@@ -149,7 +158,10 @@ def _fingerprints_by_identity(keys: Iterable[Key]) -> KeyValues:
 
 
 def _are_comparable(earlier: Materials, current: Materials) -> bool:
-    """Return whether both sets have a fingerprint of the same kind and vendor, so that a difference is real."""
+    """Return whether both sets have a fingerprint of the same kind and vendor, so that a difference is real.
+
+    `Material.by` is the vendor, which matters because vendors compute check values differently.
+    """
     return bool(
         {(material.kind, material.by) for material in earlier} & {(material.kind, material.by) for material in current}
     )
