@@ -69,7 +69,8 @@ class Field:
     picks: tuple[Pick, ...] = ()
     """The values that a text field proposes; for a choice field, the names and meanings of its choices."""
     takes: str = ""
-    """The kind of value, as the command declares it: the kind that the shell completes, or else the metavar."""
+    """The kind of value, as the command declares it. For a parameter that the shell completes, it is the kind of name
+    that is completed; for any other it is the metavar, such as `REASON`."""
     takes_new: bool = False
     """Whether the value may be a new name, which must not be replaced by a similar one from `picks`."""
     written: bool = False
@@ -87,7 +88,8 @@ class Field:
     usual: str = ""
     """A description of what applies if the field is left empty."""
     setting: str = ""
-    """A pattern for the key of the configuration setting that the value sets or makes unnecessary."""
+    """A wildcard pattern, such as `clients.*.host`, for the configuration keys that the field sets or makes
+    unnecessary. It links a hint that names such a key to this field."""
     check: Callable[[str], str] = attribute(default=lambda _: "", compare=False)
     """Returns what is wrong with a value; empty if nothing is."""
 
@@ -168,7 +170,8 @@ class Form:
 
 
 Layout = Callable[[FieldValues], Form]
-"""Returns the form that fits these values."""
+"""A function that builds the form for the values entered so far, because suggestions, remarks and hidden fields can
+depend on them."""
 
 
 def first(values: FieldValues, name: str) -> str:
@@ -177,7 +180,11 @@ def first(values: FieldValues, name: str) -> str:
 
 
 def prepare_initial_form(layout: Layout, initial_values: FieldValues) -> Form:
-    """Return the form as it opens: with these values, and with the presets of all other fields."""
+    """Return the form as it opens: with these values, and with the presets of all other fields.
+
+    One field's suggestion can depend on another field's preset. So the presets are fed back into `layout` until the
+    form no longer changes, at most once for each field. A non-empty initial value always wins over a preset.
+    """
     form = layout(initial_values)
     for _ in form.fields:  # a suggestion may depend on those before it
         presets = {field.name: (field.preset,) for field in form.shown if field.preset}

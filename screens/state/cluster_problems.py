@@ -1,15 +1,19 @@
 """Looks up the problems of clusters and HSMs in a `FleetState`, and derives their status symbols.
 
 A `FleetState` is the UI's snapshot of one context and region. Its problems were already judged by `status/rules`, so
-the screens agree with `hsmctl status`. The symbol, a `Mark`, also reflects the UI's own sync check (the comparison of
-keys across HSMs) and whether data is still missing.
+the screens agree with `hsmctl status`. A symbol (`Mark`) combines three things: those problems, the UI's own sync check
+(the comparison of keys across HSMs), and whether data is still missing. For example, a cluster without problems shows
+"in progress" until its status has been read and its sync check has ended, and only then "passed".
 
-A `SyncCheck` has one of two results: `judgement`, with its `report`, if the HSMs were read one by one, or `coverage` if
-the check relied on what CloudWatch and cloudhsm-cli report about the cluster.
+`fleet.check(cluster)` is that `SyncCheck`. It has at most one of two results. If the HSMs were read one by one, it has
+a `judgement` with a `report`, which grows as they answer. If the check relied on what CloudWatch and cloudhsm-cli
+report about the cluster, it has a `coverage`.
 
-`rank` orders marks with the worst first: failures, UNREADABLE, warnings, PENDING, UNPROVEN (not checked), and passes
-such as `NO_FINDING`. `sign_of(subject, known, seen)` returns the mark of the worst known problem that the predicate
-`subject` selects, or `seen` if that is worse.
+`rank` is lower for a worse mark. The order is: failures (BAD, DIFFERENT), UNREADABLE, warnings, PENDING, UNPROVEN (not
+checked), and passes such as `NO_FINDING`.
+
+`sign_of(subject, known, seen)` returns the mark of the worst known problem that the predicate `subject` selects, or the
+mark `seen` if that is worse. If the problems were read too long ago, it turns a pass into UNPROVEN.
 """
 
 from __future__ import annotations
@@ -67,7 +71,11 @@ def causes_of(cluster: Cluster, fleet: FleetState) -> list[Problem]:
 def problems_of_hsm(cluster: Cluster, name: str, fleet: FleetState) -> list[Problem]:
     """Return the cluster's problems that name this HSM, or whose repair replaces it; worst first.
 
-    A problem that only says that no HSM could be read is left out.
+    `hsm_subject` also selects the problem that no HSM could be read. That one names no HSM and has no repair, and is
+    left out here.
+
+    Args:
+        name: The id of the HSM.
     """
     return [
         problem
@@ -82,13 +90,15 @@ def waiting_mark(fleet: FleetState) -> Mark:
 
 
 def cluster_mark(cluster: Cluster, fleet: FleetState) -> Mark:
-    """Return the symbol of a cluster: that of its worst problem, or else how well its state is known.
+    """Return the symbol of a cluster: that of its worst root problem, or else how well its state is known.
 
-    Without problems, the cluster passes if the UI's sync check has a `coverage` result, or if another command has
-    stored a passed check since the UI opened. Otherwise `check_mark` decides. Until the status has been read, a symbol
-    that shows nothing wrong is replaced by `waiting_mark`.
+    Without problems, the UI's sync check decides; `.current` is that check without any results that are outdated. The
+    cluster passes if the check has a `coverage`, because whatever such a check finds is listed as a problem. It also
+    passes if the check has no `report`, but another command has stored a passed check since the UI opened
+    (`is_checked`). In all other cases `check_mark` gives the symbol.
 
-    A cluster is thus not shown as good before its status has been read and its keys checked.
+    While the cluster's status has not been read, a pending, unchecked or passed symbol is replaced by `waiting_mark`. A
+    cluster is thus not shown as good before its status has been read and its keys checked.
     """
     known_problems = fleet.known_problems(cluster)._replace(problems=causes_of(cluster, fleet))
     if known_problems.problems:
@@ -105,7 +115,13 @@ def cluster_mark(cluster: Cluster, fleet: FleetState) -> Mark:
 
 
 def check_mark(check: SyncCheck) -> Mark:
-    """Return the symbol of a check. An incomplete check counts as in progress, unless it already shows a problem."""
+    """Return the symbol of a sync check.
+
+    A `report` gives its own symbol once all HSMs have answered (`complete`). Before that the check is in progress,
+    unless the report already shows a failure, that is, a mark worse than UNREADABLE. A `coverage` gives the symbol of
+    its verdict. A check without a result is in progress if it is running, UNREADABLE if it has failed, and otherwise
+    not checked.
+    """
     if check.report is not None:
         mark = check.report.mark
         if check.complete or rank(mark) < rank(Mark.UNREADABLE):
@@ -128,7 +144,12 @@ def hsm_marks(cluster: Cluster, fleet: FleetState) -> dict[str, Mark]:
 
 
 def _observed_hsm_mark(hsm: Hsm, cluster: Cluster, fleet: FleetState) -> Mark:
-    """Return the worst symbol among an HSM's state, its keys, and the clients that cannot reach it."""
+    """Return the worst symbol among an HSM's state, its keys, and the clients that cannot reach it.
+
+    An HSM that is not ACTIVE simply has the symbol of its state. `problem.path.cut_off_hsms` are the HSMs that the
+    client of a network problem cannot reach. As for a cluster, an HSM does not pass before the cluster's status has
+    been read.
+    """
     if hsm.state is not HsmState.ACTIVE:
         return hsm.state.mark
     marks = [replica_mark(hsm.hsm_id, fleet.check(cluster))]
@@ -149,7 +170,16 @@ def worst_hsms_first(cluster: Cluster, fleet: FleetState) -> list[Hsm]:
 
 
 def replica_mark(name: str, check: SyncCheck) -> Mark:
-    """Return the symbol of one HSM or token: that of its worst key, or of the whole check if all are fine."""
+    """Return the symbol that a sync check gives to one HSM or token.
+
+    If the check has not read it, the symbol is PENDING while its answer is awaited, and otherwise `NO_FINDING`: the
+    check has nothing against it. If it was read, the symbol is that of its worst key, or a pass if all its keys are
+    fine. `judgement.worst` has the state (`Cell`) of the worst key by HSM or token, and `Cell.PROVED` is the best
+    state. If reading it failed, the symbol is UNREADABLE, or PENDING if it cannot be read yet.
+
+    Args:
+        name: The id of the HSM, or the name of the token.
+    """
     reading = check.reading(name)
     if check.judgement is None or reading is None:
         return Mark.PENDING if name in check.waiting_for else NO_FINDING

@@ -74,7 +74,10 @@ class KmsLine:
 
 
 def kms_lines(stores: Sequence[KeyStore], entries: Sequence[KmsKeyEntry]) -> Iterator[KmsLine]:
-    """Yield each key store followed by its keys, failed stores first, and then the imported keys."""
+    """Yield each key store followed by its keys, failed stores first, and then the imported keys.
+
+    An entry without a `key` stands for a key in the cluster that has no KMS key, and gets no row.
+    """
     keys = [_key_line(entry, entry.key) for entry in entries if entry.key]
     for store in sorted(stores, key=lambda store: (store.state != FAILED, store.name)):
         yield _store_line(store)
@@ -204,7 +207,8 @@ class KmsScreen(BaseScreen):
     has_verdict = True
     main_commands: ClassVar[tuple[UiCommand, ...]] = (FIX, COPY, REFRESH, FILTER)
     own: OwnData[KmsKeyList]
-    """Reads KMS in the background, and fills the table and the banner with the result."""
+    """The screen's background read. It calls `_read_stores_and_keys`, keeps the result as `value`, fills the table with
+    `_show_rows`, and draws the banner above the table with `_verdict`."""
 
     def __init__(self, session: ContextSession) -> None:
         self._stores: Sequence[KeyStore] = ()
@@ -238,7 +242,11 @@ class KmsScreen(BaseScreen):
         return NO_FIX
 
     def form_values(self, form: Form) -> FieldValues | None:
-        """Fill in the selected key store and key."""
+        """Fill in the selected key store and key, in those fields that the form has.
+
+        `compare` sets the flag --compare of `kms key list`, with which that command looks for missing and orphaned
+        keys.
+        """
         line = self.lines.current
         values = {}
         if line:
@@ -272,7 +280,8 @@ class KmsScreen(BaseScreen):
         """Yield the banner: the numbers of stores, keys and problems, and what could not be read.
 
         `keys.unknown` has a sentence for each thing that could not be read. Without a problem, any of them makes the
-        result "incomplete".
+        result "incomplete". If all is well, `banner_verdict` still replaces the good result with a worse problem that
+        the status knows for this screen.
         """
         problem_marks = [line.mark for line in self.lines.rows.items if line.mark in (Mark.BAD, Mark.ATTENTION)]
         counts = f"{pluralize(len(self._stores), 'key store')}, {pluralize(len(keys.entries), 'KMS key')}"
@@ -290,6 +299,11 @@ class KmsScreen(BaseScreen):
             yield from note_lines(sign(Mark.UNREADABLE), unknown, width)
 
     def _detail(self, room: Size) -> list[Spans]:
+        """Return the detail pane of the selected row: its problem, its fix and its facts.
+
+        If the keyboard key `f` can run the fix, `fix_title` says what it does. Otherwise the fix is shown as a command
+        line.
+        """
         line = self.lines.current
         width = room.width
         if line is None:

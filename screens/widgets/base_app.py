@@ -37,7 +37,9 @@ class BaseApp(App[Result]):
 
     TITLE = "hsmctl"
     _first_theme: str | None = None
-    """The first theme; None until Textual knows it, empty once it is applied."""
+    """The theme that the app starts with, kept so that its styles are parsed only once. It is None during `__init__`,
+    until the themes are registered. It then holds the theme's name, until the first call of `refresh_css` empties
+    it."""
 
     def __init__(self, theme: str, *, ascii_only: bool) -> None:
         """Set up the app. An unknown theme is replaced by the default; `ascii_only` replaces non-ASCII symbols."""
@@ -64,7 +66,10 @@ class BaseApp(App[Result]):
         self.screen_change_signal.subscribe(self, self._hide_covered_toasts)
 
     def on_notify(self, event: Notify) -> None:
-        """Replace the notification with a `TimelyNotification`, before Textual's own handler stores it."""
+        """Replace the notification with a `TimelyNotification`, before Textual's own handler stores it.
+
+        That subclass never reports a remaining time of zero or less to the timer of its toast.
+        """
         event.notification = TimelyNotification(**vars(event.notification))
 
     def _hide_covered_toasts(self, _: Screen[object]) -> None:
@@ -78,9 +83,12 @@ class BaseApp(App[Result]):
             self.push_screen(Palette(id="--command-palette"))
 
     async def on_event(self, event: Event) -> None:
-        """Put keys and mouse events into the queue.
+        """Pass keys, pasted text and mouse events to the queue, which hands them to `_deliver`.
 
-        A key that no widget handled bubbles back here, and is dropped, because another screen may be open by then.
+        `put` holds a key back until the window that it is meant for is open. `point` delivers a mouse event at once.
+
+        A key that no widget handled bubbles back here with `is_forwarded` set. It is dropped, because another screen
+        may be open by then.
         """
         if isinstance(event, Key | Paste):
             if not event.is_forwarded:
@@ -105,7 +113,10 @@ class BaseApp(App[Result]):
         return {**variables, **mixed_colours(self.current_theme, variables)}
 
     def refresh_css(self, animate: bool = True) -> None:  # noqa: FBT001, FBT002 - Textual's signature
-        """Apply the styles again; not for the first theme, because that would parse all styles twice."""
+        """Apply the styles again, except in the first call if the theme is still the first one.
+
+        `__init__` has already set that theme's variables, so that call would parse all styles twice.
+        """
         first_theme = self._first_theme
         self._first_theme = ""
         if first_theme != self.theme:
@@ -137,6 +148,10 @@ class BaseApp(App[Result]):
         return any(not choices.scrollable_content_region for choices in self.screen.query("CommandList"))
 
     async def _run_binding(self, key: Key) -> bool:
+        """Run the action that is bound to a key, priority bindings first; return whether one ran.
+
+        A key that the focused widget takes itself, such as a letter in a text field, runs no binding.
+        """
         if self.focused and self.focused.check_consume_key(key.key, key.character):
             return False
         return await self._check_bindings(key.key, priority=True) or await self._check_bindings(key.key)

@@ -26,7 +26,11 @@ _MIN_NAME_WIDTH = 7
 
 
 class Part(NamedTuple):
-    """A part of the header, and the command that a click on it runs."""
+    """A part of the header, and the command that a click on it runs.
+
+    On the left side, a part with a command is a name, such as that of the region or cluster. Its first span (a text
+    with its style) is the name itself, and any further span is a separator.
+    """
 
     spans: Spans
     command: UiCommand | None = None
@@ -57,7 +61,14 @@ class Header(Widget):
         self._resized()
 
     def render(self) -> Content:
-        """Draw the line. Where there is no room, optional parts are left out, and then names are shortened."""
+        """Draw the line, with the left parts at the left edge and the right parts at the right edge.
+
+        As long as the line is too wide, room is made in this order: all optional parts on the left are left out, then
+        all on the right, and then the names on the left are shortened, beginning with the first. The last cell stays
+        free.
+
+        The result is kept in `_drawn`, so that `on_click` can find the part at a position.
+        """
         left = list(self._left)
         right: list[Part] = []
         for part in self._right:

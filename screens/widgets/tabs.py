@@ -54,7 +54,12 @@ class ViewTabs(Widget):
         self._marks: Mapping[str, Mark] = {}
 
     def mark(self, marks: Mapping[str, Mark]) -> None:
-        """Show the worst problem of each screen, by its name."""
+        """Show the status symbols of the screens that have a problem.
+
+        Args:
+            marks: The symbols by the screen's name, worst first. The More tab stands for several screens, and shows the
+                first of their symbols.
+        """
         if marks != self._marks:
             self._marks = marks
             self.refresh()
@@ -76,6 +81,7 @@ class ViewTabs(Widget):
 
     def on_click(self, event: Click) -> None:
         """Open the screen of the tab that is nearest to the click."""
+        # The sort key is the distance from the click to the tab: positive outside the tab, else zero or less.
         clicked = min(
             self._position_tabs(), key=lambda tab: max(tab.start - event.x, event.x - tab.end + 1), default=None
         )
@@ -91,6 +97,11 @@ class ViewTabs(Widget):
         return [tab for tab in self._keys if not (self._narrow and tab.name in _OVERFLOW_TABS)]
 
     def _position_tabs(self) -> Iterator[_PlacedTab]:
+        """Yield the visible tabs from left to right, each with its first column and the column after its last.
+
+        The gap between two tabs is 4 cells, or 3 on a narrow screen. It shrinks down to 1 if the tabs do not fit
+        otherwise.
+        """
         labels = {tab: self._label(tab) for tab in self._shown}
         widths = {tab: sum(cell_len(text) for text, _ in label) for tab, label in labels.items()}
         spare_cells = self.size.width - _MARGIN - sum(widths.values())

@@ -1,14 +1,20 @@
 """The second part of `config setup`: finds the client hosts of each cluster, tests them and saves them.
 
-A client host is a machine with the CloudHSM client, on which hsmctl runs cloudhsm-cli over SSH. The candidates are the
-instances that the network admits to the HSMs, and this machine. A host "has a login" if hsmctl can run commands on it.
-It can also be recorded without a login, so that only its network path is checked. A host serves a cluster if its
-configuration has an address of that cluster's HSMs, and none of another's. The CA file that a working host trusts is
-copied too.
+A client host is a machine with the CloudHSM client, on which hsmctl runs cloudhsm-cli over SSH. The candidates are this
+machine and the "admitted" instances, those that the network lets reach the HSMs. A host "has a login" if hsmctl can run
+commands on it; `connection.consoles.names()` lists those hosts. A host can also be "recorded" without a login, so that
+only its network path is checked. A host "serves" a cluster if its configuration has an address of that cluster's HSMs,
+and none of another's.
 
-`Setup` in `service.py` calls `HostSetup.run`. The `Draft` is the context that is being set up: `try_out` uses settings
-without saving them, `drop` discards those again, and `save` writes them. A section of the context holds the settings of
-one cluster.
+`Setup` in `service.py` calls `HostSetup.run`, which describes the steps. The `Draft` is the context (a named set of
+settings) that is being set up: `try_out` uses settings without saving them, `drop` discards those again, and `save`
+writes them. A section of the context holds the settings of one cluster. `section` returns None for a context's only
+cluster if it has no section; its settings then go into the context itself.
+
+The `conversation` talks to the operator, and its `answers` are the command's options. `ask` returns an empty text if
+the question is skipped or nobody can be asked. `ask_until_accepted(question, accept, first_answer)` repeats a question
+while `accept` raises an error, and returns False if it is skipped. `fail` shows an error, and `omit` notes something
+that will stay unchecked. Neither ends the setup.
 """
 
 from __future__ import annotations
@@ -78,7 +84,18 @@ class HostSetup:
         """The clusters that the context had a host for before this run."""
 
     def run(self) -> None:
-        """Test the context's hosts, add those that the options name, and offer the other candidates."""
+        """Test the context's hosts, add those that the options name, and offer the other candidates.
+
+        1. Each host that already has a login is tested, which shows the clusters that were set up before.
+
+        2. Hosts get a login: those of --host (`answers.hosts`), or without that option those that the operator chooses
+        for each cluster. `--host all` means every candidate that can get one.
+
+        3. For each cluster, the CA file that a working host trusts is copied, and key operations are checked.
+
+        4. Other instances are recorded without a login: those of --record-host (`answers.recorded_hosts`), or else
+        those that the operator chooses. A name that matches no admitted instance is reported as an error.
+        """
         if ssh_config := self._conversation.answers.ssh_config:
             self._draft.save({"ssh_config": str(ssh_config)})
         for name in self._connection.consoles.names():
@@ -201,7 +218,18 @@ class HostSetup:
             question = replace(question, default="")
 
     def _offer_to_record(self, cluster: Cluster, admitted: Sequence[_Candidate]) -> None:
-        """Offer to make the remaining instances clients without a login, so that their network paths are checked."""
+        """Offer to make the remaining instances clients without a login, so that their network paths are checked.
+
+        With --record-host nothing is asked. That option applies to all clusters, so only its names that are
+        unregistered instances of this cluster are used. Without it the operator is asked. The default answer is all
+        instances if the cluster had no host before this run and the question can list them all (`MOST_LISTED`), and
+        otherwise none.
+
+        If nobody can be asked, the instances that stay unrecorded are reported with the command that records them.
+
+        Args:
+            admitted: The candidates for this cluster.
+        """
         conversation = self._conversation
         unregistered = self._unregistered_instances(cluster, admitted)
         if not unregistered:
@@ -279,6 +307,9 @@ class HostSetup:
 
     def _add(self, candidate: _Candidate, meant_for: Sequence[Cluster]) -> None:
         """Add a chosen host with a login; if that is skipped, record it for the network checks only.
+
+        A known SSH name (`candidate.destination`) is tried first, and the operator is asked only if there is none or it
+        fails. A host that AWS does not know has no network path to check, and so is not recorded.
 
         Args:
             meant_for: The clusters to list the host under, unless its own configuration names some.
@@ -469,7 +500,13 @@ def _not_admitted(name: str) -> UsageError:
 
 
 def _parse_host(text: str, candidates: Iterable[_Candidate]) -> _Candidate:
-    """Return the candidate that `HOST` or `HOST=SSH-NAME` means, or a new one named after its SSH name."""
+    """Return the candidate that `HOST` or `HOST=SSH-NAME` means, or a new one named after its SSH name.
+
+    HOST can be a candidate's name, instance id, address or SSH name, also in the form `USER@HOST:PORT`. The result's
+    `destination` is SSH-NAME if that is given. Otherwise a bare name or instance id, such as `app1`, keeps the
+    candidate's own destination, and any other text, such as `ec2-user@10.0.1.5`, becomes the destination as typed. A
+    new candidate has an empty `source`, by which callers see that AWS does not know it.
+    """
     word, _, destination = text.partition("=")
     parts = _DESTINATION.fullmatch(word)
     name = parts[2] if parts else word
