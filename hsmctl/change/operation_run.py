@@ -173,7 +173,11 @@ class OperationRun:
     """Raises an error unless this process still holds the lock on the target."""
 
     def events(self) -> Iterator[Event]:
-        """Run the unfinished steps, and yield events about their progress. Nothing runs unless they are consumed."""
+        """Run the unfinished steps, and yield events about their progress. Nothing runs unless they are consumed.
+
+        `operation.left` are the unfinished steps. `operation.found` has the cluster's id and the results of the
+        finished steps, as texts by name; each step adds its own. The journal stores results under `found` too.
+        """
         operation = self.operation
         yield OperationStarted(operation.operation_id, operation.plan)
         results = operation.found
@@ -341,6 +345,7 @@ class OperationRun:
             if runner.before:
                 return runner.before(step, results)
         except HsmctlError as error:
+            # Unlike "step-failed", this record means that the step was refused before it started.
             self._record("step-hindered", number=record.number, error=str(error))
             self._close_if_unchanged()
             raise
@@ -349,8 +354,16 @@ class OperationRun:
     def _enforce_repeated_check(self, planned: Precondition, repeated: Precondition) -> None:
         """Raise Conflict if a repeated check has failed. Warn if it is incomplete now, but was not when planned.
 
-        The check's advice may name an option that overrides it. `operation resume` takes no such option, so if the
-        operation stays open, the advice also says how to end it.
+        A precondition is `met` if it holds or was waived, and `unknown` if it could be checked only in part or not at
+        all.
+
+        Its `waiver` is the option that overrides it, such as --allow-outage, which its advice may name. `operation
+        resume` takes no such option. So if the operation has changed something and therefore stays open, the advice
+        also says how to end it.
+
+        Args:
+            planned: The precondition with its result when the plan was made.
+            repeated: The same precondition with its present result.
         """
         if not repeated.met and repeated.waiver and self._has_changed_something():
             operation_id = self.operation.operation_id
@@ -391,7 +404,7 @@ class OperationRun:
                 )
 
     def _check_state(self, step: Step, cluster_id: str | None) -> None:
-        """Refuse a step that the cluster's current state does not allow."""
+        """Refuse a step that the cluster's current state does not allow; empty `step.states` allow any."""
         if not step.states or cluster_id is None:
             return
         state = self.account.cluster(cluster_id).state

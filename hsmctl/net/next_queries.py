@@ -270,7 +270,10 @@ class _Round:
                 yield far_region
 
     def _follow_subnet(self, subnet: Subnet | None, destination: Endpoint) -> bool:
-        """Follow the route table of a subnet."""
+        """Follow the route table of a subnet, once for each table and destination.
+
+        A subnet or table that is not in the snapshot gives True, because the path may go on once it is read.
+        """
         if subnet is None:
             return True
         table = self._snapshot.table_of(subnet)
@@ -312,8 +315,11 @@ class _Round:
     def _follow_peering(self, subnet: Subnet, target: str, destination: Endpoint) -> bool:
         """Ask for a peering, and for the VPC behind it if the destination may be there.
 
-        That VPC is needed only while the destination's subnet is unknown, and only if the VPC's prefixes contain its
-        address.
+        If the peering leads to another VPC than the destination's, ask what else connects the two. The VPC behind it is
+        needed only while the destination's subnet is unknown, and only if the VPC's prefixes contain its address.
+
+        Return True only if more data must be read first. A destination with a known subnet thus gives False even if the
+        peering reaches it, which is harmless: the result is used only for a client outside the known VPCs.
         """
         if self._needed.add(NetworkKind.PEERINGS, self._region(subnet.vpc_id), SelectBy.BY_ID, target):
             return True
@@ -330,6 +336,10 @@ class _Round:
         )
 
     def _follow_vpn_gateway(self, subnet: Subnet, target: str, destination: Endpoint) -> bool:
+        """Ask for a virtual private gateway, and for its links if the destination is on premises.
+
+        If the destination is in a VPC instead, ask what else connects the two VPCs.
+        """
         region = self._region(subnet.vpc_id)
         self._needed.add(NetworkKind.VPN_GATEWAYS, region, SelectBy.BY_ID, target)
         if destination.vpc_id:
@@ -339,6 +349,7 @@ class _Round:
         return True
 
     def _follow_appliance(self, subnet: Subnet, target: str, destination: Endpoint) -> bool:
+        """Follow a route to an instance or interface, and go on from the route table of its subnet."""
         select_by = SelectBy.BY_INSTANCE if target.startswith("i-") else SelectBy.BY_ID
         self._needed.add(NetworkKind.INTERFACES, self._region(subnet.vpc_id), select_by, target)
         for interface in self._interfaces.values():
@@ -369,6 +380,7 @@ class _Round:
         return self._follow_subnet(gateway_subnet, destination)
 
     def _follow_firewall(self, subnet: Subnet, target: str, destination: Endpoint) -> bool:
+        """Follow a route to a firewall endpoint, and go on from the route table of its subnet."""
         self._needed.add(NetworkKind.VPC_ENDPOINTS, self._region(subnet.vpc_id), SelectBy.BY_ID, target)
         endpoint = self._snapshot.firewall_endpoints.get(target)
         return endpoint is None or self._follow_subnet(self._snapshot.subnets.get(endpoint.subnet_id), destination)
@@ -421,7 +433,14 @@ class _Round:
         return any(reached)
 
     def _follow_attachment(self, hop: Attachment, destination: Endpoint, region: str) -> bool:
-        """Leave a transit gateway: to a VPC, to an on-premises network, or over a peering to the next gateway."""
+        """Leave a transit gateway through the attachment `hop`.
+
+        A VPC attachment leads into that VPC. A VPN or Direct Connect attachment (`SITE_KINDS`) reaches the destination
+        only if that is on premises. A peering leads to the next gateway, whose region and data are read first. Anything
+        else is a dead end.
+
+        If the client's own side cannot be read, its requests are also followed from this attachment to the HSMs.
+        """
         if self._is_last_visible_hop(hop, destination):
             self._follow_to_hsms(hop, region)
         if hop.kind == "vpc":
@@ -439,13 +458,16 @@ class _Round:
     def _is_last_visible_hop(self, hop: Attachment, destination: Endpoint) -> bool:
         """Return whether the client's VPC or gateway is one that another account hides behind this attachment.
 
-        The client's requests can then be followed only from this attachment on.
+        The client's requests can then be followed only from this attachment on. For a peering, that is so if the client
+        is in no known VPC and the far gateway belongs to an account that was not read (`hidden_owner`). Otherwise the
+        attachment must be that of the client's VPC, which no account that was read can see into (`hidden_vpc`).
         """
         if hop.kind in PEERINGS:
             return not destination.vpc_id and bool(self._snapshot.accounts.hidden_owner(hop.resource_id))
         return hop.resource_id == destination.hidden_vpc
 
     def _follow_into_vpc(self, hop: Attachment, destination: Endpoint, region: str) -> bool:
+        """Ask for the VPC behind an attachment, then follow the route tables of the attachment's subnets."""
         if self._needed.add_vpc(hop.resource_id, region) or self._query_region(region, destination):
             return True
         vpc_attachment = self._snapshot.vpc_attachment(hop.gateway_id, hop.resource_id)

@@ -99,7 +99,15 @@ class _SharedLogin:
 
 
 class SharedLogins:
-    """The logins of a team. While the bucket fails, only this machine's breaker guards them."""
+    """The logins of a team. While the bucket fails, only this machine's breaker guards them.
+
+    The bucket holds the latest result for each source: TRYING while a login is announced, and then ACCEPTED, REFUSED,
+    or NO_ANSWER after any other error. `login reset` writes RESET. `copy` is this machine's local copy of the shared
+    state. It also keeps the machine's *own result* for each version of a source: empty at first, then "accepted" or
+    "refused". Only a machine without an own result waits for others and announces its login.
+
+    `bucket.optional(text)` turns a failure of the bucket into a warning with that text.
+    """
 
     def __init__(self, bucket: BucketAccess, copy: StateCopy, clock: Clock) -> None:
         self._bucket = bucket
@@ -135,7 +143,7 @@ class SharedLogins:
             self._store_own_result(attempt, "")
         with breaker.gate(replica, login, deadline):
             own_result = self._own_result(attempt)
-            announcement_version = None if own_result else self._take_turn(attempt, login, deadline)
+            announcement_etag = None if own_result else self._take_turn(attempt, login, deadline)
             result = _Result.NO_ANSWER
             try:
                 yield
@@ -145,9 +153,9 @@ class SharedLogins:
                 self._share_refusal(attempt)
                 raise
             finally:
-                if announcement_version and result is not _Result.REFUSED:
+                if announcement_etag and result is not _Result.REFUSED:
                     with self._bucket.optional(_NOT_SHARED):
-                        self._put(attempt, result, announcement_version)
+                        self._put(attempt, result, announcement_etag)
             if own_result != _Result.ACCEPTED:
                 self._store_own_result(attempt, _Result.ACCEPTED)
 
@@ -189,8 +197,10 @@ class SharedLogins:
     def _take_turn(self, attempt: _SharedLogin, login: Login, deadline: float) -> str | None:
         """Wait until no other machine is trying this source, then announce this login.
 
-        Returns the version of the announcement's object. Returns None if the login may go ahead unannounced, because
-        the source has just worked elsewhere or the bucket fails.
+        The announcement is a conditional write, so only one of several machines succeeds; the others read again.
+
+        Returns the ETag of the announcement's object, with which the result can replace it. Returns None if the login
+        may go ahead unannounced, because the source has just worked elsewhere or the bucket fails.
 
         Raises SourceBlocked if the source was refused.
 
@@ -203,8 +213,8 @@ class SharedLogins:
                 if result is _Result.ACCEPTED:
                     return None
                 replaces = stored.version if stored else None
-                if result is None and (announcement_version := self._put(attempt, _Result.TRYING, replaces)):
-                    return announcement_version
+                if result is None and (announcement_etag := self._put(attempt, _Result.TRYING, replaces)):
+                    return announcement_etag
             except BucketFailed as error:
                 self._bucket.warn(_NOT_SHARED, error)
                 return None
@@ -224,7 +234,11 @@ class SharedLogins:
                 self._store_own_result(attempt, _Result.REFUSED)
 
     def _was_reset(self, attempt: _SharedLogin) -> bool:
-        """Return whether the refusal that this machine has shared was reset since."""
+        """Return whether the refusal that this machine has shared was reset since.
+
+        That is so if the bucket now has any other result for this version of the source, or for no version, which is
+        how `reset` writes it. A result for another version says nothing about this one.
+        """
         last = None
         with self._bucket.optional(_NOT_SHARED):
             last = _parse(self._bucket.get(attempt.key))
@@ -242,6 +256,10 @@ class SharedLogins:
         return self._bucket.call_with_retries(partial(self._bucket.get, attempt.key))
 
     def _put(self, attempt: _SharedLogin, result: _Result, replaces: str | None) -> str | None:
+        """Write a result if the object's ETag is still `replaces`, or with None if there is no object.
+
+        Returns the new ETag, or None if another machine wrote first.
+        """
         return self._bucket.call_with_retries(partial(self._bucket.put, attempt.key, attempt.body(result), replaces))
 
     def _own_result(self, attempt: _SharedLogin) -> str:
@@ -268,7 +286,11 @@ def _parse(stored: BucketObject | None) -> _SharedLogin | None:
 
 
 def _current_result(stored: BucketObject | None, attempt: _SharedLogin) -> _Result | None:
-    """Return the stored result, if it still says something about this version of the source."""
+    """Return the stored result, if it still says something about this version of the source.
+
+    A refusal never expires. An announcement does, and a success counts only for a few seconds, because the password may
+    change. NO_ANSWER and RESET give None, as does a missing object: the next machine may try.
+    """
     last = _parse(stored)
     if stored is None or last is None or last.version != attempt.version:
         return None

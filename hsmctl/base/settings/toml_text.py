@@ -87,6 +87,7 @@ class TomlText:
         if has_header_below:  # a dotted key cannot extend a table that a header has made
             self.add_section(path[:-1], {str(path[-1]): value})
             return
+        # The statements that define that table itself: its header and its keys, but nothing below a deeper header.
         neighbours = [
             index
             for index, statement in enumerate(statements)
@@ -153,7 +154,10 @@ class TomlText:
         return True
 
     def _change_within(self, statements: Sequence[_Statement], index: int, path: KeyPath, value: object) -> None:
-        """Set a part of the value of one statement, or all of it; None removes the part."""
+        """Set a part of the value of one statement, or all of it; None removes the part.
+
+        Comments that the change would drop, such as that of a deleted list element, are moved above the statement.
+        """
         statement = statements[index]
         document = tomlkit.parse(_with_line_ends(statement.text, "\n"))
         _change_item(document, path[len(statement.section) :], value)
@@ -191,7 +195,11 @@ def comments(text: str) -> list[str]:
 
 
 def _statement_texts(text: str) -> Iterator[str]:
-    """Split a text into statements. Each ends with the first line after which it can be parsed."""
+    """Split a text into statements. Each ends with the first line after which it can be parsed.
+
+    A value of several lines can end only in a line with a closing bracket or triple quotes, so no parse is tried after
+    its other lines.
+    """
     statement = ""
     for line in _LINE.findall(text):
         may_end = not statement or any(mark in line for mark in ("]", "}", '"""', "'''"))
@@ -256,7 +264,12 @@ def _find_assignment(statements: Sequence[_Statement], path: KeyPath) -> int | N
 
 
 def _defined_depth(statement: _Statement, table: KeyPath) -> int:
-    """Return how many leading keys of the path `table` the statement defines, by header or dotted key."""
+    """Return how many leading keys of the path `table` the statement defines, by header or dotted key.
+
+    For the table `context.prod.passwords`, the header `[context.prod]` gives 2, and `passwords.ann = …` below it gives
+    3. A statement gives 0 if its section does not enclose the table, as with `[context.test]`, because no key of the
+    table can be written there.
+    """
     if not _is_within(table, statement.section):
         return 0
     return _shared_depth(statement.path, table)
@@ -308,7 +321,11 @@ def _change_item(container: Any, path: KeyPath, value: object) -> None:  # noqa:
 
 
 def _change_list(array: Array, elements: list[object]) -> None:
-    """Change an array to hold `elements`. Those that stay keep their lines and comments."""
+    """Change an array to hold `elements`. Those that stay keep their lines and comments.
+
+    First the unwanted and surplus items are deleted. Then items are dropped from the end until the rest is a prefix of
+    `elements`, and the missing ones are appended.
+    """
     for index in reversed(range(len(array))):
         if index >= len(elements) or array[index] not in elements:
             del array[index]

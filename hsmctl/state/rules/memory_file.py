@@ -1,7 +1,7 @@
 """Serializes a cluster's `Memory` as compressed JSON, for the local history and for a team's bucket.
 
-A memory is the stored *observations* of one cluster: what each command could see, and what it found wrong.
-`observation.py` explains their fields.
+A memory is the stored *observations* of one cluster: what each command could see, and what it found wrong (its
+*findings*). A later observation that sees the same part of the cluster can close an earlier problem.
 
 The JSON names here are a stored format, which different releases share. They stay when a field is renamed in the code,
 and a field that is added needs a default.
@@ -43,7 +43,12 @@ def memory_key(cluster_id: str) -> str:
 
 
 def pack_memory(memory: Memory) -> bytes:
-    """Return a memory as compressed JSON."""
+    """Return a memory as compressed JSON.
+
+    Two members serve data of earlier releases. `check_times` has the times of the recent sync checks that have an
+    observation, so any other check is by an earlier release. `rows_until` is the time up to which the problems that
+    those releases stored on this machine were converted.
+    """
     document = {
         "format": FORMAT,
         "observations": [_observation_fields(observation) for observation in memory.observations],
@@ -75,6 +80,19 @@ def unpack_memory(body: bytes) -> Memory:
 
 
 def _observation_fields(observation: Observation) -> dict[str, object]:
+    """Return the JSON object of an observation.
+
+    `position` is a time that orders the observations even if the clocks of a team's machines differ. `follows` is the
+    newest position when the command began to read; it can close only problems found up to then.
+
+    `subjects` are the parts of the cluster that were seen completely, as (topic, name) pairs, and `method` says how
+    they were read. `sightings` says, by problem id, what became of keys and users that were reported earlier, such as
+    "deleted".
+
+    `verdict` is the result of a sync check, and empty for other commands. `key_count` is null or (total, asymmetric),
+    and `unlisted_users` are the crypto users whose keys were not listed. A `private` observation is not sent to the
+    team; `sent` says whether the team's bucket has it.
+    """
     return {
         "at": observation.at,
         "position": observation.position,
@@ -114,6 +132,12 @@ def _parse_observation(fields: Mapping[str, Any]) -> Observation:
 
 
 def _finding_fields(finding: StoredFinding) -> dict[str, object]:
+    """Return the JSON object of a finding.
+
+    `id` is the same in every observation that finds this problem. `partial` means that the key or user is not on every
+    HSM, and `new` that the key was probably just being copied. `hsms` are the HSMs on which it is wrong, and `holders`
+    those with a good copy.
+    """
     key = finding.key
     return {
         "subject": finding.subject,

@@ -1,7 +1,9 @@
 """Generates the Prometheus alert rules that `metrics rules` prints. The manual's `runbook` explains each alert.
 
-Most alerts fire on the *findings* of `status`, which are exported by topic as `hsmctl_finding_level`, and by topic and
-cause as `hsmctl_problem_level`. The other alerts watch the monitoring itself.
+Most alerts fire on the *findings* of `status`. A finding has a topic, such as keys or backup, and may have a cause,
+such as a missing key. Findings are exported by topic as `hsmctl_finding_level`, and by topic and cause as
+`hsmctl_problem_level`. The value of both is the severity: 0 ok, 1 warning, 2 critical, 3 unknown. The other alerts
+watch the monitoring itself.
 
 One problem should raise one alert. A missing key, for example, has the fast alert CloudHsmKeyMissing, so the general
 CloudHsmNotInSync excludes that cause.
@@ -52,6 +54,10 @@ class FindingAlert:
 
     def expression(self, severity: StatusSeverity) -> str:
         """Return the alert's PromQL condition for one severity.
+
+        An alert with a `cause` selects that cause in `hsmctl_problem_level`, and has only one topic. Any other alert
+        selects its topics in `hsmctl_finding_level`, and drops with `unless` the findings whose cause has an alert of
+        its own. That match ignores the labels `cause` and `hsm`, which only the problem metric has.
 
         Labels that can change while a problem lasts, such as the grade of its evidence, are aggregated away, so that a
         change does not restart the alert.
@@ -110,6 +116,10 @@ MONITORING_ALERTS = (
 
 def rules_file(runbook: str, sync_max_age: float = 3600.0) -> str:
     """Return the alert rules as YAML.
+
+    The last rule, HsmctlSyncCheckStopped, fires for a cluster with several active HSMs whose keys were not listed
+    recently, or never. It leaves out clusters whose keys are meant to be only counted (`hsmctl_count_only`), and the
+    temporary cluster of a restore test.
 
     Args:
         runbook: The URL of the runbook; each alert links to it with its own name as the anchor.

@@ -1,8 +1,10 @@
 """Resolves what the operator typed on the command line into the cluster or tokens to check.
 
 The `sync` commands pass a `TypedTarget` to `SyncChecks`, which calls its methods within the time limit. It implements
-the protocol `Target`. A context is a named set of settings, which can list clusters and PKCS#11 tokens; a replica is a
-token or an HSM that can be read separately.
+the protocol `Target`. A replica is a token or an HSM that can be read separately.
+
+A context is a named set of settings. Its `clusters` are the ids to which it is limited, if any, and `account` lists
+only those by default. Its `tokens` are PKCS#11 tokens, each of which may name the `cluster` that it belongs to.
 """
 
 from __future__ import annotations
@@ -29,7 +31,13 @@ class TypedTarget:
     cluster_id: str | None
 
     def cluster(self) -> Cluster:
-        """Return the named cluster; else the cluster of the context's only token; else the only cluster."""
+        """Return the one cluster to check.
+
+        That is the named cluster, or else the one to which the context is limited. Failing both, it is the cluster of
+        the context's only token, and last the only cluster that the context can see.
+
+        Raises Conflict if that leaves no cluster, or several.
+        """
         context = self.session.connection.context
         cluster_id = self.cluster_id
         if cluster_id is None and len(context.tokens) == 1 and len(context.clusters) != 1:
