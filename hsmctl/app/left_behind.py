@@ -106,7 +106,12 @@ class _Leftovers:
     context: str
 
     def list_for_steps(self) -> Iterator[LeftBehind]:
-        """Yield what each step leaves behind, last step first. Deletions leave nothing."""
+        """Yield what each step leaves behind, last step first. Deletions leave nothing.
+
+        A step counts if it has or may have changed something, or if it is done and has a rule below. A step without a
+        rule is described by its own text. A rule returns None if nothing is left. The thing is certain to exist only if
+        the step is done.
+        """
         rules: Mapping[str, Callable[[StepRecord], LeftBehind | None]] = {
             ClusterAction.CREATE_CLUSTER: self._cluster,
             ClusterAction.CREATE_HSM: self._hsm,
@@ -138,7 +143,15 @@ class _Leftovers:
                 yield replace(thing, certain=done)
 
     def list_for_drill(self) -> Iterator[LeftBehind]:
-        """Yield the parts of a drill that have not been deleted yet."""
+        """Yield the parts of a drill that have not been deleted yet.
+
+        If the temporary cluster's id was never recorded, only a possible cluster is yielded, and only if the first step
+        was begun. Otherwise each part is listed until the step that deletes it is done; while that step is uncertain,
+        the part only possibly exists.
+
+        One `recovery clean` removes all parts. It is not suggested once the backups are deleted, because it could not
+        find the drill any more.
+        """
         first = self.operation.steps[0]
         cluster_id = {**first.step.inputs, **self.operation.found}.get("temporary_cluster")
         if not cluster_id:
@@ -225,20 +238,23 @@ class _Leftovers:
     def _hsm(self, record: StepRecord) -> LeftBehind | None:
         """Return the HSM that a step has or may have created; None if the step had nothing to create.
 
-        The input "name" is the name of the result under which the step stores the new HSM's id. If that HSM is a
-        finished replacement, the old one is returned instead.
+        The input "name" is the name of the result under which the step stores the new HSM's id. If the new HSM is ready
+        to replace an old one that is not deleted yet, the old one is returned instead.
+
+        `step.states` are the cluster states in which the step may run. If that is only UNINITIALIZED, the suggested
+        `hsm remove` overrides the safety checks for two HSMs and two zones, which protect nothing there.
         """
         cluster = self.operation.found["cluster_id"]
         inputs = record.step.inputs
         cost = hsm_cost(self.price)
-        if name := record.found.get(inputs["name"]):
-            if replaced := self._still_to_replace(inputs["zone"]):
-                return self._replaced_hsm(replaced, name)
+        if hsm_id := record.found.get(inputs["name"]):
+            if pending_deletion := self._still_to_replace(inputs["zone"]):
+                return self._replaced_hsm(pending_deletion, hsm_id)
             # A cluster that is not initialized holds no keys and serves nobody.
-            unused = record.step.states == {ClusterState.UNINITIALIZED}
-            waivers = {"--allow-outage": self._reason, "--allow-single-az": self._reason} if unused else {}
-            remove = self._command("hsm remove", name, cluster=cluster, options=waivers)
-            return LeftBehind(kind="hsm", says=f"HSM {name} of {cluster}", cost=cost, remove=remove)
+            is_uninitialized = record.step.states == {ClusterState.UNINITIALIZED}
+            waivers = {"--allow-outage": self._reason, "--allow-single-az": self._reason} if is_uninitialized else {}
+            remove = self._command("hsm remove", hsm_id, cluster=cluster, options=waivers)
+            return LeftBehind(kind="hsm", says=f"HSM {hsm_id} of {cluster}", cost=cost, remove=remove)
         if record.state is StepState.DONE:
             return None  # the zone had enough HSMs
         says = f"a new HSM of {cluster} in {inputs['zone']}"
@@ -257,7 +273,9 @@ class _Leftovers:
     def _replaced_hsm(self, deletion: StepRecord, new_id: str) -> LeftBehind:
         """Return the old HSM of an unfinished replacement.
 
-        The old HSM is the one to remove, not the new one, because it may have been replaced for a fault.
+        The old HSM is the one to remove, not the new one, because it may have been replaced for a fault. If the
+        operator had overridden the check for equal key counts (`SafetyCheck.COUNTS`), the command does so too, with the
+        same reason (`waived`).
         """
         cluster = self.operation.found["cluster_id"]
         old_id = HsmDeletion.of(deletion.step.inputs).hsm
@@ -323,6 +341,12 @@ class _Leftovers:
         return self._key(f"the copy of {copy.object_class}", [copy], inputs["to_cluster"], inputs["to"])
 
     def _key(self, what: str, objects: Sequence[Identity], cluster: str | None, token: str) -> LeftBehind:
+        """Return a key with the command that deletes its `objects`, such as both halves of a pair.
+
+        Args:
+            what: The words before the key's name in the description.
+            cluster: The id of the cluster that has the key; None or empty if it is on the stand-alone `token`.
+        """
         options = {"--on": "" if cluster else token, "--now": self._reason}
         remove = self._command("key delete", *map(uri_of, objects), cluster=cluster, options=options)
         return LeftBehind(kind="key", says=f"{what} {objects[0]} on {cluster or token}", remove=remove)
@@ -353,6 +377,7 @@ class _Leftovers:
         return LeftBehind(kind="change", says=says)
 
     def _hold(self, record: StepRecord) -> LeftBehind:
+        """Return the hold that a step has set, which blocks deletions in a cluster until it is released."""
         cluster = record.step.inputs["cluster_id"]
         remove = self._command("sync hold release", cluster=cluster, options={"--reason": self._reason})
         return LeftBehind(kind="hold", says=f"the hold on {cluster}", remove=remove)

@@ -90,8 +90,12 @@ class Initializations(Service):
     def fetch(self, cluster: Cluster, *, restart: bool = False) -> Initialization:
         """Store the cluster's CSR and certificates; `restart` replaces the stored ones.
 
-        Raises:
-            Conflict: there is no CSR yet, or it has changed since it was fetched.
+        Nothing is written if this CSR is stored already. Storing another one resets the progress, so it must be
+        verified and signed again.
+
+        Raises Conflict if there is no CSR yet. Without `restart`, also if the CSR differs from the one that was fetched
+        or signed; `check_unchanged` tests both, and takes an empty stored hash to mean that there is nothing to
+        compare.
         """
         cluster_id = cluster.cluster_id
         csr_sha256 = self._csr_sha256(cluster)
@@ -194,10 +198,17 @@ class Initializations(Service):
     ) -> Plan:
         """Plan all remaining steps of the initialization: HSM, CSR, verification, signature, submission.
 
-        `choice` is the CA; `identity` names the root certificates, or as `skip` the reason to skip verification.
+        A cluster without HSMs first gets one, because the CSR comes from it. In that case the CA and the root
+        certificates are checked beforehand. If the CSR is signed already, the plan warns that the stored certificate is
+        submitted, and shows the CA of that one.
 
-        Raises:
-            Conflict: the cluster is not UNINITIALIZED.
+        Raises Conflict if the cluster is not UNINITIALIZED.
+
+        Args:
+            choice: The CA, as the module's docstring describes it.
+            identity: How to verify the hardware. `aws_root` and `manufacturer_root` are the paths of the root
+                certificates, by default those of the settings; `skip` is instead a reason not to verify.
+            allow_unreachable: A reason to waive the checks of the client host; empty to enforce them.
         """
         if cluster.state is not ClusterState.UNINITIALIZED:
             fix = self.get_status(cluster).next
@@ -297,7 +308,12 @@ class Initializations(Service):
         return anchor_sha256 == initialization.anchor_sha256 and signed_sha256 != initialization.signed_sha256
 
     def runners(self) -> Mapping[str, Runner]:
-        """Return the runner of each step of an initialization."""
+        """Return the runner of each step of an initialization.
+
+        A `Runner` first takes the generator that performs the step, which yields progress messages and returns the
+        step's results. An optional second function finds out whether an interrupted step has happened. `uses` names the
+        files and tokens that the step needs, and `secrets` what it may prompt for.
+        """
         return {
             ClusterAction.CHECK_CA: Runner(
                 self._run_check_ca,
@@ -324,9 +340,13 @@ class Initializations(Service):
     def _build_plan(self, cluster: Cluster, steps: tuple[Step, ...], proofs: Proofs, allow_unreachable: str) -> Plan:
         """Build the plan, adding the checks of the client host that is to activate the cluster.
 
-        Those checks can be waived, and a host that serves another cluster is only a warning, because the operator may
-        activate from another machine. If the host certainly serves another cluster, and not merely could not be read
-        (`unknown`), the title says so, and every failed check advises adding a host.
+        After the initialization, a host must run cloudhsm-cli to set the first admin's password. If the settings have
+        no host, the plan only warns. Otherwise the host's cloudhsm-cli and network path become preconditions, which can
+        be waived because the operator may activate from another machine.
+
+        `activation_check` says whether the host is free, that is, not configured for another cluster. If it is not, or
+        could not be read (`unknown`), the plan warns. If it certainly is not free, the title says so too, and every
+        failed check advises adding a host.
         """
         (submission,) = (Submission.of(step.inputs) for step in steps if step.action == ClusterAction.INITIALIZE)
         title = f"initialize {cluster.cluster_id}"

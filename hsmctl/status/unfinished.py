@@ -1,9 +1,11 @@
 """Finds the unfinished work of one account and region, for `status` and the metrics.
 
-*Unfinished work* is an operation that is open in the journal although no process runs it, or the temporary cluster and
-backups that a *drill* (restore test) has left in AWS. It is searched for apart from the clusters, because it may belong
-to none that is listed: an interrupted `cluster create` may have no cluster yet, and an operation on a token never has
-one.
+An *operation* is a change of several steps, which hsmctl records in its journal. It is open until it finishes, fails
+without a change, or is abandoned by an operator. Its `target` is the cluster, host or token that it changes.
+
+*Unfinished work* is an operation that is open although no process runs it, or the temporary cluster and backups that a
+*drill* (restore test) has left in AWS. It is searched for apart from the clusters, because it may belong to none that
+is listed: an interrupted `cluster create` may have no cluster yet, and an operation on a token never has one.
 """
 
 from __future__ import annotations
@@ -30,10 +32,16 @@ class UnfinishedWorkFinder(Service):
     """The operations that a process was running when the interrupted ones were last looked for."""
 
     def interrupted(self, operations: Sequence[Operation] | None = None) -> list[Operation]:
-        """Return the open operations, of all accounts, that no process is running.
+        """Return the open operations, of all accounts, that no process is running, and update `last_running`.
+
+        A process holds the lock of an operation's target while it runs it, and `running_by` names that holder. Several
+        open operations can have one target, so only the one that has written to the journal last counts as running.
+
+        The journal is then read again. An operation whose records have changed meanwhile was running after all, and is
+        left out.
 
         Args:
-            operations: The operations to examine; by default those in the journal's summary.
+            operations: The operations to examine; by default those in the journal's summary, which has all open ones.
         """
         operation_service = self.connection.operations
         if operations is None:
@@ -54,7 +62,11 @@ class UnfinishedWorkFinder(Service):
         return [operation for operation in idle_operations if current_by_id.get(operation.operation_id) == operation]
 
     def read(self, seconds: float) -> tuple[UnfinishedWork, ...]:
-        """Return all unfinished work. What cannot be read within `seconds` gives an entry that says so."""
+        """Return all unfinished work. What cannot be read within `seconds` gives an entry that says so.
+
+        AWS is searched for the leftovers of drills only if the journal has an abandoned drill of this account and
+        region. A drill that finishes deletes what it created, and an open one is listed as an interrupted operation.
+        """
         deadline = self.clock.monotonic() + seconds
         try:
             operations = self._read_with_deadline(self.connection.operations.current, "the journal", deadline)
@@ -109,7 +121,11 @@ class UnfinishedWorkFinder(Service):
         return run_within(read, source, clock=self.clock, deadline=deadline)
 
     def _find_drill_leftovers(self, operations: Sequence[Operation]) -> list[UnfinishedWork]:
-        """Return what the journal's closed restore tests have left in AWS, as `recovery clean` finds it."""
+        """Return what the journal's closed restore tests have left in AWS, as `recovery clean` finds it.
+
+        A leftover has no `operation` if the journal does not know its drill, and has `resume` if the drill is still
+        open. Both kinds are skipped.
+        """
         clusters = {cluster.cluster_id: cluster for cluster in self.plane.clusters()}
         remains = []
         for leftover in find_leftovers([*clusters.values()], self.plane.backups(), operations):

@@ -47,7 +47,8 @@ from hsmctl.state.recall import recall_if_readable
 from hsmctl.status.rules.problem import Cause, Problem, StatusTopic
 
 _FIXED_BY_HSMCTL = (*FIXED_BY_ADDRESSES, "CA", "mode", "retry mode")
-"""The findings for which `client fix` has a step."""
+"""The topics of the findings for which `client fix` has a step. `FIXED_BY_ADDRESSES` are "addresses", "port",
+"configuration" (the file is unusable) and `OTHER_CLUSTER`."""
 _BRIEFS = {
     ("addresses", FindingLevel.WARN): "outdated HSM addresses",
     ("addresses", FindingLevel.BAD): "wrong or no HSM addresses",
@@ -116,7 +117,10 @@ class ClientRow(NamedTuple):
 
     @property
     def is_behind_tunnel(self) -> bool:
-        """Whether the host was read, but checked for no cluster because a tunnel hides which one it uses."""
+        """Whether the host was read, but checked for no cluster because a tunnel hides which one it uses.
+
+        With a tunnel, the client's configuration names a forwarded local port instead of an HSM's address.
+        """
         return self.reading is not None and not self.reading.checks and self.reading.state.has_tunnel
 
     @property
@@ -239,24 +243,29 @@ class ClientRow(NamedTuple):
 
     @property
     def fix(self) -> Fix:
-        """Return the next step; a command if hsmctl has one.
+        """Return the next step, from the first of these cases that applies; a command if hsmctl has one.
 
-        The first case that applies decides. If the host could not be read, it is the error's hint. A host that is
-        assigned to a cluster but configured for none gets `client add`. Then comes the step that `status` suggests,
-        unless that is `client check`, whose result this row already shows.
+        1. The host could not be read: the error's hint.
 
-        Next are the findings that `client fix` can correct. A finding about the configuration whose advice is only a
-        sentence keeps that sentence, and one about a host that is configured for another cluster (`OTHER_CLUSTER`) is
-        skipped. After those, a failed connection test or a network problem gets `net explain`. Last comes the advice of
-        the worst finding.
+        2. It is assigned to a cluster but configured for none: `client add`.
+
+        3. `status` suggests a step: that step, unless it is `client check`, whose result this row already shows.
+
+        4. A finding has a topic that `client fix` corrects, worst first: `client fix`. But an unusable configuration
+        file whose advice is a sentence, such as to edit it by hand, keeps that sentence. A finding that the host is
+        configured for another cluster (`OTHER_CLUSTER`) is skipped here.
+
+        5. A connection test has failed, or the network path has a problem: `net explain`.
+
+        6. Any finding is left: the advice of the worst.
         """
         if self.error:
             return Fix(says=self.error.hint)
         if self.reading and not self.reading.is_set_up and self.given:
             return self._client_command_fix("add", "Set it up")
         step = self.problem.next_step if self.problem else NO_FIX
-        leads_here = isinstance(step.command, Command) and step.command.verb == "client check"
-        if step and not leads_here:
+        is_client_check = isinstance(step.command, Command) and step.command.verb == "client check"
+        if step and not is_client_check:
             return step
         for cluster, finding in self.problems:
             if finding.what == "configuration" and not isinstance(finding.fix, Command):

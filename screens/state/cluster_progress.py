@@ -1,8 +1,14 @@
 """Works out how far a new cluster has come, for the ten stages that the Initialization screen lists.
 
 `hsmctl cluster up` creates, initializes and activates a cluster with a plan of many steps; a `Stage` groups some of
-them. `read_progress` reads AWS, the journal of operations and the stored files of the initialization. Nothing is kept
-in memory alone, so another process continues at the same stage.
+them. An *operation* is one run of such a plan, and the journal records the state of its steps. It is open until it
+finishes or is abandoned.
+
+`read_progress` reads AWS, the journal and the stored files of the initialization. Nothing is kept in memory alone, so
+another process continues at the same stage.
+
+A completed stage has a `Mark`, a status symbol. PROVED means that hsmctl verified the result, REPORTED that AWS or the
+journal says so, UNPROVEN that it was not checked, and ATTENTION that the operator skipped the verification.
 """
 
 from __future__ import annotations
@@ -31,7 +37,7 @@ from hsmctl.status.unfinished import UnfinishedWorkFinder
 
 
 class Stage(IntEnum):
-    """The steps that the user sees; each stands for some steps of the plan."""
+    """A stage that the user sees; each stands for some steps of the plan."""
 
     PREPARE = 1
     CLUSTER = 2
@@ -111,6 +117,7 @@ class ClusterProgress:
     certificates: Mapping[str, CertificateSummary] = field(default_factory=dict)
     """The trust anchor and the signed certificate, by the names of their files."""
     transcript: tuple[str, ...] = ()
+    """The lines of the initialization's readable log."""
     sources: tuple[str, ...] | HsmctlError | None = None
     """The sources that the cluster's security group allows, or the error from reading them. None once the cluster is
     activated, and for a restore."""
@@ -147,13 +154,13 @@ class ClusterProgress:
 
     @cached_property
     def stages(self) -> tuple[Stage, ...]:
-        """Return the steps to list: all ten, or for a restore only those of its plan."""
+        """Return the stages to list: all ten, or for a restore only those of its plan."""
         if self.is_restore:
             return tuple(self.records)
         return tuple(Stage)
 
     def number_of(self, stage: Stage) -> int:
-        """Return the number of a step in the list; 0 if it is not listed."""
+        """Return the number of a stage in the list; 0 if it is not listed."""
         if stage in self.stages:
             return self.stages.index(stage) + 1
         return 0
@@ -176,7 +183,7 @@ class ClusterProgress:
 
     @cached_property
     def current(self) -> Stage | None:
-        """Return the step that is running or comes next; None after the last."""
+        """Return the stage that is running or comes next; None after the last."""
         if operation := self.open_operation:
             return next(stage for stage, records in self.records.items() if operation.left[0] in records)
         return next((stage for stage in self.stages if stage not in self.passed), None)
@@ -191,8 +198,12 @@ class ClusterProgress:
     def _stages_evident_from_cluster(self) -> dict[Stage, Mark]:
         """Return the stages that the cluster's state and stored files show to be complete, with their marks.
 
-        These sources say nothing about client hosts and users, so those stages are marked as unproven, except the users
-        of a restored cluster.
+        Once AWS has the signed certificate, verifying and signing are over. Until then the stored hashes show them, but
+        only while the cluster still has the CSR that they were made for.
+
+        These sources say nothing about client hosts and users. Those stages count as complete once the cluster has its
+        certificate, or is activated, but are marked as unproven. A restored cluster needs neither certificate nor
+        activation, and its verification and users count as reported.
         """
         cluster = self.cluster
         stored = self.initialization

@@ -1,12 +1,16 @@
 """Computes the summary of a journal: the small part that commands still need, however long the journal grows.
 
-The journal records every operation (a plan that was started), and reading years of it would slow every command. The
-summary has all open operations. Of the closed ones it has only the newest for each *topic*: a question that some
+The journal records every operation (a plan that was started), and reading years of it would slow every command. An
+operation is open until it is closed as FINISHED, REFUSED (it failed before any change) or ABANDONED. Its `target` is
+the cluster, host or token that it changes, and its plan's `noun` is the command group, such as `mtls`.
+
+The summary has all open operations. Of the closed ones it has only the newest for each *topic*: a question that some
 command asks, such as "when was this user's password last set?". After three password changes, only the third is kept.
 So a rule gives the same answer for the summary as for the whole journal.
 
 The package `state` feeds the records to a `Summarizer` and caches its state. To ask a new question, add it to
-`_topics`, `_add_standalone_record` or `LASTING_KINDS`, and raise `FORMAT`, which renews stored summaries.
+`_topics`, `_add_standalone_record` or `LASTING_KINDS` (the kinds of records that are all kept forever), and raise
+`FORMAT`, which renews stored summaries.
 """
 
 from __future__ import annotations
@@ -174,16 +178,22 @@ class Summarizer:
         return summarizer
 
     def _add_to_operation(self, operation_id: str, position: int, record: Record) -> None:
-        previous_state = self._operations.get(operation_id)
+        """Apply a record to its operation, and keep the record for as long as the operation is kept.
+
+        The first record creates the operation, and gives its start position and its HSM addresses. The record that
+        closes it decides whether it stays in the summary. A record of an operation that is unknown, or was dropped
+        already, is ignored.
+        """
+        operation_before = self._operations.get(operation_id)
         apply_record(self._operations, record)
         operation = self._operations.get(operation_id)
         if operation is None:
             return
         self._records_by_operation.setdefault(operation_id, []).append(record)
-        if previous_state is None:
+        if operation_before is None:
             self._start_positions[operation_id] = position
             self._add_addresses(operation)
-        elif previous_state.state is OperationState.OPEN and operation.state is not OperationState.OPEN:
+        elif operation_before.state is OperationState.OPEN and operation.state is not OperationState.OPEN:
             self._retain_by_topic(operation)
 
     def _add_addresses(self, operation: Operation) -> None:
@@ -204,6 +214,7 @@ class Summarizer:
         Each topic keeps its newest `most` operations. An operation that is pushed out of one topic, or whose topic has
         ended, is dropped only if no other topic still lists it.
         """
+        # Collect the candidates for dropping, this operation included; those that a topic lists are taken out below.
         unneeded_ids = {operation.operation_id}
         for topic in _topics(operation):
             ids_by_name = self._kept_ids.setdefault(topic.target, {})
@@ -220,7 +231,10 @@ class Summarizer:
                 del self._start_positions[operation_id]
 
     def _end_topics(self, operation: Operation) -> Iterator[str]:
-        """Forget the topics of a user or cluster that the operation has deleted, and yield their operations' ids."""
+        """Forget the topics of a user or cluster that the operation has deleted, and yield their operations' ids.
+
+        A restore test deletes only its temporary cluster, so it ends no topic of the cluster that it tests.
+        """
         ids_by_name = self._kept_ids.get(operation.target, {})
         for step in (record.step for record in operation.steps if record.state is StepState.DONE):
             if step.action == "delete-user":

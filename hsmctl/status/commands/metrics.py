@@ -232,6 +232,8 @@ def write_metrics(
         raise UsageError("--require-keys", "no keys are checked without --sync-every", "add --sync-every 5m")
     if out and out != STANDARD_OUTPUT and out.suffix != _SUFFIX:
         raise UsageError(str(out), f"the textfile collector only reads files that end in {_SUFFIX}", f"{out}{_SUFFIX}")
+    # The sync checks must not use up the collection's time. So the seconds that are left are noted now, and the
+    # collection gets a limit whose clock (`age`) stays at 0.
     collection_limit = replace(current_limit(), age=lambda: 0.0)
     seconds = max(1.0, seconds_left())
     not_checked: list[str] = []
@@ -259,6 +261,8 @@ def write_metrics(
         places=len(collection.places),
     )
     code = _exit_code(written)
+    # Each failure is a warning, mapped to an exit code. The codes count only with --require-keys; then the lowest wins,
+    # so that a real difference (1) comes before what is merely unchecked.
     failures = dict.fromkeys(not_checked, ExitCode.PARTIAL)
     if require_keys:
         failures |= _key_check_failures(collection, sync_every)
@@ -305,7 +309,10 @@ def _check_before_writing(session: Session, places: Sequence[Settings], every: f
 
 
 def _sync_limit() -> TimeLimit:
-    """Return the time limit of the sync checks that an exporter runs."""
+    """Return the time limit of the sync checks that an exporter runs.
+
+    It is the value of --timeout (`typed`), but at least six minutes. Without that option it is hsmctl's default limit.
+    """
     typed = current_limit().typed
     if typed is None:
         return TimeLimit()
@@ -385,7 +392,12 @@ def _publish(publishers: Mapping[str, MetricPublisher], collection: MetricsColle
 
 
 def _key_check_failures(collection: MetricsCollection, sync_every: float) -> dict[str, ExitCode]:
-    """Return why clusters do not meet --require-keys, with the exit code for each."""
+    """Return why clusters do not meet --require-keys, with the exit code for each.
+
+    A cluster fails if its HSMs differ, something could not be checked, or no recent sync check has listed the keys of
+    every crypto user. A check is recent within `sync_every` seconds plus the time that this command has run, for which
+    at least six minutes are allowed. It is also a failure if there is no cluster at all.
+    """
     max_age = timedelta(seconds=sync_every + max(_SHORTEST_SYNC_LIMIT, current_limit().used))  # checks take their time
     failures = {}
     for place in collection.places:
