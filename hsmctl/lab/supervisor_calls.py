@@ -1,8 +1,12 @@
 """The handlers of the control calls: the requests that the lab's commands send to its daemon, the supervisor.
 
-`commands.py` sends each call as JSON over HTTP, and the supervisor's endpoint looks up its handler in
-`SupervisorCalls.calls`. A handler takes the request's JSON object and returns that of the reply. The "fleet" manages
-the HSM processes, and the "workload" is the sample applications of `lab up --workload`.
+The lab emulates CloudHSM on this machine. `commands.py` sends each call as JSON over HTTP, and the supervisor's
+endpoint looks up its handler in `SupervisorCalls.calls`. A handler takes the request's JSON object and returns that of
+the reply.
+
+The "fleet" manages the HSM processes; an HSM's `place` has its id, cluster and address. The "service" is the emulated
+CloudHSM API, the "sampler" measures its metrics, and the "workload" is the sample applications of `lab up --workload`.
+A demo lab creates its cluster in the past, and its "history" then catches up with the present.
 """
 
 from __future__ import annotations
@@ -84,6 +88,7 @@ class SupervisorCalls:
         }
 
     def _status(self, _: Mapping[str, Any]) -> Mapping[str, Any]:
+        """Describe the client hosts and the HSMs, except those being removed, and say how far the clock is set back."""
         hsms = [hsm for hsm in self._fleet.hsms() if not hsm.folder.removing.exists()]
         with ThreadPoolExecutor(max(1, len(hsms))) as pool:
             nodes = list(pool.map(self._describe_hsm, hsms))
@@ -115,7 +120,10 @@ class SupervisorCalls:
         return {}
 
     def _seed(self, request: Mapping[str, Any]) -> Mapping[str, Any]:
-        """Create the missing sample keys on an HSM, and report them for replication."""
+        """Create the missing ones of the first `count` sample keys on an HSM, and report them for replication.
+
+        The reply's `made` is the number of keys that were created.
+        """
         hsm = self._fleet.hsm(request["hsm_id"])
         created_keys = write_seed_keys(hsm.folder, CRYPTO_USER, request["count"])
         try:
@@ -124,7 +132,10 @@ class SupervisorCalls:
             raise DeviceError("cannot write the seed keys", reason(error), "hsmctl lab status") from error
 
     def _equip(self, request: Mapping[str, Any]) -> Mapping[str, Any]:
-        """Configure the client hosts for a cluster, generate the demo's history, and start the workload."""
+        """Configure the client hosts for a cluster, generate the demo's history, and start the workload.
+
+        Nothing is done while the cluster has no HSM or the lab has no customer CA, because no client could connect.
+        """
         cluster_id = str(request["cluster_id"])
         places = [hsm.place for hsm in self._fleet.hsms()]
         addresses = sorted(place.address for place in places if place.cluster_id == cluster_id)
@@ -159,6 +170,11 @@ class SupervisorCalls:
         return {}
 
     def _inject(self, request: Mapping[str, Any]) -> Mapping[str, Any]:
+        """Inject a simulated fault, and return it with its id.
+
+        The request has the fault's `name` and its parameters, such as `hsm` or `key`. `heal` is the number of seconds
+        after which the fault clears itself, or None to keep it.
+        """
         heal_seconds = request["heal"]
         fault = new_fault(**{name: value for name, value in request.items() if name != "heal"})
         injected = self._injector.inject(fault, heal_seconds)
@@ -166,12 +182,18 @@ class SupervisorCalls:
         return injected.described()
 
     def _clear(self, request: Mapping[str, Any]) -> Mapping[str, Any]:
+        """Clear the fault `fault_id`, or all faults if that is None, and return those that were cleared."""
         cleared = self._injector.clear(request["fault_id"])
         self._sampler.measure_again()
         return {"cleared": [fault.described() for fault in cleared]}
 
     def _clone_for(self, request: Mapping[str, Any]) -> Mapping[str, Any]:
-        """Copy a crypto user's keys for another program, with a PIN that is short enough for libp11."""
+        """Copy a crypto user's keys into a SoftHSM token for another program, such as nginx.
+
+        The request has the copy's `name`, its folder `out` (None for the lab's), and `user`: the Unix account `owner`
+        that gets the files, and the `cluster_id` and `pin` of the crypto user. If that `pin` is empty, the copy gets
+        the PIN of the lab's crypto user, or a random one if that is too long for libp11.
+        """
         order = CloneOrder(name=request["name"], out=request["out"], **request["user"])
         password = self._password(CRYPTO_USER)
         if len(f"{CRYPTO_USER}:{password}".encode()) > _LONGEST_PIN:

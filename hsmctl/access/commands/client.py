@@ -140,6 +140,7 @@ def check(session: Session, hosts: tuple[str, ...], cluster: str | None) -> int:
         if isinstance(outcome, Failed):
             rows.append(_unreadable_row(name, outcome))
         else:
+            # These aspects of the host are reported here, so `other_findings` omits stored problems about them.
             checked_subjects |= {Subject(topic, name) for topic in (Topic.CLIENT, Topic.ADDRESSES, Topic.AVAILABILITY)}
             rows += map(_finding_row, outcome.value)
     sorted_rows = tuple(sorted(rows, key=lambda row: names.index(row.host)))
@@ -248,6 +249,7 @@ def configure(
     """
     pair = _certificate_paths(client_cert, client_key)
     _check_selection("configure", host, all_hosts=all_hosts)
+    # A host is moved from another cluster to this one only if the operator has named both.
     names_host_and_cluster = bool(host and cluster)
     plan_one = partial(
         session.connection.use(ClientSetups).plan_configure, pair=pair, may_switch=names_host_and_cluster
@@ -367,7 +369,18 @@ def _plan_for_hosts(
     verb_name: str,
     plan_one: Callable[[Cluster, str], Plan],
 ) -> Plan:
-    """Plan for one host, for several, or without names for all. A single host may be followed by its cluster."""
+    """Plan for one host, for several, or without names for all.
+
+    The cluster may be typed after a single host, as in `client fix app1 orders`. So without --cluster, the second of
+    two names is taken as the cluster if it is no known host and does name a cluster.
+
+    For all hosts, `configure` leaves out those that reach the HSMs through a tunnel (`keeps_tunnels`), because the
+    HSMs' own addresses would replace the tunnel's.
+
+    Args:
+        verb_name: "configure" or "fix".
+        plan_one: Makes the plan for one host of the cluster.
+    """
     known_hosts = {client.name for client in session.connection.context.clients}
     if cluster is None and not known_hosts.issuperset(hosts[1:]):
         cluster = session.trailing_cluster(hosts)
@@ -428,6 +441,7 @@ def _unreadable_row(name: str, failed: Failed) -> ClientFindingRow:
 
 
 def _exit_code(document: ClientCheck) -> ExitCode:
+    """Return NO for any error; else UNKNOWN if no host could be read, PARTIAL if only some could, or OK."""
     if any(row.level == FindingLevel.BAD for row in document.findings):
         return ExitCode.NO
     if not document.unreachable:
@@ -472,6 +486,7 @@ def _check_lines(document: ClientCheck, page: Page) -> Iterator[str]:
     if document.unreachable and read_hosts:
         check_others = Command("client check", *read_hosts, cluster=document.cluster_id)
         yield "to leave out hosts that are stopped on purpose: " + check_others
+    # No note is due for a host that was tested, could not be read, or is configured for another cluster.
     tested_hosts = {row.host for row in document.findings if row.what in ("connection", "reached", OTHER_CLUSTER)}
     untested_hosts = dict.fromkeys(row.host for row in document.findings if row.host not in tested_hosts)
     if untested_hosts:
@@ -499,7 +514,11 @@ def _key_operations_lines(results: Sequence[KeyOperations]) -> Iterator[str]:
 
 
 def _is_covered_by_fix(fix: str | None) -> bool:
-    """Return whether `client fix` does what this fix does."""
+    """Return whether `client fix` does what this fix does.
+
+    A fix is a text, which is a `Command` if it is exactly one hsmctl command. `client fix` includes `client configure`
+    and `client install-ca`, but not with further options.
+    """
     return isinstance(fix, Command) and fix.verb in ("client configure", "client install-ca") and not fix.options
 
 

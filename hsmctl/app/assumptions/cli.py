@@ -1,11 +1,13 @@
 """Tests hsmctl's assumptions about cloudhsm-cli on one client host, for `hsmctl doctor`.
 
 hsmctl runs cloudhsm-cli in one of two modes: as an interactive session, or with a single command in each process. A
-console is the adapter that does so. Each mode has a transcript, which records the structure of every answer; its
-surprises are the differences from the format that hsmctl expects.
+*console* is the adapter that does so. Each mode has a *transcript*, which records the structure of every answer; its
+`surprises` are the differences from the format that hsmctl expects. Inside `with cli_trial(mode, listener)`, every
+console that is opened uses that mode and passes its answers to the listener, usually a transcript.
 
-`run.py` calls the tests, and each returns a `Tested` result. `report.py` puts the transcripts into a bug report, and
-`library.py` reuses the key listing.
+`run.py` calls the tests, and each returns a `Tested` result: `holds` if the assumption is right, `wrong` if hsmctl
+needs a fix, `not_tested`, or a warning. `report.py` puts the transcripts into a bug report, and `library.py` reuses the
+key listing.
 """
 
 from __future__ import annotations
@@ -113,13 +115,14 @@ class CliAssumptions:
     def _test_interactive_mode(self) -> Tested:
         """Choose the client host, and test whether the interactive mode starts there.
 
-        The mode is detected again, as it is when a host is used for the first time: under `cli_trial(CliMode.AUTO)` the
-        console tries the interactive mode and falls back to single commands. Its `mode` stays AUTO if neither has
-        worked.
+        The mode is detected again, as it is when a host is used for the first time: in the mode AUTO, the console tries
+        the interactive mode and falls back to single commands. `console.mode` then names the mode that has worked, and
+        stays AUTO if neither has.
 
-        The assumption is then wrong if single commands answered in an unexpected format. Otherwise the error is raised,
-        and the assumption counts as not tested. A fallback to single commands is only a warning if the host is
-        configured for them.
+        If the interactive mode works, the assumption holds. If only single commands work, it is wrong, or just a
+        warning if the host is configured for them. If neither works and single commands answered in an unexpected
+        format, it is wrong too, and later tests try single commands. If neither works for another reason, the error is
+        raised, and the assumption counts as not tested.
         """
         host = self._connection.console.serving_host(self._cluster_id)
         modes_by_host = {entry.name: entry.cli_mode for entry in self._connection.context.clients}
@@ -263,7 +266,11 @@ class CliAssumptions:
         return Tested(FindingLevel.OK, says, scope.fix, detail=scope.line)
 
     def _explain_empty(self, listing: ClusterKeyListing) -> Tested:
-        """Return why no user has listed keys, or raise the error of the first user that tried."""
+        """Return why no user has listed keys, or raise the error of the first user that tried.
+
+        Without an error, nobody has tried. Either no login is needed, because the keys of every crypto user may be
+        compared by count alone (`needs_no_login`), or no password is stored.
+        """
         for error in listing.errors.values():
             raise error
         if listing.needs_no_login:

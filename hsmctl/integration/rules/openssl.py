@@ -1,8 +1,12 @@
 """Generates the files and variables with which the OpenSSL of NGINX, Apache or HAProxy uses keys on an HSM.
 
-The server gets its own openssl.cnf, which activates the provider or engine in `Integration.library`. In place of a
-private key file it gets a PKCS#11 URI, or a reference file: PEM that only points to the key on the HSM. `files.py` adds
-the result to the files that `integration apply` writes on the host.
+An `Integration` is the settings of one such server. Its `library` is one of four: AWS's OpenSSL provider or engine
+(together `BY_REFERENCE`), or the generic pkcs11-provider or PKCS#11 engine, which load the PKCS#11 library `module`.
+`integration.path(name)` is a file in its own folder on the host; the file `pin` there has the PIN.
+
+The server gets its own openssl.cnf, which activates the library. In place of a private key file it gets a PKCS#11 URI,
+or a reference file: PEM that only points to the key on the HSM. `files.py` adds the result to the files that
+`integration apply` writes on the host.
 """
 
 from __future__ import annotations
@@ -40,6 +44,7 @@ def openssl_parts(integration: Integration, references: Mapping[str, str]) -> It
         references: The reference files from cloudhsm-cli, by key type, such as `rsa`. Only AWS's libraries use them.
     """
     if activation := _activation_lines(integration):
+        # Extend the section that the system's configuration (`openssl_file`) names in `openssl_conf`, if any.
         section = integration.openssl_section or "openssl_init"
         included = integration.openssl_file and f".include {openssl_value(integration.openssl_file)}"
         content = lines(f"openssl_conf = {section}", included, f"[{section}]", *activation)
@@ -61,7 +66,14 @@ def key_source(integration: Integration, key: ServiceKey) -> str:
 
 
 def _activation_lines(integration: Integration) -> tuple[str, ...]:
-    """Return the lines of openssl.cnf that activate the library; none if the server activates it itself."""
+    """Return the lines of openssl.cnf that activate the library; none if the server activates it itself.
+
+    HAProxy loads AWS's provider through `ssl-provider` in its own configuration, and AWS's engine gets no lines with
+    any server.
+
+    The quirks tell pkcs11-provider not to shut the module down at exit, and not to save or restore the state of
+    operations. `init = 0` keeps OpenSSL from initializing the engine while it reads the configuration.
+    """
     match integration.library:
         case HsmLibrary.CLOUDHSM_PROVIDER if integration.product is not Product.HAPROXY:
             return _provider_lines("cloudhsm")
@@ -106,5 +118,6 @@ def _uri_pem(uri: str) -> str:
 
 
 def _encode_der(tag: int, value: bytes) -> bytes:
+    """Encode a DER element. A length from 128 on has the long form, which begins with its own number of bytes."""
     length = len(value).to_bytes((len(value).bit_length() + 7) // 8)
     return bytes([tag] if len(value) < 0x80 else [tag, 0x80 | len(length)]) + length + value

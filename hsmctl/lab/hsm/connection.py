@@ -40,7 +40,9 @@ class ClientConnection(Conversation):
     """
 
     hsm: Administration
+    """The state that all connections to this HSM share: its users, quorum tokens and, in `node`, its SoftHSM."""
     client: ClientLogin
+    """The login state of this connection. Its `user` is empty before a login, and its `number` identifies it."""
 
     def __post_init__(self) -> None:
         self.limit = _REQUEST_LIMIT
@@ -59,7 +61,12 @@ class ClientConnection(Conversation):
             )
 
     def _dispatch(self, request: Mapping[str, Any]) -> Iterator[dict[str, object]]:
-        """Pass a request to a handler for cloudhsm-cli, or else to the base class as a PKCS#11 request."""
+        """Pass a request to a handler for cloudhsm-cli, or else to the base class as a PKCS#11 request.
+
+        The base class also gets `hello`, and any request that comes before it or is malformed, which it refuses.
+        `begin_request` drops what the emulated library has cached, such as settings and the HSM count, so that each
+        request sees the present state.
+        """
         op, args = request.get("op"), request.get("args")
         if self._greeted and isinstance(args, dict):
             if op in OPERATIONS or op == "sign out":
@@ -108,7 +115,7 @@ class ClientConnection(Conversation):
         yield {"id": request_id, "ok": last_batch}
 
     def _log_out(self) -> Mapping[str, object]:
-        """Log out and keep the connection."""
+        """Log out and keep the connection. The quorum tokens that this connection has created end with the login."""
         self.hsm.quorum.forget(self.client.number)
         self.client.user, self.client.role = "", None
         session, self._session = self._session, None
