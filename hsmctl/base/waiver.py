@@ -51,12 +51,15 @@ class Waiver:
     def covers(self, names: Iterable[str], places: Collection[str] = (), rule_id: str = "") -> bool:
         """Return whether `about` matches a finding.
 
+        It does if it is `*`, is exactly one of `places`, or matches one of `names` as a pattern. A pattern may also
+        match one of `places`, unless the waiver's rule or the finding's rule is about keys. The reason is that a
+        pattern written for labels can match an id by chance: `c*` is meant for the key `ca-root`, and must not waive
+        every key of `cluster-abc`.
+
         Args:
             names: The names of what the finding is about, such as a key's label or a user.
-            places: The ids of the cluster, token or account in which it was found. A waiver for keys must name one
-                exactly, because a pattern that was written for labels may match an id by chance.
-            rule_id: The finding's rule. For a rule about keys, that also holds for a waiver of several rules, such
-                as `*`.
+            places: The ids of the cluster, token or account in which it was found.
+            rule_id: The finding's rule. It shows that the finding is about keys even if the waiver's `rule` is `*`.
         """
         if self.about == "*" or self.about in places:
             return True

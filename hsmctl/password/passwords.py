@@ -54,7 +54,9 @@ class Passwords(Service):
     def place(self, user: str, sink: str, cluster: Cluster | str) -> str:
         """Return the place of a user's password: the sink if one is given, else that of the cluster's settings.
 
-        The result is empty if the password must be typed.
+        `PLACEHOLDER` is the text `{cluster}`, which in a sink stands for the cluster's name or id:
+        `file:/pw/{cluster}/admin` becomes `file:/pw/orders/admin`. The result is normalized (a storage's `word`), so
+        that places can be compared. It is empty if the password must be typed.
         """
         if PLACEHOLDER in sink:
             resolved_cluster = self.account.find_in_any_region(cluster) if isinstance(cluster, str) else cluster
@@ -99,11 +101,10 @@ class Passwords(Service):
         return self.storage(place, user).says
 
     def has(self, place: str, user: str, cluster: Cluster | str | None) -> bool:
-        """Return whether the place holds a password to set.
+        """Return whether the place holds a password to set. False means that a new one can be saved there.
 
-        Raises:
-            UsageError: it holds one that must not be set.
-            Denied: it is empty, and belongs to another account.
+        Raises UsageError if it holds one that must not be set, and Denied if it is empty and belongs to another
+        account.
         """
         if place == FROM_CONTEXT:
             check_settable(self.read_saved(place, user, cluster), self.describe_place(place, user))
@@ -111,21 +112,23 @@ class Passwords(Service):
         storage = self.storage(place, user)
         password = storage.read()
         if password is None:
+            # This raises if hsmctl may not write there.
             storage.check_free()
             return False
         check_settable(password, self.describe_place(place, user))
         return True
 
     def read_saved(self, place: str, user: str, cluster: Cluster | str | None) -> Secret:
-        """Return the password in a place.
+        """Return the password in a place; raise Conflict if the place is empty.
 
-        Raises:
-            Conflict: the place is empty.
+        For `FROM_CONTEXT`, the cluster's settings say where to read it. First comes the user's own source. For the
+        context's main crypto user, next comes the setting `password`, which `password_source` leaves out if it cannot
+        be written to. Last comes a prompt.
         """
         if place == FROM_CONTEXT:
             context = self.connection.context_of(cluster)
-            key_user_source = context.password if user == context.user.lower() else None
-            source = context.password_source(user) or key_user_source or Source(SourceKind.PROMPT)
+            main_user_source = context.password if user == context.user.lower() else None
+            source = context.password_source(user) or main_user_source or Source(SourceKind.PROMPT)
             return self.connection.secret(source, Prompt(PromptKind.PASSWORD, user), cluster)
         storage = self.storage(place, user)
         password = storage.read()
@@ -238,7 +241,7 @@ def _has_set(operation: Operation, place: str, home: SecretLocation) -> bool:
 def check_settable(password: Secret, where: str) -> None:
     """Refuse a stored password that must not be set for a user.
 
-    Raises UsageError if it is a placeholder, or CloudHSM does not accept it.
+    Raises UsageError if it is a stand-in such as `changeme` (`is_placeholder`), or CloudHSM does not accept it.
 
     Args:
         where: The description of its place, for the error.

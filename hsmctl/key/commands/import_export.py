@@ -1,8 +1,11 @@
 """The commands `key import` and `key export`, which move keys between files and a cluster or token.
 
 `KeyFormats` parses a file into an `Imported`, and `KeyImportExport` stores it. `KeyExport` exports only public
-material. `key unwrap` and `key cert import` reuse the import options and the output from here. `choice` is the cluster
-or token that the command line selects.
+material. `key unwrap` and `key cert import` reuse the import options and the output from here.
+
+`choice` is the cluster or token that the command line selects; a key that is named by a PKCS#11 URI can narrow it. A
+*replica* is an HSM or token that holds keys. `choice.single_token()` returns the selected replicas, and refuses a
+selection that spans several clusters or tokens. `choice.whole_cluster()` adds the cluster's other HSMs.
 """
 
 from __future__ import annotations
@@ -265,9 +268,11 @@ def export_key(
 
 
 def _trailing_cluster(choice: TokenChoice, words: Sequence[str]) -> str | None:
-    """Return the cluster if the arguments are `KEY CLUSTER` rather than two keys; otherwise None.
+    """Return the cluster's id if the arguments are `KEY CLUSTER` rather than two keys; otherwise None.
 
-    If the second word is also the name of an exportable key, it is taken to mean that key.
+    That form needs exactly two words, and no cluster selected by an option. In `key export jwt orders`, `orders` is a
+    second key if a trial export of it succeeds, and otherwise a cluster if one has that name. The trial is skipped if
+    the word looks like a cluster id or repeats the first.
     """
     if choice.cluster is not None or len(words) != 2:
         return None
@@ -343,7 +348,11 @@ def show_imported(
 
 
 def check_change_allowed(session: Session, choice: TokenChoice, break_glass: str) -> None:
-    """Raise an error if the context or the account does not allow changes."""
+    """Raise an error if the context (the selected settings) or the account does not allow changes.
+
+    Args:
+        break_glass: The operator's reason for changing a protected context; empty if none was given.
+    """
     session.connection.break_glass = break_glass
     session.connection.check_may_write()
     session.check_account(choice.cluster)

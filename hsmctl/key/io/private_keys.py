@@ -95,6 +95,12 @@ def _load(data: bytes, password: bytes | None) -> object:
 
 
 def _decrypt(data: bytes, password: bytes) -> object:
+    """Decrypt and load a private key; raise UsageError if the passphrase is wrong or the key is restricted to RSA-PSS.
+
+    In encrypted PKCS#8 the restriction is part of the ciphertext, so an RSA key is decrypted a second time to look for
+    it. If that is not possible, a warning is logged. Only DER needs this: `file_formats.py` has converted PKCS#8 to
+    DER, and leaves only OpenSSH keys and OpenSSL's traditional format as PEM, which have no such restriction.
+    """
     try:
         key = _load(data, password)
     except (InvalidTag, TypeError, ValueError) as error:

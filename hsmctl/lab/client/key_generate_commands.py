@@ -45,7 +45,11 @@ def generate_aes(session: ToolSession, asked: ParsedCommand) -> Data:
 
 
 def generate_secret(session: ToolSession, asked: ParsedCommand) -> Data:
-    """Generate a generic secret key."""
+    """Generate a generic secret key.
+
+    Its value is made here and sent as an import, so that it can have any length. The `size` of 256 is only that of the
+    key which the HSM generates and then overwrites.
+    """
     length = int(asked.text("key-length-bytes")) if asked.text("key-length-bytes").isdecimal() else 0
     if not 1 <= length <= 800:
         raise CommandError("Key length must be 1 to 800 bytes")
@@ -88,8 +92,12 @@ def create_keys(
 ) -> dict[str, Any]:
     """Create a key or key pair and share it with these users; returns the new keys by class.
 
-    The classes are `secret-key`, `public-key` and `private-key`. Raises CommandError if an HSM refuses, or the key
-    availability check finds fewer than two HSMs.
+    The classes are `secret-key`, `public-key` and `private-key`. One HSM creates the keys, and returns the reference
+    (cloudhsm-cli's number for a key) of each. All but the public key are then shared on every HSM. Last, the keys are
+    read back from all HSMs, in the form that cloudhsm-cli prints.
+
+    Raises CommandError if an HSM refuses, or if the client has CloudHSM's key availability check on and is connected to
+    fewer than two HSMs.
 
     Args:
         key_request: The arguments of `key generate`: `kind`, `size` (bits or curve), `label` and `id` in hex,

@@ -51,14 +51,20 @@ class PairValues:
             form: The object class and key type of the key with this PKCS#11 `handle`.
         """
         if form == ClassAndKeyType(PRIVATE, EC):
-            public = self._point(softhsm, session, handle)
+            public = self._private_key_point(softhsm, session, handle)
         else:
             public = softhsm.read(session, handle, Cka.MODULUS if form.key_type == RSA else Cka.EC_POINT)
         if public:
             return {Cka.CHECK_VALUE: public_check_value(public), Cka.EC_POINT: public}
         return {}
 
-    def _point(self, softhsm: SoftHsm, session: int, handle: int) -> bytes | None:
+    def _private_key_point(self, softhsm: SoftHsm, session: int, handle: int) -> bytes | None:
+        """Return the EC point of the private key with this handle; None if it has no file or no point can be derived.
+
+        PKCS#11 does not reveal the secret, so it is read from the object files that have the key's label, id and curve.
+        If several files match, SoftHSM is searched for each of their secrets as CKA_VALUE, and the search that finds
+        this handle identifies the right one.
+        """
         identity = tuple(softhsm.read(session, handle, attribute) or b"" for attribute in _NAME)
         if identity not in self._secrets:
             self._secrets[identity] = self._read_files(*identity)
@@ -79,6 +85,7 @@ class PairValues:
 
 @lru_cache(maxsize=4096)
 def _point(curve: bytes, secret: bytes) -> bytes | None:
+    """Derive the public point from a curve's CKA_EC_PARAMS and a private value; None if that is not possible."""
     try:
         return point_of(curve, secret)
     except Conflict:

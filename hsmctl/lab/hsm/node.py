@@ -34,7 +34,7 @@ from hsmctl.lab.hsm.user import HsmUsers
 from hsmctl.token.rules.hsm_limits import limits
 
 REPLICATION_SECONDS = 2.0
-"""How long an answer waits until its changes are replicated to the other HSMs."""
+"""The longest that the reply to a client's request waits for its changes to reach the other HSMs."""
 
 SendEvent = Callable[[Mapping[str, object]], None]
 """Sends a message to the supervisor."""
@@ -51,7 +51,13 @@ class TrackedCall(NamedTuple):
 
 
 class Node:
-    """One HSM: the state that its connections share."""
+    """One HSM: the state that its connections share.
+
+    `record` is the HSM's stored description, with the slot and PIN of each user's token. `module` is SoftHSM's PKCS#11
+    library. From `start` on it is wrapped by `library`, which makes it behave like CloudHSM's; cloudhsm-cli does not
+    use that library, so its requests bypass the wrapper. `names` is an index of the object files by label and id, and
+    `listing` caches this HSM's part of `key list`.
+    """
 
     def __init__(self, folder: NodeFolder, send_event: SendEvent) -> None:
         self.folder = folder
@@ -215,6 +221,7 @@ class Node:
         if call.entry.destroys:
             for name in call.before - after:
                 remove_shared_copies(self.folder.tokens / call.entry.user, name)
+        # Files may have changed without SoftHSM's knowledge, so it must read its folders again.
         self.lock.force_rescan()
         changed = call.before - after if call.entry.destroys else after - call.before
         if call.change_times is not None:
@@ -264,7 +271,11 @@ class Node:
         return [entry for entry in reports if entry.names]
 
     def _completed_report(self, entry: ChangeReport) -> ChangeReport:
-        """Return the report of an interrupted call, with the objects that it completed."""
+        """Return the report of a call during which the process was killed, with the objects that it completed.
+
+        `entry.names` are the files that were created since the call began. Half a key pair among them is moved to the
+        quarantine folder, and so is not replicated.
+        """
         token = self.folder.tokens / entry.user
         quarantine = self.folder.quarantine / entry.user
         token_key = bytes.fromhex(self.record.token_key)

@@ -118,7 +118,12 @@ class NetworkPlan:
 
     @property
     def client_cidr(self) -> str:
-        """The CIDR block of clients: a subnet of the HSMs' VPC, another VPC, or an on-premises network."""
+        """The CIDR block of clients: a subnet of the HSMs' VPC, another VPC, or an on-premises network.
+
+        The third octet divides the lab's /16 into four ranges, so that no blocks overlap. 0 to 63 is the HSMs' VPC, in
+        which host N has the /24 at 10 + N. 64 to 127 is the first host's own VPC. From 128, each further peered host N
+        has the /24 at 128 + N. 192 to 255 is on premises.
+        """
         if self.topology is Topology.SAME_VPC:
             return self.in_lab_network(f"{10 + self.host}.0/24")
         if self.host > 1:
@@ -127,7 +132,7 @@ class NetworkPlan:
 
     @property
     def client_address(self) -> str:
-        """The address of the client host."""
+        """The address of the client host, which ends in .5 and is inside `client_cidr`."""
         if self.host > 1:
             return self.client_cidr.replace(".0/24", ".5")
         last_octets = {Topology.SAME_VPC: "11.5", Topology.PEERING: "75.5", Topology.TGW: "75.5"}
@@ -160,7 +165,11 @@ def zone_id(zone: str) -> str:
 
 
 def free_address(subnet: IPv4Network, used: Collection[str], wanted: str | None) -> str | None:
-    """Return a free address of the subnet, or None. If `wanted` is given, only that address qualifies."""
+    """Return a free address of the subnet, or None. If `wanted` is given, only that address qualifies.
+
+    A wanted address may be any that AWS does not reserve, so .4 or higher. Otherwise the first free one from .10 is
+    taken.
+    """
     hosts = [str(host) for host in subnet.hosts()]
     candidates = hosts[_RESERVED_HOSTS:] if wanted else hosts[_FIRST_HOST - 1 :]
     return next((host for host in candidates if host not in used and wanted in (None, host)), None)

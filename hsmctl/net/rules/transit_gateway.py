@@ -3,6 +3,10 @@
 It also decides whether security group rules can name a group on the other side of a gateway. `transit_path.py` uses all
 this to follow a packet.
 
+The input is a *snapshot*, the collected answers of EC2's API, in which a `Row` is one JSON object. A row's `need…`
+methods are for required members, and `text` gives "" for an absent one. A state that is absent counts as the working
+state.
+
 Sources: transit gateway guide, "How transit gateways work" (Availability Zones, route evaluation order, route table
 association), "Transit gateway peering" (static routes only), "Security group referencing".
 """
@@ -203,9 +207,17 @@ def references_across(
 ) -> GroupReferences:
     """Return whether security group references work between two VPC attachments.
 
-    Ingress rules can name groups if the gateway and both attachments allow it; egress rules never can.
+    Egress rules can never name a group across a gateway. Ingress rules can if both attachments are on one gateway, all
+    three have the option enabled, and neither end is in `NO_REFERENCING_ZONE`. `ingress` is None, for unknown, if an
+    option was not read and none is known to be disabled.
+
+    In the result, `broken_at` is the gateway that limits the references, and `why` continues a sentence that begins
+    with its id.
 
     Args:
+        gateway: The gateway of `near`; None if the snapshot lacks it.
+        near: The attachment through which the packet enters.
+        far: The attachment through which it leaves.
         zones: The Availability Zone ids of the sender and the destination.
     """
     broken_at = near.gateway_id
