@@ -230,7 +230,11 @@ class ClientRow(NamedTuple):
 
     @property
     def mark(self) -> Mark:
-        """The row's status symbol, which is no better than the host's check and its last connection test."""
+        """The row's status symbol: the worst of the host's check, its last test and its known problems.
+
+        `sign_of` adds the problems that `status` reports. It also turns a pass into "not checked" if that list is out
+        of date.
+        """
         marks = [self.configuration[0]]
         if test := self.last_test:
             marks.append(test[0])
