@@ -33,7 +33,7 @@ _FLAGS = numbers("""
     modifiable 170 destroyable 172 copyable 171 encrypt 104 decrypt 105 sign 108 verify 10A wrap 106 unwrap 107
     derive 10C wrap_with_trusted 210 trusted 086 always_authenticate 202
 """)
-"""The boolean attributes of a listing, CKA_*."""
+"""The boolean attributes of a listing: each name with its CKA_* number, which is written in hex."""
 BITS = {name: 1 << index for index, name in enumerate(_FLAGS)}
 """The bit of each boolean attribute in a listing."""
 _VALUES = numbers("""
@@ -68,7 +68,10 @@ _FINGERPRINTS: Mapping[tuple[int | None, int | None], tuple[str, tuple[str, ...]
     (_CKO_PRIVATE_KEY, _CKK_RSA): ("modulus", ("modulus", "public_exponent")),
     **{(_CKO_PUBLIC_KEY, curve): ("public", ("ec_point",)) for curve in _CURVE_TYPES},
 }
-"""By class and key type: the fingerprint's kind, and the attributes it is computed from."""
+"""By class and key type: the fingerprint's kind, and the attributes it is computed from. hsmctl compares only
+fingerprints of the same kind. `public` is the digest of a public value. `modulus` is that of a private key's modulus
+and exponent, which do not prove its private value. Keys that are not listed here fall back to the kind
+`check-value`."""
 _CKR_OBJECT_HANDLE_INVALID = 0x082
 _BARE_POINTS = (57, 65, 97, 133)
 """Lengths of uncompressed points on P-224, P-256 (and secp256k1), P-384 and P-521, without an OCTET STRING."""
@@ -185,7 +188,11 @@ class ObjectReader:
         return together or [self._with_retries(self._read_single, handle, code) for code in codes]
 
     def _with_retries(self, read: Callable[..., _Result], *arguments: object) -> _Result:
-        """Call `read`, and repeat it after a pause while CloudHSM throttles it."""
+        """Call `read`, and repeat it after a pause while CloudHSM throttles it.
+
+        CKR_FUNCTION_FAILED can mean either throttling or an object that can never be read. Each such object costs all
+        the pauses, so after `_MOST_RETRIED_OBJECTS` of them every read is tried only once.
+        """
         for pause in _PAUSES if self._unreadable_count < _MOST_RETRIED_OBJECTS else ():
             try:
                 return read(*arguments)
@@ -205,8 +212,13 @@ class ObjectReader:
     def _describe(self, handle: int, layout: _Layout, fetched: tuple[bytes, ...]) -> dict[str, Any]:
         """Convert an object's raw values to its entry in a listing, and read missing ones separately.
 
-        `attributes` and `unknown` are sums of `BITS`. `material` is `{"kind", "digest"}`, or None if the object shows
-        neither public parts nor a check value.
+        A value is None if the single call did not return it, for example because it is larger than its buffer. Only
+        those that the entry needs are read again: the id, the label and the parts of the fingerprint. A certificate's
+        part is `value`, its CKA_VALUE, which is never in the single call.
+
+        `attributes` and `unknown` are sums of `BITS`. `bits` comes from CKA_VALUE_LEN, or else from the modulus.
+        `material` is `{"kind", "digest"}`: the digest of the public parts if the type has some and all were read, else
+        the check value, else None. An EC key can also have a `pair_hint`.
         """
         names, _, attributes, unknown = layout
         values = self.values = _NO_VALUES.copy()
@@ -348,7 +360,9 @@ def _public_digest(kind: str, parts: list[bytes | None]) -> dict[str, str] | Non
 def _pair_hint(object_class: int | None, values: Mapping[str, bytes | None]) -> dict[str, str] | None:
     """Return the fingerprint that the other half of an EC key pair has, so that the halves can be matched.
 
-    CloudHSM shows the point and the check value on both halves.
+    A public key's own fingerprint is the digest of its point, and a private key's is its check value. CloudHSM shows
+    both values on both halves. So a public key's hint is its check value, and a private key's is the digest of its
+    point. The result is None if the token does not show that value.
     """
     if object_class != _CKO_PRIVATE_KEY:
         return _check_value(values)

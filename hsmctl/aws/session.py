@@ -49,6 +49,7 @@ if TYPE_CHECKING:
     from hsmctl.aws.sign_in import SignIn
 
 TRIES = 5
+"""How often `ThrottlingRetry` sends a throttled change at most."""
 _FIRST_PAUSE = 0.5
 _THROTTLING_CODES = frozenset({"Throttling", "ThrottlingException", "TooManyRequestsException", "RequestLimitExceeded"})
 
@@ -97,14 +98,15 @@ Answer = TypeVar("Answer")
 _CONNECT_SECONDS = 3
 _CHANGE_SECONDS = 60
 """How long to wait for the answer to a change: it is sent only once, and AWS can take longer than for reading."""
-_TRIES = 4
+_READ_TRIES = 4
 _SHORTEST_TRY = 5.0
 """The fewest seconds that one try gets. A short time limit reduces the number of tries instead."""
 
 _VARIABLES: dict[str, tuple[Any, Any, Any, Any]] = {
     "region": ("region", ["AWS_REGION", "AWS_DEFAULT_REGION"], None, None)
 }
-"""The environment variables for the region that the AWS CLI reads; botocore alone ignores AWS_REGION."""
+"""The environment variables for the region that the AWS CLI reads; botocore alone ignores AWS_REGION. The tuple is
+botocore's: the key in the configuration file, the environment variables, the default, and a conversion function."""
 
 _LAB_VARIABLES = {**_VARIABLES, "profile": (None, None, None, None)}
 """The variables for a session with its own access key, as the lab has. Profiles are ignored, even AWS_PROFILE."""
@@ -127,7 +129,7 @@ class Aws:
         secret_access_key: Secret | None = None,
         emulator: bool = False,
         role_folder: Path | None = None,
-        tries: int = _TRIES,
+        tries: int = _READ_TRIES,
         first_answer_seconds: float = SILENCE_SECONDS,
         ask: Callable[[Prompt], Secret] = _refuse_prompt,
         explain_refusal: Callable[[], None] = lambda: None,
@@ -271,7 +273,14 @@ class Aws:
     def _connect(
         self, service: str, region: str | None, endpoint_url: str | None, tries: int, seconds: float | None = None
     ) -> BaseClient:
-        """Create a client. `seconds` limits each try; with None, the command's time limit decides."""
+        """Create a client that counts its requests, and repeats a refused one if `SignIn` has newer credentials.
+
+        Args:
+            endpoint_url: A custom endpoint; None lets botocore choose.
+            tries: How often a request is sent at most.
+            seconds: A fixed limit for each try. With None, `Silences` limits all tries of a request together, according
+                to the command's time limit.
+        """
         secret = self._secret_access_key
         with aws_errors(service), self._creation_lock:
             client: BaseClient = self._boto3.client(
@@ -365,7 +374,12 @@ class Aws:
 
     @cached_property
     def _session(self) -> Session:
-        """The botocore session; it finds the region as the AWS CLI does."""
+        """The botocore session; it finds the region as the AWS CLI does.
+
+        Its credentials come from one of three sources. A session from `with_role` uses that role. A given access key is
+        passed to each client by `_connect`. Otherwise `SignIn` loads the profile's credentials, asks for an MFA code if
+        necessary, and renews them. `_sign_in` is set only in that last case, and only once this property has been read.
+        """
         _shorten_log()
         session = self._new_session()
         if self._role is not None:

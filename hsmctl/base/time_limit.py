@@ -42,7 +42,7 @@ class TimeLimit:
     typed: float | None = None
     """The seconds of --timeout; None without the option."""
     overall: float = OVERALL_SECONDS
-    """The limit in seconds if --timeout was not given."""
+    """The limit in seconds if --timeout was not given. Commands that wait for changes in AWS raise it to 48 hours."""
     age: Callable[[], float] = lambda: 0.0
     """Returns the seconds since the command started. If it stays 0, each piece of work has the whole limit."""
     paused_seconds: float = 0.0
@@ -130,8 +130,12 @@ def timed_out(what: str, *, silence: float | None = None, fix: str = "", activit
     """Return a timeout error that says what was awaited and how far the work got, and suggests --timeout.
 
     The message blames the peer's silence only if the wait was for one answer, --timeout was not given, and the overall
-    limit is not over. Otherwise, if a listing was making progress (`activity.slowest`), the peer is only slow, so `fix`
-    is left out.
+    limit is not over. It names the newest unfinished wait (`activity.waiting_for`), unless `what` already says what was
+    awaited.
+
+    If a paged listing had read something (`activity.slowest`), the message adds its progress, such as `read 4,000 of
+    10,000 keys`, and the suggested limit allows for the rest. Unless silence is blamed, the peer is then only slow, so
+    `fix` is left out.
 
     Args:
         what: The start of the message, such as `no answer from app1`.

@@ -1,12 +1,14 @@
 """Plans and runs changes of whole clusters: create, restore, delete, modify, migrate and tag.
 
 The `cluster` commands call a `plan_…` method, which changes nothing and returns a `Plan`: steps and preconditions that
-the operator confirms. `waivers` holds the operator's reasons for overriding safety checks, from the `--allow-…`
-options.
+the operator confirms. A step can have preconditions of its own, which must pass when that step starts. `waivers` holds
+the operator's reasons for overriding safety checks, from the `--allow-…` options. A step that destroys something has
+`undo_days` if it can still be undone for that many days.
 
 `runners` then supplies the methods that perform the steps. Each gets its step and the results of the earlier steps,
-yields progress texts and returns its own results. After an interruption, a `_find_…` method returns the results of a
-step that has already happened, or None if it has not.
+yields progress texts and returns its own results. `results["cluster_id"]` is the plan's cluster, or the one that an
+earlier step has created. After an interruption, a `_find_…` method returns the results of a step that has already
+happened, or None if it has not.
 """
 
 from __future__ import annotations
@@ -111,6 +113,10 @@ class Clusters(Service):
 
     def plan_create(self, wanted: NewCluster, waivers: Waivers) -> Plan:
         """Plan to create a cluster without HSMs, new or from a backup.
+
+        The mode is the one given, else that of the backup, else FIPS. The preconditions check the subnets, their AZs
+        and the quota of clusters. The plan warns of AZs for which AWS does not list CloudHSM, and of a single subnet.
+        For a restore it also warns of failed restore tests of the backup, and of passwords that were replaced since.
 
         Raises UsageError if CloudHSM never accepts these options, and Conflict if the backup does not exist, is not
         READY or has another mode.
@@ -276,7 +282,11 @@ class Clusters(Service):
         )
 
     def _check_client_versions(self, cluster: Cluster, hsm_type: str) -> Iterator[Precondition]:
-        """Check that each client host of the cluster can connect to HSMs of this type."""
+        """Check that each client host of the cluster can connect to HSMs of this type.
+
+        A host is skipped if its configuration names other clusters, and not this one. A host that could not be
+        inspected may be a client, so it gets a precondition too.
+        """
         clients = self.connection.clients
         hosts = self.connection.host_names(cluster, clients.names())
         states = dict(fan_out(hosts, clients.inspect, clock=self.clock))
@@ -540,6 +550,7 @@ def _migrate_step(hsm_type: str, preconditions: tuple[Precondition, ...]) -> Ste
 
 
 def _wait_migrated_step(hsm_type: str, hsm_count: int) -> Step:
+    """Return the step that waits for a migration. It gives up after three times the usual duration."""
     limit = _MIGRATION_TIME_PER_HSM * max(1, hsm_count) * 3
     return Step(
         action=ClusterAction.WAIT_CLUSTER,

@@ -51,6 +51,12 @@ class ApprovedSignatures(Service):
     ) -> Wait[Signature]:
         """Wait until the approvers have signed `bundle`, then sign the data; yield progress messages.
 
+        First the key is found through PKCS#11, together with its public key if the token reveals which one that is.
+        Then cloudhsm-cli, logged in as the crypto user, reports the key's quorum and approvers. The request is refused
+        at once if fewer approvers are registered than approvals are needed. Otherwise `Approvals.collect` waits for
+        them, and cloudhsm-cli signs. Without a public key the signature cannot be verified, and is returned with a
+        warning.
+
         Raises UsageError if the token is not a cluster, or the algorithm cannot be used with approvals.
 
         Raises Conflict if the key may not sign, its quorum is unknown, or it has too few approvers.
@@ -58,7 +64,11 @@ class ApprovedSignatures(Service):
         Raises DeviceError if the public key does not verify the signature.
 
         Args:
+            name: The key as the operator has named it.
             parts: The data to sign, in chunks.
+            options: The algorithm and hash, whether the data already is a digest (`prehashed`), and whether an ECDSA
+                signature is returned in ASN.1 (`der`).
+            bundle: The path of the file with the approval request.
             seconds: The time limit for finding the key. It does not limit the wait for approvals.
         """
 
@@ -78,6 +88,7 @@ class ApprovedSignatures(Service):
         if "sign" not in key.attributes:
             raise Conflict(what, "the key does not permit signing", "choose another key")
         signed_input = signature_input(signing, parts, prehashed=options.prehashed)  # for rsa-pkcs, the DigestInfo
+        # The approvers are shown the bare digest, without the DigestInfo's header.
         digest = signed_input.removeprefix(signing.prefix)
         login = self.connection.login(replica)
         with (

@@ -106,7 +106,12 @@ class CollectedAnswers:
     def ask(self, needed: set[NeededObject], choose_accounts: ChooseAccounts | None = None) -> None:
         """Send the queries of one round to all accounts in parallel, and store the responses.
 
+        Each account is asked only for the objects that it was not asked for in an earlier round. A query that another
+        snapshot has already sent is answered from the shared cache. A query that fails or times out is stored as a
+        `NetworkFailure`. Only successful responses are added to the shared cache.
+
         Args:
+            needed: All objects that this round needs, including those of earlier rounds.
             choose_accounts: Selects the accounts to query for each object. None queries only the caller's account.
         """
         new_by_account: dict[str, set[NeededObject]] = {}
@@ -139,7 +144,11 @@ class CollectedAnswers:
             self.ask(objects)
 
     def _read(self, query: NetworkQuery) -> NetworkAnswer | NetworkFailure:
-        """Run one query, or take its result from the request that `ask_ahead` started."""
+        """Run one query, or take its result from the request that `ask_ahead` started.
+
+        Such requests are kept in the cache of `connection.account`. `has_asked` says whether that cache has the query,
+        finished or not, and `read_once` waits for its result. Other queries bypass that cache.
+        """
         if self._account.has_asked(query):
             return self._account.read_once(query, partial(self._reader.read, query))
         return self._reader.read(query)
@@ -240,6 +249,11 @@ def ask_ahead(connection: Connection, objects: set[NeededObject]) -> None:
 
 def _build_queries(new_objects: set[NeededObject], needed: set[NeededObject], account: str) -> Iterator[NetworkQuery]:
     """Yield as few queries as possible for the objects that an account was not asked for yet.
+
+    Objects with the same kind, region and filter type share one query with all their filter values. An empty value, as
+    with the filter type `ALL`, adds nothing. There are two exceptions. A kind in `READ_ONE_BY_ONE` gets one query for
+    each value. `BETWEEN_VPCS` finds only the peerings that have both ends among the given VPCs, so its query repeats
+    the VPCs of earlier rounds.
 
     Args:
         needed: All objects of this round, including those that were requested earlier.

@@ -44,7 +44,10 @@ class NeededObjects:
     """The set of objects that one round needs.
 
     A method that returns a bool returns True if it added an object that no earlier round requested, so that the
-    snapshot cannot have it yet.
+    snapshot cannot have it yet. The caller then stops following that path until the next round.
+
+    The methods themselves work over several rounds too. For example, the first round asks for a security group, and
+    only the second can see its rules and ask for what they name.
     """
 
     def __init__(self, answers: AnswersSoFar) -> None:
@@ -67,9 +70,11 @@ class NeededObjects:
         return any_new
 
     def add_allowed_group_members(self, interface: Interface, region: str) -> None:
-        """Ask for the members of each security group that this HSM interface's groups allow.
+        """Ask for the members of each security group that this HSM interface's groups allow on the HSM ports.
 
-        If such a group belongs to an account that was not read (`hidden_owner`), the group itself is asked for too.
+        The members are the network interfaces that have the group. If such a group belongs to an account that was not
+        read, the group itself is asked for too. `hidden_owner` returns the id of that account, and an empty string for
+        any other group.
         """
         for group_id in interface.group_ids or ():
             group = self._answers.snapshot.groups.get(group_id)
@@ -83,7 +88,10 @@ class NeededObjects:
                     self.add(NetworkKind.SECURITY_GROUPS, region, SelectBy.BY_ID, *foreign_ids)
 
     def add_security_groups(self, interface: Interface, region: str) -> None:
-        """Ask for an interface's security groups, and the prefix lists in their rules for the HSM ports."""
+        """Ask for an interface's security groups, and the prefix lists in their rules for the HSM ports.
+
+        `rule.unread_lists` are the ids of the prefix lists that a rule names and whose entries the snapshot lacks.
+        """
         for group_id in interface.group_ids or ():
             self.add(NetworkKind.SECURITY_GROUPS, region, SelectBy.BY_ID, group_id)
             group = self._answers.snapshot.groups.get(group_id)

@@ -74,13 +74,19 @@ class MetricsCollector:
         return families(self._last, self.clock.now())
 
     def unfinished_families(self) -> tuple[MetricFamily, ...]:
-        """Return only the metrics about interrupted operations and leftovers of restore tests.
+        """Return only the metrics about unfinished work: interrupted operations and leftovers of restore tests.
 
-        This is for `--probe-only`, where each cluster's metrics are scraped separately.
+        This is for `metrics serve --probe-only`, where Prometheus asks for each cluster separately at `/probe`. A
+        collection then reads no clusters, so the findings that `finding_families` turns into metrics are only those
+        about unfinished work.
         """
         return finding_families(self._last.places)
 
     def _region_metrics(self, result: RegionStatus) -> RegionMetrics:
+        """Return a region's labels with its clusters' statuses, or mark it as not read if that failed.
+
+        `unfinished` is the unfinished work that none of those statuses shows. It is passed on in both cases.
+        """
         region = result.region
         context = context_label(region.context or self.context)
         labels = {"environment": self.environment, "context": context, "region": region.name}

@@ -77,11 +77,15 @@ class Canaries(Service):
     """Creates test keys and waits for their replication."""
 
     def run(self, replicas: Sequence[Replica], *, count: int, seconds: float) -> CanaryRun:
-        """Create `count` test keys one after the other, each on another replica, and destroy them.
+        """Create `count` test keys one after the other, each on the next replica in turn, and destroy them.
 
-        Raises:
-            Conflict: no replica can be read, or another run is active.
-            Denied: the user has other keys; outside the lab a separate crypto user is needed.
+        Raises Conflict if no replica can be read, or another run is active.
+
+        Raises Denied if the user has other keys; outside the lab a separate crypto user is needed.
+
+        Args:
+            count: The number of test keys; at most `MAX_KEYS` are created.
+            seconds: The time limit for creating and replicating each key. Destroying it has a limit of its own.
         """
         with self.connection.locks.hold("canary"):
             return self._test_keys(replicas, count, seconds)
@@ -121,10 +125,13 @@ class Canaries(Service):
             )
 
     def _test_key(self, origin: Replica, replicas: Sequence[Replica], seconds: float) -> Canary:
-        """Create one test key on `origin`, wait up to `seconds` for its replication, and destroy it.
+        """Create one test key on `origin`, wait for its replication, and destroy it.
 
         The wait has two stages. First every replica must list the key. Then, if a replica is the token of a whole
         cluster, cloudhsm-cli must report the key on every HSM; without such a token `coverage` is None.
+
+        Both stages together get `answer_timeout()`, which is 30 s or the rest of a longer --timeout. They end no later
+        than `seconds` after the start.
         """
         identity = Identity(ObjectClass.SECRET, secrets.token_bytes(8), f"{LABEL}{secrets.token_hex(8)}".encode())
         spec = KeySpec(kind=KeyKind.AES, size="256", label=identity.label, key_id=identity.key_id)
@@ -197,7 +204,12 @@ class Canaries(Service):
         ]
 
     def _destroy(self, identity: Identity, replicas: Sequence[Replica]) -> bool:
-        """Destroy the test key on every replica that lists it. Return whether it existed and is now gone."""
+        """Destroy the test key on every replica that lists it. Return whether it existed and is now gone.
+
+        The key counts as gone only if no replica failed, and a second search then reads every replica and finds no
+        copy. Only then is `_GONE` journaled, even if the key never existed. In all other cases the key stays a leftover
+        for the next run.
+        """
         gone = True
         existed = False
         end = self.clock.monotonic() + max(_SHORTEST_CLEANUP_SECONDS, seconds_left())

@@ -33,8 +33,8 @@ class ClusterHolds(Service):
     def needs_hold(self, cluster_id: str) -> bool:
         """Return whether the cluster has no hold yet.
 
-        While hsmctl works offline and the team's holds cannot be read, return True: a colleague's hold cannot be relied
-        on.
+        hsmctl works offline if the operator has allowed changes without the team's bucket. If the team's holds then
+        cannot be read, return True: a colleague's hold cannot be relied on. Otherwise `HoldsUnread` is passed on.
         """
         try:
             return self.connection.holds.of(cluster_id) is None
@@ -46,9 +46,12 @@ class ClusterHolds(Service):
     def put(self, cluster_id: str, reason: str) -> Hold:
         """Put a cluster on hold.
 
-        Raises:
-            UsageError: the reason is empty.
-            Conflict: the cluster is already on hold; the new reason would replace the old one.
+        The check for an existing hold goes through `needs_hold`, so that a hold can also be set while hsmctl works
+        offline. An existing hold is then read again, for the error message.
+
+        Raises UsageError if the reason is empty.
+
+        Raises Conflict if the cluster is already on hold; the new reason would replace the old one.
         """
         check_reason(reason)
         if not self.needs_hold(cluster_id):
@@ -64,18 +67,23 @@ class ClusterHolds(Service):
         return hold
 
     def _keys_differ(self, cluster_id: str) -> bool:
-        """Return whether the last sync check found differences, or a key has a stored problem that is still open.
+        """Return whether the cluster's stored history shows that its keys differ between HSMs.
 
-        A key that was probably just being copied to the other HSMs (`is_new`) does not count. The answer is journaled
-        with a hold as `for_keys`, so that the release of such a hold is suggested only after a check has passed.
+        It does if the last sync check found differences, or if a problem about a key was recorded and is not closed
+        yet. A key that was probably just being copied to the other HSMs (`is_new`) does not count. A history that
+        cannot be read counts as empty.
+
+        The result is journaled with a hold as `for_keys`, so that the release of such a hold is suggested only after a
+        check has passed.
         """
         now = self.clock.now()
-        memory = recall_if_readable(self.connection.history, cluster_id, now)
-        check = memory.last_check(now)
-        if check and check.verdict == SyncVerdict.NOT_IN_SYNC:
+        cluster_history = recall_if_readable(self.connection.history, cluster_id, now)
+        last_check = cluster_history.last_check(now)
+        if last_check and last_check.verdict == SyncVerdict.NOT_IN_SYNC:
             return True
         return any(
-            problem.finding.key and not problem.finding.is_new for problem in unclosed_problems(memory.observations)
+            problem.finding.key and not problem.finding.is_new
+            for problem in unclosed_problems(cluster_history.observations)
         )
 
     def release(self, cluster_id: str, reason: str) -> Hold:

@@ -4,6 +4,11 @@ The steps are `csr` (save the first HSM's certificate signing request), `verify`
 `sign` (sign the CSR with the customer CA) and `submit` (send the certificate to AWS). `Initializations` does the work
 and stores the progress, which `status` shows.
 
+`run` and `submit` change the cluster, so `run_change` has the operator confirm a plan first. `@changes` gives them
+--dry-run, --confirm and --break-glass as `options`, and `@saves_settings` adds --save, which records the new cluster's
+settings in the context (the named set of settings in use). The other steps have no plan. They call `begin_change`,
+which refuses them if the context or the account allows no changes.
+
 `cluster up` shares two groups of options that are defined here. A command gets them as mappings of strings, which a
 plan can store: `authority` selects the CA, and `identity` says how the hardware is verified.
 """
@@ -174,6 +179,10 @@ def _stored_text(option_value: object) -> str:
 
 def _parse_token_ca_options(session: Session, options: Mapping[str, str]) -> dict[str, str]:
     """Return the mapping for a CA whose key is on a PKCS#11 token or in another cluster.
+
+    --ca-token is the name of one of the context's tokens, or the name or id of a cluster. `token_or_cluster` turns a
+    cluster's name into its id. `KeyName.parse` and `connection.token` are called only for their errors, so that a wrong
+    name is refused before anything is done.
 
     Raises UsageError if the options do not fit together, or the key's name cannot be parsed.
 

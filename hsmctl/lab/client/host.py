@@ -53,7 +53,11 @@ def check_available() -> None:
 
 
 class EmulatedHost:
-    """The client host whose files are in one folder."""
+    """The client host whose files are in one folder.
+
+    `plan` describes the emulated AWS network as this host sees it. `plan.host` is the host's number, from 1, and
+    `plan.topology` says how it is connected to the HSMs, for example by VPC peering.
+    """
 
     def __init__(self, lab: LabFolder, plan: NetworkPlan) -> None:
         self.name = host_name(plan.host)
@@ -157,6 +161,7 @@ class EmulatedHost:
         public = (folder / "host_key.pub").read_text()
         write_private(folder / "known_hosts", f"[{ADDRESS}]:{self.port} {public}".encode())
         # With a home of its own, the shell does not read the user's start-up files.
+        # The host's own programs and Python scripts come before the system's; the emulated SDK comes last.
         path = f"{folder}/home/bin:{folder}/{PYTHON_FOLDER}:{SYSTEM_PATH}:{self.installation.bin}"
         variables = f'HOME="{folder}/home" PATH="{path}"'
         if sys.dont_write_bytecode:  # sessions inherit the lab's umask
@@ -220,8 +225,8 @@ def reserve_port(port: int = 0) -> int:
 
 
 def client_hosts(lab: LabFolder, plan: NetworkPlan) -> tuple[EmulatedHost, ...]:
-    """The lab's client hosts, not yet started."""
-    return tuple(EmulatedHost(lab, host) for host in plan.hosts)
+    """Return the lab's client hosts, not yet started. `plan.hosts` has the network plan of each."""
+    return tuple(EmulatedHost(lab, host_plan) for host_plan in plan.hosts)
 
 
 def start_hosts(lab: LabFolder, hosts: Sequence[EmulatedHost]) -> None:

@@ -4,6 +4,10 @@
 the result as the `data` of the JSON answer (user guide, cloudhsm_cli-key and its pages). A listing merges the entries
 of all connected HSMs, and shows `inconsistent` where they differ. A page token is an offset.
 
+A `cluster` holds the connections to the emulated HSMs, and sends them named requests such as `key list`. `stream_from`
+yields the parts of one HSM's answer, `group_by_answer` groups all HSMs by equal answers, and `change` makes a change on
+each HSM in turn. `session.approval` adds the signed quorum token of `--approval`, if that option is given.
+
 The key availability check lets a token key be created or used only when it is available on two HSMs. The client reports
 its failure only after a long wait (user guide, manage-key-sync; 87 s reported in RadiumGu/pix-proxy-samples).
 """
@@ -66,6 +70,7 @@ def list_keys(session: ToolSession, asked: ParsedCommand) -> Data:
     else:
         # `continued` lets an HSM reuse its digest for a later page, instead of checking every file.
         groups = cluster.group_by_answer("key digest", continued=start > 0)
+    # `last_listing` is a pair: what the previous listing depended on, and the keys that it found.
     if not start or cluster.last_listing[0] != (groups, filters, credentials):
         cluster.last_listing = (groups, filters, credentials), find_keys(cluster, filters, groups)
     matching_keys = cluster.last_listing[1]

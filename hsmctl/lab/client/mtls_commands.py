@@ -3,6 +3,10 @@
 `cloudhsm_cli.py` calls a handler with the running tool (`session`) and the parsed command line (`asked`), and prints
 the result as the `data` of the JSON answer (user guide, cloudhsm_cli-cluster-mtls and its pages).
 
+A `cluster` holds the connections to the emulated HSMs. `ask_all` sends a request to each HSM and returns the answers,
+and `change` makes a change on each in turn. `session.approval` adds the signed quorum token of `--approval`, if that
+option is given.
+
 If some HSMs already have a trust anchor, registering it fails with a message but still adds it to the other HSMs, as
 was observed on real clusters. Only the list shows the result.
 """
@@ -24,7 +28,11 @@ EXISTS = "Invalid Certificate: Trust anchor already exists."
 
 
 def register(session: ToolSession, asked: ParsedCommand) -> Data:
-    """Register a trust anchor on every HSM that does not have it."""
+    """Register a trust anchor on every HSM that does not have it.
+
+    Raises CommandError with `EXISTS` if all HSMs already have it; nothing is changed then. If only some have it, the
+    others get it, and the error is `INSTALLED`.
+    """
     certificate = _validate_certificate(session.read_file(asked.many("path")[0]))
     cluster = session.connect_logged_in(asked)
     anchors = _list_anchors(cluster)
@@ -54,7 +62,7 @@ def list_anchors(session: ToolSession, asked: ParsedCommand) -> Data:
 
 
 def show_enforcement(session: ToolSession, asked: ParsedCommand) -> Data:
-    """Show whether client certificates are enforced."""
+    """Show whether client certificates are enforced; the level is `inconsistent` if the HSMs disagree."""
     return {
         "mtls-enforcement-level": common_value(
             [answer["level"] for answer in session.connect_logged_in(asked).ask_all("enforcement")]
@@ -70,7 +78,12 @@ def set_enforcement(session: ToolSession, asked: ParsedCommand) -> Data:
 
 
 def _list_anchors(cluster: ClusterConnections) -> list[dict[str, Any]]:
-    """Merge the trust anchors of all connected HSMs into the printed list, with their coverage."""
+    """Merge the trust anchors of all connected HSMs into the printed list, with one item for each certificate.
+
+    An HSM reports each anchor as its PEM `certificate` and a `reference` number. The item shows the lowest of these
+    numbers in hex. Its `cluster-coverage` is `full` if every connected HSM has the certificate, and otherwise
+    `inconsistent`.
+    """
     answers = cluster.ask_all("anchors")
     copies_by_certificate: dict[str, list[Mapping[str, Any]]] = {}
     for answer in answers:

@@ -57,7 +57,15 @@ def check_trail_delivery(trails: Sequence[Trail], facts: AccountFacts) -> Iterat
 
 
 def _judge_delivery(trail: Trail, facts: AccountFacts) -> PostureFinding:
-    """Return whether one trail records changes in CloudHSM and delivers them, as a finding."""
+    """Return whether one trail records changes in CloudHSM and delivers them, as a finding.
+
+    The trail fails if it is stopped, does not select those changes, or reports a delivery error. The result is unknown
+    if its status cannot be read, or if it has neither delivered a file nor been started (`active_at`) within
+    `_MAX_SILENCE`.
+
+    A trail of another account, such as an organization's trail, can only be changed by its owner, so its fix is to ask
+    that owner. If its status cannot be read from here, the rule does not apply.
+    """
     is_foreign = trail.owner != facts.account
     name = f"trail {trail.name}{f' of account {trail.owner}' if is_foreign else ''}"
     quoted_name = shell_word(trail.name)
@@ -177,7 +185,15 @@ def check_trail_validation(trails: Sequence[Trail], facts: AccountFacts) -> Iter
     needs="trails",
 )
 def check_trail_retention(trails: Sequence[Trail], facts: AccountFacts) -> Iterator[PostureFinding]:
-    """Check that CloudTrail's logs are kept for a year (LG-03)."""
+    """Check that CloudTrail's logs are kept for a year (LG-03).
+
+    Of the bucket's lifecycle rules that cover the log files, the one that deletes them first decides. Without such a
+    rule they are kept for ever. The check does not apply if this account's trail writes to another account's bucket,
+    and is unknown if the lifecycle rules cannot be read.
+
+    The command in the fix replaces all lifecycle rules. So it repeats each of them, and sets those that delete too
+    early to 400 days.
+    """
 
     def judge_trail(trail: Trail) -> PostureFinding:
         bucket = trail.bucket
@@ -204,7 +220,15 @@ def check_trail_retention(trails: Sequence[Trail], facts: AccountFacts) -> Itera
 
 
 def _covers(rule: Mapping[str, Any], trail: Trail, facts: AccountFacts) -> bool:
-    """Return whether an S3 lifecycle rule applies to the log files of this account and region, which have no tags."""
+    """Return whether an S3 lifecycle rule applies to the log files of this account and region.
+
+    The rule must be enabled and must not filter by tags, because log files have none. Its prefix must select the whole
+    folder of the files (`AWSLogs/`) or a part of it (`AWSLogs/ACCOUNT/CloudTrail/REGION/2024/`). The prefix is in the
+    rule's `Filter`, in `Filter.And`, or in old rules in the rule itself.
+
+    An organization's trail has the organization's id in its paths, as in `AWSLogs/o-abc123/ACCOUNT/`. Any such id is
+    removed from the prefix before the comparison.
+    """
     rule_filter = rule.get("Filter") or rule
     rule_filter = rule_filter.get("And") or rule_filter
     prefix: str = rule_filter.get("Prefix", "")
@@ -269,7 +293,9 @@ def _judge_recording_trails(
 ) -> Iterator[PostureFinding]:
     """Judge each trail that records and delivers, and yield only the good findings if there are any.
 
-    Without such a trail the rule does not apply, because LG-01 already reports that.
+    A trail whose status could not be read may be recording, so it gives an unknown finding. A trail of another account
+    can pass the rule, but any other result for it becomes "not applicable". Without a recording trail the rule does not
+    apply, because LG-01 already reports that.
     """
     findings = []
     for trail in trails:

@@ -44,6 +44,7 @@ class _Progress:
     stamp: str = ""
     """The inode, size and times that the file had when `checksum` was last compared with it."""
     damage: LineDamage = field(default_factory=LineDamage)
+    """The numbers of the lines that cannot be parsed, or whose hash of the line before them does not match."""
     summarizer: Summarizer = field(default_factory=Summarizer)
 
     @classmethod
@@ -98,7 +99,18 @@ class JournalSummaryFile:
             self._progress = _Progress()
 
     def _catch_up(self) -> tuple[_Progress, bytes]:
-        """Read the new lines. Return the progress, and the last line if it has no newline yet, or else b""."""
+        """Read the new lines. Return the progress, and the last line if it has no newline yet, or else b"".
+
+        Reading continues from the progress in memory, or at first from the cache file. That progress is trusted if the
+        journal still has the same stamp, or else if the bytes that it covers still have the same checksum. If neither
+        holds, reading starts again from the beginning.
+
+        The cache file is written after every `_STORED_EVERY` bytes, and at the end in two cases. One is that many bytes
+        are not stored yet. The other is that the journal has a new stamp, and so has been quiet for two seconds;
+        storing the stamp saves later commands the checksum.
+
+        An incomplete last line is not added to the progress, so that it is read again once it is complete.
+        """
         progress = self._progress or self._load()
         stamp = _file_stamp(self._journal)
         incomplete_line = b""

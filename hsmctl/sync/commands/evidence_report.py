@@ -199,7 +199,12 @@ def _row(finding: SyncFinding) -> EvidenceRow:
 
 
 def coverage_lines(coverage: CoverageDocument, page: Page) -> Iterator[str]:
-    """Yield the result as text."""
+    """Yield the result as text.
+
+    A check has passed if it saw no difference, or if the cluster is PARKED: it has no HSM on purpose, so nothing was
+    compared. The verdict of a passed check comes before the findings, and any other verdict after them. `-o wide`
+    (`page.wide`) says in full what was checked, and adds a table of each HSM's counts.
+    """
     has_passed = coverage.verdict in (SyncVerdict.NO_DIFFERENCE_SEEN, SyncVerdict.PARKED)
     if has_passed:
         not_checked = coverage.not_checked if page.wide else unchecked_keys_note(coverage)
@@ -270,16 +275,24 @@ def count_cell(count: int | None) -> str:
 
 
 def _problems(coverage: CoverageDocument, page: Page) -> Iterator[ProblemText]:
-    """Yield the text of each finding. Except with `-o wide`, keys that the same HSMs lack become one problem."""
-    rows_by_cause: dict[Hashable, list[EvidenceRow]] = {}
+    """Yield the text of each finding.
+
+    With `-o wide`, every finding is shown by itself, with all its evidence. Otherwise the findings about missing or
+    lost keys become one problem if they have the same severity and blame the same HSMs with the same certainty. The
+    first key gives the headline, and a note names the others. Only the first `_MOST_EXPLAINED` headlines then get their
+    effect and caution, and none whose severity is `note`.
+
+    A problem's steps are those that are due now, or else its repair command.
+    """
+    rows_by_group: dict[Hashable, list[EvidenceRow]] = {}
     for row in coverage.findings:
-        cause: Hashable = row
+        group: Hashable = row
         if row.kind == EvidenceKind.KEY and row.cause in (MISSING, LOST) and not page.wide:
-            cause = (row.severity, row.hsms, row.candidates, row.certainty)
-        rows_by_cause.setdefault(cause, []).append(row)
-    headlines = dict.fromkeys(rows[0].headline for rows in rows_by_cause.values())
+            group = (row.severity, row.hsms, row.candidates, row.certainty)
+        rows_by_group.setdefault(group, []).append(row)
+    headlines = dict.fromkeys(rows[0].headline for rows in rows_by_group.values())
     explained_headlines = list(headlines)[:_MOST_EXPLAINED]
-    for row, *further_rows in rows_by_cause.values():
+    for row, *further_rows in rows_by_group.values():
         notes = [further_keys_note([further_row.name for further_row in further_rows])]
         if page.wide:
             notes += all_notes(row.evidence, row.effect, row.caution, row.next_steps)

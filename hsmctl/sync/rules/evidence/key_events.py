@@ -56,7 +56,7 @@ def logged_keys(
         made_after: By key reference, a time at which the key did not exist yet. Older entries are about an earlier key
             with the same handle, and are ignored.
     """
-    # These are token keys, so one whose copy failed must not be taken for a session key when its session ends.
+    # Drop the entries that name no key, such as the end of a session. `keys` are token keys, and one whose copy failed would otherwise be taken for a session key when its session ends. must not be taken for a session key when its session ends.
     entries_about_keys = {hsm_id: [entry for entry in log if entry.handles] for hsm_id, log in logs.items()}
     events_by_handle = _events_by_handle(without_session_keys(entries_about_keys))
     log_by_reference = {}
@@ -69,7 +69,11 @@ def logged_keys(
 
 
 def without_session_keys(logs: Mapping[str, Sequence[AuditEntry]]) -> dict[str, list[AuditEntry]]:
-    """Return the logs of a cluster's HSMs without the entries that are shown to be about session keys."""
+    """Return the logs of a cluster's HSMs without the entries that are shown to be about session keys.
+
+    A log does not say which kind of key was created. `session_key_entries` infers it from what follows. For example, a
+    key is a session key if its session ended and it was never copied to another HSM. Doubtful entries stay.
+    """
     remaining = {}
     for hsm_id, log in logs.items():
         about_session_keys = session_key_entries(log, has_other_hsms=len(logs) > 1)
@@ -95,7 +99,8 @@ def _token_key_changes(logs: Mapping[str, Sequence[AuditEntry]]) -> list[AuditEn
     """Return the entries that show a token key being added or deleted, oldest first.
 
     With several HSMs only a copy counts as an addition, because a creation may be that of a session key, which is never
-    copied.
+    copied. `COPIES` has both halves of a copy: extracting the key from one HSM, and `INSERT` on another. A single HSM
+    copies nothing, so there a creation counts too.
     """
     opcodes = {*COPIES, TOMBSTONE}
     if len(logs) == 1:

@@ -4,9 +4,11 @@ A *replica* is an HSM or token that was read separately, and its *reading* has i
 readings of each side are merged into one with all their keys, and the two merged readings are compared as in a sync
 check. If a side's own replicas disagree, that is reported separately.
 
-Each row of the report is one key, with two *cells*: its state on the first and on the second side. Equal keys are
-PROVED if that was shown cryptographically, REPORTED if only reported values agree, and UNPROVEN if no value could be
-compared. A row's `holdings` are the keys that each side has under that name.
+Each row of the report is one key, with two *cells*: its state on the first and on the second side. The errors are
+MISSING, DIFFERENT (another key value) and ATTRIBUTES, and `report.differences` has the rows with one of them. Equal
+keys are PROVED if that was shown cryptographically, REPORTED if only reported values agree, and UNPROVEN if no value
+could be compared. `row.worst` is the worse cell, ignoring an UNREADABLE side. A row's `holdings` are the keys that each
+side has under that name.
 """
 
 from __future__ import annotations
@@ -82,7 +84,11 @@ def grade_of_difference(row: ComparedKey) -> Grade:
 def _merge_readings(name: str, readings: Sequence[Reading]) -> Reading:
     """Merge a side's readings into one, with each key as the first replica that holds it lists it.
 
-    The result is a failure only if no replica was read.
+    Keys are matched by their `identity`: class, id and label. A replica can have several keys with one identity; all of
+    those of the first replica that has any are kept.
+
+    `unreadable` has an error for each object that a replica refused to read. The merged reading takes it from the
+    replica with the fewest such errors. The result is a failure only if no replica was read.
     """
     inventories = inventories_of(readings)
     cluster_id = readings[0].replica.cluster_id if readings else ""
