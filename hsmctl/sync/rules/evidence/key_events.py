@@ -56,7 +56,8 @@ def logged_keys(
         made_after: By key reference, a time at which the key did not exist yet. Older entries are about an earlier key
             with the same handle, and are ignored.
     """
-    # Drop the entries that name no key, such as the end of a session. `keys` are token keys, and one whose copy failed would otherwise be taken for a session key when its session ends. must not be taken for a session key when its session ends.
+    # Drop the entries that name no key, such as the end of a session. `keys` are token keys, and one whose copy failed
+    # would otherwise be taken for a session key when its session ends.
     entries_about_keys = {hsm_id: [entry for entry in log if entry.handles] for hsm_id, log in logs.items()}
     events_by_handle = _events_by_handle(without_session_keys(entries_about_keys))
     log_by_reference = {}
