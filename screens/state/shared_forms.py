@@ -5,7 +5,7 @@ command's form; a `report_command` runs it at once and shows its output. `key` i
 `label` its text in the line of keys at the bottom, if that differs from its name.
 
 A form opens only after the operator has allowed changes, and never in a read-only context. `changes=False` lifts both
-rules, for a command that leaves AWS, the HSMs and the client hosts as they are. It may still write local files.
+rules, for a command that changes no cluster, key or client host. It may still write a file or hsmctl's own state.
 """
 
 from __future__ import annotations
