@@ -293,8 +293,6 @@ class UserAccounts(AdminPlans):
         users = self.list(cluster, access.host).users
         user = find(users, name)
         _check_admin_is_healthy(users, access.admin)
-        if UserDefect.ROLE in user.troubles and role is None:
-            raise UsageError(f"user {user.name}", "its role differs between HSMs", "give the correct role with --role")
         steps = self._with_access_restored(cluster, access, user, _repair_steps(access, user, role))
         return self._repair_plan(cluster, access, f"repair user {user.name}", steps, _effects_on_approver(user))
 
@@ -561,8 +559,12 @@ def _repair_steps(access: AdminAccess, user: HsmUser, role: Role | None) -> Sequ
 
     Raises Conflict if the user has no problem, or only one that these steps cannot repair, such as a differing
     registration as an approver. The error then names the command to run.
+
+    Raises UsageError if HSMs disagree about the role and `role` is None.
     """
-    if UserDefect.ROLE in user.troubles and role is not None:
+    if UserDefect.ROLE in user.troubles:
+        if role is None:
+            raise UsageError(f"user {user.name}", "its role differs between HSMs", "give the correct role with --role")
         # Delete only the user with the wrong role: the correct one may own keys, and then it cannot be deleted.
         wrong_role = Role.ADMIN if role is Role.CRYPTO_USER else Role.CRYPTO_USER
         return (_delete_step(access, user.name, wrong_role), _replicate_step(access, user.name, role))
