@@ -15,6 +15,7 @@ pending password is ever set, because it may be an earlier one that has leaked.
 
 from __future__ import annotations
 
+import logging
 import secrets
 from contextlib import suppress
 from datetime import datetime
@@ -33,6 +34,7 @@ FINGERPRINT = "new_password_fingerprint"
 KEPT_IN = "old_password_kept_in"
 """The name of the step result that says where the old password was copied to."""
 _FINGERPRINT_KEY = b"hsmctl pending password"
+_logger = logging.getLogger(__name__)
 
 
 class PasswordRotation(Service):
@@ -124,14 +126,17 @@ class PasswordRotation(Service):
     def check_not_overtaken(self, storage: PasswordStorage, copy_suffix: str) -> None:
         """Fail the operation if another change has replaced the password in the meantime.
 
-        Raises OperationFailed if the store has a password that differs from the copy.
+        Raises OperationFailed if the store has a password that differs from the copy. A role that may write the copy
+        but not read it gets a warning instead.
 
         Args:
             copy_suffix: The suffix of the operation's copy of the old password; empty if it made none.
         """
-        old_password = None
-        with suppress(Denied):  # a role may write copies without reading them
+        try:
             old_password = storage.copy(copy_suffix).read() if copy_suffix else None
+        except Denied as error:
+            _logger.warning("could not check whether someone else has changed the password meanwhile: %s", error)
+            return
         if old_password is not None and storage.read() not in (None, old_password):
             why = "the password was changed elsewhere while this operation was interrupted, so the operation is closed"
             fix = "check that the stored password works: " + Command("sync check", cluster=SAME_CLUSTER)

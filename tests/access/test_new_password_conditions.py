@@ -247,6 +247,12 @@ def test_a_refused_change_that_iam_allowed_no_copy_does_not_block_the_next_one(v
     assert plan_change(vault, USER).unmet == ()
 
 
+def test_a_copy_that_cannot_be_read_for_the_comparison_gets_a_warning(vault, rotation, caplog):
+    vault.stored.denies_copies = True
+    rotation.check_not_overtaken(vault.storage(USER), ".replaced-1")
+    assert "could not check whether someone else has changed the password" in caplog.text
+
+
 def test_a_finished_change_leaves_no_unfinished_one(vault):
     vault.change(USER)
     assert vault.connect().use(PasswordRotation).find_step_that_set_pending(vault.storage(USER)) is None
