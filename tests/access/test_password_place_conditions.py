@@ -70,11 +70,11 @@ def test_a_crypto_user_without_a_password_has_no_source():
     assert sources_by_user(USER, ClusterEntry()) == {}
 
 
-def test_two_clusters_that_prompt_share_no_password(vault):
-    prompt = Source(SourceKind.PROMPT)
+@pytest.mark.parametrize("source", [Source(SourceKind.PROMPT), Source(SourceKind.FD, ("3",))], ids=["prompt", "fd"])
+def test_a_password_that_is_given_anew_in_each_run_is_not_shared(vault, source):
     vault.add_cluster()
-    vault.context = replace(vault.context, password=prompt, passwords={})
-    assert places(vault).readers(cluster(vault), USER, prompt) == []
+    vault.context = replace(vault.context, password=source, passwords={})
+    assert places(vault).readers(cluster(vault), USER, source) == []
 
 
 def test_a_password_that_was_set_on_this_cluster_has_no_other_owner(vault):
