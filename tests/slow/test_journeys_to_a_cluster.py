@@ -57,7 +57,7 @@ def test_from_an_empty_region_to_a_signature(terminal):
     terminal.type("report.txt")
     terminal.sees("--out report.txt.sig")
     terminal.press("C-j")
-    terminal.sees("✓ ecdsa sha256 by signer")
+    terminal.sees("✓ Saved report.txt.sig", "Key +signer", "Algorithm +ECDSA SHA256")
 
     files, nodes = _lab(terminal)
     assert len({node["zone"] for node in nodes}) == len(nodes) == 2

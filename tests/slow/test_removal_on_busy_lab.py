@@ -8,10 +8,10 @@ from support.lab.rehearsal import rehearsal
 pytestmark = pytest.mark.slow
 
 
-def test_the_plan_warns_of_the_user_and_gives_that_check_no_tick():
+def test_the_plan_names_the_user_and_gives_that_check_no_tick():
     with rehearsal("--hsms 3 --seed-keys 2 --workload --copy-time 1s"):
         hsm_id = data("hsm list", "[2].hsm_id")
         until(lambda: hsmctl(f"lab fault inject key-sole --hsm {hsm_id} --key batch-master", (0, 5)).code == 0)
         plan = hsmctl(f"hsm remove {hsm_id} --update-clients --dry-run", (0, 5)).out
-        assert "warning: keys of batch_cu" in plan
+        assert "? The keys of batch_cu are only counted." in plan
         assert "✓ no key or user" not in plan
