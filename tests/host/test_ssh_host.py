@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 import logging
 import os
 import socket
@@ -11,6 +12,7 @@ from collections.abc import Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
+from types import SimpleNamespace
 
 import paramiko
 import pytest
@@ -473,6 +475,19 @@ def test_96_parallel_opens_are_each_told_their_own_fate(tmp_path: Path) -> None:
 
         with ThreadPoolExecutor(96) as pool:
             assert dict(zip(mixed, pool.map(fate, mixed), strict=True)) == wanted
+
+
+def test_a_time_of_day_that_jumps_forward_does_not_end_the_wait(
+    server: Sshd, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    with black_hole() as address, connected(tmp_path, server) as host:
+        hours = itertools.count(step=3600)
+        monkeypatch.setattr(paramiko.transport, "time", SimpleNamespace(time=hours.__next__))
+        deadline = soon(0.5)
+        failure = host.open_stream(address, PORT, deadline)
+        ended = time.monotonic()
+    assert failure == ConnectionFailure(ProbeAnswer.TIMED_OUT, "timed out")
+    assert ended >= deadline
 
 
 def test_a_route_that_is_missing_on_the_host_is_unreachable(server: Sshd, tmp_path: Path) -> None:

@@ -140,19 +140,23 @@ class SshTransport(paramiko.Transport):
         Raises:
             paramiko.SSHException: the SSH connection itself is lost.
         """
-        self._this_thread.number = None
-        try:
-            # Without a time-out paramiko waits an hour. A channel that sshd opens after it is ignored.
-            return self.open_channel("direct-tcpip", (host, port), ("127.0.0.1", 0), timeout=time_left(deadline))
-        except paramiko.SSHException as error:  # the error may belong to another thread
-            reason = self._reasons.pop(self._this_thread.number, None)
-            if reason is not None:
-                return _channel_failure(*reason)
-            if not self.is_active():
-                raise paramiko.SSHException("the SSH connection ended") from error
-            if time.monotonic() < deadline:
-                return ConnectionFailure(ProbeAnswer.FAILED, str(error))
-            return ConnectionFailure(ProbeAnswer.TIMED_OUT, "timed out")
+        while True:
+            self._this_thread.number = None
+            try:
+                # Without a time-out paramiko waits an hour. A channel that sshd opens after it is ignored.
+                return self.open_channel("direct-tcpip", (host, port), ("127.0.0.1", 0), timeout=time_left(deadline))
+            except paramiko.SSHException as error:  # the error may belong to another thread
+                reason = self._reasons.pop(self._this_thread.number, None)
+                if reason is not None:
+                    return _channel_failure(*reason)
+                if not self.is_active():
+                    raise paramiko.SSHException("the SSH connection ended") from error
+                if time.monotonic() >= deadline:
+                    return ConnectionFailure(ProbeAnswer.TIMED_OUT, "timed out")
+                # paramiko goes by the time of day, so it gives up early if that is set forward. Then ask again.
+                is_unanswered = self._this_thread.number in self.channel_events
+                if not is_unanswered:
+                    return ConnectionFailure(ProbeAnswer.FAILED, str(error))
 
     def get_exception(self) -> Exception | None:
         """The error that ended the connection, always as SSHException; a faulty server can cause other types."""
