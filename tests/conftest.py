@@ -5,6 +5,7 @@ from __future__ import annotations
 import gc
 import os
 from contextlib import ExitStack
+from functools import cache
 
 import pytest
 from hypothesis import HealthCheck, settings
@@ -13,6 +14,7 @@ from support import fork_server
 from support.suggested_commands import watch_suggestions
 from support.suite.surroundings import reset_surroundings
 
+from hsmctl.key.io import signing_key_file
 from hsmctl.lab_client.io import lab_program
 from hsmctl.token.io import agent_channel
 
@@ -23,6 +25,7 @@ settings.register_profile("hsmctl", settings.get_profile("random"), derandomize=
 settings.load_profile("hsmctl")
 providers.is_local_module_file = lambda _: False  # or each process parses all our source for constants to try
 gc.set_threshold(200_000, 20, 20)  # a terminal UI alone is some ten thousand objects
+signing_key_file.load_pem_private_key = cache(signing_key_file.load_pem_private_key)  # 60 ms for each RSA key
 reset_surroundings()
 take_suggestion_faults = watch_suggestions()
 

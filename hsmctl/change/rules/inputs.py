@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import MISSING, dataclass, fields
+from functools import cache
 from types import NoneType, UnionType
 from typing import Any, Self, get_args, get_origin, get_type_hints
 
@@ -35,13 +36,20 @@ class Inputs:
         Raises Conflict if a value is missing or invalid.
         """
         values: dict[str, Any] = {}
-        types = get_type_hints(cls)
+        inputs_class: type = cls
+        types = _field_types(inputs_class)
         for field in fields(cls):
             if field.name in stored:
                 values[field.name] = _parse_value(types[field.name], field.name, stored[field.name])
             elif field.default is MISSING:
                 raise _unreadable_step_error(f"it has no {field.name}")
         return cls(**values)
+
+
+@cache
+def _field_types(inputs_class: type) -> Mapping[str, Any]:
+    """Return the type of each field by its name. Python evaluates the annotations for this, which is slow."""
+    return get_type_hints(inputs_class)
 
 
 def _to_text(value: object) -> str:

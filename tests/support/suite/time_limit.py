@@ -14,7 +14,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 
 import pytest
-from support.suite.processes import children_of, kill_descendants
+from support.suite.processes import Moment, children_started_by, kill_descendants, present_moment
 
 SECONDS = 360
 """Many times what a test takes on a busy machine. The few that play whole records have a mark `time_limit`."""
@@ -34,7 +34,7 @@ class _Phase:
 
     failure: str
     deadline: float
-    older_children: set[int]
+    began: Moment
     interruptions: int = 0
 
 
@@ -61,7 +61,7 @@ class Watchdog:
     def _limit(self, item: pytest.Item) -> Iterator[None]:
         seconds = _seconds_for(item)
         failure = f"{item.nodeid} timed out after {seconds:g} s"
-        phase = _Phase(failure, time.monotonic() + seconds, children_of(os.getpid()))
+        phase = _Phase(failure, time.monotonic() + seconds, present_moment())
         self._phase = phase
         try:
             yield
@@ -86,7 +86,7 @@ class Watchdog:
         phase = self._phase
         if phase is not None and phase.interruptions:
             faulthandler.dump_traceback(sys.__stderr__)
-            kill_descendants(os.getpid(), spared=phase.older_children)
+            kill_descendants(os.getpid(), spared=children_started_by(phase.began))
             pytest.fail(phase.failure)
 
 
