@@ -22,7 +22,7 @@ _LAYOUT = re.compile(r"\\[rn]|[\s\u200b\ufeff]")
 """Matches what may stand between base64 characters: whitespace, invisible characters and escaped line ends."""
 _DER_CERTIFICATE = re.compile(rb"\x30\x82..\x30[\x81\x82]", re.DOTALL)
 _DER_LENGTH = rb"(?:[\x00-\x7f]|\x81.|\x82..)"
-_DER_REQUEST = re.compile(rb"\x30%b\x30%b\x02\x01\x00\x30%b\x31" % ((_DER_LENGTH,) * 3), re.DOTALL)
+_DER_REQUEST = re.compile(rb"\x30%b\x30%b\x02\x01\x00\x30(?:\x00|%b\x31)" % ((_DER_LENGTH,) * 3), re.DOTALL)
 """Matches the start of a certificate request: version 0, then the subject's name. A certificate has no name there."""
 _CONTROL = re.compile(r"[\x00-\x08\x0e-\x19\x1b-\x1f]")
 

@@ -32,10 +32,10 @@ def test_only_the_certificate_is_read(tmp_path, name):
     assert read_certificates(tmp_path / "ca") == PEM
 
 
-@pytest.mark.parametrize("kind", ["EC", "RSA"])
-def test_a_request_in_der_is_not_labelled_as_a_certificate(tmp_path, kind):
+@pytest.mark.parametrize(("kind", "subject"), [("EC", "CN=hsm"), ("RSA", "CN=hsm"), ("RSA", "")])
+def test_a_request_in_der_is_not_labelled_as_a_certificate(tmp_path, kind, subject):
     key = ec.generate_private_key(ec.SECP256R1()) if kind == "EC" else rsa.generate_private_key(65537, 2048)
-    request = x509.CertificateSigningRequestBuilder(x509.Name.from_rfc4514_string("CN=hsm")).sign(key, SHA256())
+    request = x509.CertificateSigningRequestBuilder(x509.Name.from_rfc4514_string(subject)).sign(key, SHA256())
     (tmp_path / "csr").write_bytes(request.public_bytes(Encoding.DER))
     assert read_certificates(tmp_path / "csr") == request.public_bytes(Encoding.PEM).decode()
 
