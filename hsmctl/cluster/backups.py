@@ -13,6 +13,7 @@ from dataclasses import dataclass, replace
 from datetime import timedelta
 
 from hsmctl.aws.cluster import Backup, BackupState, Cluster
+from hsmctl.aws.errors import CloudHsmRefusal
 from hsmctl.base.command import SAME_CLUSTER, AwsCommand, Blank, Command
 from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.base.polling import Wait, poll_until
@@ -29,6 +30,7 @@ from hsmctl.cluster.rules.backup import (
     can_be_deleted,
     check_accounts,
     check_backup_age,
+    check_can_be_rewritten,
     copy_can_be_deleted,
     is_ready,
     shared_with,
@@ -48,6 +50,8 @@ class BackupDetails:
 
     backup: Backup
     shared_with: tuple[str, ...]
+    sharing_unknown: str | None
+    """Why the sharing could not be read; None if it was."""
     deletable: Precondition
 
 
@@ -101,12 +105,22 @@ class Backups(Service):
         )
 
     def inspect(self, backup_id: str) -> BackupDetails:
-        """Return the backup with its sharing and whether it can be deleted."""
+        """Return the backup with its sharing and whether it can be deleted.
+
+        AWS may refuse to show the sharing of a backup that is not READY. That is no error; the sharing is then unknown.
+        """
         backup = self.show(backup_id)
         accounts: tuple[str, ...] = ()
-        if backup.arn:
-            accounts = shared_with(self.use(AwsBackups).policy(backup.arn))
-        return BackupDetails(backup=backup, shared_with=accounts, deletable=self._check_deletable(backup))
+        sharing_unknown = None
+        try:
+            if backup.arn:
+                accounts = shared_with(self.use(AwsBackups).policy(backup.arn))
+        except CloudHsmRefusal as refusal:
+            if backup.state is BackupState.READY:
+                raise
+            sharing_unknown = refusal.why
+        deletable = self._check_deletable(backup)
+        return BackupDetails(backup=backup, shared_with=accounts, sharing_unknown=sharing_unknown, deletable=deletable)
 
     def check(self, clusters: Sequence[Cluster], max_age: timedelta) -> tuple[BackupAge, ...]:
         """Compare the age of each cluster's newest READY backup with `max_age`."""
@@ -211,9 +225,14 @@ class Backups(Service):
 
         Raises:
             UsageError: an account id is invalid.
+            Conflict: the backup has a policy that hsmctl cannot rewrite.
         """
         check_accounts(accounts)
-        all_accounts = sorted({*shared_with(self.use(AwsBackups).policy(backup.arn)), *accounts})
+        policy = None
+        if backup.state is BackupState.READY:  # otherwise the plan is refused
+            policy = self.use(AwsBackups).policy(backup.arn)
+        check_can_be_rewritten(backup, policy)
+        all_accounts = sorted({*shared_with(policy), *accounts})
         warnings = (
             *self.failed_drill_warnings(backup),
             "to make it appear in the other accounts' lists, run: "
@@ -225,9 +244,12 @@ class Backups(Service):
         """Stop sharing the backup with these accounts, or with all if none is given.
 
         Raises:
-            Conflict: the backup is not shared with one of them.
+            Conflict: the backup is not READY, is not shared with one of them, or has a policy that hsmctl cannot
+                rewrite.
         """
-        current_accounts = shared_with(self.use(AwsBackups).policy(backup.arn))
+        is_ready(backup).check()
+        policy = self.use(AwsBackups).policy(backup.arn)
+        current_accounts = shared_with(policy)
         missing = [account for account in accounts if account not in current_accounts]
         if missing or not current_accounts:
             what = f"{backup.backup_id} is not shared with {', '.join(missing) or 'any account'}"
@@ -239,6 +261,8 @@ class Backups(Service):
         remaining = []
         if accounts:
             remaining = [account for account in current_accounts if account not in accounts]
+        if remaining:
+            check_can_be_rewritten(backup, policy)
         warnings = ("clusters already restored from it are not affected",)
         return self._sharing_plan(f"unshare {backup.backup_id}", backup, remaining, warnings)
 

@@ -16,6 +16,7 @@ from support.world import CLUSTER, NOW, World
 
 from hsmctl.app.plans import playbook_of
 from hsmctl.aws.cluster import Backup, BackupState, Cluster, ClusterState
+from hsmctl.aws.errors import CloudHsmRefusal
 from hsmctl.base.cluster_names import ClusterNames
 from hsmctl.base.errors import Conflict, ExitCode, Unreachable, UsageError
 from hsmctl.cli.change_view import plan_document, plan_lines
@@ -241,3 +242,57 @@ def test_an_old_backup_advises_to_add_an_hsm(tmp_path: Path, line: str) -> None:
     said = " ".join((ran.out + ran.err).split())
     assert "hsmctl hsm add" in said
     assert "add an HSM, which is billed until you remove it" in said
+
+
+def with_policy(folder, policy, state=BackupState.READY):
+    """A world whose older backup has this state, and this policy or error instead of it."""
+    outside, _, backups = two(world.three_hsms(), folder)
+    older, *others = outside.plane.backup_list
+    outside.plane.backup_list = (replace(older, state=state), *others)
+    backups.policies["arn:older"] = policy
+    return outside
+
+
+REFUSAL = CloudHsmRefusal("cloudhsm:GetResourcePolicy refused", "not now", "try again")
+
+
+@pytest.mark.parametrize("line", ["inspect", "share --with 111122223333", "unshare"])
+def test_the_sharing_of_a_ready_backup_is_not_guessed(tmp_path, line):
+    ran = hsmctl(with_policy(tmp_path, REFUSAL), "backup", *line.split(), OLDER, folder=tmp_path)
+    assert ran.code == ExitCode.CONFLICT
+    assert "not now" in ran.err
+
+
+def test_a_deleted_backup_is_inspected_without_its_sharing(tmp_path):
+    outside = with_policy(tmp_path, REFUSAL, BackupState.PENDING_DELETION)
+    ran = hsmctl(outside, "backup", "inspect", OLDER, folder=tmp_path)
+    assert ran.code == ExitCode.OK
+    assert "sharing unknown: not now" in ran.out
+    assert "no other account" not in ran.out
+
+
+@pytest.mark.parametrize("line", ["share --with 111122223333", "unshare"])
+def test_a_deleted_backup_must_be_restored_before_its_sharing_changes(tmp_path, line):
+    outside = with_policy(tmp_path, REFUSAL, BackupState.PENDING_DELETION)
+    assert f"backup restore {OLDER}" in hsmctl(outside, "backup", *line.split(), OLDER, folder=tmp_path).err
+
+
+@pytest.mark.parametrize(
+    ("changes", "code"),
+    [
+        ({}, ExitCode.OK),
+        ({"Condition": {"StringEquals": {"aws:PrincipalOrgID": "o-a1b2c3d4e5"}}}, ExitCode.CONFLICT),
+        ({"Effect": "Deny"}, ExitCode.CONFLICT),
+        ({"Action": "cloudhsm:DescribeBackups"}, ExitCode.CONFLICT),
+    ],
+)
+def test_a_policy_is_not_rewritten_if_that_would_allow_more(tmp_path, changes, code):
+    statement = {"Effect": "Allow", "Principal": {"AWS": ["*", "444455556666"]}, "Action": ["cloudhsm:CreateCluster"]}
+    outside = with_policy(tmp_path, json.dumps({"Statement": [statement | changes]}))
+
+    def planned(line):
+        return hsmctl(outside, "backup", *line.split(), OLDER, "--dry-run", folder=tmp_path).code
+
+    assert planned("share --with 111122223333") == code
+    assert planned("unshare --with 444455556666") == code
+    assert planned("unshare") == ExitCode.OK

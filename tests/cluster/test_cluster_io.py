@@ -9,6 +9,7 @@ from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 import pytest
+from botocore.stub import Stubber
 from support.lab.emulated_aws import (
     KEY_ID,
     OTHER_REGION,
@@ -181,3 +182,29 @@ def test_a_customer_ca_that_did_not_issue_the_clusters_certificate_is_refused(
         customer_ca(None).verify_and_describe(cluster)
     with pytest.raises(Conflict):
         customer_ca(tmp_path / "none").verify_and_describe(cluster)
+
+
+def policy_after_error(code, message):
+    aws = Aws(region=REGION, endpoint_url="http://127.0.0.1:1", access_key_id=KEY_ID, secret_access_key=Secret("s"))
+    with Stubber(aws.client("cloudhsmv2")) as answers:
+        answers.add_client_error("get_resource_policy", f"CloudHsm{code}Exception", message)
+        return backups_of(aws).policy("arn:aws:cloudhsm:us-east-1:111122223333:backup/backup-aaaaaaaaaaa")
+
+
+@pytest.mark.parametrize(
+    ("code", "message"),
+    [
+        ("ResourceNotFound", ""),
+        ("InvalidRequest", "The backup has no resource policy."),
+        ("InvalidRequest", "Resource policy not found for the backup"),
+        ("InvalidRequest", "The backup does not have a policy"),
+    ],
+)
+def test_an_error_that_says_so_means_that_a_backup_has_no_policy(code, message):
+    assert policy_after_error(code, message) is None
+
+
+@pytest.mark.parametrize("message", ["", "Cannot get the policy: the backup is not READY"])
+def test_another_refusal_does_not_mean_that_a_backup_has_no_policy(message):
+    with pytest.raises(Conflict, match="GetResourcePolicy refused"):
+        policy_after_error("InvalidRequest", message)

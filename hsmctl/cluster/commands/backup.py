@@ -73,6 +73,8 @@ class BackupInspected:
 
     backup: BackupRow
     shared_with: tuple[str, ...]
+    sharing_unknown: str | None = None
+    """Why AWS does not show the sharing of a backup that is not READY; `shared_with` is then empty."""
     spare: bool
     """Whether it can be deleted."""
     why: str
@@ -122,6 +124,7 @@ def inspection_document(inspection: BackupDetails) -> BackupInspected:
     return BackupInspected(
         backup=backup_row(backup),
         shared_with=inspection.shared_with,
+        sharing_unknown=inspection.sharing_unknown,
         spare=inspection.deletable.holds,
         why=inspection.deletable.why,
         restores_to=(f"hsm2m.medium {backup.mode or 'FIPS'}",),
@@ -205,7 +208,10 @@ def _inspect_lines(inspection: BackupInspected, page: Page) -> Iterator[str]:
         yield f"{Mark.REPORTED.glyph} can be deleted: {inspection.why}"
     else:
         yield f"{Mark.ATTENTION.glyph} cannot be deleted: {inspection.why}"
-    yield f"  shared with {', '.join(inspection.shared_with) or 'no other account'}"
+    if inspection.sharing_unknown:
+        yield f"  sharing unknown: {inspection.sharing_unknown}"
+    else:
+        yield f"  shared with {', '.join(inspection.shared_with) or 'no other account'}"
     yield f"  restores to {', '.join(inspection.restores_to)}; clients need the customer CA of the original cluster"
 
 

@@ -6,15 +6,21 @@ are retried. `aws_errors` turns boto3's exceptions into hsmctl's errors.
 
 from __future__ import annotations
 
+import re
+from contextlib import suppress
 from functools import cached_property
 from typing import Any
 
 from hsmctl.aws import control_plane as answers
 from hsmctl.aws.cluster import Backup
 from hsmctl.aws.control_plane import pages
-from hsmctl.aws.errors import aws_errors
-from hsmctl.base.errors import Conflict
+from hsmctl.aws.errors import CloudHsmRefusal, aws_errors
 from hsmctl.connection import Service
+
+_SAYS_NO_POLICY = re.compile(
+    r"\b(no|not have an?y?) (resource.?)?policy|policy (was |is )?(not found|does not exist|not attached)",
+    re.IGNORECASE,
+)
 
 
 class AwsBackups(Service):
@@ -47,13 +53,20 @@ class AwsBackups(Service):
     def policy(self, arn: str) -> str | None:
         """Return the backup's resource policy as JSON, or None if it has none.
 
-        AWS can answer with an error if there is no policy; that also gives None.
+        UNCONFIRMED: how AWS says that there is none. An empty answer, the error "resource not found" and a refusal
+        whose text says so are all accepted.
+
+        Raises CloudHsmRefusal for any other refusal, which AWS may give for a backup that is not READY.
         """
+        policy: str | None = None
         try:
             with aws_errors("cloudhsm:GetResourcePolicy"):
-                policy: str | None = self.aws.client("cloudhsmv2").get_resource_policy(ResourceArn=arn).get("Policy")
-        except Conflict:
-            return None
+                client = self.aws.client("cloudhsmv2")
+                with suppress(client.exceptions.CloudHsmResourceNotFoundException):
+                    policy = client.get_resource_policy(ResourceArn=arn).get("Policy")
+        except CloudHsmRefusal as refusal:
+            if not _SAYS_NO_POLICY.search(refusal.why):
+                raise
         return policy
 
     def share(self, arn: str, policy: str | None) -> None:

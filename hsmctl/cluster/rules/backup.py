@@ -17,7 +17,7 @@ from typing import Any
 
 from hsmctl.aws.cluster import Backup, BackupState, Cluster, ClusterState
 from hsmctl.base.command import SAME_CLUSTER, AwsCommand, Command
-from hsmctl.base.errors import UsageError
+from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.base.fix import Fix
 from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.plan import Precondition
@@ -255,15 +255,37 @@ def shared_with(policy: str | None) -> tuple[str, ...]:
     """Return the accounts in a resource policy, sorted; other principals are returned unchanged."""
     if not policy:
         return ()
-    try:
-        document: Mapping[str, Any] = json.loads(policy)
-    except ValueError:
+    statements = _statements(policy)
+    if statements is None:
         return ("a policy that is not JSON",)
-    statements = document.get("Statement", [])
-    if not isinstance(statements, list):
-        statements = [statements]
     accounts = {_account_of(principal) for statement in statements for principal in _principals(statement)}
     return tuple(sorted(accounts))
+
+
+def check_can_be_rewritten(backup: Backup, policy: str | None) -> None:
+    """Raise Conflict if `sharing_policy` would allow the principals of the backup's policy more than they have."""
+    statements = _statements(policy or "{}")
+    if statements is None or not all(map(_allows_any_restore, statements)):
+        raise Conflict(
+            f"cannot change the policy of {backup.backup_id}",
+            "it has restrictions that hsmctl would drop",
+            "change it where it was written, such as in AWS RAM; or remove all sharing: "
+            + Command("backup unshare", backup.backup_id, cluster=None),
+        )
+
+
+def _allows_any_restore(statement: Mapping[str, Any]) -> bool:
+    allows_restore = statement.get("Effect") == "Allow" and "cloudhsm:CreateCluster" in statement.get("Action", ())
+    return allows_restore and "Condition" not in statement
+
+
+def _statements(policy: str) -> list[Mapping[str, Any]] | None:
+    """Return the statements of a policy; None if it is not JSON."""
+    try:
+        statements = json.loads(policy).get("Statement", [])
+    except ValueError:
+        return None
+    return statements if isinstance(statements, list) else [statements]
 
 
 def _principals(statement: Mapping[str, Any]) -> list[str]:

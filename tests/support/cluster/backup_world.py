@@ -44,7 +44,10 @@ class FakeBackups:
         self._change(backup_id, never_expires=for_ever)
 
     def policy(self, arn: str) -> str | None:
-        return self.policies.get(arn)
+        policy = self.policies.get(arn)
+        if isinstance(policy, Exception):
+            raise policy
+        return policy
 
     def share(self, arn: str, policy: str | None) -> None:
         if policy is None:
