@@ -39,9 +39,9 @@ def token(serial, manufacturer="Thales"):
     return TokenContent(facts=facts, keys=())
 
 
-def end(address, serial="", cluster_id="", *, lab=False):
+def end(address, serial="", cluster_id=""):
     replica = Replica(name=address, address=address, cluster_id=cluster_id)
-    return CopyEnd(replica=replica, serial=serial, cluster_id=cluster_id or None, lab=lab)
+    return CopyEnd(replica=replica, serial=serial, cluster_id=cluster_id or None)
 
 
 def allowed(source, target, here, there):
@@ -72,7 +72,7 @@ def test_a_target_without_a_serial_is_not_identified_by_an_empty_setting():
     ("source", "here", "may_leave"),
     [
         (end("a"), token("1"), False),
-        (end("a", lab=True), token("1"), True),
+        (end("a"), token("1", "LS2 (lab)"), True),
         (end("a"), token("1", "SoftHSM project"), True),
     ],
     ids=["an HSM", "a lab", "a software token"],

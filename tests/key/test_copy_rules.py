@@ -47,6 +47,7 @@ def facts(serial: str, manufacturer: str = "Thales", model: str = "Luna K7") -> 
 
 HARD, OTHER = TokenContent(facts=facts("1"), keys=()), TokenContent(facts=facts("2"), keys=())
 SOFT = TokenContent(facts=facts("3", "SoftHSM project", "SoftHSM v2"), keys=())
+LAB = TokenContent(facts=facts("4", "Marvell", "LS2 (lab)"), keys=())
 FROM = CopyEnd(replica=Replica(name="from"))
 
 
@@ -57,7 +58,8 @@ FROM = CopyEnd(replica=Replica(name="from"))
         (FROM, HARD, CopyEnd(replica=Replica(name="to"), cluster_id="cluster-a"), OTHER, set()),
         (FROM, SOFT, CopyEnd(replica=Replica(name="to"), serial="2"), OTHER, set()),
         (FROM, HARD, CopyEnd(replica=Replica(name="to"), serial="3"), SOFT, {"HSM keys"}),
-        (FROM, HARD, CopyEnd(replica=Replica(name="to"), cluster_id="cluster-l", lab=True), OTHER, {"HSM keys"}),
+        (FROM, HARD, CopyEnd(replica=Replica(name="to"), cluster_id="cluster-l"), LAB, {"HSM keys"}),
+        (FROM, HARD, CopyEnd(replica=Replica(name="to"), serial="4"), LAB, {"HSM keys"}),
         (FROM, HARD, CopyEnd(replica=Replica(name="to")), OTHER, {"the context identifies"}),
         (FROM, HARD, CopyEnd(replica=Replica(name="to"), serial="9"), OTHER, {"the context identifies"}),
         (FROM, HARD, CopyEnd(replica=Replica(name="from"), serial="1"), HARD, {"from from"}),

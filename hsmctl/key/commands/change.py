@@ -22,7 +22,6 @@ from hsmctl.aws.cluster import find_cluster, is_id
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import Conflict, ExitCode, UsageError
 from hsmctl.base.output_files import check_outputs
-from hsmctl.base.settings import ContextKind
 from hsmctl.change.rules.event import Event
 from hsmctl.change.rules.plan import Plan
 from hsmctl.change.rules.uses import absolute
@@ -801,11 +800,7 @@ def _copy_end(session: Session, name: str, cluster: str | None, crypto_user: str
         replicas = replicas_named(connection.key_replicas(owning_cluster, crypto_user), [name])
     if not replicas:
         raise no_hsm_error()
-    return CopyEnd(
-        replica=with_crypto_user(replicas, crypto_user)[0],
-        cluster_id=owning_cluster.cluster_id,
-        lab=connection.context.environment is ContextKind.LAB,
-    )
+    return CopyEnd(replica=with_crypto_user(replicas, crypto_user)[0], cluster_id=owning_cluster.cluster_id)
 
 
 verbs = (

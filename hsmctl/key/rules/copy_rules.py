@@ -56,8 +56,6 @@ class CopyEnd:
     """The serial number set in the context."""
     cluster_id: str | None = None
     """The cluster that the end was chosen from, or that the token's entry in the context names; None for neither."""
-    lab: bool = False
-    """Whether this end is an emulated HSM of the lab, which protects keys no better than a software token."""
 
     def command(self, verb: str, *arguments: str, options: Mapping[str, OptionValue] | None = None) -> Command:
         """Return a suggested command that runs on this end, as its user.
@@ -125,8 +123,8 @@ def check_direction(
     reports the serial number that is configured for it.
     """
     target_facts = target_content.facts
-    to_software = is_software(target_content.facts) or target.lab
-    from_hsm = not (is_software(source_content.facts) or source.lab)
+    to_software = is_software(target_facts) or target_facts.is_lab
+    from_hsm = not (is_software(source_content.facts) or source_content.facts.is_lab)
     target_is_identified = target.cluster_id is not None or (target.serial and target.serial == target_facts.serial)
     same_token = (source_content.facts.serial, source.replica.cluster_id) == (
         target_facts.serial,
@@ -134,7 +132,7 @@ def check_direction(
     )
     if not target_facts.serial.strip("0 ") and not target.replica.cluster_id:  # NSS and TPMs have no serial number
         same_token = same_token and source.replica.address == target.replica.address
-    target_kind = "a lab" if target.lab else "a software token"
+    target_kind = "a lab" if target_facts.is_lab else "a software token"
     return (
         Precondition(
             what=f"from {_description(source, source_content.facts)} to {_description(target, target_facts)}",

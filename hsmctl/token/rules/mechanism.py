@@ -82,6 +82,11 @@ class TokenFacts:
         return "cloudhsm" in self.library.lower() or self.offers("CLOUDHSM_AES_GCM")
 
     @property
+    def is_lab(self) -> bool:
+        """Whether this is an emulated HSM of a lab, whichever context or library leads to it."""
+        return self.model == "LS2 (lab)"
+
+    @property
     def is_softhsm(self) -> bool:
         """Whether this is SoftHSM, also behind a proxy."""
         return "softhsm" in f"{self.manufacturer} {self.library}".lower()
