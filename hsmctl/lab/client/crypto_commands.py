@@ -51,7 +51,8 @@ def wrap(session: ToolSession, asked: ParsedCommand) -> Data:
         reference=wrapping,
         payload=payload,
         **_wrapping_arguments(asked),
-        **session.approval(asked),
+        **session.approval(asked, "wrapping-approval"),
+        **session.approval(asked, "payload-approval"),
     )
     data = {"payload_key_reference": payload, "wrapping_key_reference": wrapping}
     if asked.has_option("path"):  # UNCONFIRMED: whether the data is printed, too

@@ -137,17 +137,17 @@ class ToolSession:
         for name in tuple(self._connected):
             self.forget(name)
 
-    def approval(self, parsed: ParsedCommand) -> dict[str, object]:
-        """Return the signed quorum token in the file of `--approval`, as arguments for HSMs; empty without this option.
+    def approval(self, parsed: ParsedCommand, option: str = "approval") -> dict[str, object]:
+        """Return the signed quorum token in an option's file, as the HSMs' argument of that name; empty without it.
 
         Raises:
             CommandError: the file cannot be read.
         """
-        if not parsed.has_option("approval"):
+        if not parsed.has_option(option):
             return {}
-        token_document = self.read_json(parsed.text("approval"))
+        token_document = self.read_json(parsed.text(option))
         approval = {"data": token_document.get("approval_data"), "signatures": token_document.get("signatures")}
-        return {"approval": approval}
+        return {option: approval}
 
     def read_json(self, path: str) -> dict[str, Any]:
         """Read a JSON object from a file."""

@@ -283,9 +283,11 @@ def _use(hsm: Administration, client: ClientLogin, args: Arguments) -> Answer:
         keyring = hsm.node.keyring
         key = keyring.find(str(args["reference"]), client.user)
         payload = keyring.find_owned(str(args["payload"]), client.user) if args.get("payload") else None
-    if args["action"] in ("sign", "wrap", "unwrap"):
-        for used_key in filter(None, (key, payload)):
-            _check_approvals(hsm, client, used_key, USAGE if args["action"] == "sign" else MANAGEMENT, args)
+    if payload:
+        _check_approvals(hsm, client, key, MANAGEMENT, {"approval": args.get("wrapping-approval")})
+        _check_approvals(hsm, client, payload, MANAGEMENT, {"approval": args.get("payload-approval")})
+    elif args["action"] in ("sign", "unwrap"):
+        _check_approvals(hsm, client, key, USAGE if args["action"] == "sign" else MANAGEMENT, args)
     # True in FIPS mode under the fault `client-strict-hash`: ECDSA then refuses a hash weaker than the curve.
     args = {**args, "checks_hash": checks_hash_strength(hsm.node.folder, hsm.node.record)}
     result = key_use.use(key.stored, payload.stored if payload else None, args, keyring.token_key)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import base64
+import io
 import json
 import os
 import pty
@@ -11,17 +12,22 @@ import subprocess
 import time
 from collections.abc import Iterator, Mapping
 from datetime import UTC, datetime
+from functools import partial
 from pathlib import Path
 from typing import Any
 
 import pytest
-from cryptography.hazmat.primitives.asymmetric import ec
+from cryptography.hazmat.primitives.asymmetric import ec, rsa
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 from support.initialization.certificates import csr, root
+from support.lab.emulated_cli import Done, Typist, approve, public_pem, sign_tokens
 from support.lab.live_lab import LiveLab, replica, until
 
 from hsmctl.aws.cluster import ClusterState
 from hsmctl.base.secret import Secret
+from hsmctl.lab.client.cloudhsm_cli import Tool
+from hsmctl.lab.client.configuration_file import Installation
+from hsmctl.lab.client.prompt import CliPrompter
 from hsmctl.lab.folder import LabFolder
 from hsmctl.lab_client.values import LabFault, LabOptions
 from hsmctl.token.login import Login
@@ -56,6 +62,14 @@ class EmulatedHost:
         done = self.program("cloudhsm-cli", *words, env=env)
         assert done.returncode == 0, (done.stdout, done.stderr)
         return json.loads(done.stdout)["data"]
+
+    def type_as(self, user, lines, before):
+        """Type lines as a crypto user, and return the answers; `before` has functions to run before a line."""
+        login = f"login --username {user} --role crypto-user --password '{PASSWORD}'"
+        out = io.StringIO()
+        prompter = CliPrompter(Typist("\n".join((login, *lines, "")), before), out)
+        code = Tool(Installation(self.root), {}, prompter, out).run(["interactive"])
+        return [envelope["data"] for envelope in Done(code, out.getvalue(), "").envelopes[1:]]
 
     def coverage(self, username: str) -> str:
         users = self.run("user", "list", env={})["users"]
@@ -206,6 +220,40 @@ def test_pairs_sign_and_wrapped_keys_come_back(host: EmulatedHost, tmp_path: Pat
         again = ("--key-type-class", "generic-secret", "--label", form[0], "--data", wrapped)
         key = host.run("key", "unwrap", *form, "--filter", "attr.label=kek", *again, env=OPS)["key"]
         assert (len(base64.b64decode(wrapped)), key["attributes"]["key-length-bytes"]) == (size, 24)
+
+
+def test_a_wrap_needs_the_approvals_of_each_key_in_its_own_option(host, tmp_path):
+    token = tmp_path / "token.json"
+    generate = f"quorum token-sign generate --token {token} --service"
+    signers = {name: rsa.generate_private_key(65537, 2048) for name in ("ops_cu", "bob")}
+    for name, key in signers.items():
+        pem = public_pem(tmp_path / f"{name}.pem", key)
+        register = f"user change-quorum token-sign register --public-key {pem} --signed-token {token}"
+        host.type_as(name, [f"{generate} registration", register], {register: partial(sign_tokens, token, key)})
+    quorum = "--share-crypto-users bob --manage-key-quorum-value 2 --use-key-quorum-value 2"
+    create = f"key generate-symmetric aes --label dual --key-length-bytes 32 --attributes wrap=true {quorum}"
+    host.type_as("ops_cu", [create], {})
+    for wrapping, payload, right, wrong in (
+        ("dual", "mac", "wrapping", "payload"),
+        ("kek", "dual", "payload", "wrapping"),
+    ):
+        wrap = f"key wrap aes-zero-pad --wrapping-filter attr.label={wrapping} --payload-filter attr.label={payload}"
+        lines = [
+            f"{generate} key-management --filter attr.label=dual",
+            wrap,
+            f"{wrap} --{wrong}-approval {token}",
+            f"{wrap} --{right}-approval {token}",
+        ]
+        before = {wrap: partial(approve, token, signers, "crypto-user")}
+        _, unapproved, misplaced, approved = host.type_as("ops_cu", lines, before)
+        assert unapproved == "Quorum Failed"
+        assert misplaced == "Quorum Failed"
+        assert "wrapped_key_data" in approved
+
+
+def test_the_hsms_say_that_they_are_a_lab(host):
+    with host.lab.tokens().open(*_opening(host, "ops_cu")) as token:
+        assert token.objects.describe().is_lab
 
 
 def test_faults_show_as_inconsistent_and_never_as_full(host: EmulatedHost) -> None:

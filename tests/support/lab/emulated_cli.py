@@ -215,11 +215,11 @@ def sign_tokens(path: Path, key: rsa.RSAPrivateKey) -> None:
     path.write_text(json.dumps(document))
 
 
-def approve(path: Path, signers: Mapping[str, rsa.RSAPrivateKey]) -> None:
+def approve(path: Path, signers: Mapping[str, rsa.RSAPrivateKey], role: str = "admin") -> None:
     """Add approvals to a quorum token file."""
     document = json.loads(path.read_text())
     for name, key in signers.items():
-        signature = {"username": name, "role": "admin", "signature": sign(key, document["token"])}
+        signature = {"username": name, "role": role, "signature": sign(key, document["token"])}
         document["signatures"].append(signature)
     path.write_text(json.dumps(document))
 
