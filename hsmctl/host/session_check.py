@@ -10,12 +10,14 @@ that hsmctl cannot make.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING
 
 from hsmctl.base.settings.entries import CliMode
 from hsmctl.change.rules.precondition import BY_HAND, Precondition
 from hsmctl.host.rules.cli_session_commands import NoSession, login_line, needs_session, token_line
+from hsmctl.host.rules.quorum import KEY_MANAGEMENT, approvals
+from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import Role
 
 if TYPE_CHECKING:
@@ -59,6 +61,24 @@ def change_obstacles(
     for line in lines:
         if needs_approval:
             typed_lines += [token_line(service, "FILE"), f"{line} --approval FILE"]
+        else:
+            typed_lines.append(line)
+    return session_obstacles(console, typed_lines)
+
+
+def key_change_obstacles(
+    console: CliConsole, owner: str, changes: Iterable[tuple[ReportedKey, str]]
+) -> tuple[Precondition, ...]:
+    """Return the `session_obstacles` of changes to keys, some of which may need approvals.
+
+    Args:
+        owner: the crypto user who logs in.
+        changes: each key with a command that changes it.
+    """
+    typed_lines = [login_line(owner, Role.CRYPTO_USER)]
+    for key, line in changes:
+        if approvals(key.manage_quorum or 0):
+            typed_lines += [token_line(KEY_MANAGEMENT, "FILE", key.reference), f"{line} --approval FILE"]
         else:
             typed_lines.append(line)
     return session_obstacles(console, typed_lines)

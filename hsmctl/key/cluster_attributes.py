@@ -25,10 +25,12 @@ from hsmctl.base.time_limit import seconds_left
 from hsmctl.change.rules.plan import Precondition, Step
 from hsmctl.cluster.approvals import ApprovalRequest, Approvals
 from hsmctl.connection import Service
+from hsmctl.host.rules.cli_session_commands import attribute_line
 from hsmctl.host.rules.cli_word import cli_label
 from hsmctl.host.rules.quorum import KEY_MANAGEMENT, approvals
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import FULL, HsmUser, Role
+from hsmctl.host.session_check import key_change_obstacles
 from hsmctl.key.cluster_keys import ClusterKeys, matching_reports, report_by_reference, reports_for
 from hsmctl.key.labels import keys_with_labels
 from hsmctl.key.rules.change_steps import attributes_of_inputs, identity_after, key_of_inputs, value_as_text
@@ -54,7 +56,8 @@ class ClusterAttributes(Service):
 
         The first precondition says that cloudhsm-cli can be used. If it cannot, that one fails, and the steps are
         returned unchanged. The others are returned only if they fail: the logged-in user owns each key, every HSM has
-        it, the HSMs agree on its quorum, and a key with a quorum has enough approvers and a bundle.
+        it, the HSMs agree on its quorum, and a key with a quorum has enough approvers, a bundle and a host with
+        the interactive mode.
 
         Args:
             bundle: The file for approvals, which is added to each step's inputs; empty if none was given.
@@ -65,8 +68,15 @@ class ClusterAttributes(Service):
                 listed = reports_for(session, keys)
                 reports = [_key_of_step(listed, step) for step in steps]
                 users: Sequence[HsmUser] = ()
+                host_obstacles: tuple[Precondition, ...] = ()
                 if any(report.manage_quorum for report in reports):
                     users = console.users()
+                    changes = (
+                        (report, attribute_line(report.reference, name.replace("_", "-"), _cli_value(name, value)))
+                        for step, report in zip(steps, reports, strict=True)
+                        for name, value in attributes_of_inputs(step.inputs).items()
+                    )
+                    host_obstacles = key_change_obstacles(console, self.connection.login(replica).user, changes)
         except HsmctlError as error:
             return steps, (_cli_unavailable(replica, error, steps),)
         available = Precondition(
@@ -82,7 +92,7 @@ class ClusterAttributes(Service):
             for step, report in zip(steps, reports, strict=True)
         )
         ownership_failures = owner_checks(reports, self.connection.login(replica).user.lower())
-        return with_references, (available, *ownership_failures, *failures)
+        return with_references, (available, *ownership_failures, *failures, *host_obstacles)
 
     def set(
         self, replica: Replica, reference: str, identity: Identity, wanted: Mapping[str, Value], bundle: str

@@ -99,7 +99,9 @@ class ClusterKeys(Service):
             replica, key = self.connection.token_opener.read(
                 replicas, seconds, lambda replica, token: (replica, find_one(token, name, _CLASSES_WITH_QUORUM))
             )
-            (report,) = self.reports(replica, [key], seconds)
+            with self.session(replica, seconds) as (_console, session):
+                report = only_match(key, reports_for(session, [key]))
+                can_collect_approvals = session.keeps_tokens()
         except HsmctlError:
             return
         if report and (approvals(report.use_quorum or 0) or approvals(report.manage_quorum or 0)):
@@ -107,11 +109,15 @@ class ClusterKeys(Service):
                 f"{key.identity} needs a quorum ({report.use_quorum} approvals to use it, {report.manage_quorum} to "
                 f"wrap or change it), and PKCS#11 cannot pass approvals ({error.ckr})"
             )
-            fix = (
-                "key sign takes --bundle FILE; for anything else use cloudhsm-cli with --approval FILE on a client "
-                f"host (key-reference {report.reference})"
-            )
+            fix = advise_cli_approval(report)
+            if can_collect_approvals:
+                fix = f"key sign takes --bundle FILE; for anything else {fix}"
             raise DeviceError(error.what, why, fix, ckr=error.ckr) from error
+
+
+def advise_cli_approval(report: ReportedKey) -> str:
+    """Return the advice for using a key with a quorum where hsmctl cannot collect the approvals."""
+    return f"use cloudhsm-cli on a client host, with a signed quorum token for key-reference {report.reference}"
 
 
 def public_values(report: ReportedKey) -> dict[str, bytes]:

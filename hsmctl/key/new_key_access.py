@@ -18,9 +18,10 @@ from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import Conflict, HsmctlError, Partial, Unreachable, UsageError
 from hsmctl.base.time_limit import answer_timeout, seconds_left
 from hsmctl.connection import Service
+from hsmctl.host.rules.quorum import approvals
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import ENABLED, find
-from hsmctl.key.cluster_keys import ClusterKeys, report_by_reference
+from hsmctl.key.cluster_keys import ClusterKeys, advise_cli_approval, report_by_reference
 from hsmctl.key.rules.change_steps import new_identities
 from hsmctl.key.rules.cli_key_words import generate_words, unwrap_words
 from hsmctl.key.rules.key_access import KeyAccess
@@ -101,13 +102,19 @@ class NewKeyAccess(Service):
     ) -> Key:
         """Unwrap a key with a quorum, and return it as the token lists it.
 
+        Raises Conflict if the unwrapping key needs approvals.
+
         Args:
             unwrapping: The key that decrypts the bytes `wrapped`.
             template: The new key's PKCS#11 attributes by name; it must have `class`, `id` and `label`.
         """
         cli_arguments = unwrap_words(mechanism, template, access)
         with self.use(ClusterKeys).session(replica, seconds_left()) as (_console, session):
-            session.unwrap_key(cli_arguments, only_report(session, unwrapping).reference, wrapped)
+            report = only_report(session, unwrapping)
+            if needed := approvals(report.manage_quorum or 0):
+                why = f"it needs {needed} approvals, which key unwrap cannot collect"
+                raise Conflict(f"cannot unwrap with {unwrapping.identity}", why, advise_cli_approval(report))
+            session.unwrap_key(cli_arguments, report.reference, wrapped)
         identity = Identity(CLASSES[int(template["class"])], bytes(template["id"]), bytes(template["label"]))
         return self._wait_until_listed(token, identity)
 

@@ -32,6 +32,7 @@ from hsmctl.change.operations import Reader, Runner, check_preconditions
 from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.operation import StepResults
 from hsmctl.change.rules.plan import Plan, Precondition, Step
+from hsmctl.change.rules.precondition import BY_HAND
 from hsmctl.connection import Service
 from hsmctl.host.rules.user import find
 from hsmctl.key.change import ChangeScope, KeyChange, certificates_named_like, change_uses, check_can_rename_to
@@ -310,13 +311,14 @@ class KeyRotation(Service):
             return [key for key in keys if retired.get(key) == label]
 
         names = [KeyName.parse(uri_of(key.identity)) for key in retired]
-        return self.use(KeyChange).plan_set(replace(scope, names=names), choose, {"label": label}, seconds=seconds)
+        plan = self.use(KeyChange).plan_set(replace(scope, names=names), choose, {"label": label}, seconds=seconds)
+        return _without_commands_to_type(plan)
 
     def _plan_disabling(self, scope: ChangeScope, old: Key, seconds: float) -> Plan:
         def choose(keys: Sequence[Key]) -> list[Key]:
             return [key for key in keys if key == old]
 
-        return self.use(KeyChange).plan_disable(scope, choose, seconds=seconds)
+        return _without_commands_to_type(self.use(KeyChange).plan_disable(scope, choose, seconds=seconds))
 
     def _read_access(self, replica: Replica, old: Key, added_label: str, seconds: float) -> _Access:
         """Ask cloudhsm-cli for the old key's users and quorum, and check that the new key can get them.
@@ -634,3 +636,10 @@ def _replacement_attributes(key: Key, halves: Sequence[Key], kind: KeyKind) -> d
 
 def _rights(key: Key) -> dict[str, bool]:
     return {**{use: True for use in USES if use in key.attributes}, **restrictions_of(key)}
+
+
+def _without_commands_to_type(retiring: Plan) -> Plan:
+    """Return the plan that retires the old key, without the advice to do that by hand: no new key would exist yet."""
+    fix = "rotate with --label alone; key rename and key disable then print the commands to type"
+    checks = (replace(check, fix=fix) if BY_HAND in check.inputs else check for check in retiring.preconditions)
+    return replace(retiring, preconditions=tuple(checks))

@@ -22,9 +22,11 @@ from hsmctl.change.rules.plan import Plan, Precondition, Step
 from hsmctl.change.rules.uses import Uses
 from hsmctl.cluster.approvals import ApprovalRequest, Approvals
 from hsmctl.connection import Service
+from hsmctl.host.rules.cli_session_commands import sharing_line
 from hsmctl.host.rules.quorum import KEY_MANAGEMENT, approvals
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import Role, find
+from hsmctl.host.session_check import key_change_obstacles
 from hsmctl.key.change import ChangeScope, ChooseKeys, KeyChange
 from hsmctl.key.cluster_keys import ClusterKeys, matching_reports, report_by_reference, reports_for
 from hsmctl.key.planned_tokens import PlannedTokens, token_uses
@@ -87,7 +89,14 @@ class KeyShare(Service):
             users = console.users()
             connected = len(console.hsms())
             listed = reports_for(session, shareable)
-        reports = [_single_report(key, listed) for key in shareable]
+            reports = [_single_report(key, listed) for key in shareable]
+            changes = (
+                (key, sharing_line(wanted.verb, key.reference, user))
+                for user in wanted.users
+                for key in reports
+                if not is_as_wanted(key, user, shared=wanted.shared)
+            )
+            host_obstacles = key_change_obstacles(console, owner, changes)
         preconditions = (
             self.reaches_all(scope.cluster_id, console.host, connected),
             *(user_check(find(users, name), owner, shared=wanted.shared) for name in wanted.users),
@@ -103,7 +112,7 @@ class KeyShare(Service):
             what = pluralize(len(shareable), "key")
         title = f"{wanted.verb} {what} with {', '.join(wanted.users)}"
         return self.use(KeyChange).make_plan(
-            title, scope, replica, steps, (*preconditions, *clashes.failures), clashes.warnings
+            title, scope, replica, steps, (*preconditions, *clashes.failures, *host_obstacles), clashes.warnings
         )
 
     def _label_clashes(self, cluster_id: str, keys: Sequence[ReportedKey], users: Sequence[str]) -> LabelClashes:

@@ -76,6 +76,13 @@ def test_an_approved_change_is_typed_with_its_token(world, tmp_path):
     ]
 
 
+def test_no_bundle_is_advised_where_it_cannot_work(world, tmp_path):
+    world.consoles.cluster.values["user"] = 2
+    ran = hsmctl(world, "user", "delete", "alice", "--dry-run", folder=tmp_path)
+    assert ran.code == ExitCode.CONFLICT
+    assert "--bundle" not in ran.out + ran.err
+
+
 def test_no_commands_are_printed_while_another_check_refuses_the_change(world, tmp_path):
     world.consoles.cluster.values["user"] = 2
     world.consoles.cluster.connected = set(HSMS[:2])

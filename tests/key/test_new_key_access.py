@@ -2,18 +2,22 @@
 
 from __future__ import annotations
 
+import re
 import shlex
 from dataclasses import replace
 
 import pytest
 from support.command_run import hsmctl
-from support.world import HSMS, World, aes
+from support.world import CLUSTER, HSMS, World, aes
 
-from hsmctl.base.errors import ExitCode, UsageError
+from hsmctl.base.errors import Conflict, DeviceError, ExitCode, UsageError
 from hsmctl.host.rules.reported import ReportedKey
+from hsmctl.key.cluster_keys import ClusterKeys
+from hsmctl.key.new_key_access import NewKeyAccess
 from hsmctl.key.rules.cli_key_words import generate_words, unwrap_words
 from hsmctl.key.rules.key_access import KeyAccess, parse_access
 from hsmctl.token.rules.key import KeyKind, KeySpec
+from hsmctl.token.rules.key_name import KeyName
 from hsmctl.token.rules.key_purpose import attributes_for
 from hsmctl.token.rules.mechanism import Mechanism
 
@@ -135,3 +139,62 @@ def test_a_rotation_keeps_the_quorum_and_changes_need_a_bundle(tmp_path):
 )
 def test_a_rotation_needs_one_free_label(options, code):
     assert run(cluster(), f"key rotate signer {options} --dry-run")[0] == code
+
+
+def with_quorum(*, interactive):
+    world = cluster(shared={"bob": "full"}, use_quorum=2, manage_quorum=2)
+    world.consoles.cluster.has_interactive_mode = interactive
+    return world
+
+
+@pytest.mark.parametrize("bundle", ["", "--bundle approve.json"])
+@pytest.mark.parametrize(
+    ("line", "command"),
+    [
+        ("share signer --with team0", "share --filter key-reference=0x1 --username team0 --role crypto-user"),
+        ("rename signer next", "set-attribute --filter key-reference=0x1 --name label --value next"),
+    ],
+)
+def test_without_an_interactive_mode_an_approved_change_is_typed(line, command, bundle):
+    code, text = run(with_quorum(interactive=False), f"key {line} {bundle} --dry-run")
+    assert code == ExitCode.CONFLICT
+    assert "add --bundle" not in text
+    assert re.findall("`(.*?)`", text)[1:] == [
+        "login --username crypto_user --role crypto-user",
+        "quorum token-sign generate --service key-management --token TOKEN_FILE --filter key-reference=0x1",
+        f"key {command} --approval TOKEN_FILE",
+    ]
+
+
+@pytest.mark.parametrize("line", ["share signer --with bob", "rotate signer --label next"])
+def test_what_needs_no_approval_needs_no_interactive_mode(line):
+    assert run(with_quorum(interactive=False), f"key {line} --dry-run")[0] == ExitCode.OK
+
+
+@pytest.mark.parametrize("options", ["--rename-old old", "--label next --disable-old"])
+def test_the_old_key_is_not_retired_by_hand_before_the_new_one_exists(options):
+    code, text = run(with_quorum(interactive=False), f"key rotate signer {options} --dry-run")
+    assert code == ExitCode.CONFLICT
+    assert "rotate with --label alone" in text
+    assert "set-attribute" not in text
+
+
+@pytest.mark.parametrize("interactive", [True, False])
+def test_a_refused_use_names_the_bundle_only_where_it_works(interactive):
+    connection = with_quorum(interactive=interactive).hsmctl()
+    replicas = connection.replicas(connection.account.cluster(CLUSTER))
+    refusal = DeviceError("cannot sign", "refused", "", ckr="CKR_FUNCTION_FAILED")
+    with pytest.raises(DeviceError, match="needs a quorum") as explained:
+        connection.use(ClusterKeys).explain_quorum(replicas, KeyName.parse("signer"), refusal, 60)
+    assert ("--bundle" in explained.value.hint) is interactive
+
+
+def test_a_key_with_a_quorum_does_not_unwrap():
+    world = with_quorum(interactive=True)
+    connection = world.hsmctl()
+    replica = connection.replicas(connection.account.cluster(CLUSTER))[0]
+    template = {"class": 4, "key_type": 0x1F, "label": b"new", "id": b"1"}
+    with pytest.raises(Conflict, match="needs 2 approvals"):
+        connection.use(NewKeyAccess).unwrap(
+            replica, None, aes("signer"), b"", Mechanism(name="AES_KEY_WRAP"), template, DUAL
+        )

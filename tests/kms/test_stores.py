@@ -116,6 +116,14 @@ def test_without_an_interactive_mode_the_user_is_created_by_hand(world):
     world.run("kms store create orders --ask-password")
 
 
+def test_without_an_interactive_mode_an_approved_user_is_created_by_hand(world):
+    world.consoles.cluster.has_interactive_mode = False
+    world.consoles.cluster.values["user"] = 2
+    refusal = world.run("kms store create orders", 5).err
+    assert "--approval TOKEN_FILE`" in refusal
+    assert "--bundle" not in refusal
+
+
 def test_no_commands_are_printed_for_kmsuser_while_an_hsm_is_not_connected(world):
     world.consoles.cluster.has_interactive_mode = False
     world.consoles.cluster.connected = {world.cluster.hsms[0].hsm_id}

@@ -134,16 +134,20 @@ class Plan:
         be unsafe, the operator must not be shown the commands to type.
 
         A check with such advice has `BY_HAND` in its inputs. One that a change by hand need not pass, such as that for
-        an approval file, has `ONLY_FOR_HSMCTL`. If all unmet checks are of these two kinds, the plan is unchanged.
-        Otherwise the advice is replaced, and the checks with it come last, so that the refusal names one of the others.
+        an approval file, has `ONLY_FOR_HSMCTL`; it is then left out, because fixing it would not help. If any other
+        check is unmet, the advice is replaced. The checks with it come last, so that the refusal names another.
         """
-        if all(BY_HAND in check.inputs or ONLY_FOR_HSMCTL in check.inputs for check in self.unmet):
+        if not any(BY_HAND in check.inputs for check in self.unmet):
             return self
+        special_kinds = {BY_HAND, ONLY_FOR_HSMCTL}
+        is_unsafe = any(special_kinds.isdisjoint(check.inputs) for check in self.unmet)
         fix = "first make the other checks pass; hsmctl then prints the commands to type"
 
         def withhold_advice(checks: tuple[Precondition, ...]) -> tuple[Precondition, ...]:
-            others = [check for check in checks if BY_HAND not in check.inputs]
-            by_hand = [replace(check, fix=fix) for check in checks if BY_HAND in check.inputs]
+            others = [check for check in checks if special_kinds.isdisjoint(check.inputs)]
+            by_hand = [check for check in checks if BY_HAND in check.inputs]
+            if is_unsafe:
+                by_hand = [replace(check, fix=fix) for check in by_hand]
             return (*others, *by_hand)
 
         steps = tuple(replace(step, preconditions=withhold_advice(step.preconditions)) for step in self.steps)

@@ -30,7 +30,7 @@ from hsmctl.host.io.cli_channel import CliChannel
 from hsmctl.host.io.cli_prompt import PASSWORD, PUBLIC_KEY, SIGNED_TOKEN, Reply
 from hsmctl.host.io.host_files import HostFiles
 from hsmctl.host.rules.cli_messages import ALREADY_IN_HSM, find_known_messages
-from hsmctl.host.rules.cli_session_commands import login_line, token_line
+from hsmctl.host.rules.cli_session_commands import attribute_line, key_option, login_line, sharing_line, token_line
 from hsmctl.host.rules.cli_word import cli_word
 from hsmctl.host.rules.mtls import MtlsEnforcement
 from hsmctl.host.rules.quorum import OFF, QuorumToken, QuorumTopic, token_digest
@@ -237,7 +237,7 @@ class CliSession:
     def reference_pem(self, reference: str, encoding: str = "reference-pem") -> str:
         """Return the file by which OpenSSL's engine and provider find a private key; it holds no secret."""
         path = self._files.new_temporary_path()
-        self._ask_about_keys(f"key generate-file --encoding {encoding} --path {path} {_key_option(reference)}")
+        self._ask_about_keys(f"key generate-file --encoding {encoding} --path {path} {key_option(reference)}")
         return self._files.read(path)
 
     def generate_key(self, words: Sequence[str]) -> None:
@@ -247,7 +247,7 @@ class CliSession:
     def unwrap_key(self, words: Sequence[str], reference: str, wrapped: bytes) -> None:
         """Unwrap a key with the key of this reference; `words` are those after `key unwrap`."""
         path = self._files.put(wrapped)
-        self._ask_about_keys(f"key unwrap {_arguments(words)} --data-path {path} {_key_option(reference)}")
+        self._ask_about_keys(f"key unwrap {_arguments(words)} --data-path {path} {key_option(reference)}")
 
     def sign(self, words: Sequence[str], reference: str, data: bytes, approval: Approval | None) -> bytes:
         """Sign data; `words` are those after `crypto sign`. An ECDSA signature is raw."""
@@ -257,18 +257,15 @@ class CliSession:
 
     def set_attribute(self, reference: str, name: str, value: str, approval: Approval | None = None) -> None:
         """Set an attribute on every connected HSM, with name and value as cloudhsm-cli writes them: `true`, `0x0a`."""
-        words = f"key set-attribute {_key_option(reference)} --name {cli_word(name)} --value {cli_word(value)}"
-        self._ask_about_keys(words + self._approval_option(approval))
+        self._ask_about_keys(attribute_line(reference, name, value) + self._approval_option(approval))
 
     def share_key(self, reference: str, user: str, approval: Approval | None = None) -> None:
         """Share the key with another crypto user. Repeating it repairs HSMs that missed it."""
-        words = f"key share {_key_option(reference)} --username {cli_word(user)} --role crypto-user"
-        self._ask_about_keys(words + self._approval_option(approval))
+        self._ask_about_keys(sharing_line("share", reference, user) + self._approval_option(approval))
 
     def unshare_key(self, reference: str, user: str, approval: Approval | None = None) -> None:
         """Stop sharing the key with a user."""
-        words = f"key unshare {_key_option(reference)} --username {cli_word(user)} --role crypto-user"
-        self._ask_about_keys(words + self._approval_option(approval))
+        self._ask_about_keys(sharing_line("unshare", reference, user) + self._approval_option(approval))
 
     def replicate_user(self, name: str, source: str, clone: str) -> None:
         """Copy a crypto user with its password to a clone. An admin must be logged in to both clusters."""
@@ -278,7 +275,7 @@ class CliSession:
 
     def replicate_key(self, reference: str, source: str, clone: str) -> None:
         """Copy a key to a clone. Its owner or an admin must be logged in to both clusters."""
-        self._channel.ask(f"key replicate {_key_option(reference)} {_cluster_options(source, clone)}")
+        self._channel.ask(f"key replicate {key_option(reference)} {_cluster_options(source, clone)}")
 
     def check_two_hsms(self, what: str) -> None:
         """Raise Conflict if the key availability check applies and only one HSM is connected.
@@ -370,11 +367,6 @@ def _filter_name(name: str) -> str:
     if name == "key-reference":
         return name
     return f"attr.{name}"
-
-
-def _key_option(reference: str) -> str:
-    """The option that selects one key."""
-    return f"--filter key-reference={cli_word(reference)}"
 
 
 def _cluster_options(source: str, clone: str) -> str:

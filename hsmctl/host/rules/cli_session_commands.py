@@ -47,8 +47,23 @@ def token_line(service: str, path: str, reference: str = "") -> str:
     """Return the command that writes a quorum token into a file; `reference` is the key that it is for, if any."""
     line = f"quorum token-sign generate --service {service} --token {path}"
     if reference:
-        line += f" --filter key-reference={cli_word(reference)}"
+        line += f" {key_option(reference)}"
     return line
+
+
+def key_option(reference: str) -> str:
+    """Return the option that selects one key."""
+    return f"--filter key-reference={cli_word(reference)}"
+
+
+def attribute_line(reference: str, name: str, value: str) -> str:
+    """Return the command that sets an attribute of a key."""
+    return f"key set-attribute {key_option(reference)} --name {cli_word(name)} --value {cli_word(value)}"
+
+
+def sharing_line(verb: str, reference: str, user: str) -> str:
+    """Return the command that changes whether a crypto user shares a key; `verb` is `share` or `unshare`."""
+    return f"key {verb} {key_option(reference)} --username {cli_word(user)} --role crypto-user"
 
 
 def needs_session(line: str) -> bool:

@@ -193,7 +193,7 @@ class MemorySession:
         self._cluster.each(lambda users: users.update({self._user: replace(users[self._user], quorum=True)}))
 
     def keeps_tokens(self) -> bool:
-        return True
+        return self._cluster.has_interactive_mode
 
     def new_token(self, service: str, reference: str = "") -> Approval:
         one = (self._user, service) in self._cluster.tokens.values()
