@@ -142,6 +142,21 @@ def test_static_verdict_and_probe_are_compared_and_contradictions_marked(tmp_pat
     assert "app1 to hsm-3 tcp/2223 open, TLS server TGW_AZ_NOT_ATTACHED" in monitored
 
 
+@pytest.mark.parametrize("answer", [ProbeAnswer.OPEN_NO_TLS, ProbeAnswer.OPEN_TLS_TIMED_OUT, ProbeAnswer.REFUSED])
+def test_a_predicted_block_is_called_predicted_however_the_connection_fails(tmp_path: Path, answer) -> None:
+    world, hosts = prepared_world("transit-zone")
+    hosts.answers = {"hsm-3": answer}
+    data = rows(world, tmp_path)["data"]
+    assert data["says"] == "1 of 3 paths blocked, 2 reachable, as the configuration predicts"
+    assert "The configuration predicts a timeout" in data["pairs"][2]["says"]
+
+
+def test_a_refusal_on_an_open_path_is_not_called_predicted(tmp_path: Path) -> None:
+    world, hosts = prepared_world("transit")
+    hosts.answers = {"hsm-3": ProbeAnswer.REFUSED}
+    assert rows(world, tmp_path)["data"]["says"].endswith("; 1 result not predicted by the configuration")
+
+
 def test_results_equal_for_several_ports_are_printed_once(tmp_path: Path) -> None:
     world, hosts = prepared_world("transit")
     hosts.answers = {"hsm-1": ProbeAnswer.REFUSED}

@@ -109,11 +109,12 @@ def probe_document(rows: tuple[ProbeRow, ...]) -> NetProbed:
     """Return the command's output document: the rows with their overall verdict and exit code."""
     verdicts = [row.verdict for row in rows]
     compared = [row for row in rows if row.agreement in (Agreement.AGREES, Agreement.CONTRADICTS)]
-    agreeing_count = sum(row.agreement == Agreement.AGREES for row in compared)
+    # This line is about verdicts. A row's `agreement` also judges the way in which a connection failed.
+    predicted_count = sum(row.verdict == row.static for row in compared)
     says = summary(verdicts, tested=True)
-    if agreeing_count < len(compared):
-        says += f"; {pluralize(len(compared) - agreeing_count, 'result')} not predicted by the configuration"
-    elif agreeing_count == len(rows):
+    if predicted_count < len(compared):
+        says += f"; {pluralize(len(compared) - predicted_count, 'result')} not predicted by the configuration"
+    elif predicted_count == len(rows):
         says += ", as the configuration predicts"
     return NetProbed(verdict=worst_verdict(verdicts), says=says, exit=_exit_code(rows), pairs=rows)
 

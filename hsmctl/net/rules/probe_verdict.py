@@ -130,6 +130,7 @@ _ANALYSIS_WRONG = "The configuration predicts a blocked path; please report this
     "net collect", cluster=SAME_CLUSTER, options={"--out": Blank("FILE")}
 )
 _INTERCEPTED = "It may be another service or a proxy; compare the certificate's fingerprint"
+_ACCEPTED_ON_THE_WAY = "The configuration predicts a timeout; a proxy or firewall may have accepted the connection"
 _PACKETS_LOST = "The HSM hangs or large packets are dropped; check the HSM, the path MTU and ICMP filtering"
 
 _COMBINED: Mapping[tuple[NetVerdict, _Outcome], tuple[NetVerdict, Agreement, str | None]] = {
@@ -183,12 +184,8 @@ _COMBINED: Mapping[tuple[NetVerdict, _Outcome], tuple[NetVerdict, Agreement, str
         None,
     ),
     (NetVerdict.BLOCKED, _Outcome.SERVER): (NetVerdict.UNKNOWN, Agreement.CONTRADICTS, _ANALYSIS_WRONG),
-    (NetVerdict.BLOCKED, _Outcome.NOT_AN_HSM): (NetVerdict.BLOCKED, Agreement.CONTRADICTS, _INTERCEPTED),
-    (NetVerdict.BLOCKED, _Outcome.STALLED): (
-        NetVerdict.BLOCKED,
-        Agreement.CONTRADICTS,
-        "The configuration predicts a timeout; a proxy or firewall may have accepted the connection",
-    ),
+    (NetVerdict.BLOCKED, _Outcome.NOT_AN_HSM): (NetVerdict.BLOCKED, Agreement.CONTRADICTS, _ACCEPTED_ON_THE_WAY),
+    (NetVerdict.BLOCKED, _Outcome.STALLED): (NetVerdict.BLOCKED, Agreement.CONTRADICTS, _ACCEPTED_ON_THE_WAY),
     (NetVerdict.BLOCKED, _Outcome.REFUSED): (
         NetVerdict.BLOCKED,
         Agreement.CONTRADICTS,
