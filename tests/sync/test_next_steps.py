@@ -103,6 +103,23 @@ def test_a_missing_key_from_the_alarm_to_the_release():
     assert due(CHECKED, hsms=(GOOD, NEW)) == {"sync hold release"}
 
 
+@pytest.mark.parametrize(
+    ("hsms", "named_before", "looks", "titles"),
+    [
+        ((GOOD, FAULTY, NEW), (FAULTY.hsm_id,), (), ["Check that the new HSM has the key"]),
+        ((GOOD, FAULTY, NEW), (FAULTY.hsm_id,), (UNREADABLE,), ["Ask AWS Support"]),
+        ((GOOD, FAULTY, NEW), (), (), ["Ask AWS Support", "Read each HSM"]),
+        ((GOOD, FAULTY), (FAULTY.hsm_id,), (), ["Ask AWS Support", "Read each HSM"]),
+    ],
+)
+def test_without_a_suspect_only_the_replacement_of_an_earlier_one_is_verified(hsms, named_before, looks, titles):
+    cluster = replace(three_hsms(), hsms=hsms)
+    situation = Situation(cluster=cluster, now=NOW, hold=HOLD, observations=(missing(()), *looks))
+    finding = current_finding(situation.problems[0], situation.cluster)
+    (advised,) = with_next_steps([replace(finding, named_before=named_before)], situation)
+    assert [step.title for step in advised.steps if step.due] == titles
+
+
 @pytest.mark.parametrize(("password_command", "step"), [("", "sync evidence"), (STORE_PASSWORD, "config set")])
 def test_beside_an_unlisted_user_no_removal_is_advised(password_command, step):
     beside = replace(CHECKED, at=NOW - 2 * MINUTE, scope=Scope(), details={UNLISTED_OWNERS: ["bob"]})

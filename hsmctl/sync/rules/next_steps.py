@@ -262,7 +262,9 @@ class _MissingKeyAdvice:
         2. An HSM that has joined is faulty too: read each HSM to confirm that. If the key is not listed or a reading
         cannot help, ask AWS Support.
 
-        3. It is not known which HSM lacks the key: ask AWS Support, or read each HSM.
+        3. It is not known which HSM lacks the key: ask AWS Support, or read each HSM. But if an earlier check named one
+        and an HSM has joined since, the repair goes on with verifying that HSM: no check can name one until it has
+        counts.
 
         4. A replacement has joined: verify it, then remove the faulty HSM.
 
@@ -291,6 +293,8 @@ class _MissingKeyAdvice:
             why = "The new HSM lacks the key too, and is billed until you remove it."
             return _mark_due(hold, wait, _support_step(situation, why))
         if not self._faulty_ids:
+            if self._finding.named_before and self._joined_ids and not self._why_reading_is_useless():
+                return _mark_due(hold, wait, verify)
             return self._locating_steps(hold, wait)
         add = _add_hsm_step(situation, self._faulty_ids, "AWS does not prescribe this.")
         removal = _removal_steps(situation, self._faulty_ids, "it lacks a key")
