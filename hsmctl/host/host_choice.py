@@ -18,14 +18,16 @@ from typing import Generic, TypeVar
 
 from hsmctl.base.clock import Clock
 from hsmctl.base.errors import Conflict, HsmctlError, Interrupted, Unreachable
+from hsmctl.base.time_limit import current_limit
 from hsmctl.host.rules.serving import SkippedHost
 from hsmctl.host.rules.skipped_hosts import Overtaken, skipped_host
 from hsmctl.host.skip_notices import SkipNotices
 
 T = TypeVar("T")
 """The "program": whatever the caller starts on a host, such as a cloudhsm-cli session."""
-HEAD_START_SECONDS = 6.0
-"""How long a host may be silent before the next is tried in parallel. The slow host can still win."""
+HEAD_START_SECONDS = 10.0
+"""How long a host may be silent before the next is tried in parallel. The slow host can still win. A healthy host
+behind Session Manager needs about 5 s for the tunnel, and a few more to log in and read the client's files."""
 _COSTLY_SECONDS = 2.0
 """A failure that took this long makes the host be tried last for a while."""
 _POSTPONED_SECONDS = 30.0
@@ -199,6 +201,8 @@ class HostChoice:
         """
         progress: queue.SimpleQueue[_HostAttempt[T] | None] = queue.SimpleQueue()
         running: list[_HostAttempt[T]] = []
+        # A short --timeout must leave time for the next host.
+        head_start = min(self._head_start, current_limit().seconds / 2)
         with ExitStack() as decision:
             while waiting_hosts or running:
                 # A running attempt is in `failures` only if it has been silent for its head start.
@@ -209,9 +213,9 @@ class HostChoice:
                     attempt = partial(running[-1].run, search, progress)
                     threading.Thread(target=copy_context().run, args=(attempt,), daemon=True).start()
                 try:
-                    ended = progress.get(timeout=self._head_start if waiting_hosts else None)
+                    ended = progress.get(timeout=head_start if waiting_hosts else None)
                 except queue.Empty:
-                    silence = Overtaken(f"no answer within {self._head_start:.0f} s")
+                    silence = Overtaken(f"no answer within {head_start:.0f} s")
                     failures[running[-1].host] = _Failure(silence, running[-1].serves, _COSTLY_SECONDS)
                     continue
                 # A host has been prepared, which restarts its head start.

@@ -18,10 +18,12 @@ from hsmctl.base.errors import Denied, ExitCode, Interrupted, PinRefused, Unreac
 from hsmctl.base.evidence import Ok
 from hsmctl.base.secret import Secret
 from hsmctl.base.settings.entries import ClientEntry, TokenEntry
-from hsmctl.host.host_choice import HostChoice, HostSearch
+from hsmctl.base.time_limit import TimeLimit, apply_limit
+from hsmctl.host.host_choice import HEAD_START_SECONDS, HostChoice, HostSearch
 from hsmctl.host.rules.skipped_hosts import HostDown, Overtaken, skipped_host
 from hsmctl.host.rules.user import Role
 from hsmctl.host.skip_notices import SkipNotices
+from hsmctl.lab.slow_profile import TUNNEL_ROUND_TRIP_SECONDS, TUNNEL_START_SECONDS
 from hsmctl.state.recall import recall_if_readable
 from hsmctl.status.rules.facts import ClientReach, Facts
 from hsmctl.status.rules.problem import Cause
@@ -196,8 +198,8 @@ def test_a_costly_host_is_tried_again_only_after_a_while(world):
     assert console.chosen_host(CLUSTER) == "app1"
 
 
-def choose(prepare, remember=lambda *_: None):
-    choice = HostChoice(FakeClock(), SkipNotices(), remember, head_start=0.01)
+def choose(prepare, remember=lambda *_: None, head_start=0.01):
+    choice = HostChoice(FakeClock(), SkipNotices(), remember, head_start=head_start)
     search = HostSearch(cluster_id=CLUSTER, hosts=HOSTS, prepare=prepare, none_serves=lambda errors: errors["app2"])
     return choice.start(search, ExitStack())
 
@@ -237,6 +239,26 @@ def test_a_slow_host_is_used_if_the_next_one_fails():
         return lambda: host
 
     assert choose(prepare) == "app1"
+
+
+def test_a_healthy_session_manager_tunnel_fits_into_the_head_start():
+    round_trips = 25  # an estimate for the SSH handshake, the login, and reading the client's files
+    seconds = TUNNEL_START_SECONDS + round_trips * TUNNEL_ROUND_TRIP_SECONDS
+    assert seconds < HEAD_START_SECONDS
+
+
+def test_a_short_time_limit_leaves_time_for_the_next_host():
+    released = threading.Event()
+
+    def prepare(host, _):
+        if host == "app1":
+            released.wait()
+        return lambda: host
+
+    with apply_limit(TimeLimit(typed=0.02)):
+        chosen = choose(prepare, head_start=86_400)
+    released.set()
+    assert chosen == "app2"
 
 
 def test_a_key_command_asks_only_the_named_host(world):
