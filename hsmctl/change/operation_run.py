@@ -359,7 +359,7 @@ class OperationRun:
 
         Its `waiver` is the option that overrides it, such as --allow-outage, which its advice may name. `operation
         resume` takes no such option. So if the operation has changed something and therefore stays open, the advice
-        also says how to end it.
+        also says how to end it. It does not say to repeat the command, which for a replacement would buy a second HSM.
 
         Args:
             planned: The precondition with its result when the plan was made.
@@ -368,7 +368,8 @@ class OperationRun:
         if not repeated.met and repeated.waiver and self._has_changed_something():
             operation_id = self.operation.operation_id
             abandon = Command("operation abandon", operation_id, cluster=None, options={"--reason": Blank("TEXT")})
-            fix = repeated.fix + f"; to repeat the change with {repeated.waiver}, first end this operation: " + abandon
+            scope = f"; {repeated.waiver} covers only what a plan has found, so to use it, "
+            fix = repeated.fix + scope + "end this operation and see what it has left: " + abandon
             repeated = replace(repeated, fix=fix)
         repeated.check()
         if repeated.unknown and not planned.unknown:

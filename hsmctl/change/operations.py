@@ -27,7 +27,7 @@ from hsmctl.change.operation_run import Runner as Runner
 from hsmctl.change.rules.event import Event
 from hsmctl.change.rules.operation import Operation, OperationState, new_operation, operations
 from hsmctl.change.rules.plan import CONFIRMATION_LIFE, Plan, Precondition
-from hsmctl.change.storage import Journal, Locks
+from hsmctl.change.storage import Journal, Locks, lock_account
 
 
 def _new_id() -> str:
@@ -69,7 +69,7 @@ class Operations:
         check_preconditions(plan)
         plan = playbook.starting(plan)
         caller = self._verify_caller(plan)
-        with self.locks.hold(plan.target):
+        with self.locks.hold(plan.target, lock_account(plan)):
             self.check_free(plan)
             operation = new_operation(self.new_id(), plan)
             # Store what each host, token and setting that the steps name refers to now, to compare when resuming.
@@ -99,7 +99,7 @@ class Operations:
         operation = self.find(operation_id)
         caller = self._verify_caller(operation.plan)
         self._check_region(operation.plan)
-        with self.locks.hold(operation.plan.target):
+        with self.locks.hold(operation.plan.target, lock_account(operation.plan)):
             operation = playbook.prepare_resume(self.find_open(operation_id))
             if operation.destructive and not confirmed:
                 hint = f"--confirm {shell_word(operation.confirmation)}"
@@ -116,7 +116,8 @@ class Operations:
             Denied: the context refuses changes.
         """
         self.guard()
-        with self.locks.hold(self.find(operation_id).plan.target):
+        plan = self.find(operation_id).plan
+        with self.locks.hold(plan.target, lock_account(plan)):
             operation = self.find_open(operation_id)
             self._record(operation, "operation-abandoned", reason=reason)
         return self.find(operation_id)
@@ -203,7 +204,7 @@ class Operations:
     def holder(self, operation: Operation) -> int | None:
         """Return the id of the local process that is running an open operation, or None."""
         if operation.state is OperationState.OPEN:
-            return self.locks.holder(operation.plan.target)
+            return self.locks.holder(operation.plan.target, lock_account(operation.plan))
         return None
 
     def running_elsewhere(self, operation: Operation) -> str:

@@ -16,6 +16,7 @@ from datetime import datetime
 from typing import Protocol
 
 from hsmctl.base.errors import HsmctlError
+from hsmctl.change.rules.plan import Plan
 from hsmctl.change.rules.summary import JournalSummary
 
 
@@ -73,15 +74,15 @@ class Journal(Protocol):
 class Locks(Protocol):
     """Locks that let only one process change a cluster: on this machine, or with shared state in a whole team."""
 
-    def hold(self, name: str) -> AbstractContextManager[None]:
-        """Hold the lock while the context lasts.
+    def hold(self, name: str, account: str = "") -> AbstractContextManager[None]:
+        """Hold the lock while the context lasts. With an AWS `account`, others may hold it for other accounts.
 
         Raises:
             Conflict: another process holds it.
         """
         ...
 
-    def holder(self, name: str) -> int | None:
+    def holder(self, name: str, account: str = "") -> int | None:
         """Return the id of the process of this machine that holds the lock, or None."""
         ...
 
@@ -96,6 +97,13 @@ class Locks(Protocol):
             HsmctlError: it has lost the lock, or cannot find out.
         """
         ...
+
+
+def lock_account(plan: Plan) -> str:
+    """Return the account to which a plan's lock is limited; empty unless its target is a cluster to be created."""
+    if plan.cluster_id or plan.subject:
+        return ""
+    return plan.account
 
 
 class Holds(Protocol):

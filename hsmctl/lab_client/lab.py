@@ -13,6 +13,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator
 from dataclasses import replace
 from datetime import datetime, timedelta
+from hashlib import sha256
 from typing import assert_never
 
 from hsmctl.aws.cluster import Cluster, ClusterState, HsmState
@@ -283,7 +284,10 @@ def _plan_lab_cluster(connection: Connection, cluster: Cluster | None, status: L
     )
     all_steps = up_steps(cluster or planned_cluster(connection.account.region, subnets), target)
     steps = tuple(step for step in all_steps if step.action not in _SKIPPED_ACTIONS)
-    return connection.plan("cluster", f"bring up lab with {pluralize(options.hsms, 'HSM')}", cluster, steps)
+    title = f"bring up lab with {pluralize(options.hsms, 'HSM')}"
+    # All labs have one account, region and journal. Until there is a cluster, only the folder tells them apart.
+    folder_digest = sha256(bytes(connection.settings.lab_home.resolve())).hexdigest()
+    return connection.plan("cluster", title, cluster, steps, subject=f"lab-{folder_digest[:8]}")
 
 
 def _client_prefixes(connection: Connection, status: LabStatus) -> tuple[str, ...]:

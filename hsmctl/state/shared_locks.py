@@ -155,8 +155,8 @@ class SharedLocks:
     _held: dict[str, HeldLease] = field(default_factory=dict)
 
     @contextmanager
-    def hold(self, name: str) -> Iterator[None]:
-        """Hold both locks on the target `name` during the `with` block.
+    def hold(self, name: str, account: str = "") -> Iterator[None]:  # noqa: ARG002 - the interface
+        """Hold both locks on the target `name` during the `with` block, for all accounts: a bucket has one lease.
 
         The journal, the team's log of changes, is synchronized once the lease is taken, so the block sees all that
         earlier holders have sent. `running_change` only postpones saving the journal's summary until the end.
@@ -179,9 +179,9 @@ class SharedLocks:
         with self.bucket.unless_offline():
             self._held[name].renew()
 
-    def holder(self, name: str) -> int | None:
+    def holder(self, name: str, account: str = "") -> int | None:
         """Return the id of the process of this machine that holds the lock, or None."""
-        return self.local.holder(name)
+        return self.local.holder(name, account)
 
     def holder_elsewhere(self, name: str) -> str:
         """Return "USER on MACHINE" if another machine holds the lock; empty if none does, or the bucket fails."""

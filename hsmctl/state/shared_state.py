@@ -21,6 +21,7 @@ from threading import Lock
 from hsmctl.aws.session import Aws
 from hsmctl.base.settings import Context
 from hsmctl.change.rules.operation import OperationState
+from hsmctl.change.storage import lock_account
 from hsmctl.state.bucket_access import BucketAccess
 from hsmctl.state.entry_log import EntryLog
 from hsmctl.state.io.history_file import MEMORY
@@ -135,7 +136,8 @@ class SharedState:
         """
         closing_fields = {"reason": f"it continues in {self.bucket.url}", MOVED_TO: self.bucket.url}
         for operation in self._local.journal.summary().operations:
-            is_running = self._local.locks.holder(operation.plan.target) not in (None, os.getpid())
+            holder = self._local.locks.holder(operation.plan.target, lock_account(operation.plan))
+            is_running = holder not in (None, os.getpid())
             if operation.state is OperationState.OPEN and context.has_operation(operation) and not is_running:
                 self._local.journal.append(
                     "operation-abandoned", {"operation": operation.operation_id, **closing_fields}

@@ -18,6 +18,7 @@ from hsmctl.aws.cluster import ClusterState
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.fanout import run_within
 from hsmctl.change.rules.operation import Operation, OperationState
+from hsmctl.change.storage import lock_account
 from hsmctl.connection import Service
 from hsmctl.status.rules.drill_leftovers import drill_of, find_leftovers
 from hsmctl.status.rules.unfinished import UnfinishedWork, interrupted_work, leftover_work, unread_work
@@ -47,11 +48,14 @@ class UnfinishedWorkFinder(Service):
         if operations is None:
             operations = operation_service.current()
         open_operations = [operation for operation in operations if operation.state is OperationState.OPEN]
-        # Operations that create clusters share a lock. Its holder runs the one that has written last.
-        last_by_target = {operation.plan.target: operation for operation in sorted(open_operations, key=_written_at)}
+        # An account's operations that create clusters share a lock. Its holder runs the one that has written last.
+        last_by_lock = {
+            (operation.plan.target, lock_account(operation.plan)): operation
+            for operation in sorted(open_operations, key=_written_at)
+        }
 
         def is_running(operation: Operation) -> bool:
-            return last_by_target[operation.plan.target] is operation and bool(operation_service.running_by(operation))
+            return operation in last_by_lock.values() and bool(operation_service.running_by(operation))
 
         idle_operations = [operation for operation in open_operations if not is_running(operation)]
         self.last_running = tuple(operation for operation in open_operations if operation not in idle_operations)

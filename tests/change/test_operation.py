@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Generator, Iterator
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, closing, contextmanager
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 
@@ -17,6 +18,7 @@ from hsmctl.change.rules.operation import OperationState, StepResults, StepState
 from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step, plan_from_record
 from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.state.io.journal_file import FileJournal
+from hsmctl.state.io.lock_files import FileLocks
 
 ACTIONS = (ClusterAction.CREATE_HSM, ClusterAction.WAIT_HSM, ClusterAction.INITIALIZE)
 
@@ -34,7 +36,7 @@ class OneLock:
         self.held = set()
 
     @contextmanager
-    def hold(self, name: str) -> Iterator[None]:
+    def hold(self, name: str, account: str = "") -> Iterator[None]:
         if name in self.held:
             raise Conflict(f"{name} is being changed")
         self.held.add(name)
@@ -49,7 +51,7 @@ class OneLock:
     def holder_elsewhere(self, name: str) -> str:
         return ""
 
-    def holder(self, name: str) -> int | None:
+    def holder(self, name: str, account: str = "") -> int | None:
         return 4711 if name in self.held else None
 
 
@@ -252,7 +254,7 @@ def test_an_override_of_a_repeated_check_needs_the_operation_to_be_abandoned(est
     check = replace(truth("b"), waiver="--allow-it")
     with pytest.raises(Conflict) as refused:
         list(estate.operations().apply(plan(own=(check,)), estate.playbook))
-    assert "with --allow-it, first end this operation: hsmctl operation abandon OP1" in refused.value.hint
+    assert "end this operation and see what it has left: hsmctl operation abandon OP1" in refused.value.hint
 
 
 def test_an_operation_that_changed_nothing_need_not_be_abandoned(estate: Estate) -> None:
@@ -335,3 +337,29 @@ def test_a_step_is_uncertain_if_the_library_lost_its_connection(estate, ckr, is_
     with pytest.raises(DeviceError):
         list(estate.operations().apply(plan(), estate.playbook))
     assert (estate.operations().find("OP1").left[0].state is StepState.UNCERTAIN) == is_uncertain
+
+
+CREATION_LOCK = f"create-{world.REGION}"
+OTHER_ACCOUNT = "999999999999"
+
+
+def start_creation(estate: Estate, locks: FileLocks) -> AbstractContextManager[object]:
+    """Start an operation that creates a cluster; it holds its lock until the result is closed."""
+    events = replace(estate.operations(), locks=locks).apply(replace(plan(), cluster_id=None), estate.playbook)
+    next(events)
+    return closing(events)
+
+
+def test_two_accounts_create_clusters_in_one_region_at_once(estate: Estate, tmp_path: Path) -> None:
+    locks = FileLocks(tmp_path)
+    with start_creation(estate, locks), locks.hold(CREATION_LOCK, OTHER_ACCOUNT):
+        assert locks.holder(CREATION_LOCK, OTHER_ACCOUNT) == os.getpid()
+
+
+@pytest.mark.parametrize("account", [world.ACCOUNT, ""], ids=["same account", "earlier release"])
+def test_a_creation_and_another_in_its_account_exclude_each_other(estate: Estate, tmp_path: Path, account: str) -> None:
+    locks = FileLocks(tmp_path)
+    with locks.hold(CREATION_LOCK, account), pytest.raises(Conflict, match="is being changed"):
+        start_creation(estate, locks)
+    with start_creation(estate, locks), pytest.raises(Conflict), locks.hold(CREATION_LOCK, account):
+        pass

@@ -31,14 +31,14 @@ class OpenLocks:
         self.held: list[str] = []
 
     @contextmanager
-    def hold(self, name: str) -> Iterator[None]:
+    def hold(self, name: str, account: str = "") -> Iterator[None]:
         self.held.append(name)
         yield
 
     def confirm(self, name: str) -> None:
         assert name in self.held
 
-    def holder(self, name: str) -> int | None:
+    def holder(self, name: str, account: str = "") -> int | None:
         return None
 
 

@@ -17,6 +17,7 @@ from hsmctl.aws.cluster import HsmState
 from hsmctl.base.errors import ExitCode
 from hsmctl.cli.output import Output
 from hsmctl.cli.session import Session
+from hsmctl.lab_client.lab import LabRunner
 from hsmctl.lab_client.values import DEMO, LabFault, LabOptions
 
 
@@ -60,6 +61,22 @@ def test_the_ui_starts_a_lab_only_if_asked_for_one_that_does_not_exist(tmp_path:
     )
     start_missing_lab(session)
     assert (world.lab.running, bool(world.lab.equipped)) == (starts, starts)
+
+
+def test_two_labs_of_one_home_come_up_at_once(tmp_path: Path) -> None:
+    first_world = without_lab()
+    second_world = without_lab()
+    second_world.journal = first_world.journal
+    runs = []
+    for name, world in (("first", first_world), ("second", second_world)):
+        connection = world.hsmctl(folder=tmp_path)
+        connection.settings = replace(connection.settings, lab_home=tmp_path / name)
+        run = connection.use(LabRunner).up(LabOptions(hsms=1))
+        next(line for line in run if line.startswith("bring up lab"))
+        runs.append(run)
+    for run in runs:
+        list(run)
+    assert [operation.state for operation in connection.operations.all()] == ["finished", "finished"]
 
 
 def test_up_empty_makes_no_cluster() -> None:

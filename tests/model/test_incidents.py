@@ -213,3 +213,37 @@ def test_a_key_stays_reported_if_its_owner_leaves_with_a_degraded_hsm(scene, via
     scene.cloud.timeline.sleep(3600)
     scene.run("sync check orders --via host")
     assert "kek-1" in named_by_status(scene)
+
+
+def next_commands(scene, line):
+    return [text for text in scene.run(line).out.splitlines() if "next:" in text]
+
+
+def test_a_check_does_not_restart_the_repair_while_the_replacement_has_no_counts():
+    with walking(Setting(is_late=True)) as walk:
+        scene = Scene(walk)
+        first, *_ = scene.cluster.hsms
+        scene.cluster.lose("kek-1", [first])
+        scene.cloud.timeline.sleep(1500)
+        scene.run("sync check orders")
+        scene.run("sync hold set orders --reason kek-1")
+        scene.run("hsm add orders --zone eu-central-1a")
+        (advised_by_status,) = next_commands(scene, "status orders")
+        assert next_commands(scene, "sync check orders") == [advised_by_status]
+        assert next_commands(scene, "status orders") == [advised_by_status]
+
+
+def test_counts_that_differ_only_during_a_replacement_stop_it_and_no_second_hsm_is_advised(scene):
+    first, *_ = scene.cluster.hsms
+    join = scene.cluster.join
+
+    def join_and_lose_a_key(hsm_id):
+        join(hsm_id)
+        scene.cluster.lose("kek-1", [first])
+
+    scene.cluster.join = join_and_lose_a_key
+    refused = scene.run(f"hsm replace {first} --cluster orders --allow-unequal test --confirm {first[-6:]}")
+    assert first in scene.cluster.hsms
+    assert "--allow-unequal covers only what a plan has found" in refused.err
+    abandon = refused.err.partition("see what it has left: hsmctl ")[2].splitlines()[0]
+    assert f"hsmctl hsm remove {first}" in scene.run(abandon).out

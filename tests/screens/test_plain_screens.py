@@ -109,11 +109,11 @@ async def test_an_operation_that_runs_here_is_not_called_interrupted(tmp_path):
 
 async def test_an_operation_that_another_process_resumes_is_not_called_interrupted(tmp_path):
     connection = with_operation(World(), CLUSTER).hsmctl(aws_context(), folder=tmp_path)
-    locks = SimpleNamespace(holder=lambda _: None, holder_elsewhere=lambda _: "")
+    locks = SimpleNamespace(holder=lambda *_: None, holder_elsewhere=lambda _: "")
     connection.locks = locks
     async with staged(connection, (120, 40), every=NEVER) as stage:
         await stage.sees("interrupted")
-        locks.holder = lambda _: os.getpid() + 1
+        locks.holder = lambda *_: os.getpid() + 1
         stage.app.refresh_automatically()
         await stage.misses("interrupted")
         await assert_running_in_every_view(stage)

@@ -79,7 +79,7 @@ def test_the_strip_has_title_step_and_times(width: int) -> None:
 async def test_an_operation_of_another_process_is_shown_while_it_is_known_to_run(holder, shown) -> None:
     world = with_operation(World(), CLUSTER)
     connection = world.hsmctl()
-    connection.locks = SimpleNamespace(holder=lambda _: holder, holder_elsewhere=lambda _: "")
+    connection.locks = SimpleNamespace(holder=lambda *_: holder, holder_elsewhere=lambda _: "")
     session = ContextSession(connection, lambda _: None)
     await session.look()
     await session.read_unfinished()

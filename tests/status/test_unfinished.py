@@ -73,6 +73,12 @@ def test_a_running_operation_is_not_interrupted_and_hides_no_other(tmp_path):
         ]
 
 
+def test_a_running_creation_is_not_interrupted_because_another_account_has_a_later_one(tmp_path):
+    connection = started(started(World()), "later", account="1").hsmctl(folder=tmp_path)
+    with connection.operations.locks.hold(f"create-{REGION}", ACCOUNT):
+        assert not connection.use(UnfinishedWorkFinder).read(60)
+
+
 def test_it_is_named_while_aws_does_not_answer():
     def silent(ids=()):
         raise Unreachable("cloudhsm", "timed out")

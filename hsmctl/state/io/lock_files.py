@@ -26,12 +26,25 @@ class FileLocks:
         self._folder = folder
 
     @contextmanager
-    def hold(self, name: str) -> Iterator[None]:
+    def hold(self, name: str, account: str = "") -> Iterator[None]:
         """Hold the lock while the context lasts.
+
+        Args:
+            account: If given, processes of other AWS accounts may hold the lock too. The file `name` is then locked in
+                shared mode, which still excludes those who name no account, as earlier releases do.
 
         Raises:
             Conflict: another process holds it (the message names its pid), or the lock file cannot be created.
         """
+        if account:
+            with self._lock_file(name, fcntl.LOCK_SH), self._lock_file(f"{name}-{account}", fcntl.LOCK_EX):
+                yield
+        else:
+            with self._lock_file(name, fcntl.LOCK_EX):
+                yield
+
+    @contextmanager
+    def _lock_file(self, name: str, mode: int) -> Iterator[None]:
         path = self._path(name)
         try:
             private_folder(self._folder)
@@ -40,7 +53,7 @@ class FileLocks:
             raise _lock_error(path, error) from error
         try:
             try:
-                _acquire(descriptor, name)
+                _acquire(descriptor, name, mode)
             except OSError as error:
                 raise _lock_error(path, error) from error
             try:
@@ -50,8 +63,10 @@ class FileLocks:
         finally:
             os.close(descriptor)
 
-    def holder(self, name: str) -> int | None:
-        """Return the id of the process that holds the lock, or None."""
+    def holder(self, name: str, account: str = "") -> int | None:
+        """Return the id of the process that holds the lock, for this account or for all, or None."""
+        if account:
+            return self.holder(f"{name}-{account}") or self.holder(name)
         try:
             with self._path(name).open() as file:
                 pid = int(file.read())
@@ -83,10 +98,10 @@ def _is_locked(descriptor: int) -> bool:
     return False
 
 
-def _acquire(descriptor: int, name: str) -> None:
+def _acquire(descriptor: int, name: str, mode: int) -> None:
     """Lock the file and write our pid into it; the error names the process that holds it."""
     try:
-        fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        fcntl.flock(descriptor, mode | fcntl.LOCK_NB)
     except BlockingIOError:
         holder = os.read(descriptor, 32).decode(errors="replace").strip() or "unknown"
         raise Conflict(
