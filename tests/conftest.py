@@ -29,7 +29,17 @@ signing_key_file.load_pem_private_key = cache(signing_key_file.load_pem_private_
 reset_surroundings()
 take_suggestion_faults = watch_suggestions()
 
-LONGEST = ("recorded/", "test_packaging", "test_every_", "_live.py", "tests/lab/", "screens/", "host/", "key/")
+LONGEST = (
+    "recorded/",
+    "test_packaging",
+    "test_every_",
+    "_shapes",
+    "_live.py",
+    "tests/lab/",
+    "screens/",
+    "host/",
+    "key/",
+)
 """Parts of the paths of long files. Those that wait for other processes leave no core idle while others remain."""
 
 

@@ -11,7 +11,12 @@ LEFT_OUT = {
     "earlier releases and the manual's examples": ("recorded/*",),
     "the rest of the terminal UI": ("screens/*",),
     "the lab itself, and other tests on a live lab": ("lab/*", "*_live.py"),
-    "random walks, and sweeps over every change": ("model/*", "change/test_every_change.py"),
+    "random walks, and sweeps over every change, fault and shape of a cluster": (
+        "model/*",
+        "change/test_every_change.py",
+        "status/test_every_fault_at_every_door.py",
+        "status/test_healthy_shapes.py",
+    ),
     "packaging": ("test_packaging.py",),
 }
 """Patterns of the files that only --all runs, by their subject."""
