@@ -490,6 +490,18 @@ def test_a_time_of_day_that_jumps_forward_does_not_end_the_wait(
     assert ended >= deadline
 
 
+def test_a_channel_that_fails_without_a_reason_is_not_opened_again(
+    server: Sshd, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def fail(*_: object, **__: object) -> None:
+        raise paramiko.SSHException("Unable to open channel.")
+
+    with connected(tmp_path, server) as host:
+        monkeypatch.setattr(SshTransport, "open_channel", fail)
+        failure = host.open_stream(new_address(), PORT, soon())
+    assert failure == ConnectionFailure(ProbeAnswer.FAILED, "Unable to open channel.")
+
+
 def test_a_route_that_is_missing_on_the_host_is_unreachable(server: Sshd, tmp_path: Path) -> None:
     with connected(tmp_path, server) as host:
         way = host.open_stream("255.255.255.255", PORT, soon())
