@@ -57,6 +57,7 @@ from hsmctl.lab.hsm.object_names import ObjectNames
 from hsmctl.lab.hsm.record import NodeRecord
 from hsmctl.token.rules.algorithms import ORDER_BYTES
 from hsmctl.token.rules.key import CURVES
+from hsmctl.token.rules.mechanism import LAB_MODEL
 
 _MAX_CERTIFICATES = 60
 """The maximum number of certificates in a cluster."""
@@ -254,7 +255,7 @@ class EmulatedLibrary:
     def _token_info(self, slot: int, info: int) -> None:
         """Emulate C_GetTokenInfo: replace the manufacturer and the model, which follow the 32 bytes of the label."""
         self._softhsm.call("C_GetTokenInfo", slot, info)
-        ctypes.memmove(info + 32, b"Marvell".ljust(32) + b"LS2 (lab)".ljust(16), 48)
+        ctypes.memmove(info + 32, b"Marvell".ljust(32) + LAB_MODEL.encode().ljust(16), 48)
 
     def _open(self, slot: int, flags: int, application: int, notify: int, session: int) -> None:
         """Emulate C_OpenSession, which refuses read-only sessions. The handle is written to the address `session`."""

@@ -12,6 +12,9 @@ from typing import NamedTuple
 
 from hsmctl.token.rules.key import KeyKind
 
+LAB_MODEL = "LS2 (lab)"
+"""The model that every emulated HSM of a lab reports."""
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Mechanism:
@@ -84,7 +87,7 @@ class TokenFacts:
     @property
     def is_lab(self) -> bool:
         """Whether this is an emulated HSM of a lab, whichever context or library leads to it."""
-        return self.model == "LS2 (lab)"
+        return self.model == LAB_MODEL
 
     @property
     def is_softhsm(self) -> bool:
