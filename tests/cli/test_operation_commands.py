@@ -91,6 +91,15 @@ def test_an_interrupted_change_says_how_to_resume_and_resuming_creates_no_second
     assert len(world.plane.held[CLUSTER].hsms) == 4
 
 
+def test_a_resumed_step_runs_under_the_number_with_which_it_was_listed(tmp_path: Path) -> None:
+    world = Broken(Unreachable("no answer"))
+    interrupted = hsmctl(world, "hsm", "add", folder=tmp_path)
+    lines = resumed(world, interrupted, tmp_path).err.splitlines()
+
+    waiting_lines = [line for line in lines if line.endswith("wait until the HSM is ACTIVE")]
+    assert waiting_lines == ["  2 wait until the HSM is ACTIVE"] * 2
+
+
 def test_ctrl_c_at_a_password_prompt_leaves_no_open_operation(tmp_path: Path) -> None:
     world = World()
     world.plane.create_hsm = raising(Interrupted("password of admin", "interrupted"))

@@ -156,9 +156,10 @@ def resume(session: Session, operation: str, options: ChangeOptions) -> int:
             why,
             open_operation.plan.confirming_ids,
         )
-    finished = run_with_progress(
-        session, connection.operations.resume(open_operation.operation_id, playbook, confirmed=True)
-    )
+    # The list above numbers every step, unlike a plan.
+    step_lines = {record.number: f"{record.number} {record.step.says}" for record in open_operation.left}
+    events = connection.operations.resume(open_operation.operation_id, playbook, confirmed=True)
+    finished = run_with_progress(session, events, step_lines)
     # Settings that the plan needs are not saved here; a warning has the command that saves them.
     warnings = settle_settings(session, open_operation.plan, save=False)
     return session.show(
