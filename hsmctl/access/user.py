@@ -185,12 +185,9 @@ class UserAccounts(AdminPlans):
         users = {user.name: user for user in self.list(cluster, access.host).users}
         if name in users:
             user = users[name]
-            fix = (
-                Command("user list", cluster=SAME_CLUSTER)
-                if user.healthy
-                else Command("user repair", name, cluster=SAME_CLUSTER)
-            )
-            raise Conflict(f"user {name} exists", f"role {user.role}, coverage {user.coverage}", fix)
+            why = f"role {user.role}, {user.problems or 'coverage full'}"
+            fix = Command("user list", cluster=SAME_CLUSTER) if user.healthy else user.troubles[0].repair(name)
+            raise Conflict(f"user {name} exists", why, fix)
         self.use(PasswordPlaces).check_sink(cluster, name, sink)
         inputs = CreationInputs(name=name, role=role)
         create = access.step(AccessAction.CREATE_USER, f"create {name} as {role}", Effect.CHANGE, inputs)

@@ -148,6 +148,12 @@ def test_a_user_who_exists_is_not_created(world):
     assert (ran.code, world.copies("alice")) == (ExitCode.CONFLICT, [ALICE, None, None])
 
 
+def test_the_refusal_to_create_a_user_says_why_it_advises_a_repair(world):
+    world.add("alice", replace(ALICE, failures=5), HSMS)
+    ran = world.run("user", "create", "alice", "--role", "crypto-user")
+    assert "user alice exists: role crypto-user, locked" in ran.err
+
+
 def test_a_repair_deletes_nobody_whose_role_is_the_same_everywhere(world):
     world.add("alice", ALICE, HSMS[:2])
     assert world.run("user", "repair", "alice", "--role", "admin", *CONFIRM).code == ExitCode.OK
