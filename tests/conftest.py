@@ -39,6 +39,7 @@ LONGEST = (
     "screens/",
     "host/",
     "key/",
+    "token/",
 )
 """Parts of the paths of long files. Those that wait for other processes leave no core idle while others remain."""
 

@@ -192,8 +192,13 @@ def test_unknown_states_are_kept_and_times_without_a_zone_are_utc(emulated: Emul
     ids=lambda value: value[0] if isinstance(value, tuple) else "",
 )
 def test_aws_errors_are_translated(
-    refusing: tuple[EmulatedAws, ControlPlane], says: tuple[str, int], error: HsmctlError, hint: str
+    refusing: tuple[EmulatedAws, ControlPlane],
+    says: tuple[str, int],
+    error: HsmctlError,
+    hint: str,
+    monkeypatch: pytest.MonkeyPatch,
 ) -> None:
+    monkeypatch.setattr("hsmctl.aws.session._FIRST_PAUSE", 0.0)
     (code, status), (emulated, plane) = says, refusing
     emulated.instead = Canned(AwsError(code, "why.", status))
     with pytest.raises(type(error)) as raised:
