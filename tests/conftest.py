@@ -25,7 +25,7 @@ settings.register_profile("hsmctl", settings.get_profile("random"), derandomize=
 settings.load_profile("hsmctl")
 providers.is_local_module_file = lambda _: False  # or each process parses all our source for constants to try
 gc.set_threshold(200_000, 20, 20)  # a terminal UI alone is some ten thousand objects
-signing_key_file.load_pem_private_key = cache(signing_key_file.load_pem_private_key)  # 60 ms for each RSA key
+signing_key_file.load_pem_private_key = cache(signing_key_file.load_pem_private_key)  # checking an RSA key is slow
 reset_surroundings()
 take_suggestion_faults = watch_suggestions()
 

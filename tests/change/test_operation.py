@@ -363,3 +363,14 @@ def test_a_creation_and_another_in_its_account_exclude_each_other(estate: Estate
         start_creation(estate, locks)
     with start_creation(estate, locks), pytest.raises(Conflict), locks.hold(CREATION_LOCK, account):
         pass
+
+
+@pytest.mark.parametrize("target", [{"cluster_id": world.CLUSTER}, {"cluster_id": None, "subject": "token-a"}])
+def test_what_exists_is_locked_for_all_accounts(estate: Estate, tmp_path: Path, target: dict) -> None:
+    locks = FileLocks(tmp_path)
+    change = replace(plan(), **target)
+    events = replace(estate.operations(), locks=locks).apply(change, estate.playbook)
+    with closing(events):
+        next(events)
+        with pytest.raises(Conflict, match="is being changed"), locks.hold(change.target, OTHER_ACCOUNT):
+            pass

@@ -296,3 +296,9 @@ def test_a_policy_is_not_rewritten_if_that_would_allow_more(tmp_path, changes, c
     assert planned("share --with 111122223333") == code
     assert planned("unshare --with 444455556666") == code
     assert planned("unshare") == ExitCode.OK
+
+
+def test_a_policy_that_cannot_be_read_is_not_rewritten(tmp_path):
+    outside = with_policy(tmp_path, "{")
+    ran = hsmctl(outside, "backup", "share", OLDER, "--with", "111122223333", "--dry-run", folder=tmp_path)
+    assert ran.code == ExitCode.CONFLICT
