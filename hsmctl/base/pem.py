@@ -97,9 +97,9 @@ def from_hex(text: str) -> bytes:
 
 def from_base64(text: str) -> bytes:
     """Decode base64 or base64url, with or without padding and line ends; empty for other text."""
-    letters = _LAYOUT.sub("", text).rstrip("=")
+    letters = _LAYOUT.sub("", text).rstrip("=").replace("-", "+").replace("_", "/")
     try:
-        return base64.b64decode(letters.encode() + b"=" * (-len(letters) % 4), altchars=b"-_", validate=True)
+        return base64.b64decode(letters.encode() + b"=" * (-len(letters) % 4), validate=True)
     except binascii.Error:
         return b""
 

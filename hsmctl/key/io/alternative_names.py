@@ -30,8 +30,8 @@ _OTHER_NAMES = {
 
 def alternative_names(
     hosts: Iterable[str], uris: Iterable[str] = (), emails: Iterable[str] = ()
-) -> x509.SubjectAlternativeName:
-    """Return the extension with these names.
+) -> x509.SubjectAlternativeName | None:
+    """Return the extension with these names, or None without any: it must not be empty.
 
     An item of `hosts` is a DNS name, an IP address, or a list as OpenSSL takes it: `DNS:www,URI:spiffe://a/b`.
 
@@ -41,6 +41,8 @@ def alternative_names(
     names = [_parse_prefixed_name(name.strip()) for host in hosts for name in host.split(",")]
     names += map(_parse_uri, uris)
     names += map(_parse_mail_address, emails)
+    if not names:
+        return None
     return x509.SubjectAlternativeName(dict.fromkeys(names))
 
 

@@ -8,7 +8,6 @@ label of a new public key for `key rotate`.
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Sequence
-from os.path import commonprefix
 
 from hsmctl.base.command import Command
 from hsmctl.change.rules.plan import Precondition
@@ -79,7 +78,9 @@ def public_label_like(private: bytes, public: bytes, new_private: bytes) -> byte
     """
     if private == public or not private:
         return new_private
-    stem = commonprefix([private, public]) or b""  # noqa: RUF071 - labels are no paths
+    stem = private
+    while not public.startswith(stem):
+        stem = stem[:-1]
     private_ending = private.removeprefix(stem)
     public_word = HALF_IN_LABEL.search(public.lower())
     new_word = HALF_IN_LABEL.search(new_private.lower())
