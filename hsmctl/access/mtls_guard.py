@@ -83,10 +83,10 @@ class MtlsGuard(Service):
     def check_host(self, cluster: Cluster, state: ClientState, new_path: str = "") -> tuple[Precondition, ...]:
         """Check a host that joins a cluster, or that gets the certificate at `new_path` on the host.
 
-        There is nothing to check before the cluster is initialized (`BEFORE_TLS`), or if it has no trust anchors. If
-        the policy is unknown, or only derived from the journal because no host connects, the lenient rules of
-        `_check_unconnected` apply. Otherwise the host's certificates are judged against the anchors. Whether mTLS is
-        enforced needs a login, so it is read only if a certificate has a problem.
+        There is nothing to check before the cluster is initialized (`BEFORE_TLS`). If the policy is unknown, or only
+        derived from the journal because no host connects, the lenient rules of `_check_unconnected` apply. Otherwise
+        the host's certificates are judged against the anchors. A client that has a certificate uses mTLS whether or
+        not it is enforced, so a new one must be trusted. AWS does not say what a cluster without anchors does with it.
         """
         if cluster.state in BEFORE_TLS:
             return ()
@@ -96,9 +96,14 @@ class MtlsGuard(Service):
             checks = self._check_unconnected(cluster, state, policy, new_path)
         elif policy.anchors:
             trust = policies.judge_certificates(state, cluster.cluster_id, policy.anchors, new_path)
-            if trust.problems:
+            if new_path:
+                policy = replace(policy, is_enforced=True)
+            elif trust.problems:
                 policy = policies.with_enforcement(cluster, policy)
             checks = _connectivity_preconditions([trust], policy)
+        elif new_path:
+            doubt = "the cluster has no trust anchor, and may reject every client certificate"
+            checks = _connectivity_preconditions([HostTrust(host=state.host, unread=doubt)], None)
         else:
             return ()
         if not new_path:

@@ -14,6 +14,16 @@ if TYPE_CHECKING:
 _WEAK_HASHES = {"md5": "MD5", "sha1": "SHA-1"}
 
 
+def parse_certificates(pem: str) -> list[x509.Certificate]:
+    """Return the certificates of a PEM text; none if it is damaged."""
+    from cryptography import x509
+
+    try:
+        return x509.load_pem_x509_certificates(pem.encode())
+    except ValueError:
+        return []
+
+
 def is_authority(certificate: x509.Certificate) -> bool:
     """Return whether the basic constraints of a certificate allow it to sign others."""
     from cryptography import x509

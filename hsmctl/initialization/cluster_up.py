@@ -25,6 +25,7 @@ from hsmctl.access.mtls_guard import MtlsGuard, allow_unreachable_waiver
 from hsmctl.access.user import UserAccounts
 from hsmctl.aws.cluster import Certificates, Cluster, HsmState, existing_clusters, find_cluster, is_id
 from hsmctl.aws.cluster_section import new_section
+from hsmctl.base.certificate_signatures import parse_certificates
 from hsmctl.base.command import Command, OptionAdvice
 from hsmctl.base.errors import Conflict, Unreachable, UsageError
 from hsmctl.base.evidence import Failed
@@ -480,6 +481,10 @@ class ClusterUp(Service):
         for pem in candidates:
             if pem and self.use(UpHosts).is_cluster_ca(pem, cluster):
                 return pem
+        if authorities.known_certificate(choice):
+            why = f"it did not issue the certificate of {cluster.cluster_id or request.name}"
+            fix = "give the certificate with which the cluster was initialized; its clients have it as customerCA.crt"
+            raise Conflict(f"{_ca_file(request)} is the wrong CA", why, fix)
         why = "neither the context nor a client host has the certificate of the CA that signed it"
         raise Conflict(f"the CA of {cluster.cluster_id or request.name} is unknown", why, "--trust-anchor FILE")
 
@@ -673,6 +678,9 @@ class ClusterUp(Service):
                 options = {"--confirm": other.cluster_id, "--from-backup": ""}
                 finish = Command("cluster up", other.cluster_id, cluster=None, options=options, repeats=True)
                 yield f"{other.cluster_id} is {other.state}; to finish it instead: " + finish
+        given_ca = self.use(NamedAuthorities).known_certificate(request.authority)
+        if given_ca and _ca_key(given_ca) != _ca_key(anchor or ""):
+            yield f"{_ca_file(request)} is the wrong CA and is not used: another has signed the cluster's certificate"
         if needs_signature(cluster):
             if anchor:
                 yield from expiry_warnings(self.use(CertificateChecker).describe(anchor).expires, self.clock.now())
@@ -749,3 +757,13 @@ def _cluster_checks(cluster: Cluster, new: NewCluster) -> Iterator[Precondition]
             yield Precondition(
                 what=what, problem=problem, holds=False, why=hsm.message, fix=Command("status", cluster=cluster_id)
             )
+
+
+def _ca_file(request: UpRequest) -> str:
+    """Return the file with the CA's certificate that the options name."""
+    return request.authority.get("anchor") or request.authority["certificate"]
+
+
+def _ca_key(pem: str) -> object:
+    """Return the public key of a CA, which stays when its certificate is renewed; None without a certificate."""
+    return next((certificate.public_key() for certificate in parse_certificates(pem)), None)

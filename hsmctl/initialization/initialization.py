@@ -32,7 +32,7 @@ from hsmctl.change.rules.operation import Operation, StepResults
 from hsmctl.change.rules.plan import Plan, Precondition, Step
 from hsmctl.change.rules.step_secret import StepSecret
 from hsmctl.change.rules.uses import Uses
-from hsmctl.cluster.io.certificate_rules import CertificateChecker
+from hsmctl.cluster.io.certificate_rules import CertificateChecker, check_not_hardware
 from hsmctl.cluster.output_kinds import NEW_CA_KEY
 from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.cluster.rules.cluster_steps import wait_cluster_step
@@ -164,7 +164,7 @@ class Initializations(Service):
         authority = self.use(NamedAuthorities).open(choice)
         signed = authority.sign(csr)
         anchor = authority.certificate()
-        statements = self._certificates.check_signed(csr, signed, anchor, self.clock.now())
+        statements = self._check_signed(cluster, signed, anchor)
         self._store.keep(cluster_id, {SIGNED: signed, ANCHOR: anchor})
         updated = replace(
             initialization,
@@ -251,6 +251,7 @@ class Initializations(Service):
             UsageError: a new CA cannot be written, or there are no root certificates.
         """
         if anchor:
+            check_not_hardware(anchor, cluster.certificates)
             self._certificates.check_anchor(anchor, self.clock.now())
         has_made_ca = cluster.cluster_id and self._store.document(cluster.cluster_id, NEW_CA)
         if choice.get("ca") == "new" and not has_made_ca:
@@ -279,7 +280,7 @@ class Initializations(Service):
             authority = self.use(NamedAuthorities).open(choice)
             signed = authority.sign(csr)
             anchor = authority.certificate()
-            self._certificates.check_signed(csr, signed, anchor, self.clock.now())
+            self._check_signed(cluster, signed, anchor)
         else:
             return Proofs()
         certificate = self._certificates.describe(signed)
@@ -471,7 +472,11 @@ class Initializations(Service):
         cluster_id = cluster.cluster_id
         check_may_submit(cluster, self._store.load(cluster_id), self._csr_sha256(cluster))
         documents = (self._require_document(cluster_id, SIGNED), self._require_document(cluster_id, ANCHOR))
-        self._certificates.check_signed(cluster.certificates.csr or "", *documents, self.clock.now())
+        self._check_signed(cluster, *documents)
+
+    def _check_signed(self, cluster: Cluster, signed: str, anchor: str) -> tuple[str, ...]:
+        check_not_hardware(anchor, cluster.certificates)
+        return self._certificates.check_signed(cluster.certificates.csr or "", signed, anchor, self.clock.now())
 
     def _ca_to_confirm(self, anchor: str | None) -> tuple[Precondition, ...]:
         """Return a check that shows the fingerprint of the CA that the cluster will trust forever, if known."""

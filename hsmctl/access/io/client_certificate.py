@@ -14,10 +14,11 @@ from pathlib import Path
 from cryptography import x509
 from cryptography.hazmat.primitives.asymmetric import ec, rsa
 
-from hsmctl.base.certificate_signatures import is_authority, is_issued_by, weak_hash
+from hsmctl.base.certificate_signatures import is_authority, is_issued_by, parse_certificates, weak_hash
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict, UsageError, reason
 from hsmctl.base.pem import read_certificates
+from hsmctl.host.rules.client_check import MOST_SKEW
 from hsmctl.host.rules.mtls import ANCHOR_EXPIRED, CERTIFICATE_EXPIRED, MAX_ANCHOR_BYTES
 
 _CURVES = (ec.SECP256R1, ec.SECP384R1, ec.SECP521R1)
@@ -32,7 +33,8 @@ class ClientCertificates:
         """Read a trust anchor from a file on this machine, in PEM.
 
         Raises:
-            UsageError: it is not a CA certificate, its key is not allowed, or it is too long (user guide, mTLS).
+            UsageError: it is not a CA certificate, its chain is incomplete, a key is not allowed, or it is too long
+                (user guide, mTLS).
         """
         try:
             text = read_certificates(Path(path))
@@ -40,24 +42,30 @@ class ClientCertificates:
             raise UsageError(path, reason(error), "give a PEM file with the CA of the client certificates") from error
         if len(text.encode()) > MAX_ANCHOR_BYTES:
             raise UsageError(
-                path, f"a trust anchor can have at most {MAX_ANCHOR_BYTES} bytes", "register the CA certificate alone"
+                path, f"a trust anchor can have at most {MAX_ANCHOR_BYTES} bytes", "register the root CA alone"
             )
         certificate = _parse_first_certificate(text, path)
         if not is_authority(certificate):
             raise UsageError(path, "not a CA certificate", "register the CA that issued the client certificates")
-        _check_key(certificate, path)
+        chain = parse_certificates(text)
+        for link in chain:
+            _check_key(link, path)
+            if not any(is_issued_by(link, issuer) for issuer in chain):
+                why = f"its chain lacks {link.issuer.rfc4514_string()}, the issuer of {link.subject.rfc4514_string()}"
+                raise UsageError(path, why, "put the whole chain into the file, in order up to the root")
         return text
 
     def expires_at(self, certificate: str) -> datetime:
-        """Return when a certificate in PEM expires.
+        """Return when a chain in PEM expires, which is when any of its certificates does.
 
         Raises:
             UsageError: it is not a certificate.
         """
-        return _parse_first_certificate(certificate, "certificate").not_valid_after_utc
+        first = _parse_first_certificate(certificate, "certificate")
+        return _expiry([first, *parse_certificates(certificate)])
 
     def check(self, certificate: str, anchors: Sequence[str], until: datetime) -> None:
-        """Check that a trust anchor issued the certificate and that it is valid until this time.
+        """Check that a trust anchor issued the certificate and that its chain is valid until this time.
 
         Raises:
             Conflict: no anchor issued it, or it expires earlier.
@@ -68,18 +76,18 @@ class ClientCertificates:
             raise Conflict(
                 "client certificate", f"it has a weak signature ({hash_name})", "have it signed with SHA-256"
             )
-        if _find_issuing_anchor(certificate, anchors) is None:
+        links, anchor = _chain_to_anchor(certificate, anchors)
+        if not anchor:
             raise Conflict(
                 "client certificate",
                 "it was not issued by a registered trust anchor",
                 Command("mtls status", cluster=SAME_CLUSTER),
             )
-        if parsed_certificate.not_valid_after_utc < until:
-            raise Conflict(
-                "client certificate",
-                f"it expires {parsed_certificate.not_valid_after_utc:%Y-%m-%d}",
-                "issue a new certificate",
-            )
+        for link in links:
+            if link.not_valid_after_utc < until:
+                name = "it" if link == parsed_certificate else f"{link.subject.rfc4514_string()} in its chain"
+                why = f"{name} expires {link.not_valid_after_utc:%Y-%m-%d}"
+                raise Conflict("client certificate", why, "issue a new certificate")
 
     def rejection_reason(self, certificate: str, anchors: Sequence[str] | None, now: datetime) -> str:
         """Return why an HSM with these trust anchors would reject a client's certificate; empty if not.
@@ -90,15 +98,18 @@ class ClientCertificates:
             leaf = _parse_first_certificate(certificate, "client certificate")
         except UsageError:
             return "its client certificate is not in PEM"
-        if leaf.not_valid_after_utc < now:
-            return CERTIFICATE_EXPIRED.format(leaf.not_valid_after_utc)
+        links, anchor = _chain_to_anchor(certificate, anchors or ())
+        if _expiry(links) < now:
+            return CERTIFICATE_EXPIRED.format(_expiry(links))
+        valid_from = max(link.not_valid_before_utc for link in links)
+        if valid_from > now + MOST_SKEW:
+            return f"its client certificate is valid only from {valid_from:%Y-%m-%d %H:%M} UTC"
         if anchors is None:
             return ""
-        anchor = _find_issuing_anchor(certificate, anchors)
-        if anchor is None:
+        if not anchor:
             return f"no trust anchor vouches for its client certificate, issued by {leaf.issuer.rfc4514_string()}"
-        if anchor.not_valid_after_utc < now:
-            return ANCHOR_EXPIRED.format(anchor.not_valid_after_utc)
+        if _expiry(anchor) < now:
+            return ANCHOR_EXPIRED.format(_expiry(anchor))
         return ""
 
 
@@ -109,26 +120,28 @@ def _parse_first_certificate(text: str, what: str) -> x509.Certificate:
         raise UsageError(what, "not a certificate in PEM", "openssl x509 -noout -in FILE") from error
 
 
-def _all_certificates(text: str) -> list[x509.Certificate]:
-    try:
-        return x509.load_pem_x509_certificates(text.encode())
-    except ValueError:
-        return []
+def _expiry(chain: Sequence[x509.Certificate]) -> datetime:
+    return min(link.not_valid_after_utc for link in chain)
 
 
-def _find_issuing_anchor(certificate: str, anchors: Sequence[str]) -> x509.Certificate | None:
-    """Return the anchor that issued a PEM text's first certificate, directly or through the others in it."""
-    trusted = [parsed for anchor in anchors for parsed in _all_certificates(anchor)]
-    link, *intermediates = _all_certificates(certificate)
+def _chain_to_anchor(pem: str, anchors: Sequence[str]) -> tuple[list[x509.Certificate], list[x509.Certificate]]:
+    """Follow a PEM text's first certificate through the others in it, until a trust anchor has issued one.
+
+    Return those certificates, and the anchor's own chain, which is empty if none is reached. Of a CA that was renewed,
+    the certificate that lasts longer counts.
+    """
+    anchor_chains = [parse_certificates(anchor) for anchor in anchors]
+    leaf, *intermediates = parse_certificates(pem)
+    links = [leaf]
     while True:
-        for anchor in trusted:
-            if is_issued_by(link, anchor):
-                return anchor
-        issuers = [issuer for issuer in intermediates if is_authority(issuer) and is_issued_by(link, issuer)]
+        issuing_chains = [chain for chain in anchor_chains if any(is_issued_by(links[-1], ca) for ca in chain)]
+        if issuing_chains:
+            return links, max(issuing_chains, key=_expiry)
+        issuers = [issuer for issuer in intermediates if is_authority(issuer) and is_issued_by(links[-1], issuer)]
         if not issuers:
-            return None
-        link = issuers[0]
-        intermediates.remove(link)
+            return links, []
+        links.append(max(issuers, key=lambda issuer: issuer.not_valid_after_utc))
+        intermediates = [other for other in intermediates if other not in issuers]
 
 
 def _check_key(certificate: x509.Certificate, path: str) -> None:

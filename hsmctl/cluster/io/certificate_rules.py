@@ -19,7 +19,8 @@ from hashlib import sha256
 from itertools import pairwise
 from typing import TYPE_CHECKING, Self
 
-from hsmctl.base.certificate_signatures import is_issued_by, weak_hash
+from hsmctl.aws.cluster import Certificates
+from hsmctl.base.certificate_signatures import is_issued_by, parse_certificates, weak_hash
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict
 from hsmctl.connection import Connection
@@ -109,6 +110,10 @@ class CertificateChecker:
         if _public_key_der(request) != _public_key_der(certificate):
             raise _refusal("the key of the signed certificate does not match the CSR")
         chain = _parse_anchor_chain(anchor)
+        if not any(is_issued_by(certificate, authority) for authority in chain):
+            why = f"the signed certificate is not issued by {_subject_name(chain[0])} with the trust anchor's key"
+            fix = f"give the certificate of {certificate.issuer.rfc4514_string()} that signed it, with its whole chain"
+            raise Conflict("wrong trust anchor", why, fix)
         _check_chain((certificate, *chain), moment)
         for authority in chain:
             _check_authority(authority)
@@ -123,6 +128,19 @@ class CertificateChecker:
         if len(anchor) > KMS_LIMIT:
             sentences.append(f"warning: AWS KMS takes a trust anchor of at most {KMS_LIMIT} characters for a key store")
         return tuple(sentences)
+
+
+def check_not_hardware(anchor: str, certificates: Certificates) -> None:
+    """Raise Conflict if a trust anchor has a part of the HSM's hardware chains, which pass every other rule."""
+    texts = (certificates.hsm, certificates.aws_hardware, certificates.manufacturer_hardware)
+    hardware = [certificate for text in texts for certificate in parse_certificates(text or "")]
+    for authority in parse_certificates(anchor):
+        if authority in hardware or _issued_another(authority, hardware):
+            raise Conflict(
+                "the trust anchor is not your CA",
+                f"{_subject_name(authority)} belongs to the HSM's hardware chain, and a cluster's CA is permanent",
+                "have your own CA sign the CSR, or create one with --ca-key-out FILE",
+            )
 
 
 def in_issuing_order(certificates: str) -> str:

@@ -17,7 +17,7 @@ from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.hazmat.primitives.serialization import Encoding
 
 from hsmctl.aws.cluster import Cluster
-from hsmctl.base.certificate_signatures import is_issued_by
+from hsmctl.base.certificate_signatures import is_issued_by, parse_certificates
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import Conflict, NoCustomerCa, OtherCa, reason
 from hsmctl.base.pem import read_certificates
@@ -43,14 +43,16 @@ class CustomerCas:
         self._path = path
 
     def expires_at(self, certificate: str, cluster: Cluster) -> datetime:
-        """Return when the CA of a cluster expires.
+        """Return when the CA of a cluster expires, or a CA above it if that is earlier.
 
         Raises:
             Conflict: it is not a certificate, or not the cluster's CA.
         """
-        return issuing_ca(
-            certificate, cluster, Command("client install-ca", Blank("HOST"), cluster=SAME_CLUSTER)
-        ).not_valid_after_utc
+        chain = [issuing_ca(certificate, cluster, Command("client install-ca", Blank("HOST"), cluster=SAME_CLUSTER))]
+        for issuer in parse_certificates(in_issuing_order(certificate)):
+            if issuer.subject != chain[-1].subject and is_issued_by(chain[-1], issuer):
+                chain.append(issuer)
+        return min(link.not_valid_after_utc for link in chain)
 
     def read_local_ca(self, path: str = "") -> str:
         """Return in PEM the customer CA from the file `path` or, if that is empty, from the one that the settings name.
