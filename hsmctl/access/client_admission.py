@@ -34,8 +34,17 @@ from hsmctl.change.rules.operation import OperationFailed, StepResults
 from hsmctl.change.rules.plan import Effect, Plan, Step
 from hsmctl.change.rules.uses import Uses
 from hsmctl.cluster.admission import Admissions
-from hsmctl.cluster.io.security_groups import AwsClusterGroups
-from hsmctl.cluster.rules.admission import InboundRule, is_admitted, is_rule_for_host, may_need_rule
+from hsmctl.cluster.io.security_groups import AwsClusterGroups, revoke_command
+from hsmctl.cluster.rules.admission import (
+    ClientOrigin,
+    InboundRule,
+    is_admitted,
+    is_part_of_host,
+    is_rule_for_host,
+    is_single_address,
+    is_wider_than_host,
+    may_need_rule,
+)
 from hsmctl.connection import Service
 from hsmctl.host.rules.probe import ProbeAnswer, probe_targets
 from hsmctl.net.collect import NetCollector
@@ -126,16 +135,22 @@ class ClientAdmissions(Service):
         Raises:
             Conflict: there is no such rule.
         """
-        revocable, kept_reasons = self._split_revocable_rules(cluster, host)
+        revocable, kept_rules = self._split_revocable_rules(cluster, host)
+        kept_reasons = kept_rules.values()
         if not revocable:
+            fix: str = Command("net exposure", cluster=cluster.cluster_id)
+            if shared_rules := [rule for rule in kept_rules if rule.is_own and rule.peer != cluster.security_group]:
+                fix += f"; only to cut off all of {shared_rules[0].peer}: " + revoke_command(cluster, shared_rules[0])
             why = "; ".join(kept_reasons) or f"no rule in {cluster.security_group} is known to be for it"
-            raise Conflict(f"no rule to take back for {host}", why, Command("net exposure", cluster=cluster.cluster_id))
+            raise Conflict(f"no rule to take back for {host}", why, fix)
         inputs = AdmissionInputs(cluster=cluster.cluster_id, host=host, peers=tuple(rule.peer for rule in revocable))
         says = f"take back the rule for {', '.join(inputs.peers)} in {cluster.security_group}"
         step = _step(AccessAction.REVOKE_HOST, says, inputs, ("ec2:RevokeSecurityGroupIngress",))
         warnings = [f"{host} can still connect: {reason}" for reason in kept_reasons]
         if not kept_reasons:
             warnings.append(f"applications on {host} can no longer connect to the HSMs")
+        ranges = [peer for peer in inputs.peers if "/" in peer and not is_single_address(peer)]
+        warnings += [f"the rule admits every other address in {peer} too" for peer in ranges]
         warnings.append(
             f"the files on {host} stay, with the HSMs' addresses; to remove it from the context: "
             + config_unset(f"clients.{host}")
@@ -144,10 +159,10 @@ class ClientAdmissions(Service):
         title = f"remove client {host} from {cluster.cluster_id}"
         return self.connection.plan("client", title, None, (step,), subject=f"client-{host}", warnings=tuple(warnings))
 
-    def _split_revocable_rules(self, cluster: Cluster, host: str) -> tuple[list[InboundRule], list[str]]:
+    def _split_revocable_rules(self, cluster: Cluster, host: str) -> tuple[list[InboundRule], dict[InboundRule, str]]:
         """Return the host's rules that can be taken back, and why each of its other rules stays.
 
-        A rule can go if hsmctl added it, it is not the one for the cluster's own group, and no other client host may
+        A rule can go if hsmctl added it, it is not the one for the cluster's own group, and no other machine may
         need it. Each rule is judged as if the revocable ones before it were gone, so that two rules cannot stand in for
         each other.
         """
@@ -158,7 +173,7 @@ class ClientAdmissions(Service):
         other_origins = {name: admissions.origins(name) for name in other_names}
         remaining = list(rules)
         revocable = []
-        kept_reasons = []
+        kept_rules = {}
         for rule in rules:
             if not is_rule_for_host(rule, host, origins):
                 continue
@@ -166,12 +181,34 @@ class ClientAdmissions(Service):
             dependent_hosts = [
                 name for name in other_names if may_need_rule(other_origins[name], rule.peer, other_peers)
             ]
-            if reason := _reason_to_keep(rule, cluster, dependent_hosts):
-                kept_reasons.append(reason)
+            reason = _reason_to_keep(rule, cluster, dependent_hosts)
+            if not reason and is_wider_than_host(rule.peer, origins):
+                reason = self._use_by_others(cluster, rule.peer, origins, other_peers)
+            if reason:
+                kept_rules[rule] = reason
             else:
                 remaining.remove(rule)
                 revocable.append(rule)
-        return revocable, kept_reasons
+        return revocable, kept_rules
+
+    def _use_by_others(
+        self, cluster: Cluster, peer: str, origins: Sequence[ClientOrigin], other_peers: Sequence[str]
+    ) -> str:
+        """Say which machines beside the host, registered or not, only this peer's rule admits; empty if none."""
+        interfaces = self.use(AwsClusterGroups).admitted_by(cluster, peer)
+        if "/" in peer and not interfaces:
+            return f"other hosts in {peer} may need its rule, and hsmctl cannot list them"
+        hsm_interfaces = {hsm.eni_id for listed in self.account.describe_clusters() for hsm in listed.hsms}
+        addresses = [
+            interface.prefix.removesuffix("/32")
+            for interface in interfaces
+            if interface.interface_id not in hsm_interfaces
+            and not is_part_of_host(interface, origins)
+            and not is_admitted(interface, other_peers)
+        ]
+        if addresses:
+            return f"{list_names(addresses)} may need the rule for {peer}"
+        return ""
 
     def _addition_warnings(self, cluster: Cluster, host: str, new_peers: Sequence[str] | None) -> Iterator[str]:
         """Yield warnings about what would keep the host from connecting even after the plan has run.
@@ -240,14 +277,14 @@ class ClientAdmissions(Service):
         inputs = AdmissionInputs.of(step.inputs)
         cluster = self.account.cluster(inputs.cluster)
         yield "calling RevokeSecurityGroupIngress"
-        revocable, kept_reasons = self._split_revocable_rules(cluster, inputs.host)
+        revocable, kept_rules = self._split_revocable_rules(cluster, inputs.host)
         for rule in revocable:
             if rule.peer in inputs.peers:
                 self.use(AwsClusterGroups).revoke(cluster, rule)
         # Storing no sentence for a subject closes the problems that `status` shows for it.
         gone = {Subject(topic, inputs.host): () for topic in (Topic.CLIENT, Topic.ADDRESSES, Topic.AVAILABILITY)}
         remember_hosts(self.connection.history, inputs.cluster, self.clock.now(), gone)
-        return {"cluster_id": inputs.cluster, "kept": "; ".join(kept_reasons)}
+        return {"cluster_id": inputs.cluster, "kept": "; ".join(kept_rules.values())}
 
     def _connect(self, step: Step, _: StepResults) -> Wait[StepResults]:
         """Test the connection. Its failure ends the operation, because running the command again does what is left.

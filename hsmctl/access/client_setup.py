@@ -19,6 +19,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import replace
 
 from hsmctl.access.actions import AccessAction
+from hsmctl.access.ca_files import CaFiles
 from hsmctl.access.client_checks import (
     BEFORE_TLS,
     FIXED_BY_ADDRESSES,
@@ -29,6 +30,7 @@ from hsmctl.access.client_checks import (
 from hsmctl.access.client_steps import (
     CertificatePaths,
     EntryInputs,
+    FileInputs,
     address_step,
     ca_files_of,
     certificate_steps,
@@ -44,7 +46,7 @@ from hsmctl.access.mtls_guard import MtlsGuard
 from hsmctl.aws.cluster import Cluster
 from hsmctl.aws.cluster_section import own_section
 from hsmctl.base.command import SAME_CLUSTER, Command
-from hsmctl.base.errors import Conflict, Denied, HsmctlError, Unreachable, UsageError
+from hsmctl.base.errors import Conflict, Denied, HsmctlError, OtherCa, Unreachable, UsageError
 from hsmctl.base.evidence import Failed, Outcome
 from hsmctl.base.fanout import fan_out
 from hsmctl.base.text_format import list_names
@@ -63,7 +65,9 @@ from hsmctl.host.rules.client_check import (
 from hsmctl.net.expected_clients import ExpectedClients
 from hsmctl.state.rules.initialization import ANCHOR
 
-_MULTI_CLUSTER_FIX = "run the configure tool on that host, with remove-cluster and add-cluster"
+_MULTI_CLUSTER_FIX = (
+    "run the configure tool on that host, with remove-cluster --cluster-id ID and add-cluster --cluster-id ID"
+)
 
 
 class NothingToFix(Conflict):
@@ -145,6 +149,7 @@ class ClientSetups(Service):
         if pair or any(finding.fix and finding.what in FIXED_BY_ADDRESSES for finding in findings):
             _check_no_tunnel(cluster, findings)
             steps += self._configure_steps(cluster, state, pair)
+        steps = self._spare_other_cas(cluster, state, steps)
         plan = self._plan(cluster, state, f"set up the CloudHSM client of {host}", steps, pair)
         plan = replace(plan, preconditions=self._mtls_checks(cluster, state, pair))
         if not steps:
@@ -247,6 +252,7 @@ class ClientSetups(Service):
             _check_no_tunnel(cluster, findings)
             self._configurable_components(cluster, state)  # raises if addresses cannot be written
         steps = fix_steps(state, findings, _addresses_by_component(cluster, state), pem, cluster.cluster_id)
+        steps = self._spare_other_cas(cluster, state, steps)
         if steps:
             _check_changeable(state)
         title = f"fix the CloudHSM client of {host}"
@@ -270,10 +276,11 @@ class ClientSetups(Service):
         return self._plan(cluster, state, title, steps)
 
     def plan_install_ca(self, cluster: Cluster, host: str, ca: str = "") -> Plan:
-        """Plan to write the customer CA, from a file or the context, to the paths that the host's configurations name.
+        """Plan to write the customer CA, from a file or the context, to the files that the host uses for the cluster.
 
         Raises:
-            Conflict: there is no customer CA, it is not the cluster's, or the host has no client.
+            Conflict: there is no customer CA, it is not the cluster's, the host has no client, or another cluster
+                needs the file.
         """
         pem = self._read_customer_ca(ca, cluster)
         state = self._read_changeable_host(host)
@@ -283,8 +290,28 @@ class ClientSetups(Service):
                 "its client is not configured yet",
                 Command("client configure", host, cluster=SAME_CLUSTER),
             )
-        steps = [install_ca_step(state, path, pem) for path in state.ca_files]
+        steps = self._spare_other_cas(cluster, state, [install_ca_step(state, path, pem) for path in state.ca_files])
         return self._plan(cluster, state, f"install the customer CA on {host}", steps)
+
+    def _spare_other_cas(self, cluster: Cluster, state: ClientState, steps: Sequence[Step]) -> list[Step]:
+        """Leave out the steps that write a CA file which only other clusters use, if this one has a file.
+
+        Raises Conflict if a remaining step would replace the CA of another cluster.
+        """
+        cluster_id = cluster.cluster_id
+        switches = any(map(writes_addresses, steps))
+        own_paths = self.use(CaFiles).own_paths(state, cluster_id, switches=switches)
+        kept_steps = []
+        for step in steps:
+            if step.action != AccessAction.INSTALL_CA:
+                kept_steps.append(step)
+                continue
+            file = replace(FileInputs.of(step.inputs), ca_of=cluster_id, switches="yes" if switches else None)
+            if own_paths and file.path in state.ca_files.keys() - own_paths:
+                continue
+            self.use(CaFiles).check_replaceable(state, cluster_id, file.path, file.pem or "", switches=switches)
+            kept_steps.append(replace(step, inputs=file.stored()))
+        return kept_steps
 
     def _read_customer_ca(self, path: str, cluster: Cluster) -> str:
         """Return the customer CA in PEM, from `path` or else from the file in the settings.
@@ -298,7 +325,10 @@ class ClientSetups(Service):
         try:
             pem = customer_cas.read_local_ca(absolute(path))
             customer_cas.expires_at(pem, cluster)
-        except Conflict:
+        except Conflict as error:
+            if path and isinstance(error, OtherCa):
+                fix = "give --ca the certificate with which the cluster was initialized"
+                raise OtherCa(f"{path} is {error.what}", error.why, fix) from error
             anchor = self.connection.initializations.document(cluster.cluster_id, ANCHOR)
             if path or not anchor:
                 raise
@@ -411,6 +441,8 @@ class ClientSetups(Service):
         served_ids = [other.cluster_id for other in self.use(ClientChecks).other_served_clusters(cluster, state)]
         edits = [EntryInputs.of(step.inputs) for step in steps if step.action == AccessAction.EDIT_ADDRESSES]
         served_ids += sorted({edit.replaces for edit in edits if edit.replaces} - {*served_ids})
+        if sets_addresses:
+            served_ids += sorted(self._owners_of_written_entries(cluster, state) - {cluster.cluster_id, *served_ids})
         if served_ids:
             warnings.insert(
                 0, f"{state.host} serves {list_names(served_ids)} now; its applications may lose that cluster"
@@ -427,6 +459,13 @@ class ClientSetups(Service):
             noun="client",
             warnings=tuple(warnings),
         )
+
+    def _owners_of_written_entries(self, cluster: Cluster, state: ClientState) -> set[str]:
+        """Return the ids of the clusters whose entries get this cluster's addresses."""
+        owners = self.ownership()
+        components = [component for component in state.components if component.own_tool]
+        entries = [entry for component in components for entry in cluster_entries(component, cluster.cluster_id)]
+        return {owner_id for entry in entries for owner_id in owners.owners_of(entry)}
 
     def _host_list_advice(self, host: str, cluster: Cluster, old_ids: Sequence[str]) -> Iterator[str]:
         """Yield the commands that move a host in the context from its old clusters to this one."""

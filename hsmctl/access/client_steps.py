@@ -17,6 +17,7 @@ from dataclasses import dataclass, replace
 from itertools import pairwise
 
 from hsmctl.access.actions import AccessAction
+from hsmctl.access.ca_files import CaFiles
 from hsmctl.access.client_checks import FIXED_BY_ADDRESSES, ClientChecks, cluster_entries, configured_addresses
 from hsmctl.access.key_packages import KeyPackages
 from hsmctl.base.command import SAME_CLUSTER, Command
@@ -76,6 +77,10 @@ class FileInputs(Inputs):
     """The certificate to write into it."""
     ca: str | None = None
     """The file of that certificate on this machine, which earlier versions stored instead."""
+    ca_of: str | None = None
+    """The id of the certificate's cluster; None if the step is part of one that has checked who uses the file."""
+    switches: str | None = None
+    """Set if the plan also gives the host that cluster's addresses."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -354,6 +359,9 @@ class ClientSteps(Service):
         file = FileInputs.of(step.inputs)
         yield f"writing {file.path} on {file.host}"
         pem = file.pem or self.use(ClientChecks).customer_cas(results.get("cluster_id")).read_local_ca(file.ca or "")
+        if file.ca_of:
+            state = self.connection.clients.inspect(file.host)
+            self.use(CaFiles).check_replaceable(state, file.ca_of, file.path, pem, switches=bool(file.switches))
         self.connection.clients.install_ca(file.host, file.path, pem)
         return {}
 

@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, TypeVar, cast
 import click
 from click.core import ParameterSource
 
+from hsmctl.base.errors import UsageError
 from hsmctl.base.time_limit import OVERALL_SECONDS
 from hsmctl.cli.session import Session
 from hsmctl.cli.time_options import Seconds
@@ -91,6 +92,19 @@ only_cluster_option = click.option(
 def overrides_check(parameter: click.Parameter) -> bool:
     """Return whether this is an option that overrides a safety check; such an option takes the reason as its value."""
     return isinstance(parameter, click.Option) and parameter.metavar == "REASON" and not parameter.required
+
+
+def check_reasons(parameters: Iterable[click.Parameter], values: Mapping[str, object]) -> None:
+    """Raise UsageError if a reason is still the placeholder of a suggested command: nobody has decided anything.
+
+    A --reason that lifts no protection declares no metavar, and takes any text.
+    """
+    for parameter in parameters:
+        lifts_protection = overrides_check(parameter) or ("--reason" in parameter.opts and parameter.metavar)
+        reason = values.get(str(parameter.name))
+        if lifts_protection and reason in ("REASON", "TEXT"):
+            option = current_names(parameter)[-1]
+            raise UsageError(f"{option} {reason}", f"{reason} is a placeholder", "replace it with your own reason")
 
 
 def is_rare(parameter: click.Parameter) -> bool:

@@ -38,6 +38,7 @@ from hsmctl.cli.parameters import (
     Rare,
     accept_cluster_id,
     alternative_parameter,
+    check_reasons,
     current_names,
     default_limit,
     has_option,
@@ -308,6 +309,7 @@ def verb(
             """
             session = click.get_current_context().ensure_object(Session)
             session.begin(may_check=checks)
+            check_reasons(command.params, named)
             session.reads_once = session.hand_over is None and not repeats
             # A command's own --timeout arrives as the parameter `deadline`; the shared one is in `session.typed`.
             has_timeout_option = "deadline" in named

@@ -8,14 +8,14 @@ the journal.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 from datetime import timedelta
 
 from hsmctl.aws.cluster import Backup, BackupState, Cluster
 from hsmctl.aws.errors import CloudHsmRefusal
 from hsmctl.base.command import SAME_CLUSTER, AwsCommand, Blank, Command
-from hsmctl.base.errors import Conflict, UsageError
+from hsmctl.base.errors import Conflict, HsmctlError, UsageError
 from hsmctl.base.polling import Wait, poll_until
 from hsmctl.change.operations import Playbook, Runner
 from hsmctl.change.rules.operation import StepResults
@@ -183,7 +183,22 @@ class Backups(Service):
         )
         step = replace(step, preconditions=(self._check_deletable(backup),), undo_days=7)
         warning = "to cancel the deletion: " + Command("backup undelete", backup.backup_id, cluster=None)
-        return self._plan(f"delete {backup.backup_id}", backup, (step,), is_ready(backup), warnings=(warning,))
+        warnings = (*self._sharing_warnings(backup), warning)
+        if backup.never_expires:
+            warnings = (f"{backup.backup_id} is marked to be kept forever", *warnings)
+        return self._plan(f"delete {backup.backup_id}", backup, (step,), is_ready(backup), warnings=warnings)
+
+    def _sharing_warnings(self, backup: Backup) -> Iterator[str]:
+        """Name the accounts that lose a backup when it is deleted."""
+        if backup.state is not BackupState.READY:
+            return
+        try:
+            accounts = shared_with(self.use(AwsBackups).policy(backup.arn))
+        except HsmctlError as error:
+            yield f"could not read whether {backup.backup_id} is shared: {error}"
+            return
+        if accounts:
+            yield f"{backup.backup_id} is shared with {', '.join(accounts)}, who cannot restore it once it is deleted"
 
     def plan_restore(self, backup: Backup) -> Plan:
         """Plan to cancel the backup's pending deletion. This creates no cluster."""
@@ -212,13 +227,15 @@ class Backups(Service):
         if for_ever:
             verb = "retain"
             how_long = "forever"
+            warnings: tuple[str, ...] = ()
         else:
             verb = "release"
             how_long = "to its retention policy"
+            warnings = tuple(self._sharing_warnings(backup))
         says = f"{verb} {backup.backup_id} {how_long}"
         step = _step(BackupAction.RETAIN_BACKUP, says, backup, "cloudhsm:ModifyBackupAttributes")
         step = replace(step, inputs=_RetentionInputs(backup=backup.backup_id, for_ever=str(for_ever).lower()).stored())
-        return self._plan(f"{verb} {backup.backup_id}", backup, (step,))
+        return self._plan(f"{verb} {backup.backup_id}", backup, (step,), warnings=warnings)
 
     def plan_share(self, backup: Backup, accounts: Sequence[str]) -> Plan:
         """Share the backup with more accounts, so that they can restore it.

@@ -68,7 +68,9 @@ from hsmctl.connection import Service
 T = TypeVar("T")
 
 DOCUMENTED_MAX_HSMS = 28
-"""Documented maximum of HSMs in a cluster (user guide, limits). hsmctl only warns above it: AWS decides."""
+"""Documented maximum of HSMs in a cluster (user guide, limits). hsmctl warns above it."""
+_HIGHEST_PUBLISHED_MAX = 32
+"""The maximum in an old FAQ. hsmctl refuses more, because every HSM before AWS's refusal would be billed."""
 
 KEEP_IP_MIN_REMAINING = 3
 """ACTIVE HSMs that must remain when an HSM is deleted before its replacement exists."""
@@ -92,6 +94,7 @@ class Hsms(Service):
             are_named: Whether the operator chose the zones. There is then no warning about zones that hsmctl would
                 avoid.
         """
+        check_size(cluster, len(existing_hsms(cluster)) + len(zones))
         check_may_add(cluster, zones)
         title = f"add {pluralize(len(zones), 'HSM')} to {cluster.cluster_id}"
         steps = self._addition_steps(cluster, zones, waivers)
@@ -103,7 +106,7 @@ class Hsms(Service):
 
         Raises Conflict if the cluster has no such HSM.
         """
-        hsms = [find_hsm(cluster, name) for name in dict.fromkeys(names)]
+        hsms = list(dict.fromkeys(find_hsm(cluster, name) for name in names))
         keep = Counter(hsm_counts(cluster))
         keep.subtract(hsm.zone for hsm in hsms)
         steps = self._removal_steps(cluster, hsms, keep, {}, waivers)
@@ -581,8 +584,17 @@ def wanted_counts(
     if (total is None) == (per_zone is None):
         raise UsageError("cluster scale", "give either --to or --per-az", "--to 4")
     if per_zone is not None:
+        check_size(cluster, per_zone * len(cluster.subnets))
         return dict.fromkeys(cluster.subnets, per_zone)
+    check_size(cluster, total or 0)
     return balanced_counts(cluster, total or 0, preferred, blocked, avoided)
+
+
+def check_size(cluster: Cluster, total: int) -> None:
+    """Raise Conflict if no cluster can grow to this number of HSMs."""
+    if total > max(_HIGHEST_PUBLISHED_MAX, len(cluster.hsms)):
+        why = f"AWS allows at most {DOCUMENTED_MAX_HSMS} in a cluster"
+        raise Conflict(f"{cluster.cluster_id} cannot have {total} HSMs", why, "ask for fewer HSMs")
 
 
 def _degraded_warning(cluster: Cluster, hsm_id: str) -> str:

@@ -14,7 +14,7 @@ from there, so that another process can resume the operation.
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import replace
 
@@ -49,6 +49,7 @@ from hsmctl.password.io.storage import PasswordStorage
 from hsmctl.password.passwords import Passwords, new_password, place_uses
 from hsmctl.state.rules.initialization import ANCHOR
 
+SECOND_ADMIN = "admin2"
 _DIGEST_KEY = b"hsmctl activation"
 _PATH_IN_TEXT = re.compile(r" password in(?:to)? file (/.*)", re.DOTALL)
 _SINKS = ("sink", "admin_sink")
@@ -66,7 +67,8 @@ class Activations(Service):
         """Return the plan that activates a cluster and creates a second admin, each with its own sink.
 
         The steps save the first admin's password, activate the cluster with it, wait for ACTIVE and test the login.
-        Then they save the second admin's password, create that admin and test its login.
+        Then they save the second admin's password, create that admin and test its login. If no option is given and the
+        settings have a place only for the first admin, there is no second one, as with `cluster up`.
 
         There are two preconditions: cloudhsm-cli reaches the HSM and, if so, the client host can run it interactively,
         which setting a password needs (`obstacles`).
@@ -81,17 +83,23 @@ class Activations(Service):
             second_admin: The second admin's user name.
         """
         second_admin = check_name(second_admin)
+        follows_settings = not first_sink and second_admin == SECOND_ADMIN
         first_sink = self.use(Passwords).place(FIRST_ADMIN, first_sink, cluster)
         second_sink = self.use(Passwords).place(second_admin, second_sink, cluster)
-        self._validate_request(cluster, first_sink, second_sink, second_admin)
-        steps = (
-            self._saving_step("first", FIRST_ADMIN, first_sink),
-            *activation_steps(first_sink),
-            self._saving_step("second", second_admin, second_sink),
-            second_admin_step(second_admin, first_sink, second_sink),
-            login_test_step(second_admin, second_sink),
-        )
-        warnings = ("AWS cannot recover a lost admin password: keep the two passwords in different places",)
+        sinks = [(FIRST_ADMIN, first_sink)]
+        if second_sink or not follows_settings:
+            sinks.append((second_admin, second_sink))
+        self._validate_request(cluster, sinks)
+        steps = (self._saving_step("first", FIRST_ADMIN, first_sink), *activation_steps(first_sink))
+        advice = "the cluster gets only one admin, unless you add --second-sink WHERE"
+        if second_sink:
+            steps += (
+                self._saving_step("second", second_admin, second_sink),
+                second_admin_step(second_admin, first_sink, second_sink),
+                login_test_step(second_admin, second_sink),
+            )
+            advice = "keep the two passwords in different places"
+        warnings = (f"AWS cannot recover a lost admin password: {advice}",)
         preconditions: tuple[Precondition, ...] = (self._check_hsm_reachable(cluster),)
         if preconditions[0].holds:
             preconditions += self.use(CliActivation).obstacles(cluster, FIRST_ADMIN, second_admin)
@@ -118,21 +126,23 @@ class Activations(Service):
             for action, runner in runners.items()
         }
 
-    def _validate_request(self, cluster: Cluster, first_sink: str, second_sink: str, second_admin: str) -> None:
+    def _validate_request(self, cluster: Cluster, sinks: Sequence[tuple[str, str]]) -> None:
+        """Refuse what cannot be activated; `sinks` has each new admin's name and sink."""
         if cluster.state is not ClusterState.INITIALIZED:
             fix = Command("cluster init status", cluster=cluster.cluster_id)
             raise Conflict(
                 f"{cluster.cluster_id} is {cluster.state}", "only INITIALIZED clusters can be activated", fix
             )
-        if not first_sink or not second_sink or first_sink == second_sink:
+        users, places = zip(*sinks, strict=True)
+        if not all(places) or places[0] in places[1:]:
             why = "--sink is missing"
-            if first_sink:
+            if places[0]:
                 why = "the two admin passwords must be saved in different places"
             hint = "--sink file:/media/a/admin --second-sink file:/media/b/admin2"
             raise UsageError("where to save the passwords", why, hint)
-        if second_admin == FIRST_ADMIN:
-            raise UsageError(f"second admin {second_admin}", "the name must differ from admin", "--second-admin anna")
-        for sink, user in ((first_sink, FIRST_ADMIN), (second_sink, second_admin)):
+        if FIRST_ADMIN in users[1:]:
+            raise UsageError(f"second admin {FIRST_ADMIN}", "the name must differ from admin", "--second-admin anna")
+        for user, sink in sinks:
             self.use(Passwords).storage(sink, user).check_free()
 
     def _check_hsm_reachable(self, cluster: Cluster) -> Precondition:

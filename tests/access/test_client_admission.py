@@ -13,7 +13,7 @@ from hsmctl.base.errors import Conflict, Denied
 from hsmctl.base.settings.entries import ClientEntry
 from hsmctl.cluster.admission import Admissions
 from hsmctl.cluster.io.security_groups import AwsClusterGroups
-from hsmctl.cluster.rules.admission import ClientOrigin, InboundRule, rule_description
+from hsmctl.cluster.rules.admission import ClientOrigin, InboundRule, covers, rule_description
 
 CLUSTER = replace(three_hsms(), vpc_id="vpc-1", security_group="sg-c")
 APP1 = ClientOrigin(prefix="10.0.0.1/32", interface_id="eni-1", vpc_id="vpc-1", groups=("sg-1",))
@@ -24,6 +24,11 @@ APP2 = ClientOrigin(prefix="10.0.0.2/32", interface_id="eni-2", vpc_id="vpc-1", 
 class Groups:
     hosts: dict[str, ClientOrigin | None]
     rules: list[InboundRule] = field(default_factory=list)
+    strangers: tuple[ClientOrigin, ...] = ()
+
+    def admitted_by(self, _: object, peer: str) -> list[ClientOrigin]:
+        origins = filter(None, (*self.hosts.values(), *self.strangers))
+        return [origin for origin in origins if origin.interface_id and covers(peer, origin)]
 
     def origins(self, _: str, source: str) -> tuple[ClientOrigin, ...]:
         return tuple(filter(None, [self.hosts[source]]))
@@ -101,6 +106,37 @@ def test_of_two_rules_that_another_client_shares_one_stays() -> None:
     assert plan.steps[0].inputs["peers"] == "10.0.0.0/24"
     assert plan.warnings[0] == "app1 can still connect: app2 may need the rule for 10.0.0.0/16"
     assert "hsmctl client configure app1 --cluster" in plan.warnings[-1]
+
+
+@pytest.mark.parametrize("peer", ["10.0.0.0/24", "sg-1"])
+def test_a_rule_that_admits_an_unregistered_machine_stays(peer: str) -> None:
+    groups = Groups({"app1": APP1}, [own(peer, "app1")], (replace(APP2, groups=("sg-1",)),))
+    with pytest.raises(Conflict, match=r"10\.0\.0\.2 may need the rule") as refusal:
+        groups.use(ClientAdmissions).plan_remove(CLUSTER, "app1")
+    assert "revoke-security-group-ingress" in refusal.value.hint
+
+
+def test_a_range_whose_machines_cannot_be_listed_stays() -> None:
+    groups = Groups({"app1": ClientOrigin(prefix="192.168.0.5/32")}, [own("192.168.0.0/24", "app1")])
+    with pytest.raises(Conflict, match="cannot list them"):
+        groups.use(ClientAdmissions).plan_remove(CLUSTER, "app1")
+
+
+@pytest.mark.parametrize(
+    ("app1", "strangers"),
+    [
+        pytest.param(APP1, (replace(APP2, interface_id=CLUSTER.hsms[0].eni_id),), id="only an HSM beside it"),
+        pytest.param(ClientOrigin(prefix="10.0.0.0/24"), (), id="the host is that range"),
+        pytest.param(ClientOrigin(prefix="10.0.0.1/32"), (APP1,), id="the host is named by its address"),
+    ],
+)
+def test_a_range_that_nobody_else_needs_is_taken_back_and_named(app1: ClientOrigin, strangers: tuple) -> None:
+    plan = Groups({"app1": app1}, [own("10.0.0.0/24")], strangers).use(ClientAdmissions).plan_remove(CLUSTER, "app1")
+    assert "the rule admits every other address in 10.0.0.0/24 too" in plan.warnings
+
+
+def test_the_empty_group_of_a_terminated_host_is_taken_back() -> None:
+    assert Groups({"app1": None}, [own("sg-1", "app1")]).use(ClientAdmissions).plan_remove(CLUSTER, "app1").steps
 
 
 def groups_in_ec2(describe):

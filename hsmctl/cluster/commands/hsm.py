@@ -30,8 +30,9 @@ from hsmctl.cli.view import View
 from hsmctl.cluster.clusters import Clusters
 from hsmctl.cluster.commands.hsm_output import HsmRow, hsm_table, read_hsm_rows
 from hsmctl.cluster.hsm_quota import HsmQuota
-from hsmctl.cluster.hsms import Hsms
+from hsmctl.cluster.hsms import Hsms, check_size
 from hsmctl.cluster.rules.hsm_steps import catch_up_step, compare_counts_step, find_hsm
+from hsmctl.cluster.rules.safety_checks import existing_hsms
 from hsmctl.cluster.rules.scale import emptiest_zones
 from hsmctl.cluster.safety_checks import SafetyChecks, Waivers
 from hsmctl.cluster.zones import HsmZones
@@ -96,6 +97,7 @@ def add_hsms(
         connection.use(HsmQuota).read_ahead()
         new_zones = zones
         if not zones:
+            check_size(selected, len(existing_hsms(selected)) + (count or 1))
             # `blocked` counts for each zone the clients that could not reach it; in `avoided` zones AWS will probably
             # create no HSM.
             blocked = session.blocked_zones(connection, selected)

@@ -7,6 +7,7 @@ locate a client host: the id of an instance, network interface, subnet or securi
 
 from __future__ import annotations
 
+import json
 import re
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
@@ -16,8 +17,9 @@ from typing import Any
 from hsmctl.aws.cluster import Cluster
 from hsmctl.aws.control_plane import rows
 from hsmctl.aws.errors import aws_errors
+from hsmctl.base.command import AwsCommand
 from hsmctl.base.errors import Denied, UsageError
-from hsmctl.cluster.rules.admission import ClientOrigin, InboundRule, rule_description
+from hsmctl.cluster.rules.admission import ClientOrigin, InboundRule, is_admitted, rule_description
 from hsmctl.connection import Service
 from hsmctl.host.rules.probe import PORTS
 
@@ -124,6 +126,15 @@ class AwsClusterGroups(Service):
         """Return the ids of the network interfaces in a security group."""
         return tuple(interface["NetworkInterfaceId"] for interface in self._interfaces(region, "group-id", group_id))
 
+    def admitted_by(self, cluster: Cluster, peer: str) -> tuple[ClientOrigin, ...]:
+        """Return the members of a group, or the network interfaces of the cluster's VPC that lie in a prefix."""
+        if "/" in peer:
+            interfaces = self._interfaces(cluster.region, "vpc-id", cluster.vpc_id)
+        else:
+            interfaces = self._interfaces(cluster.region, "group-id", peer)
+        origins = (_interface_origin(interface) for interface in interfaces if "PrivateIpAddress" in interface)
+        return tuple(origin for origin in origins if is_admitted(origin, [peer]))
+
     def inbound_rules(self, cluster: Cluster) -> tuple[InboundRule, ...]:
         """Return a rule for each prefix and group that is allowed on the port to which clients connect."""
         return tuple(
@@ -173,6 +184,15 @@ _IPV6_PREFIXES = ("Ipv6Ranges", "CidrIpv6")
 _KINDS = (_GROUPS, _IPV4_PREFIXES, _IPV6_PREFIXES)
 """For each kind of peer, the name of its list in a rule and the key of an entry."""
 _PORT_RANGE = min(PORTS), max(PORTS)
+
+
+def revoke_command(cluster: Cluster, added: InboundRule) -> str:
+    """Return the AWS CLI's command that takes back a rule which `admit` has added."""
+    rule = json.dumps([_ip_permission(added.peer, added.description)], separators=(",", ":"))
+    return AwsCommand(
+        f"ec2 revoke-security-group-ingress --group-id {cluster.security_group} --ip-permissions '{rule}'",
+        region=cluster.region,
+    )
 
 
 def _allows_hsm_port(rule: Mapping[str, Any], ports: Sequence[int] = PORTS) -> bool:

@@ -71,6 +71,17 @@ def is_single_address(peer: str) -> bool:
     return "/" in peer and ip_network(peer, strict=False).num_addresses == 1
 
 
+def is_wider_than_host(peer: str, origins: Sequence[ClientOrigin]) -> bool:
+    """Return whether a rule for this peer can admit more than what the settings call the host."""
+    return not is_single_address(peer) and ClientOrigin(prefix=peer) not in origins
+
+
+def is_part_of_host(interface: ClientOrigin, origins: Sequence[ClientOrigin]) -> bool:
+    """Return whether a network interface is one of a host's, or lies in the prefix by which the host is named."""
+    prefixes = [origin.prefix for origin in origins if not origin.interface_id]
+    return interface.interface_id in {origin.interface_id for origin in origins} or is_admitted(interface, prefixes)
+
+
 def is_rule_for_host(rule: InboundRule, host: str, origins: Sequence[ClientOrigin]) -> bool:
     """Return whether a rule admits a host, or was added for it according to its description.
 

@@ -55,7 +55,7 @@ class Ownership:
         own_entries = []
         for component in state.components:
             entry = component.configuration.entry_for(cluster_id) if component.configuration else None
-            if entry and not entry.tunnel and self._owners(entry) == {cluster_id}:
+            if entry and not entry.tunnel and self.owners_of(entry) == {cluster_id}:
                 own_entries.append(OwnEntry(component, entry))
         return own_entries
 
@@ -63,14 +63,14 @@ class Ownership:
         """Return the ids of all clusters that a host is configured for."""
         configurations = [component.configuration for component in state.components if component.configuration]
         entries = [entry for configuration in configurations for entry in configuration.clusters]
-        return {cluster_id for entry in entries for cluster_id in self._owners(entry)}
+        return {cluster_id for entry in entries for cluster_id in self.owners_of(entry)}
 
     def serves_only_others(self, state: ClientState, cluster_id: str) -> bool:
         """Return whether a host is configured for other clusters, and not for this one."""
         cluster_ids = self.configured_cluster_ids(state)
         return bool(cluster_ids) and cluster_id not in cluster_ids
 
-    def _owners(self, entry: ConfiguredCluster) -> set[str]:
+    def owners_of(self, entry: ConfiguredCluster) -> set[str]:
         """Return the ids of the clusters that an entry belongs to.
 
         The cluster id in the entry decides if none of its addresses is an HSM now, or if that cluster has or last had

@@ -232,7 +232,7 @@ def recent_backup(cluster: Cluster, backups: Outcome[Sequence[Backup]], now: dat
 
 
 def restorable(cluster: Cluster, backups: Outcome[Sequence[Backup]]) -> Precondition:
-    """Check that the cluster has a READY backup of any age, so that its keys survive the deletion of the cluster.
+    """Check that the cluster's last backup is READY, so that its keys survive the deletion of the cluster.
 
     The caller has left the backups that failed a restore test out of `backups`.
     """
@@ -249,6 +249,17 @@ def restorable(cluster: Cluster, backups: Outcome[Sequence[Backup]]) -> Precondi
     newest = newest_ready(backups.value, cluster.cluster_id)
     if newest is None:
         return replace(base, why="all its keys would be lost; a backup that failed a restore test does not count")
+    own_backups = (backup for backup in backups.value if backup.cluster_id == cluster.cluster_id)
+    last = max(newest, *own_backups, key=lambda backup: str(backup.created))
+    if last is not newest:
+        fix = base.fix
+        if last.state is BackupState.PENDING_DELETION:
+            fix = Command("backup undelete", last.backup_id, cluster=None) + ", or " + fix
+        elif last.state is BackupState.CREATE_IN_PROGRESS:
+            fix = "wait until it is READY, or " + fix
+        why = f"keys created after {newest.backup_id} from {newest.created:%Y-%m-%d %H:%M} UTC would be lost"
+        problem = f"the cluster's last backup, {last.backup_id}, is {last.state.upper()}"
+        return replace(base, problem=problem, why=why, fix=fix)
     return replace(base, holds=True, why=f"{newest.backup_id} from {newest.created:%Y-%m-%d %H:%M} UTC")
 
 

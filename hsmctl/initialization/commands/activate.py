@@ -14,7 +14,7 @@ from hsmctl.cli.parameters import CLUSTER_NAME, Rare
 from hsmctl.cli.session import Session
 from hsmctl.cli.verb import verb
 from hsmctl.cluster.rules.takeover import takeover_warning
-from hsmctl.initialization.activation import Activations
+from hsmctl.initialization.activation import SECOND_ADMIN, Activations
 from hsmctl.password.passwords import SINK_HELP
 
 
@@ -39,7 +39,7 @@ from hsmctl.password.passwords import SINK_HELP
     "name",
     cls=Rare,
     metavar="NAME",
-    default="admin2",
+    default=SECOND_ADMIN,
     show_default=True,
     help="Name of the second admin.",
 )

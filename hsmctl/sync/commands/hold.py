@@ -37,12 +37,9 @@ class HoldRow:
     """The user account that set it."""
 
 
-_REASON = click.option("--reason", metavar="TEXT", required=True, help="Reason (logged).")
-
-
 @verb("set", "hsmctl sync hold set cluster-a2b3c4d5e6f --reason 'db-kek is on one HSM only'")
 @click.argument("cluster", type=CLUSTER_NAME)
-@_REASON
+@click.option("--reason", required=True, help="Reason (logged).")
 def put(session: Session, cluster: str, reason: str) -> int:
     """Put a cluster on hold, which blocks removing HSMs or keys, scaling down and migrating.
 
@@ -73,7 +70,7 @@ def _rows(holds: Iterable[Hold], only_cluster: str | None) -> tuple[HoldRow, ...
 
 @verb("release", "hsmctl sync hold release cluster-a2b3c4d5e6f --reason 'all keys are everywhere again'")
 @click.argument("cluster", type=CLUSTER_NAME)
-@_REASON
+@click.option("--reason", metavar="TEXT", required=True, help="Reason (logged).")
 def release(session: Session, cluster: str, reason: str) -> int:
     """Release the hold of a cluster."""
     return session.show_local(RELEASED, _row(session.state_connection.use(ClusterHolds).release(cluster, reason)))

@@ -70,7 +70,10 @@ def only_slot(replica: Replica, slots: Sequence[SlotInfo]) -> SlotInfo:
     if len(slots) == 1:
         return slots[0]
     why = f"configured for this cluster alone, the library should have one slot, but it has: {_slots_text(slots)}"
-    fix = "use a client host whose library has only this cluster, or run there: configure-pkcs11 remove-cluster"
+    fix = (
+        "use a client host whose library has only this cluster, or run there for each cluster that its applications "
+        "do not need: configure-pkcs11 remove-cluster --cluster-id ID"
+    )
     raise UnknownSlot(f"cannot tell which slot is that of {replica.known_cluster_id}", why, fix)
 
 
