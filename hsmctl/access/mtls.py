@@ -243,7 +243,8 @@ class MutualTls(AdminPlans):
             return ()
         effect = "without a trust anchor nobody could connect, not even an admin"
         release = Command("mtls release", cluster=cluster.cluster_id)
-        if not evidence.enforcement and self.connection.stored_login(cluster):
+        login = self.connection.logins.find(cluster)
+        if not evidence.enforcement and login.user and login.is_stored:
             level = list(evidence.failures)[-1]
             what = "cannot check that the only trust anchor is not needed"
             raise Unreachable(what, evidence.failures[level], evidence.hints[level])

@@ -39,7 +39,7 @@ from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import Conflict, Denied, DeviceError, PinRefused, UsageError
 from hsmctl.base.fix import Fix
 from hsmctl.base.polling import Wait
-from hsmctl.base.secret import Secret
+from hsmctl.base.secret import Secret, is_stored
 from hsmctl.base.settings.hints import PASSWORD_SOURCE
 from hsmctl.base.text_format import list_names
 from hsmctl.change.operations import Runner
@@ -49,7 +49,7 @@ from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step
 from hsmctl.change.rules.step_secret import StepSecret
 from hsmctl.change.rules.uses import Uses
 from hsmctl.cluster.change_preconditions import admin_uses
-from hsmctl.connection import Service, is_stored
+from hsmctl.connection import Service
 from hsmctl.host.approval import AdminAccess, Approval
 from hsmctl.host.rules.quorum import QuorumTopic
 from hsmctl.host.rules.user import HsmUser, Role

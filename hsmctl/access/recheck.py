@@ -13,9 +13,10 @@ from collections.abc import Collection, Sequence
 from hsmctl.access.client_checks import ClientChecks
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import HsmctlError
+from hsmctl.base.secret import is_stored
 from hsmctl.base.time_limit import end_of_limit, seconds_left
 from hsmctl.change.rules.plan import Plan
-from hsmctl.connection import Service, is_stored
+from hsmctl.connection import Service
 from hsmctl.host.rules.probe import probe_targets
 from hsmctl.net.probe import NetProbes
 from hsmctl.state.recall import recall_if_readable

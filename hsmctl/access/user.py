@@ -360,7 +360,7 @@ class UserAccounts(AdminPlans):
             password = self.use(Passwords).read_saved(inputs.sink, name, cluster_id)
         else:
             yield f"{name} already exists on some HSMs: using its current password, so that it is the same on all"
-            password = self.connection.secret_for_change(Prompt(PromptKind.CURRENT_PASSWORD, name), cluster_id)
+            password = self.connection.logins.secret_for_change(Prompt(PromptKind.CURRENT_PASSWORD, name), cluster_id)
         yield from self._run_as_admin(
             step, lambda session, approval: session.create_user(name, role, password, approval)
         )
@@ -381,7 +381,7 @@ class UserAccounts(AdminPlans):
             return
         if inputs.current or (operation.changed and self._read_step_user(step) is not None):
             prompt = Prompt(PromptKind.CURRENT_PASSWORD, inputs.name)
-            yield StepSecret(read=partial(self.connection.secret_for_change, prompt, cluster_id), is_new=True)
+            yield StepSecret(read=partial(self.connection.logins.secret_for_change, prompt, cluster_id), is_new=True)
         else:
             yield from self.use(Passwords).new_secrets("", inputs.name, cluster_id)
 

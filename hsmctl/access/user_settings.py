@@ -39,9 +39,9 @@ class UserSettings(Service):
             name: The new user's name.
             place: Where the user's password is stored.
         """
-        source = self.connection.checking_source(cluster.cluster_id, name)
+        source = self.connection.logins.find(cluster.cluster_id, name).source
         if place in (FROM_CONTEXT, ""):
-            is_named = name in self.connection.named_crypto_users(cluster.cluster_id)
+            is_named = name in self.connection.logins.named_users(cluster.cluster_id)
             if place or is_named or name == KMS_USER:
                 return None
             return self._settings(cluster, f"{name} as a crypto user", {"crypto_users": name}, add=True)

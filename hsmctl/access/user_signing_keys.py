@@ -235,7 +235,7 @@ class UserSigningKeys(Service):
         user = MfaInputs.of(step.inputs)
         if user.after_setting:
             return (yield from self.use(PasswordChanges).new_password(step, earlier_results))
-        return self.connection.secret_for_change(
+        return self.connection.logins.secret_for_change(
             Prompt(PromptKind.PASSWORD, user.name), AdminAccess.of(step.inputs).cluster_id
         )
 
@@ -255,7 +255,7 @@ class UserSigningKeys(Service):
             yield from self.use(Passwords).new_secrets(user.sink, user.name, cluster_id)
         else:
             prompt = Prompt(PromptKind.PASSWORD, user.name)
-            yield StepSecret(read=partial(self.connection.secret_for_change, prompt, cluster_id), is_new=True)
+            yield StepSecret(read=partial(self.connection.logins.secret_for_change, prompt, cluster_id), is_new=True)
 
     def _read_step_user(self, step: Step) -> HsmUser:
         access = AdminAccess.of(step.inputs)

@@ -108,7 +108,7 @@ def fill(connection: Connection, form: Form, filled: FieldValues) -> FormAnswer:
     command that makes a plan passes it to the session's `hand_over` and returns without running it.
 
     Typed passwords that a login has refused are forgotten first, so that they are asked for again. Secrets that were
-    entered for this change (`connection.answers`) are forgotten afterwards, unless there is a plan, which still needs
+    entered for this change are forgotten afterwards, unless there is a plan, which still needs
     them.
 
     Raises UsageError if the command refuses the values, and any other HsmctlError that the command raises.
@@ -120,7 +120,7 @@ def fill(connection: Connection, form: Form, filled: FieldValues) -> FormAnswer:
         value == "-" for field in form.fields if field.kind is FieldKind.FILE for value in filled.get(field.name, ())
     ):
         raise UsageError("-", "the terminal UI has no standard input or output", "name a file")
-    connection.passwords.forget_refused()
+    connection.logins.forget_refused()
     command = _find_command(form.path)
     plans = list[Plan]()
     stream = io.TextIOWrapper(io.BytesIO(), encoding="utf-8", newline="\n")
@@ -152,7 +152,7 @@ def fill(connection: Connection, form: Form, filled: FieldValues) -> FormAnswer:
         raise
     finally:
         if not plans:
-            connection.answers.forget()
+            connection.logins.forget_answers()
     if plans:
         return FormAnswer(plan=plans[0])
     stream.seek(0)

@@ -82,8 +82,7 @@ class PlanSecrets:
         """
         refusal = self._read_answers(answers) or self._test_answers(answers)
         if refusal:
-            self._connection.answers.discard(answers.values())
-            self._connection.passwords.discard(answers.values())
+            self._connection.logins.discard(answers.values())
         return refusal
 
     def _read_answers(self, answers: Mapping[SecretQuestion, Secret]) -> RefusedAnswer | None:
@@ -152,9 +151,9 @@ class PlanSecrets:
     def _token_login(self, name: str) -> StepSecret:
         """Return the password of the token with this name as a secret that a login tests."""
         connection = self._connection
-        replica = partial(connection.replica, name, self._operation.plan.cluster_id)
+        replica = partial(connection.replicas.planned, name, self._operation.plan.cluster_id)
         # The test opens the token, which logs in, and does no work on it.
         return StepSecret(
-            read=lambda: connection.login(replica()),
+            read=lambda: connection.logins.get(replica()),
             test=lambda: connection.token_opener.read([replica()], seconds_left(), lambda _, __: None),
         )

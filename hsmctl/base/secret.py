@@ -244,6 +244,11 @@ class Source:
         return self.where[0].partition("#")[2]
 
 
+def is_stored(password: Source | None) -> bool:
+    """Return whether a password can be read without a prompt."""
+    return password is not None and password.kind is not SourceKind.PROMPT
+
+
 def aws_source(text: str) -> Source | None:
     """Return the source that `secretsmanager:NAME` or `ssm:NAME` names; None for any other text."""
     kind, _, name = text.partition(":")

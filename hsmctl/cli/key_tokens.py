@@ -42,7 +42,7 @@ def key_replicas(session: Session, cluster_id: str | None, user: str = "") -> tu
     account = session.account()
     if session.reads_once:
         account.describe_clusters()  # cached for the lookup below and the later check of the library's addresses
-    return session.connection.key_replicas(account.cluster_or_only(cluster_id), user)
+    return session.connection.replicas.for_keys(account.cluster_or_only(cluster_id), user)
 
 
 def use_only_host(session: Session, host: str, replicas: Sequence[Replica], user: str) -> tuple[Replica, ...]:
@@ -75,7 +75,7 @@ def use_only_host(session: Session, host: str, replicas: Sequence[Replica], user
         raise UsageError(
             f"cannot use --client {host}", "the token is not on that host", "name a cluster with --cluster"
         )
-    return connection.key_replicas(connection.account.find_in_any_region(cluster_ids.pop()), user)
+    return connection.replicas.for_keys(connection.account.find_in_any_region(cluster_ids.pop()), user)
 
 
 def token_or_cluster(session: Session, name: str) -> str:

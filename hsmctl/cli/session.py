@@ -21,7 +21,7 @@ from typing import TYPE_CHECKING, TextIO, TypeVar
 from hsmctl.base.cluster_names import ClusterNames
 from hsmctl.base.command import Command, ShellContext
 from hsmctl.base.errors import Conflict, ExitCode, HsmctlError
-from hsmctl.base.secret import Prompt, PromptKind, Secret, Source, SourceKind, read_secret
+from hsmctl.base.secret import Prompt, PromptKind, Secret, Source, SourceKind, is_stored, read_secret
 from hsmctl.base.settings import Context, ContextKind, Flags, Settings
 from hsmctl.base.settings.hints import FILE, PASSWORD_SOURCE, config_set, set_token
 from hsmctl.base.settings.loader import LAB, folders, load, selected_context
@@ -29,7 +29,7 @@ from hsmctl.cli.logs import configure
 from hsmctl.cli.output import Format, Output
 from hsmctl.cli.secret_prompt import AT_TERMINAL, ask, ask_mfa_code
 from hsmctl.cli.view import AnswerOrigin, View
-from hsmctl.connection import Connection, is_stored
+from hsmctl.connection import Connection
 
 if TYPE_CHECKING:
     import click
@@ -375,9 +375,9 @@ class Session:
         """
         connection = self.connection
         if not names and cluster_id is None and not connection.context.conveniences.hsms_are_tokens:
-            return connection.token_replicas()
+            return connection.replicas.tokens()
         if not names:
-            return connection.replicas(connection.account.cluster_or_only(cluster_id))
+            return connection.replicas.of_cluster(connection.account.cluster_or_only(cluster_id))
         return self._find_replicas(cluster_id, names)
 
     def _find_replicas(self, cluster_id: str | None, names: Sequence[str]) -> tuple[Replica, ...]:
@@ -393,17 +393,17 @@ class Session:
         plain_names = [self.place(name) for name in names if "=" not in name]
         replicas: list[Replica] = []
         if connection.context.tokens:
-            replicas += connection.token_replicas()
+            replicas += connection.replicas.tokens()
         missing_names = set(plain_names) - {replica.name for replica in replicas}
         if missing_names and connection.context.conveniences.hsms_are_tokens:
             if cluster_id:
-                replicas += connection.replicas(connection.account.cluster(cluster_id))
+                replicas += connection.replicas.of_cluster(connection.account.cluster(cluster_id))
             else:
                 for cluster in connection.account.clusters():
-                    replicas += connection.replicas(cluster)
+                    replicas += connection.replicas.of_cluster(cluster)
         elif cluster_ids := {name for name in missing_names if name.startswith("cluster-")}:
             for name in sorted(cluster_ids - {replica.cluster_id for replica in replicas}):
-                tokens = connection.key_replicas(connection.account.find_in_any_region(name))
+                tokens = connection.replicas.for_keys(connection.account.find_in_any_region(name))
                 replicas += [token for token in tokens if token.cluster_id]
         elif plain_names and not replicas:
             raise Conflict(
@@ -482,9 +482,9 @@ class Session:
         if not is_stored(connection.context.password):  # a stored one is never typed for a read
             keys[connection.context.user] = "password"
         if connection.context.tokens:
-            for replica in connection.token_replicas():
-                if not is_stored(connection.login_entry(replica).password):
-                    keys[connection.login_name(replica)] = f"tokens.{replica.name}.password"
+            for replica in connection.replicas.tokens():
+                if not connection.logins.find(replica).is_stored:
+                    keys[connection.logins.find(replica).prompt_name] = f"tokens.{replica.name}.password"
         return keys
 
 

@@ -139,7 +139,7 @@ class CertificateNotes(Service):
         """
         if not replica.known_cluster_id:
             return
-        user = self.connection.login(replica).user.lower()
+        user = self.connection.logins.get(replica).user.lower()
 
         def change(earlier: CertificateReading | None) -> CertificateReading:
             """Merge the listing into the earlier reading, and drop deleted certificates for all users.

@@ -38,7 +38,7 @@ from hsmctl.cluster.output_kinds import CA_FILE, CSR_FILE
 from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.cluster.rules.cluster_steps import step_tags
 from hsmctl.cluster.rules.initialization import check_same_ca
-from hsmctl.connection import Service, is_stored
+from hsmctl.connection import Service
 from hsmctl.host.approval import AdminAccess
 from hsmctl.host.rules.client_check import ClientState
 from hsmctl.host.rules.user import ADMIN_NAME, FULL
@@ -118,7 +118,7 @@ class UpSteps(Service):
             raise OperationFailed(f"a cluster named {name} exists", why, "run the same cluster up again to finish it")
         created = yield from create(step, results)
         # Passwords that were typed for the cluster's name now apply to its id.
-        self.connection.carry_answers(name, created["cluster_id"])
+        self.connection.logins.carry_answers(name, created["cluster_id"])
         return created
 
     def _check_restored_ca(self, step: Step, results: StepResults) -> Wait[StepResults]:
@@ -170,8 +170,9 @@ class UpSteps(Service):
         connection = self.connection.with_new_settings(operation.plan.settings)
         context = connection.context_of(cluster)
         new_users = [record.step.inputs["name"] for record in operation.left if record.step.action == UpAction.ADD_USER]
-        if not is_stored(context.password) and context.user.lower() not in new_users:
-            yield StepSecret(read=partial(connection.checking_login, cluster))
+        login = connection.logins.find(cluster)
+        if login.is_named and not login.is_stored and context.user.lower() not in new_users:
+            yield StepSecret(read=partial(connection.logins.get, cluster))
 
     def _admit_clients(self, step: Step, results: StepResults) -> Wait[StepResults]:
         yield "calling AuthorizeSecurityGroupIngress"
@@ -259,7 +260,7 @@ class UpSteps(Service):
             )
         if existing is None:
             # Secrets that were typed for the cluster's name now apply to its id.
-            self.connection.carry_answers(user.cluster, cluster.cluster_id)
+            self.connection.logins.carry_answers(user.cluster, cluster.cluster_id)
             access = AdminAccess(
                 cluster_id=cluster.cluster_id,
                 host=user.host,
@@ -278,7 +279,9 @@ class UpSteps(Service):
             self._forget_refusals(cluster, user.name)
             if not user.sink:
                 password = self.use(Passwords).prompt_for_new(user.name, cluster)
-                self.connection.keep_password(self.connection.context_of(cluster).user, cluster.cluster_id, password)
+                self.connection.logins.keep_password(
+                    self.connection.context_of(cluster).user, cluster.cluster_id, password
+                )
         return {}
 
     def _forget_refusals(self, cluster: Cluster, user: str) -> None:

@@ -86,7 +86,7 @@ class IntegrationChecks(Service):
         """
         try:
             replicas = find_replicas(self.connection, integration.cluster_id, integration.token)
-            context_user = self.connection.login_entry(replicas[0]).user
+            context_user = self.connection.logins.find(replicas[0]).user
             uses_host_pin = (
                 context_user and context_user != integration.crypto_user and integration.product is not Product.ORACLE
             )

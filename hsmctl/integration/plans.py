@@ -15,7 +15,6 @@ from dataclasses import dataclass, field, replace
 from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.base.findings import FindingLevel
 from hsmctl.base.polling import Wait
-from hsmctl.base.settings.entries import TokenEntry
 from hsmctl.change.operations import Playbook, Runner
 from hsmctl.change.rules.operation import OperationFailed, StepResults
 from hsmctl.change.rules.plan import Plan, Precondition, Step
@@ -174,11 +173,10 @@ class IntegrationPlans(Service):
         entry in the context.
         """
         replica = find_replicas(self.connection, options.cluster, options.token)[0]
-        entry = self.connection.login_entry(replica)
         token = "" if replica.is_single_hsm else replica.name
         if (replica.cluster_id or token) == (integration.cluster_id or integration.token):
             return integration
-        user = options.crypto_user or entry.user
+        user = options.crypto_user or self.connection.logins.find(replica).user
         module = options.module
         integration = replace(
             integration, cluster_id=replica.cluster_id, token=token, crypto_user=user, module=module, token_slot=None
@@ -190,7 +188,8 @@ class IntegrationPlans(Service):
                 token_label=integration.name,
                 variables={"SOFTHSM2_CONF": f"{integration.lab_folder}/softhsm2.conf"},
             )
-        if replica.cluster_id or not isinstance(entry, TokenEntry):
+        entry = next((entry for entry in self.context.tokens if entry.name == replica.name), None)
+        if replica.cluster_id or entry is None:
             return integration
         return replace(integration, module=module or entry.module, token_slot=entry.slot)
 

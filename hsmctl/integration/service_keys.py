@@ -74,7 +74,7 @@ def find_replicas(connection: Connection, cluster: str, token: str) -> tuple[Rep
         token: The name of a token in the context, or a cluster id; empty if none was given.
     """
     if connection.context.conveniences.hsms_are_tokens and not token:
-        if hsms := connection.replicas(connection.account.cluster_or_only(cluster or None)):
+        if hsms := connection.replicas.of_cluster(connection.account.cluster_or_only(cluster or None)):
             return hsms
         raise Conflict("no HSM available", "the cluster has no HSM", Command("hsm add", cluster=SAME_CLUSTER))
     context = connection.context
@@ -87,8 +87,8 @@ def find_replicas(connection: Connection, cluster: str, token: str) -> tuple[Rep
     cluster_id = connection.account.cluster_or_only(cluster).cluster_id if cluster else ""
     has_entry = any(entry.cluster == cluster_id for entry in context.tokens)
     if cluster_id and not (has_entry or context.conveniences.hsms_are_tokens):
-        return (connection.replica(cluster_id, cluster_id),)
-    token_replicas = connection.token_replicas()
+        return (connection.replicas.planned(cluster_id, cluster_id),)
+    token_replicas = connection.replicas.tokens()
     candidates = [replica for replica in token_replicas if cluster_id in ("", replica.cluster_id)]
     # The contexts of two operators can have different names for the token of one cluster.
     candidates = [replica for replica in candidates if token in ("", replica.name)] or (candidates if cluster else [])
@@ -139,17 +139,17 @@ def login_of(connection: Connection, replica: Replica, user: str, password_file:
     The context's own user gets its configured password. That of any other user comes from `password_file`, or from a
     prompt if no file is named.
     """
-    context_user = connection.login_entry(replica).user
+    context_user = connection.logins.find(replica).user
     prompt = Prompt(PromptKind.PASSWORD, user)
     if user == context_user:
-        return connection.login(replica)
+        return connection.logins.get(replica)
     if not context_user:
         raise UsageError(f"crypto user {user}", f"{replica.name} has one user, without a name", "omit the user")
     source = Source(SourceKind.FILE, (password_file,))
     if password_file:
-        password = connection.secret(source, prompt, replica.cluster_id)
+        password = connection.logins.secret(source, prompt, replica.cluster_id)
     else:
-        password = connection.secret_for_change(prompt, replica.cluster_id)
+        password = connection.logins.secret_for_change(prompt, replica.cluster_id)
     if password.reveal().startswith(f"{user}:"):
         raise UsageError(prompt, f"it begins with {user}:, which hsmctl adds automatically", "write only the password")
     return Login(user, password)

@@ -20,7 +20,7 @@ from hsmctl.aws.cluster import Cluster
 from hsmctl.aws.cluster_section import section_if_needed
 from hsmctl.base.command import change_commands
 from hsmctl.base.errors import Conflict, Denied, MfaRequired, UsageError
-from hsmctl.base.secret import Prompt, PromptKind, Secret
+from hsmctl.base.secret import Prompt, PromptKind, Secret, is_stored
 from hsmctl.base.settings.hints import FILE
 from hsmctl.change.rules.new_settings import NewSettings
 from hsmctl.change.rules.operation import Operation
@@ -28,7 +28,7 @@ from hsmctl.change.rules.plan import Precondition, Step
 from hsmctl.change.rules.precondition import ONLY_FOR_HSMCTL
 from hsmctl.change.rules.step_secret import StepSecret
 from hsmctl.cluster.approvals import ApprovalRequest, Approvals, fingerprint, registered_keys
-from hsmctl.connection import Service, is_stored
+from hsmctl.connection import Service
 from hsmctl.host.approval import AdminAccess, Approval, SigningKey
 from hsmctl.host.rules.quorum import QuorumTopic, approvers
 from hsmctl.host.rules.user import ADMIN_NAME, HsmUser, Role, check_may_log_in, find
@@ -129,7 +129,7 @@ class Admins(Service):
         from hsmctl.key.signing_keys import SigningKeyOpener  # loads cryptography
 
         prompt = Prompt(PromptKind.PASSPHRASE, place)
-        return self.use(SigningKeyOpener).open(place, lambda: self.connection.secret_for_change(prompt, None))
+        return self.use(SigningKeyOpener).open(place, lambda: self.connection.logins.secret_for_change(prompt, None))
 
     def password(self, access: AdminAccess) -> Secret:
         """Return the password that the admin logs in with.
@@ -139,7 +139,7 @@ class Admins(Service):
         """
         if access.admin_sink:
             return self.use(Passwords).read_saved(access.admin_sink, access.admin, access.cluster_id)
-        return self.connection.secret_for_change(Prompt(PromptKind.PASSWORD, access.admin), access.cluster_id)
+        return self.connection.logins.secret_for_change(Prompt(PromptKind.PASSWORD, access.admin), access.cluster_id)
 
     def read_credentials(self, access: AdminAccess) -> None:
         """Read or prompt for the admin's password and MFA key.

@@ -18,7 +18,7 @@ from hsmctl.base.errors import Conflict, Denied, HsmctlError, Interrupted, Usage
 from hsmctl.base.fanout import run_within
 from hsmctl.base.settings.hints import ADD_CLIENT
 from hsmctl.base.settings.tokens import has_only_tokens
-from hsmctl.connection import Service, is_stored
+from hsmctl.connection import Service
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.key.cluster_keys import matching_reports, token_fingerprint
 from hsmctl.key.keys import Keys, ReplicaListing
@@ -98,12 +98,12 @@ class AllKeyListings(Service):
 
     def _read_password(self, replica: Replica, *, may_prompt: bool) -> None:
         """Read the password of the user who logs in to the token, before the time limit starts."""
-        if not may_prompt and not is_stored(self.connection.login_entry(replica).password):
+        if not may_prompt and not self.connection.logins.find(replica).is_stored:
             why = "the crypto user's password is not stored"
             raise Conflict(
                 f"keys of {replica.cluster_id}", why, self.use(PasswordPlaces).missing_login_hint(replica.cluster_id)
             )
-        self.connection.login(replica)
+        self.connection.logins.get(replica)
 
     def _add_other_users_keys(self, listing: ReplicaListing, deadline: float, *, may_prompt: bool) -> AllKeys:
         """Add the owners and keys that cloudhsm-cli lists. If it fails, other users' keys stay unknown.
@@ -130,7 +130,7 @@ class AllKeyListings(Service):
             reported = self._list_through_cli(replica, deadline, may_prompt=may_prompt, has_login=False)
         if not reported.listed_by:
             raise error
-        user = replica.user or self.connection.login_entry(replica).user
+        user = self.connection.logins.find(replica).user
         inventory = Inventory(keys=_join_listings((), "", reported), taken_at=self.clock.now(), user=user)
         return AllKeys(
             replica=replica,
@@ -155,7 +155,7 @@ class AllKeyListings(Service):
             self._cluster(replica),
             may_prompt=may_prompt,
             deadline=deadline,
-            first=self.connection.login(replica) if has_login else None,
+            first=self.connection.logins.get(replica) if has_login else None,
             only=[replica.user] if replica.user else None,
         )
         return run_within(list_keys, "the client host", clock=self.clock, deadline=deadline + _GRACE_SECONDS)

@@ -90,7 +90,7 @@ class ApprovedSignatures(Service):
         signed_input = signature_input(signing, parts, prehashed=options.prehashed)  # for rsa-pkcs, the DigestInfo
         # The approvers are shown the bare digest, without the DigestInfo's header.
         digest = signed_input.removeprefix(signing.prefix)
-        login = self.connection.login(replica)
+        login = self.connection.logins.get(replica)
         with (
             self.connection.console.open(replica.cluster_id) as console,
             console.login(login, Role.CRYPTO_USER) as session,

@@ -164,7 +164,7 @@ class KeyChange(Service):
             delete_step(key, token, name_for(key), replica.name if key in sole_copies else "") for key in selected
         )
         reports = self._reports(replica, selected, seconds)
-        preconditions = list(owner_checks(reports, self.connection.login(replica).user.lower()))
+        preconditions = list(owner_checks(reports, self.connection.logins.get(replica).user.lower()))
         if scope.cluster_id:
             preconditions.append(self._hold_precondition(scope.cluster_id))
         summary = self.journal.summary()
@@ -371,7 +371,7 @@ class KeyChange(Service):
 
         If cloudhsm-cli names no owner, there is no check, and the HSM itself refuses the change.
         """
-        return owner_checks(self._reports(replica, keys, seconds), self.connection.login(replica).user.lower())
+        return owner_checks(self._reports(replica, keys, seconds), self.connection.logins.get(replica).user.lower())
 
     def _reports(self, replica: Replica, keys: Sequence[Key], seconds: float) -> Sequence[ReportedKey | None]:
         """Return cloudhsm-cli's report on each key, with its owners and the users that it is shared with.

@@ -76,7 +76,7 @@ class ClusterAttributes(Service):
                         for step, report in zip(steps, reports, strict=True)
                         for name, value in attributes_of_inputs(step.inputs).items()
                     )
-                    host_obstacles = key_change_obstacles(console, self.connection.login(replica).user, changes)
+                    host_obstacles = key_change_obstacles(console, self.connection.logins.get(replica).user, changes)
         except HsmctlError as error:
             return steps, (_cli_unavailable(replica, error, steps),)
         available = Precondition(
@@ -91,7 +91,7 @@ class ClusterAttributes(Service):
             replace(step, inputs={**step.inputs, "reference": report.reference, **approval_inputs})
             for step, report in zip(steps, reports, strict=True)
         )
-        ownership_failures = owner_checks(reports, self.connection.login(replica).user.lower())
+        ownership_failures = owner_checks(reports, self.connection.logins.get(replica).user.lower())
         return with_references, (available, *ownership_failures, *failures, *host_obstacles)
 
     def set(
@@ -135,7 +135,7 @@ class ClusterAttributes(Service):
 
         All of this happens in one session without a time limit, because quorum tokens expire with their session.
         """
-        login = self.connection.login(replica)
+        login = self.connection.logins.get(replica)
         with (
             self.connection.console.open(replica.cluster_id) as console,
             console.login(login, Role.CRYPTO_USER) as session,

@@ -57,7 +57,7 @@ class ClusterKeys(Service):
     @contextmanager
     def session(self, replica: Replica, seconds: float) -> Iterator[tuple[CliConsole, CliSession]]:
         """Log in to cloudhsm-cli as the replica's crypto user, on the first client host that answers."""
-        login = self.connection.login(replica)
+        login = self.connection.logins.get(replica)
         with (
             alarm(seconds, time_limit_error),
             self.connection.console.open(replica.cluster_id) as console,

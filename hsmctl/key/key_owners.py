@@ -75,7 +75,7 @@ class KeyOwners(Service):
             name: The key as the operator named it: by label, id, fingerprint, URI or key reference.
             seconds: The time limit for the search.
         """
-        login = self.connection.login(replica)
+        login = self.connection.logins.get(replica)
         user = login.user.lower()
         deadline = self.clock.monotonic() + seconds
         list_keys = partial(self._list_keys, replica.cluster_id, login, name, deadline)

@@ -131,7 +131,7 @@ class Keys(Service):
             listed = self.use(ClusterKeys).list_with_reports(replica, seconds)
             keys = tuple(key for key, _ in listed)
             reports = tuple(report for _, report in listed)
-            inventory = Inventory(keys=keys, taken_at=self.clock.now(), user=self.connection.login(replica).user)
+            inventory = Inventory(keys=keys, taken_at=self.clock.now(), user=self.connection.logins.get(replica).user)
             return ReplicaListing(replica=replica, inventory=inventory, no_library=no_library, reports=reports)
 
     def share_cli_process(self, replicas: Sequence[Replica]) -> AbstractContextManager[None]:
@@ -189,7 +189,7 @@ class Keys(Service):
         if not replicas:
             raise no_hsm_error()
         first_replica = replicas[0]
-        login = self.connection.login(first_replica)
+        login = self.connection.logins.get(first_replica)
         deadline = self.clock.monotonic() + seconds
         journal_fields = {"on": first_replica.name, "cluster_id": first_replica.cluster_id or None}
         with closing(self.use(KeyCoverage).watch(replicas)) as watch, ExitStack() as open_token:

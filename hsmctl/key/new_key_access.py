@@ -61,7 +61,7 @@ class NewKeyAccess(Service):
             raise UsageError("cannot share the key", why, Command("token list", cluster=SAME_CLUSTER))
         if allow_duplicate:
             raise UsageError("--allow-duplicate", "a key that is shared when it is created needs a new name", "omit it")
-        owner = self.connection.login(replica).user.lower()
+        owner = self.connection.logins.get(replica).user.lower()
         with self.use(ClusterKeys).session(replica, seconds_left()) as (console, _session):
             users = console.users()
             connected = len(console.hsms())

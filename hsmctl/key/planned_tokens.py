@@ -53,7 +53,7 @@ class PlannedTokens(Service):
 
     def inputs(self, replica: Replica, token: Token, end: str = "on") -> dict[str, str]:
         """Return the inputs by which a step recognizes this token and its user."""
-        user = self.connection.login(replica).user
+        user = self.connection.logins.get(replica).user
         identity = exact_identity(replica, token)
         client = self.connection.named_hosts.get(replica.cluster_id)
         inputs = TokenInputs(
@@ -90,8 +90,8 @@ class PlannedTokens(Service):
         # `cli_inputs` stores this marker instead of an identity.
         if planned.token == CLI_ADDRESS:
             return Replica.through_cli(planned.name, planned.user or "")
-        replica = self.connection.replica(planned.name, cluster_id or None, planned.chosen_user or "")
-        user = self.connection.login(replica).user
+        replica = self.connection.replicas.planned(planned.name, cluster_id or None, planned.chosen_user or "")
+        user = self.connection.logins.get(replica).user
         if planned.user not in (None, user):
             why = f"the plan was made as user {planned.user or 'no user'}, but the context now uses {user or 'no user'}"
             raise Conflict(f"the user of {replica.name} has changed", why, _RESUME_HINT)

@@ -369,7 +369,9 @@ class KeyReplication(Service):
         }
         # The stored password is looked up by `owner`. No setting is named "ADMIN on CLUSTER", so that forces a prompt.
         owner = route.admin if len(sources) > 1 else f"{route.admin} on {cluster_id}"
-        return Login(route.admin, self.connection.secret_for_change(Prompt(PromptKind.PASSWORD, owner), cluster_id))
+        return Login(
+            route.admin, self.connection.logins.secret_for_change(Prompt(PromptKind.PASSWORD, owner), cluster_id)
+        )
 
     def _crypto_user_login(self, route: Replication, cluster_id: str) -> Login:
         """Return the login of the source's crypto user for the cluster `cluster_id`, which is the source or the clone.
@@ -388,7 +390,7 @@ class KeyReplication(Service):
         Raises UsageError if the context names no crypto user.
         """
         if route.crypto_user:
-            return self.connection.login(Replica.through_cli(cluster_id, route.crypto_user))
+            return self.connection.logins.get(Replica.through_cli(cluster_id, route.crypto_user))
         tokens = {entry.cluster: entry for entry in reversed(self.context.tokens) if entry.user}
         token_entry = tokens.get(route.source)
         if token_entry:
@@ -402,8 +404,8 @@ class KeyReplication(Service):
         elif self._has_own_password(route, cluster_id, user):
             token_entry = None
         if token_entry:
-            return self.connection.login(Replica(name=token_entry.name, cluster_id=token_entry.cluster))
-        return self.connection.login(Replica(name=cluster_id, cluster_id=cluster_id))
+            return self.connection.logins.get(Replica(name=token_entry.name, cluster_id=token_entry.cluster))
+        return self.connection.logins.get(Replica(name=cluster_id, cluster_id=cluster_id))
 
     def _has_own_password(self, route: Replication, cluster_id: str, user: str) -> bool:
         """Return whether the cluster's settings name `user`, and not the source's password."""

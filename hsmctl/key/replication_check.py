@@ -100,8 +100,8 @@ class ReplicationCheck(Service):
         inputs = _CheckInputs.of(step.inputs)
         service = self.use(Keys)
         cluster_id = inputs.to_cluster
-        target = self.connection.replica(inputs.to, cluster_id, inputs.to_chosen_user or "")
-        replicas = self.connection.key_replicas(self.account.cluster(cluster_id), target.user)
+        target = self.connection.replicas.planned(inputs.to, cluster_id, inputs.to_chosen_user or "")
+        replicas = self.connection.replicas.for_keys(self.account.cluster(cluster_id), target.user)
         cluster_replicas = [replica for replica in replicas if replica.cluster_id == cluster_id]
         others = [replica for replica in with_crypto_user(cluster_replicas, target.user) if replica != target]
         yield f"checking {', '.join(replica.name for replica in (target, *others))}"

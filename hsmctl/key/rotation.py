@@ -350,7 +350,7 @@ class KeyRotation(Service):
             what = f"the new key gets the sharing and quorum of {old.identity}"
             unread = Precondition(what=what, holds=False, unknown=True, why=str(error), fix=error.hint)
             return _Access(preconditions=(unread,))
-        owner = self.connection.login(replica).user.lower()
+        owner = self.connection.logins.get(replica).user.lower()
         wanted = access_like(report, owner)
         preconditions = list(unmet_for_rotation(report))
         if wanted.users:

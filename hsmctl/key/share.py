@@ -74,7 +74,7 @@ class KeyShare(Service):
             why = f"only CloudHSM shares keys between users, and {scope.replicas[0].name} names no cluster"
             raise UsageError(f"cannot {wanted.verb} keys", why, Command("token list", cluster=SAME_CLUSTER))
         replica, token, _, selected = self.use(KeyChange).select_keys(scope, choose, seconds)
-        owner = self.connection.login(replica).user.lower()
+        owner = self.connection.logins.get(replica).user.lower()
         shareable = [key for key in selected if key.identity.object_class is not ObjectClass.PUBLIC]
         if not shareable:
             for failure in self.use(KeyChange).owner_checks(replica, selected, seconds):
@@ -160,7 +160,7 @@ class KeyShare(Service):
         inputs = ShareInputs.of(step.inputs)
         shared = step.action == KeyAction.SHARE_KEY
         replica = self.use(PlannedTokens).replica(step.inputs, results.get("cluster_id"))
-        login = self.connection.login(replica)
+        login = self.connection.logins.get(replica)
         yield f"logging in as {login.user}"
         with (
             self.connection.console.open(replica.cluster_id) as console,

@@ -101,7 +101,7 @@ class SigningKeyOpener(Service):
         tokens = self._tokens()
         name = (uri.token or b"").decode(errors="replace")
         if name not in tokens and is_id(name):
-            return self.connection.token(name)
+            return self.connection.replicas.token(name)
         if name not in tokens:
             what = f"no token {name}" if name else "no token in the URI"
             raise Conflict(what, f"the context has: {', '.join(tokens) or 'none'}", "'pkcs11:token=…;object=…'")
@@ -112,5 +112,5 @@ class SigningKeyOpener(Service):
         tokens: dict[str, Replica] = {}
         if self.context.conveniences.hsms_are_tokens:
             for cluster in self.plane.clusters():
-                tokens |= {hsm.name: hsm for hsm in self.connection.replicas(cluster)}
-        return tokens | self.connection.tokens_by_name()
+                tokens |= {hsm.name: hsm for hsm in self.connection.replicas.of_cluster(cluster)}
+        return tokens | self.connection.replicas.tokens_by_name()

@@ -74,7 +74,7 @@ class TransportKeys(Service):
         """Write a reserved name to the journal, before any object has it."""
         user = {}
         if replica.cluster_id:
-            user = {"user": self.connection.login(replica).user}
+            user = {"user": self.connection.logins.get(replica).user}
         self._record("transport-made", replica, name, place=exact_identity(replica, token), **user)
 
     def end(self, replica: Replica, token: Token, name: TransportName) -> int:
@@ -157,7 +157,10 @@ class TransportKeys(Service):
         names: dict[str, TransportName] = {}
         for record in self.journal.summary().records_of("transport-made", "transport-gone"):
             if record.get("kind") == "transport-made":
-                if record["place"] in identities and record.get("user") in (None, self.connection.login(replica).user):
+                if record["place"] in identities and record.get("user") in (
+                    None,
+                    self.connection.logins.get(replica).user,
+                ):
                     names[str(record["id"])] = TransportName.from_id(bytes.fromhex(str(record["id"])))
             elif record.get("kind") == "transport-gone":
                 names.pop(str(record["id"]), None)

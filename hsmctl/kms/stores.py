@@ -531,7 +531,7 @@ class KeyStores(Service):
         return passwords.pop(cluster_id)
 
     def _typed_password(self, cluster_id: str) -> Secret:
-        password = self.connection.secret_for_change(Prompt(PromptKind.PASSWORD, KMS_USER), cluster_id)
+        password = self.connection.logins.secret_for_change(Prompt(PromptKind.PASSWORD, KMS_USER), cluster_id)
         check_kms_password(password.reveal())
         return password
 

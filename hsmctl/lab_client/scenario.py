@@ -160,11 +160,13 @@ class Scenarios(Service):
         spec = step.spec
         hsm_id = self._hsm_id(step.hsm)
         connection = self.connection
-        replicas = (replica for cluster in self.account.clusters() for replica in connection.replicas(cluster))
+        replicas = (
+            replica for cluster in self.account.clusters() for replica in connection.replicas.of_cluster(cluster)
+        )
         replica = next((replica for replica in replicas if replica.name == hsm_id), None)
         if replica is None:
             raise Conflict(f"cannot create a key on {hsm_id}", "no cluster has this HSM", "hsmctl lab status")
-        with connection.tokens.open(replica, connection.login(replica), end_of_limit(self.clock)) as token:
+        with connection.tokens.open(replica, connection.logins.get(replica), end_of_limit(self.clock)) as token:
             if step.if_missing and token.objects.find({"label": spec.label}):
                 return f"{hsm_id} has the key {spec.label.decode()}"
             token.generate(spec)

@@ -129,7 +129,7 @@ class Passwords(Service):
             context = self.connection.context_of(cluster)
             main_user_source = context.password if user == context.user.lower() else None
             source = context.password_source(user) or main_user_source or Source(SourceKind.PROMPT)
-            return self.connection.secret(source, Prompt(PromptKind.PASSWORD, user), cluster)
+            return self.connection.logins.secret(source, Prompt(PromptKind.PASSWORD, user), cluster)
         storage = self.storage(place, user)
         password = storage.read()
         if password is None:
@@ -164,12 +164,15 @@ class Passwords(Service):
 
         Raises UsageError if CloudHSM does not accept it, or the two entries differ.
         """
-        password = self.connection.secret_for_change(Prompt(PromptKind.NEW_PASSWORD, user), cluster)
+        password = self.connection.logins.secret_for_change(Prompt(PromptKind.NEW_PASSWORD, user), cluster)
         check_password(password.reveal())
         if is_placeholder(password.reveal()):
             why = "it is a placeholder, which hsmctl does not set as a password"
             raise UsageError(f"the new password of {user}", why, "choose a strong password")
-        if self.connection.secret_for_change(Prompt(PromptKind.NEW_PASSWORD, user, again=True), cluster) != password:
+        if (
+            self.connection.logins.secret_for_change(Prompt(PromptKind.NEW_PASSWORD, user, again=True), cluster)
+            != password
+        ):
             raise UsageError(f"the new password of {user}", "the two entries do not match", "try again")
         return password
 

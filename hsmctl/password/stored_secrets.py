@@ -14,9 +14,9 @@ from typing import NamedTuple
 
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import HsmctlError
-from hsmctl.base.secret import Prompt, PromptKind, Source
+from hsmctl.base.secret import Prompt, PromptKind, Source, is_stored
 from hsmctl.base.settings.clusters import is_template
-from hsmctl.connection import Service, is_stored
+from hsmctl.connection import Service
 
 
 class StoredSecret(NamedTuple):
@@ -48,7 +48,7 @@ class StoredSecrets(Service):
             # False sorts first: required before optional, then checks before changes. A tie goes to the last.
             secret = min(reversed(secrets), key=lambda candidate: (candidate.is_optional, candidate.is_for_changes))
             try:
-                self.connection.secret(secret.source, Prompt(PromptKind.PASSWORD, secret.owner), None)
+                self.connection.logins.secret(secret.source, Prompt(PromptKind.PASSWORD, secret.owner), None)
                 errors[secret] = None
             except HsmctlError as error:
                 errors[secret] = error

@@ -418,7 +418,9 @@ class PostureChecks(Service):
     def _check_keys(self, cluster: Cluster, deadline: float) -> LintResult:
         """Check the keys of every crypto user against the rules for keys. A password is never asked for."""
         replicas = [
-            replica for replica in self.connection.key_replicas(cluster) if replica.cluster_id == cluster.cluster_id
+            replica
+            for replica in self.connection.replicas.for_keys(cluster)
+            if replica.cluster_id == cluster.cluster_id
         ]
         if not replicas:
             why = "no token of the context belongs to it"

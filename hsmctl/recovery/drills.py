@@ -45,7 +45,7 @@ from hsmctl.cluster.rules.cluster_steps import NewCluster
 from hsmctl.cluster.rules.creation_checks import HSM_TYPE, RETENTION_DAYS, ClusterSubnet
 from hsmctl.cluster.rules.past_drills import DRILL_RECORD_KIND
 from hsmctl.cluster.rules.safety_checks import existing_hsms
-from hsmctl.connection import Service, is_stored
+from hsmctl.connection import Service
 from hsmctl.password.places import PasswordPlaces
 from hsmctl.recovery.drill_client import DrillReader
 from hsmctl.recovery.drill_removal import DrillRemoval
@@ -225,13 +225,13 @@ class Drills(Service):
         Without it the drill could not pass. It is enough that the password is stored, or that the context names the
         user, who is then prompted for it. With `asks`, the password is read or prompted for now.
         """
-        has_stored_password = is_stored(self.connection.checking_source(cluster_id, user))
-        if not has_stored_password and user not in self.connection.named_crypto_users(cluster_id):
+        has_stored_password = self.connection.logins.find(cluster_id, user).is_stored
+        if not has_stored_password and user not in self.connection.logins.named_users(cluster_id):
             why = f"it lists the keys of {user}, whose password the context does not have"
             fix = "say where it is stored: " + self.use(PasswordPlaces).missing_place_command(cluster_id, user)
             raise Conflict(str(manifest), why, fix)
         if asks:
-            self.connection.user_login(cluster_id, user)
+            self.connection.logins.get(cluster_id, user)
 
     def _choose_subnet(self, wanted: str | None, cluster: Cluster | None) -> ClusterSubnet:
         """Return the requested subnet, or else one of the source cluster, or else one from the context."""
@@ -364,9 +364,9 @@ class Drills(Service):
     def _passwords_to_ask(self, step: Step, _: Operation) -> Iterator[StepSecret]:
         """Yield the passwords of the source cluster's crypto users that are not stored and must be prompted for."""
         source = DrillInputs.of(step.inputs).source
-        for user in self.connection.named_crypto_users(source):
-            if not is_stored(self.connection.checking_source(source, user)):
-                yield StepSecret(read=partial(self.connection.user_login, source, user))
+        for user in self.connection.logins.named_users(source):
+            if not self.connection.logins.find(source, user).is_stored:
+                yield StepSecret(read=partial(self.connection.logins.get, source, user))
 
     def _find_recorded_result(self, step: Step, _: StepResults) -> StepResults | None:
         result = self._read_result(step)

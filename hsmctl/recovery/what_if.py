@@ -10,9 +10,10 @@ from collections.abc import Mapping, Sequence
 
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.evidence import Failed, Ok, Outcome
+from hsmctl.base.secret import is_stored
 from hsmctl.cluster.backups import Backups
 from hsmctl.cluster.safety_checks import SafetyChecks
-from hsmctl.connection import Service, is_stored
+from hsmctl.connection import Service
 from hsmctl.net.collect import NetCollector
 from hsmctl.net.endpoints import Endpoints, without_absent_hsms
 from hsmctl.net.expected_clients import ExpectedClients
@@ -122,12 +123,12 @@ class WhatIfs(Service):
         deadline = self.clock.monotonic() + seconds
         context = connection.context_of(cluster)
         if via is None and context.conveniences.hsms_are_tokens and (may_prompt or is_stored(context.password)):
-            readings = tuple(self.use(ReplicaChecks).readings(connection.replicas(cluster), seconds=seconds))
+            readings = tuple(self.use(ReplicaChecks).readings(connection.replicas.of_cluster(cluster), seconds=seconds))
             inventories = inventories_of(readings)
             if all((inventory.total or 0) <= len(inventory.keys) for inventory in inventories):
                 return readings
         levels = {EvidenceLevel.CONTROL}
-        if via != "control" and (connection.named_crypto_users(cluster.cluster_id) or context.passwords):
+        if via != "control" and (connection.logins.named_users(cluster.cluster_id) or context.passwords):
             levels = set(EvidenceLevel)
         return (
             self.use(EvidenceChecks).check(cluster, frozenset(levels), None, deadline, may_prompt=may_prompt).evidence

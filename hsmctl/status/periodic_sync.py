@@ -18,7 +18,7 @@ from hsmctl.base.errors import HsmctlError, UsageError
 from hsmctl.base.fanout import run_within
 from hsmctl.base.settings.hints import ADD_CLIENT
 from hsmctl.base.time_limit import end_of_limit
-from hsmctl.connection import Connection, Service, is_stored
+from hsmctl.connection import Connection, Service
 from hsmctl.password.places import PasswordPlaces
 from hsmctl.state.recall import recall
 from hsmctl.status.rules.key_check import needs_key_check
@@ -98,7 +98,7 @@ class PeriodicSyncChecks(Service):
         now = self.clock.now()
         long_ago = now - max(timedelta(days=1), every)
         memory = recall(self.connection.history, cluster.cluster_id, now)
-        users = self._stored_users(cluster) or self.connection.named_crypto_users(cluster.cluster_id)
+        users = self._stored_users(cluster) or self.connection.logins.named_users(cluster.cluster_id)
         checks = [memory.last_sufficient_check(user) for user in users or ("",)]
         listed_at = min(check.at if check and check.at < now + every else long_ago for check in checks)
         return now - max(self._attempts.get(cluster.cluster_id, long_ago), listed_at)
@@ -111,7 +111,7 @@ class PeriodicSyncChecks(Service):
         """
         if not self.connection.host_names(cluster):
             raise UsageError("it has no client host", hint=ADD_CLIENT)
-        named_users = self.connection.named_crypto_users(cluster.cluster_id)
+        named_users = self.connection.logins.named_users(cluster.cluster_id)
         if not (named_users or self._needs_no_login(cluster, deadline)):
             hint = self.connection.use(PasswordPlaces).missing_login_hint(cluster.cluster_id)
             raise UsageError("it has no crypto user with a password", hint=hint)
@@ -134,5 +134,5 @@ class PeriodicSyncChecks(Service):
 
     def _stored_users(self, cluster: Cluster) -> list[str]:
         """Return the crypto users that the cluster's settings name, if their passwords are stored."""
-        users = self.connection.named_crypto_users(cluster.cluster_id)
-        return [user for user in users if is_stored(self.connection.checking_source(cluster.cluster_id, user))]
+        users = self.connection.logins.named_users(cluster.cluster_id)
+        return [user for user in users if self.connection.logins.find(cluster.cluster_id, user).is_stored]

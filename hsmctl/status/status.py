@@ -254,7 +254,7 @@ class StatusChecks(Service):
         users = [subject.name for subject in subjects if subject.topic is Topic.LOGIN]
 
         def look_up(user: str) -> StoredPassword:
-            source = self.connection.checking_source(cluster_id, user)
+            source = self.connection.logins.find(cluster_id, user).source
             return self.use(PasswordPlaces).stored_password(facts.cluster, user, source)
 
         outcomes = fan_out(users, look_up, clock=self.clock, deadline=deadline)

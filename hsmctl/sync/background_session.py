@@ -59,7 +59,7 @@ class BackgroundSession:
         self._questions: queue.SimpleQueue[Callable[[CliSession], None] | None] = queue.SimpleQueue()
         self._end: Future[None] = Future()
         self._error: Exception = with_likely_cause(time_limit_error())
-        serve = partial(self._serve, connection.console, connection.login(replica))
+        serve = partial(self._serve, connection.console, connection.logins.get(replica))
         self._thread = FanOut([replica.cluster_id], serve, connection.clock)
 
     def log_in(self) -> None:

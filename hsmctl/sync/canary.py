@@ -113,7 +113,9 @@ class Canaries(Service):
         """
         if self.context.conveniences.sample_keys:
             return
-        with self.connection.tokens.open(replica, self.connection.login(replica), end_of_limit(self.clock)) as token:
+        with self.connection.tokens.open(
+            replica, self.connection.logins.get(replica), end_of_limit(self.clock)
+        ) as token:
             inventory = token.inventory()
         identities = (key.identity for key in inventory.keys if key.identity.object_class not in _VISIBLE_TO_ALL_USERS)
         other_objects = sum(not identity.label.startswith(LABEL.encode()) for identity in identities)
@@ -135,7 +137,7 @@ class Canaries(Service):
         """
         identity = Identity(ObjectClass.SECRET, secrets.token_bytes(8), f"{LABEL}{secrets.token_hex(8)}".encode())
         spec = KeySpec(kind=KeyKind.AES, size="256", label=identity.label, key_id=identity.key_id)
-        login = self.connection.login(origin)
+        login = self.connection.logins.get(origin)
         began = self.clock.monotonic()
         location = {"on": origin.name, "place": origin.cluster_id or origin.name, "crypto_user": login.user.lower()}
         self.journal.append(_INTENDED, {"label": identity.label.hex(), "id": identity.key_id.hex(), **location})
@@ -195,7 +197,7 @@ class Canaries(Service):
         a token outside a cluster.
         """
         # Older records have no place and no user. Another user does not see the key, and would call it gone.
-        users = {None, *(self.connection.login(replica).user.lower() for replica in replicas)}
+        users = {None, *(self.connection.logins.get(replica).user.lower() for replica in replicas)}
         places = {None, *(replica.cluster_id or replica.name for replica in replicas)}
         return [
             _journaled_identity(record)
@@ -216,7 +218,7 @@ class Canaries(Service):
         for replica in replicas:
             try:
                 halfway = (self.clock.monotonic() + end) / 2  # one that hangs leaves time for the others
-                with self.connection.tokens.open(replica, self.connection.login(replica), halfway) as token:
+                with self.connection.tokens.open(replica, self.connection.logins.get(replica), halfway) as token:
                     for key in _find_if_unique(identity, KeySearch.for_token(token)):
                         existed = True
                         token.objects.destroy(key)

@@ -112,9 +112,9 @@ class KnownTarget:
     def replicas(self, names: Sequence[str], *, all_tokens: bool) -> tuple[Replica, ...]:
         """Return the replicas with these names, or all without names. Refuse a cluster without an HSM."""
         if all_tokens or self.known_cluster is None:
-            replicas = self.connection.token_replicas()
+            replicas = self.connection.replicas.tokens()
         else:
-            replicas = self.connection.key_replicas(self.known_cluster)
+            replicas = self.connection.replicas.for_keys(self.known_cluster)
         if not replicas:
             fix = Command("hsm list", cluster=SAME_CLUSTER)
             raise Conflict("the keys cannot be read", "the cluster has no ACTIVE HSM", fix)

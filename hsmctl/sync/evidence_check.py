@@ -530,10 +530,10 @@ class EvidenceChecks(Service):
     def _add_enforcement(self, evidence: ClusterEvidence, console: CliConsole, *, may_prompt: bool) -> ClusterEvidence:
         """Add whether mTLS is enforced, if the context has a crypto user."""
         try:
-            read_login = self.connection.checking_login if may_prompt else self.connection.stored_login
-            login = read_login(evidence.cluster_id)
-            if login is None:
+            setting = self.connection.logins.find(evidence.cluster_id)
+            if not setting.is_named or not (may_prompt or setting.is_stored):
                 return _add_failure(evidence, EvidenceLevel.LOGIN, HsmctlError("the context has no crypto user"))
+            login = self.connection.logins.get(evidence.cluster_id)
             with console.login(login, Role.CRYPTO_USER) as session:
                 return replace(evidence, as_user=login.user, enforcement=session.enforcement())
         except Denied as error:
@@ -631,7 +631,7 @@ class EvidenceChecks(Service):
 
     def _add_denial(self, evidence: ClusterEvidence, user: str, error: HsmctlError) -> ClusterEvidence:
         """Add the reason why a crypto user could not log in, and where its password is stored."""
-        source = self.connection.checking_source(evidence.cluster_id, user)
+        source = self.connection.logins.find(evidence.cluster_id, user).source
         stored = StoredPassword(user=user.lower())
         with suppress(HsmctlError):  # it only completes the advice
             stored = self.use(PasswordPlaces).stored_password(

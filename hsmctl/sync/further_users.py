@@ -227,7 +227,7 @@ class FurtherUsers:
         left_out = self._listings.empty_listing(cluster_id)
         for user in self._configured_further_users(cluster_id) if self._reads_others else ():
             try:
-                logins.append(self._connection.user_login(cluster_id, user))
+                logins.append(self._connection.logins.get(cluster_id, user))
             except Interrupted:
                 raise
             except HsmctlError as error:
@@ -236,7 +236,7 @@ class FurtherUsers:
 
     def _configured_further_users(self, cluster_id: str) -> list[str]:
         own_users = self._own_users_of(cluster_id)
-        return [user for user in self._connection.named_crypto_users(cluster_id) if user not in own_users]
+        return [user for user in self._connection.logins.named_users(cluster_id) if user not in own_users]
 
     def _own_users_of(self, cluster_id: str) -> set[str]:
         """Return the users that the cluster's replicas log in as anyway."""

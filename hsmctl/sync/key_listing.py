@@ -27,7 +27,7 @@ from hsmctl.base.progress import Activity, record_activity
 from hsmctl.base.time_limit import answer_timeout, end_of_limit
 from hsmctl.cluster.audit_logs import AuditLogs, LogRequest
 from hsmctl.cluster.rules.count_gaps import latest_hsm_counts, select_recent
-from hsmctl.connection import Service, is_stored
+from hsmctl.connection import Service
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import KMS_USER, HsmUser, Role, check_may_log_in, find
 from hsmctl.password.places import PasswordPlaces
@@ -130,7 +130,7 @@ class KeyListings(Service):
             first: A login to use first; by default the context's own user comes first.
             only: If given, all other users are left out, apart from `first`.
         """
-        configured_users = self.connection.named_crypto_users(cluster_id)
+        configured_users = self.connection.logins.named_users(cluster_id)
         owners = [user.name for user in users if user.may_own_keys]
         mfa_users = [user.name for user in users if user.may_own_keys and user.mfa and user.healthy]
         supplied_logins = {first.user.lower(): first} if first else {}
@@ -157,7 +157,7 @@ class KeyListings(Service):
                     left_out = replace(left_out, errors={**left_out.errors, name: error})
                 continue
             try:
-                logins.append(supplied_logins.get(name) or self.connection.user_login(cluster_id, name))
+                logins.append(supplied_logins.get(name) or self.connection.logins.get(cluster_id, name))
             except Interrupted:
                 raise
             except HsmctlError as error:
@@ -177,10 +177,10 @@ class KeyListings(Service):
 
         Errors are ignored here, because the listing reports them later.
         """
-        for name in self.connection.named_crypto_users(cluster_id):
-            if not is_stored(self.connection.checking_source(cluster_id, name)):
+        for name in self.connection.logins.named_users(cluster_id):
+            if not self.connection.logins.find(cluster_id, name).is_stored:
                 try:
-                    self.connection.user_login(cluster_id, name)
+                    self.connection.logins.get(cluster_id, name)
                 except Interrupted:
                     raise
                 except HsmctlError as error:
@@ -329,7 +329,7 @@ class KeyListings(Service):
             return UnlistedUser(user=name, reason=UnlistedReason.NOT_ASKED, why="only other users were to be listed")
         if name == KMS_USER and not is_named:
             return UnlistedUser(user=name, reason=UnlistedReason.KMS, why="KMS manages its password")
-        if is_stored(self.connection.checking_source(cluster_id, name)) or (is_named and may_prompt):
+        if self.connection.logins.find(cluster_id, name).is_stored or (is_named and may_prompt):
             return None
         command = self.use(PasswordPlaces).missing_place_command(cluster_id, name)
         fix = f"say where the password of {name} is stored: " + command

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
-from hsmctl.connection import Connection, is_stored
+from hsmctl.connection import Connection
 from hsmctl.host.rules.user import KMS_USER
 from hsmctl.password.places import PasswordPlaces
 
@@ -22,9 +22,7 @@ def password_command(connection: Connection, cluster_id: str, owners: Collection
     Args:
         owners: The crypto users whose keys could not be listed.
     """
-    users = [
-        user for user in sorted({*owners} - {KMS_USER}) if not is_stored(connection.checking_source(cluster_id, user))
-    ]
+    users = [user for user in sorted({*owners} - {KMS_USER}) if not connection.logins.find(cluster_id, user).is_stored]
     if not users or not connection.context_of(cluster_id).user:
         return ""
     return connection.use(PasswordPlaces).missing_place_command(cluster_id, *users)

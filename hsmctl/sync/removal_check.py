@@ -20,6 +20,7 @@ from hsmctl.aws.cluster import Cluster
 from hsmctl.base.command import SAME_CLUSTER, Command, join_text
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.progress import PROGRESS
+from hsmctl.base.secret import is_stored
 from hsmctl.base.text_format import pluralize
 from hsmctl.base.time_limit import end_of_limit, seconds_left
 from hsmctl.change.operations import Playbook
@@ -30,7 +31,7 @@ from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.cluster.rules.hsm_steps import remaining_deletions
 from hsmctl.cluster.rules.safety_checks import awaiting_new_counts, has_keys
 from hsmctl.cluster.safety_checks import Waivers
-from hsmctl.connection import Service, is_stored
+from hsmctl.connection import Service
 from hsmctl.host.rules.user import HsmUser
 from hsmctl.state.recall import recall
 from hsmctl.state.rules.observation import Observation, StoredFinding, Topic

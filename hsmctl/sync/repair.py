@@ -290,13 +290,11 @@ class KeyRepair(Service):
 
     def _login(self, inputs: _ClusterInputs) -> Login:
         """Return the login of the key's owner: the user in the inputs, or else the context's crypto user."""
-        if inputs.crypto_user:
-            return self.connection.user_login(inputs.cluster_id, inputs.crypto_user)
-        login = self.connection.checking_login(inputs.cluster_id)
-        if login is None:
+        logins = self.connection.logins
+        if not inputs.crypto_user and not logins.find(inputs.cluster_id).is_named:
             hint = self.use(PasswordPlaces).missing_login_hint(inputs.cluster_id)
             raise Denied("cannot log in to the cluster", "the context has no crypto user", hint)
-        return login
+        return logins.get(inputs.cluster_id, inputs.crypto_user or "")
 
     def _build_plan(
         self, cluster: Cluster, access: AdminAccess, key: ReportedKey, repair: Step, owner: str | None

@@ -140,7 +140,7 @@ class ReplicaChecks(Service):
 
         Call it before the time limit starts, so that a prompt or a keyring is asked only once.
         """
-        return {replica.name: self.connection.login(replica) for replica in replicas if not replica.absent}
+        return {replica.name: self.connection.logins.get(replica) for replica in replicas if not replica.absent}
 
     def read(
         self,

@@ -95,7 +95,7 @@ def _token_kinds(situation: FormSituation) -> list[KeyKind]:
         return []
     connection = situation.connection
     try:
-        replicas = [connection.token(name)]
+        replicas = [connection.replicas.token(name)]
         facts = connection.token_opener.read(replicas, answer_timeout(), lambda _, token: token.objects.describe())
     except HsmctlError:  # the command names the cause
         return []

@@ -93,7 +93,7 @@ class CommandRunner:
         ):  # reloading the tab alone would leave the status outdated
             screen.hsmctl_app.look(afresh=True)
         if command.name in (REFRESH.name, CHECK.name):
-            screen.session.connection.passwords.forget_refused()
+            screen.session.connection.logins.forget_refused()
         if command.changes or command.form:
             # Cancel any pending move of the cursor, so that the command acts on the row that the user saw.
             screen.table.keep_selection()

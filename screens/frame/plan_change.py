@@ -142,7 +142,7 @@ async def confirm_and_apply(
         return False
     finally:
         # Drop the secrets that the connection has remembered while the plan was made.
-        session.connection.answers.forget()
+        session.connection.logins.forget_answers()
     if confirmed_plan is None or not await changes_allowed(session, window):
         screen.notify(CANCELLED)
         return False
@@ -255,7 +255,7 @@ class _Review:
         from hsmctl.app import forms
 
         connection = self._session.connection
-        connection.passwords.forget_refused()
+        connection.logins.forget_refused()
         variants = [with_warnings(connection, self._with_saving(make()))]
         if choice := client_choice(connection, variants[0]):
             variants = [choice.updating]

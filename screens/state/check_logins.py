@@ -8,9 +8,9 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from hsmctl.base.secret import SourceKind
+from hsmctl.base.secret import SourceKind, is_stored
 from hsmctl.base.settings.clients import has_client_host
-from hsmctl.connection import Connection, is_stored
+from hsmctl.connection import Connection
 
 if TYPE_CHECKING:
     from hsmctl.aws.cluster import Cluster
@@ -24,7 +24,7 @@ def needs_typed_password(connection: Connection, cluster: Cluster) -> bool:
     A *source* is the setting that says where a password comes from. It `is_stored` if it exists and is not a prompt.
     """
     cluster_id = cluster.cluster_id
-    sources = [connection.checking_source(cluster_id, user) for user in connection.named_crypto_users(cluster_id)]
+    sources = [connection.logins.find(cluster_id, user).source for user in connection.logins.named_users(cluster_id)]
     sources += [token.password for token in connection.context_of(cluster).tokens]
     return not all(map(is_stored, sources))
 

@@ -228,7 +228,7 @@ def list_keys(connection: Connection, cluster: Cluster, check: SyncCheck) -> Rep
     Raises:
         HsmctlError: no token answered.
     """
-    replicas = connection.key_replicas(cluster)
+    replicas = connection.replicas.for_keys(cluster)
     names_with_problems = check.judgement.reasons if check.judgement else ()
     candidates = [replica for replica in replicas if replica.cluster_id == cluster.cluster_id]
     candidates = candidates or [replica for replica in replicas if not replica.cluster_id]
@@ -247,7 +247,7 @@ def list_token_keys(connection: Connection, name: str) -> ReplicaListing:
     Raises:
         HsmctlError: it did not answer.
     """
-    return connection.use(Keys).list([connection.token(name)], seconds=seconds_left())
+    return connection.use(Keys).list([connection.replicas.token(name)], seconds=seconds_left())
 
 
 def read_reports(connection: Connection, listing: ReplicaListing) -> CliListing:
@@ -258,7 +258,7 @@ def read_reports(connection: Connection, listing: ReplicaListing) -> CliListing:
     """
     cluster_id = listing.replica.cluster_id
     listings = connection.use(KeyListings)
-    login = connection.login(listing.replica)
+    login = connection.logins.get(listing.replica)
     began = connection.clock.now()
     with connection.console.open(cluster_id) as console:
         connected = len(console.hsms())

@@ -27,7 +27,7 @@ class LabSession(ContextSession):
 
     def __init__(self, connection: Connection, publish: Callable[[FleetState], None]) -> None:
         super().__init__(connection, publish)
-        connection.known_password = self._known_password
+        connection.logins.known_password = self._known_password
 
     def _known_password(self, cluster_id: str, user: str) -> Source | None:
         from hsmctl.lab_client.lab_passwords import LabPasswords

@@ -15,8 +15,9 @@ from hsmctl.screens.state.background_threads import call
 from hsmctl.screens.state.context_session import ShownToken
 
 from hsmctl.base.errors import Denied
+from hsmctl.base.secret import is_stored
 from hsmctl.base.time_limit import seconds_left
-from hsmctl.connection import Connection, is_stored
+from hsmctl.connection import Connection
 from hsmctl.token.rules.mechanism import TokenFacts
 
 
@@ -65,7 +66,7 @@ class TokenReader:
 
 
 def _describe_token(connection: Connection, name: str) -> TokenFacts:
-    replicas = [connection.token(name)]
+    replicas = [connection.replicas.token(name)]
     return connection.token_opener.read(
         replicas, seconds_left(), lambda _, token: token.objects.describe(only_to_show=True)
     )

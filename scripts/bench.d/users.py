@@ -35,7 +35,7 @@ def warm_up() -> None:
     """Make the lab's HSMs read the files that were moved."""
     connection = Connection(load(Flags()), ask=sys.exit)
     cluster_id = connection.account.cluster_or_only(None).cluster_id
-    login = connection.user_login(cluster_id, USERS[0])
+    login = connection.logins.get(cluster_id, USERS[0])
     with connection.console.open(cluster_id) as console, console.login(login, Role.CRYPTO_USER) as session:
         session.keys({"label": "none"})
 

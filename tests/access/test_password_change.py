@@ -682,6 +682,6 @@ def test_a_change_reads_the_password_of_the_contexts_user_from_its_command(tmp_p
     vault = Vault(tmp_path, "file")
     command = Source(SourceKind.COMMAND, ("echo", LEAKED))
     vault.context = replace(vault.context, user="crypto_user", password=command, passwords={})
-    assert vault.connect().secret_for_change(Prompt(PromptKind.PASSWORD, "crypto_user"), world.CLUSTER) == Secret(
-        LEAKED
-    )
+    assert vault.connect().logins.secret_for_change(
+        Prompt(PromptKind.PASSWORD, "crypto_user"), world.CLUSTER
+    ) == Secret(LEAKED)

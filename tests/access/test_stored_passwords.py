@@ -337,4 +337,4 @@ def test_a_tokens_secret_is_compared_with_its_user_whatever_a_prompt_would_say()
     outside.aws.client = lambda *_: stored
     tokens = tuple(TokenEntry(name=name, module="/x.so", user="ops", password=aws_source("ssm:/ops")) for name in "ab")
     connection = outside.hsmctl(Context(name="p", tokens=tokens))
-    assert connection.login(connection.token("a")).password.reveal() == "s3cret-pw"
+    assert connection.logins.get(connection.replicas.token("a")).password.reveal() == "s3cret-pw"

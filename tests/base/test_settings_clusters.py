@@ -134,10 +134,10 @@ def test_each_cluster_is_logged_in_to_with_its_own_password(tmp_path):
         (tmp_path / f"{name}.pin").write_text(f"pin-of-{name}")
     connection = connection_with_two_clusters(context_from(tmp_path))
     for cluster_id, name in ((ORDERS, "orders"), (STAGING, "staging")):
-        assert connection.stored_login(cluster_id).password == Secret(f"pin-of-{name}")
-        assert connection.login(Replica(name="hsm-1", cluster_id=cluster_id)).password == Secret(f"pin-of-{name}")
+        assert connection.logins.get(cluster_id).password == Secret(f"pin-of-{name}")
+        assert connection.logins.get(Replica(name="hsm-1", cluster_id=cluster_id)).password == Secret(f"pin-of-{name}")
     with pytest.raises(UsageError, match="which cluster"):
-        connection.login(Replica(name="elsewhere"))
+        connection.logins.get(Replica(name="elsewhere"))
 
 
 def test_a_typed_password_is_asked_for_once_for_each_cluster():
@@ -146,9 +146,9 @@ def test_a_typed_password_is_asked_for_once_for_each_cluster():
         world.lab_context(), lambda prompt: prompts.append(prompt) or Secret(prompt)
     )
     for cluster_id in (ORDERS, STAGING, ORDERS, STAGING):
-        connection.checking_login(cluster_id)
-        connection.login(Replica(name="hsm-1", cluster_id=cluster_id))
-        connection.secret_for_change(Prompt(PromptKind.PASSWORD, "admin"), cluster_id)
+        connection.logins.get(cluster_id)
+        connection.logins.get(Replica(name="hsm-1", cluster_id=cluster_id))
+        connection.logins.secret_for_change(Prompt(PromptKind.PASSWORD, "admin"), cluster_id)
     assert prompts == [
         "password of crypto_user",
         "password of admin",
@@ -215,10 +215,10 @@ def test_a_password_typed_before_a_cluster_existed_is_used_for_that_cluster_alon
     typed = iter(("for orders", "for staging"))
     connection = connection_with_two_clusters(world.lab_context(), lambda _: Secret(next(typed)))
     prompt = Prompt(PromptKind.NEW_PASSWORD, "app")
-    connection.secret_for_change(prompt, "orders")
-    connection.carry_answers("orders", ORDERS)
-    assert connection.secret_for_change(prompt, STAGING) == Secret("for staging")
-    assert connection.secret_for_change(prompt, ORDERS) == Secret("for orders")
+    connection.logins.secret_for_change(prompt, "orders")
+    connection.logins.carry_answers("orders", ORDERS)
+    assert connection.logins.secret_for_change(prompt, STAGING) == Secret("for staging")
+    assert connection.logins.secret_for_change(prompt, ORDERS) == Secret("for orders")
 
 
 def test_no_password_is_saved_under_a_name_with_the_placeholder(tmp_path):

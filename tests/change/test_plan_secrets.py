@@ -56,7 +56,7 @@ def test_the_operation_asks_for_nothing_more(tmp_path: Path, command, values, pr
     answers = _answers(secrets)
     assert [question.prompt for question in answers] == prompts
     assert secrets.accept(answers) is None
-    connection.answers.forget()  # as the end of any other command does
+    connection.logins.forget_answers()  # as the end of any other command does
     list(connection.operations.apply(plan, secrets.playbook))
     assert connection.operations.all()[-1].state == "finished"
 

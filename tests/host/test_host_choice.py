@@ -281,4 +281,4 @@ def test_a_host_that_does_not_fit_is_refused(world, words, why):
 def test_the_next_entry_is_used_if_a_library_reaches_no_hsm(world):
     world.tokens.errors["on-app1"] = NotInitialized("on-app1 refused", "CKR_GENERAL_ERROR")
     connection = world.hsmctl(replace(CONTEXT, tokens=ENTRIES))
-    assert connection.token_opener.change(connection.token_replicas(), 30, lambda token, _: token.name) == "on-app2"
+    assert connection.token_opener.change(connection.replicas.tokens(), 30, lambda token, _: token.name) == "on-app2"

@@ -312,4 +312,4 @@ def test_an_entry_without_a_cluster_wins_only_if_its_library_serves_it(tmp_path,
     library.point(address)
     connection = library.world.hsmctl(library.context)
     connection.clock = library.clock
-    assert [replica.name for replica in connection.key_replicas(three_hsms())] == [token]
+    assert [replica.name for replica in connection.replicas.for_keys(three_hsms())] == [token]

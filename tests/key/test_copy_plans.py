@@ -45,7 +45,9 @@ class FixedTokens(FakeTokens):
 def looked_for(tokens: FakeTokens) -> StepResults | None:
     """The result of resuming the key's copy."""
     tokens.replicate = False
-    copy = connected(tokens=tokens, replica=lambda name, *_: {"here": HERE, "there": THERE}[name]).use(KeyCopy)
+    connection = connected(tokens=tokens)
+    connection.replicas.planned = lambda name, *_: {"here": HERE, "there": THERE}[name]
+    copy = connection.use(KeyCopy)
     look = copy.runners[KeyAction.COPY_KEY].look
     assert look is not None
     return look(copy_step(WHOLE, "whole", CopyEnd(replica=HERE), CopyEnd(replica=THERE), {}), {})

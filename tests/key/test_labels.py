@@ -222,7 +222,7 @@ class OneToken(Cluster):
 
     def scope(self):
         return ChangeScope(
-            replicas=self.hsmctl(self.context).token_replicas(), cluster_id=CLUSTER, account="", region=""
+            replicas=self.hsmctl(self.context).replicas.tokens(), cluster_id=CLUSTER, account="", region=""
         )
 
 

@@ -28,7 +28,7 @@ def test_readings_keep_the_requested_order() -> None:
     here.tokens.errors[world.HSMS[1]] = Unreachable("hsm-b", "frozen")
     hsmctl = here.hsmctl()
     report = hsmctl.use(ReplicaChecks).check(
-        hsmctl.replicas(hsmctl.account.cluster_or_only(None)), Memory(), seconds=10
+        hsmctl.replicas.of_cluster(hsmctl.account.cluster_or_only(None)), Memory(), seconds=10
     )
 
     assert [reading.replica.name for reading in report.readings] == list(world.HSMS)
@@ -42,7 +42,7 @@ def test_an_hsm_being_created_is_reported() -> None:
     cluster = world.three_hsms()
     joining = replace(cluster.hsms[0], state=HsmState.CREATE_IN_PROGRESS)
     report = hsmctl.use(ReplicaChecks).check(
-        hsmctl.replicas(replace(cluster, hsms=(joining, *cluster.hsms[1:]))), Memory(), seconds=10
+        hsmctl.replicas.of_cluster(replace(cluster, hsms=(joining, *cluster.hsms[1:]))), Memory(), seconds=10
     )
 
     assert report.verdict is SyncVerdict.INCOMPLETE
@@ -55,7 +55,7 @@ def test_the_keys_of_the_first_answering_replica_are_listed() -> None:
     here = world.World()
     here.tokens.errors[world.HSMS[0]] = Unreachable("hsm-a", "down")
     hsmctl = here.hsmctl()
-    listing = hsmctl.use(Keys).list(hsmctl.replicas(hsmctl.account.cluster_or_only(None)), seconds=10)
+    listing = hsmctl.use(Keys).list(hsmctl.replicas.of_cluster(hsmctl.account.cluster_or_only(None)), seconds=10)
 
     assert listing.replica.name == world.HSMS[1]
     assert len(listing.inventory.keys) == len(here.keys)
@@ -66,7 +66,7 @@ def test_listing_fails_with_the_last_error() -> None:
     here.tokens.errors = {name: Unreachable(name, "down") for name in world.HSMS}
     hsmctl = here.hsmctl()
     with pytest.raises(Unreachable, match=world.HSMS[2]):
-        hsmctl.use(Keys).list(hsmctl.replicas(hsmctl.account.cluster_or_only(None)), seconds=10)
+        hsmctl.use(Keys).list(hsmctl.replicas.of_cluster(hsmctl.account.cluster_or_only(None)), seconds=10)
     with pytest.raises(Conflict):
         hsmctl.use(Keys).list((), seconds=10)
 
@@ -76,7 +76,7 @@ def test_a_refused_pin_is_not_tried_on_the_next_replica() -> None:
     here.tokens.errors = {name: Denied(name, "PIN refused") for name in world.HSMS}
     hsmctl = here.hsmctl()
     with pytest.raises(Denied, match=world.HSMS[0]):
-        hsmctl.use(Keys).list(hsmctl.replicas(hsmctl.account.cluster_or_only(None)), seconds=10)
+        hsmctl.use(Keys).list(hsmctl.replicas.of_cluster(hsmctl.account.cluster_or_only(None)), seconds=10)
 
 
 def test_a_used_label_on_any_replica_is_found_first() -> None:
@@ -85,13 +85,13 @@ def test_a_used_label_on_any_replica_is_found_first() -> None:
     spec = KeySpec(kind=KeyKind.AES, size="256", label=b"twin", key_id=b"\x99")
     hsmctl = here.hsmctl()
     with pytest.raises(Conflict, match=world.HSMS[2]):
-        hsmctl.use(Keys).generate(hsmctl.replicas(hsmctl.account.cluster_or_only(None)), spec, seconds=3)
+        hsmctl.use(Keys).generate(hsmctl.replicas.of_cluster(hsmctl.account.cluster_or_only(None)), spec, seconds=3)
     assert [record["kind"] for record in here.journal.records()] == []
 
 
 def test_a_new_key_is_checked_on_every_replica() -> None:
     hsmctl = world.hsmctl()
-    made = hsmctl.use(Keys).generate(hsmctl.replicas(hsmctl.account.cluster_or_only(None)), SPEC, seconds=10)
+    made = hsmctl.use(Keys).generate(hsmctl.replicas.of_cluster(hsmctl.account.cluster_or_only(None)), SPEC, seconds=10)
 
     assert made.made_on == world.HSMS[0]
     assert made.seen_on == world.HSMS
@@ -103,7 +103,7 @@ def test_replicas_without_the_new_key_are_named() -> None:
     here = world.World()
     here.tokens.replicate = False
     hsmctl = here.hsmctl()
-    made = hsmctl.use(Keys).generate(hsmctl.replicas(hsmctl.account.cluster_or_only(None)), SPEC, seconds=3)
+    made = hsmctl.use(Keys).generate(hsmctl.replicas.of_cluster(hsmctl.account.cluster_or_only(None)), SPEC, seconds=3)
 
     assert made.seen_on == world.HSMS[:1]
     assert made.missing_on == world.HSMS[1:]
@@ -120,7 +120,7 @@ def test_a_used_label_or_id_is_refused(spec: KeySpec) -> None:
     here = world.World()
     hsmctl = here.hsmctl()
     with pytest.raises(Conflict, match="is already in use"):
-        hsmctl.use(Keys).generate(hsmctl.replicas(hsmctl.account.cluster_or_only(None)), spec, seconds=3)
+        hsmctl.use(Keys).generate(hsmctl.replicas.of_cluster(hsmctl.account.cluster_or_only(None)), spec, seconds=3)
     assert len(here.tokens.held[world.HSMS[0]]) == len(here.keys)
 
 
@@ -145,7 +145,7 @@ def listed(tokens: Losing, *, seconds: float = 30) -> ReplicaListing:
     here = world.World()
     here.tokens = tokens
     hsmctl = here.hsmctl()
-    return hsmctl.use(Keys).list(hsmctl.replicas(hsmctl.account.cluster_or_only(None)), seconds=seconds)
+    return hsmctl.use(Keys).list(hsmctl.replicas.of_cluster(hsmctl.account.cluster_or_only(None)), seconds=seconds)
 
 
 def test_a_lost_session_is_opened_again_once() -> None:

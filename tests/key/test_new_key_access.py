@@ -182,7 +182,7 @@ def test_the_old_key_is_not_retired_by_hand_before_the_new_one_exists(options):
 @pytest.mark.parametrize("interactive", [True, False])
 def test_a_refused_use_names_the_bundle_only_where_it_works(interactive):
     connection = with_quorum(interactive=interactive).hsmctl()
-    replicas = connection.replicas(connection.account.cluster(CLUSTER))
+    replicas = connection.replicas.of_cluster(connection.account.cluster(CLUSTER))
     refusal = DeviceError("cannot sign", "refused", "", ckr="CKR_FUNCTION_FAILED")
     with pytest.raises(DeviceError, match="needs a quorum") as explained:
         connection.use(ClusterKeys).explain_quorum(replicas, KeyName.parse("signer"), refusal, 60)
@@ -192,7 +192,7 @@ def test_a_refused_use_names_the_bundle_only_where_it_works(interactive):
 def test_a_key_with_a_quorum_does_not_unwrap():
     world = with_quorum(interactive=True)
     connection = world.hsmctl()
-    replica = connection.replicas(connection.account.cluster(CLUSTER))[0]
+    replica = connection.replicas.of_cluster(connection.account.cluster(CLUSTER))[0]
     template = {"class": 4, "key_type": 0x1F, "label": b"new", "id": b"1"}
     with pytest.raises(Conflict, match="needs 2 approvals"):
         connection.use(NewKeyAccess).unwrap(

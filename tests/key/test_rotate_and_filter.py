@@ -52,7 +52,7 @@ def test_the_new_key_is_shared_before_the_old_one_is_disabled():
 def test_the_old_key_is_not_disabled_while_one_of_its_users_lacks_the_new_one(shared, met):
     world = cluster()
     connection = world.hsmctl()
-    replicas = connection.replicas(connection.account.cluster_or_only(None))
+    replicas = connection.replicas.of_cluster(connection.account.cluster_or_only(None))
     scope = ChangeScope(replicas=replicas, cluster_id=CLUSTER, account="", region="")
     plan = connection.use(KeyRotation).plan(scope, KeyName.parse("payments"), "next", disable=True, seconds=10)
     (planned,) = plan.steps[-1].preconditions

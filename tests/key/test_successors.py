@@ -62,7 +62,7 @@ def test_a_running_agent_follows_its_key_and_never_takes_the_successor(world):
     world.key("generate ec --label ssh")
     connection = world.hsmctl()
     with connection.use(SshAgents).open_signer(
-        connection.token_replicas(), [KeyName.parse("ssh")], seconds=300
+        connection.replicas.tokens(), [KeyName.parse("ssh")], seconds=300
     ) as signer:
         (public_key,) = signer.keys
         request = parse_request(bytes([13]) + with_length(public_key) + with_length(b"data") + bytes(4))

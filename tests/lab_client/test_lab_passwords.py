@@ -22,7 +22,7 @@ def test_a_password_of_the_lab_is_asked_for_only_once_it_was_refused(tmp_path):
     LabSession(connection, lambda _: None)
 
     def password(user, kind=PromptKind.PASSWORD):
-        return connection.for_change().secret_for_change(Prompt(kind, user), CLUSTER)
+        return connection.for_change().logins.secret_for_change(Prompt(kind, user), CLUSTER)
 
     assert password("admin").reveal() == "made by the lab"
     assert password("bob").reveal() == password("admin", PromptKind.NEW_PASSWORD).reveal() == "typed"

@@ -66,7 +66,7 @@ def test_what_was_typed_for_a_command_that_refuses_is_asked_again() -> None:
 
     connection.ask = ask
     for _ in range(2):
-        connection.secret_for_change(Prompt(PromptKind.PASSPHRASE, "ca.key"), None)
+        connection.logins.secret_for_change(Prompt(PromptKind.PASSPHRASE, "ca.key"), None)
         with pytest.raises(UsageError):
             forms.fill(connection, forms.form(("cluster", "init", "sign")), {"ca_key": ["a"], "ca_key_out": ["b"]})
     assert asked == ["passphrase of ca.key"] * 2

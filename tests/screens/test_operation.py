@@ -67,7 +67,7 @@ async def test_what_was_typed_for_one_change_is_not_used_for_the_next(tmp_path: 
     async with staged(connection) as stage:
         await _armed_at_cluster(stage)
         for hsms in (4, 5):
-            connection.secret_for_change(Prompt(PromptKind.NEW_PASSWORD, "ann"), None)
+            connection.logins.secret_for_change(Prompt(PromptKind.NEW_PASSWORD, "ann"), None)
             await stage.enter("add")
             await stage.sees("What happens")
             await stage.press("right", "enter")

@@ -11,6 +11,7 @@ from support.world import CLUSTER
 
 from hsmctl.base.errors import LoginBlocked, PinRefused, Unreachable
 from hsmctl.base.secret import Secret, Source, SourceKind
+from hsmctl.connection.adapters import login_gate
 from hsmctl.token.io.pin_breaker import FRESH_SECONDS
 from hsmctl.token.login import Login
 from hsmctl.token.rules.replica import Replica
@@ -27,7 +28,7 @@ class Team(TeamWorld):
         secret = Secret(password)
         secret.source = source
         secret.version = version
-        gate = connection.login_gate(connection.breaker)
+        gate = login_gate(connection, connection.breaker)
         return gate(Replica(name="app1", cluster_id=CLUSTER), Login("ops", secret), self.clock.monotonic() + 10)
 
     def log_in(self, machine, password="stale", *source):

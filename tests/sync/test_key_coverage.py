@@ -82,8 +82,8 @@ def test_each_half_of_a_pair_counts_and_the_token_is_opened_once(world: World, t
     identities = [Identity(half, KEY_ID, NEW.encode()) for half in (ObjectClass.PRIVATE, ObjectClass.PUBLIC)]
     connection = world.hsmctl(CONTEXT)
     coverages = connection.use(KeyCoverage)
-    assert coverages.wait([connection.token("prod")], identities[:1], 0.0).everywhere
-    assert coverages.wait([connection.token("prod")], identities, 0.0).everywhere is False
+    assert coverages.wait([connection.replicas.token("prod")], identities[:1], 0.0).everywhere
+    assert coverages.wait([connection.replicas.token("prod")], identities, 0.0).everywhere is False
 
     hsmctl(world, *COMMANDS["generate"], context=CONTEXT, folder=tmp_path)
     assert len(world.tokens.logins) == 1
@@ -130,7 +130,7 @@ def test_the_old_key_is_not_disabled_without_evidence_for_the_new_one(world: Wor
     key = aes("new")
     world.tokens.held["prod"].append(key)
     connection = world.hsmctl(CONTEXT)
-    (step,) = replication_check([key], connection.token("prod"), CLUSTER, "disable the old key")
+    (step,) = replication_check([key], connection.replicas.token("prod"), CLUSTER, "disable the old key")
     with pytest.raises(Partial, match="cannot disable the old key yet"):
         list(connection.use(ReplicationCheck).runners[step.action].run(step, {}))
 

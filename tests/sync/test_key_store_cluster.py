@@ -16,6 +16,7 @@ from support.world import CLUSTER
 
 from hsmctl.base.errors import Denied, ExitCode
 from hsmctl.base.secret import Secret
+from hsmctl.connection.adapters import login_gate
 from hsmctl.token.login import Login
 from hsmctl.token.rules.replica import Replica
 
@@ -93,7 +94,7 @@ def test_the_audit_unlocks_kmsuser_with_a_command_that_is_allowed(world, stores,
 
 def pass_login_gate(world: ShapedWorld, user: str) -> None:
     connection = world.hsmctl(world.context, folder=world.folder)
-    gate = connection.login_gate(connection.breaker)
+    gate = login_gate(connection, connection.breaker)
     with gate(Replica.implied(CLUSTER), Login(user, Secret("the first one")), world.clock.monotonic() + 60):
         pass
 

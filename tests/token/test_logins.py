@@ -18,7 +18,7 @@ def test_a_typed_password_goes_only_to_the_same_user_of_the_same_cluster() -> No
     context = Context(name="t", user="ops", clusters=("cluster-1",), tokens=(*tokens, without_user))
     connection = World().hsmctl(context, ask=Secret)
 
-    assert [connection.login(each).password.reveal() for each in connection.token_replicas()] == [
+    assert [connection.logins.get(each).password.reveal() for each in connection.replicas.tokens()] == [
         f"password of {name}"
         for name in ("ops on a", "ops on b", "ops", "ops on cluster-2", "ops on cluster-2", "plain")
     ]
@@ -33,8 +33,10 @@ def test_one_password_on_a_descriptor_serves_every_cluster_and_every_reader() ->
     tokens = [TokenEntry(name=name, module="/x.so", user="ops", password=source, cluster=name) for name in clusters]
     connection = World().hsmctl(Context(name="t", passwords={"ops": source}, tokens=tuple(tokens)))
 
-    passwords = [connection.login(replica).password for replica in connection.token_replicas()]
-    passwords += [connection.checking_login(cluster).password for cluster in clusters]
-    passwords += [connection.secret_for_change(Prompt(PromptKind.PASSWORD, "ops"), cluster) for cluster in clusters]
+    passwords = [connection.logins.get(replica).password for replica in connection.replicas.tokens()]
+    passwords += [connection.logins.get(cluster).password for cluster in clusters]
+    passwords += [
+        connection.logins.secret_for_change(Prompt(PromptKind.PASSWORD, "ops"), cluster) for cluster in clusters
+    ]
     os.close(reading)
     assert passwords == [Secret("only-a-test")] * 6

@@ -24,11 +24,12 @@ from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.documents import json_document
 from hsmctl.base.errors import HsmctlError, Interrupted, PinRefused
 from hsmctl.base.findings import FindingLevel
+from hsmctl.base.secret import is_stored
 from hsmctl.base.settings.entries import CliMode
 from hsmctl.base.settings.hints import ADD_CLIENT
 from hsmctl.base.text_format import list_names, pluralize
 from hsmctl.base.time_limit import end_of_limit
-from hsmctl.connection import Connection, is_stored
+from hsmctl.connection import Connection
 from hsmctl.host.io.cli_answers import BUG_REPORT, CliExchange, UnknownFormat
 from hsmctl.host.io.cli_console import CliConsole
 from hsmctl.host.io.cli_transcript import CliTranscript
@@ -169,7 +170,7 @@ class CliAssumptions:
                 with suppress(UnknownFormat):  # the transcript has it
                     console.hsms()
                 if users and not has_logged_in and self._configured_mode is CliMode.AUTO:
-                    with console.login(self._connection.user_login(self._cluster_id, users[0]), Role.CRYPTO_USER):
+                    with console.login(self._connection.logins.get(self._cluster_id, users[0]), Role.CRYPTO_USER):
                         has_logged_in = True
         except PinRefused as error:
             fix = BUG_REPORT + "; then allow the password again: " + Command("login reset", cluster=None)
@@ -282,9 +283,9 @@ class CliAssumptions:
     def _test_keys_without_user_list(self, mode: CliMode) -> Tested:
         """List the keys of the context's own user, although `user list` cannot show whether that user is locked."""
         user = self._connection.context_of(self._cluster).user
-        if user.lower() == KMS_USER or not is_stored(self._connection.checking_source(self._cluster_id, user)):
+        if user.lower() == KMS_USER or not self._connection.logins.find(self._cluster_id, user).is_stored:
             return not_tested("the users are unknown, and the context's crypto user has no stored password")
-        login = self._connection.user_login(self._cluster_id, user)
+        login = self._connection.logins.get(self._cluster_id, user)
         transcript = self.transcripts[mode]
         try:
             with (

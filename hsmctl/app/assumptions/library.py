@@ -21,7 +21,7 @@ from hsmctl.base.findings import FindingLevel
 from hsmctl.base.settings.hints import PASSWORD_SOURCE, set_token
 from hsmctl.base.text_format import pluralize
 from hsmctl.base.time_limit import seconds_left
-from hsmctl.connection import Connection, is_stored
+from hsmctl.connection import Connection
 from hsmctl.host.io.cli_answers import BUG_REPORT
 from hsmctl.password.places import PasswordPlaces
 from hsmctl.token.io.agent_tokens import Token
@@ -78,13 +78,13 @@ class LibraryAssumptions:
         """
         connection = self._connection
         try:
-            replicas = connection.key_replicas(self._cluster)
+            replicas = connection.replicas.for_keys(self._cluster)
         except (UsageError, Unreachable) as error:
             return replace(not_tested("no host or token has the library", error.hint), detail=error.why)
         if not replicas:
             return not_tested("the cluster has no HSM")
         replica = replicas[0]
-        if not is_stored(connection.login_entry(replica).password):
+        if not connection.logins.find(replica).is_stored:
             fix = "say where it is stored: " + set_token(replica.name, password=PASSWORD_SOURCE)
             if replica.is_implied:
                 fix = connection.use(PasswordPlaces).missing_login_hint(replica.cluster_id)

@@ -228,7 +228,7 @@ class Setup:
 def _limit_to_users(connection: Connection, cluster: Cluster, users: Sequence[str]) -> None:
     """Change the connection's settings, without saving them, so that only these users have passwords."""
     sources = {
-        user: connection.checking_source(cluster.cluster_id, user) or Source(SourceKind.PROMPT) for user in users
+        user: connection.logins.find(cluster.cluster_id, user).source or Source(SourceKind.PROMPT) for user in users
     }
     first_user, *other_users = users
     context = replace(

@@ -31,7 +31,6 @@ from hsmctl.base.settings.entries import ClusterEntry
 from hsmctl.base.settings.hints import PASSWORD_SOURCE, ClusterSection
 from hsmctl.base.settings.typed import typed_source
 from hsmctl.base.text_format import list_names, pluralize
-from hsmctl.connection import is_stored
 from hsmctl.host.io.cli_console import CliConsole
 from hsmctl.host.rules.user import KMS_USER, HsmUser
 from hsmctl.password.history import source_text
@@ -135,14 +134,14 @@ class UserSetup:
         cluster_id = self._cluster.cluster_id
         if self._inherits_password(name):
             return False
-        is_named = name in self._connection.named_crypto_users(cluster_id)
-        return is_named or is_stored(self._connection.checking_source(cluster_id, name))
+        is_named = name in self._connection.logins.named_users(cluster_id)
+        return is_named or self._connection.logins.find(cluster_id, name).is_stored
 
     def _inherits_password(self, name: str) -> bool:
         """Return whether the user would get the password of a namesake in another cluster."""
         context = self._draft.context
         shared = sources_by_user(context.user, context).get(name)
-        in_force = self._connection.checking_source(self._cluster.cluster_id, name)
+        in_force = self._connection.logins.find(self._cluster.cluster_id, name).source
         return self._is_new and shared is not None and shared == in_force
 
     def _ask_for_source(self, console: CliConsole, name: str, question: SetupQuestion, option_source: str) -> None:
@@ -161,7 +160,7 @@ class UserSetup:
         is_decided = self._conversation.dialog.can_ask  # a missing option in a script is no decision to skip
         if self._inherits_password(name) or is_decided:
             self._skipped_users.append(name)
-            if place := source_text(self._connection.checking_source(self._cluster.cluster_id, name)):
+            if place := source_text(self._connection.logins.find(self._cluster.cluster_id, name).source):
                 says += f", and this cluster does not read {place}"
         elif self._is_configured(name):
             says += " now; the context keeps the place of its password"
@@ -178,17 +177,17 @@ class UserSetup:
         section = self._draft.section(self._cluster)
         if name == self._connection.context_of(self._cluster).user.lower():
             self._choose_other_user()
-        if section is None and is_stored(self._connection.checking_source(self._cluster.cluster_id, name)):
+        if section is None and self._connection.logins.find(self._cluster.cluster_id, name).is_stored:
             section = ClusterSection(self._cluster.cluster_id)  # so that the context keeps the place
         settings = self._places.count_only_settings(self._cluster.cluster_id, section, name)
-        if is_stored(self._connection.checking_source(self._cluster.cluster_id, name)):
+        if self._connection.logins.find(self._cluster.cluster_id, name).is_stored:
             settings |= self._places.settings(self._cluster, section, name, SourceKind.PROMPT)
         self._draft.save(settings, section)
 
     def _choose_other_user(self) -> None:
         """Make a user whose password was not skipped the default for key commands, if there is one."""
         for user in self._users:
-            source = self._connection.checking_source(self._cluster.cluster_id, user.name)
+            source = self._connection.logins.find(self._cluster.cluster_id, user.name).source
             if source and user.may_own_keys and user.name not in (KMS_USER, *self._skipped_users):
                 settings = {"user": user.name, "password": typed_source(source)}
                 self._draft.save(settings, self._draft.section(self._cluster))
@@ -224,7 +223,7 @@ class UserSetup:
         """Log in as a user and show how many keys it sees; raise the error if that fails."""
         listing = self._connection.use(KeyListings).list_on_console(console, self._read_login(name), only_count=True)
         if name in listing.errors:
-            self._connection.passwords.forget_refused()
+            self._connection.logins.forget_refused()
             raise listing.errors[name]
         # With `only_count`, no key is listed, and `missed_keys` is the number of all keys that the user sees.
         self._conversation.dialog.tell(Mark.REPORTED, f"{name} sees {pluralize(listing.missed_keys, 'key')}")

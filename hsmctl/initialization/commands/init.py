@@ -181,7 +181,7 @@ def _parse_token_ca_options(session: Session, options: Mapping[str, str]) -> dic
     """Return the mapping for a CA whose key is on a PKCS#11 token or in another cluster.
 
     --ca-token is the name of one of the context's tokens, or the name or id of a cluster. `token_or_cluster` turns a
-    cluster's name into its id. `KeyName.parse` and `connection.token` are called only for their errors, so that a wrong
+    cluster's name into its id. `KeyName.parse` and `replicas.token` are called only for their errors, so that a wrong
     name is refused before anything is done.
 
     Raises UsageError if the options do not fit together, or the key's name cannot be parsed.
@@ -201,7 +201,7 @@ def _parse_token_ca_options(session: Session, options: Mapping[str, str]) -> dic
     token_names = [entry.name for entry in session.connection.context.tokens]
     token = token_or_cluster(session, options["ca_token"])
     if is_id(token):
-        session.connection.token(token)
+        session.connection.replicas.token(token)
     elif token not in token_names:
         why = f"tokens of the context: {', '.join(token_names) or 'none'}; the name of a cluster works too"
         raise Conflict(f"no token {options['ca_token']}", why, Command("config show", cluster=None))

@@ -166,9 +166,9 @@ class NamedAuthorities(Service):
         """Yield the PIN or passphrase that using the CA may prompt for, so that it can be asked in advance."""
         connection = self.connection
         if choice.get("ca") == "token":
-            token = partial(connection.token, choice["token"])
+            token = partial(connection.replicas.token, choice["token"])
             yield StepSecret(
-                read=lambda: connection.login(token()),
+                read=lambda: connection.logins.get(token()),
                 test=partial(self.check_usable, choice),
             )
         elif choice.get("ca") in _SOFTWARE and not choice.get("passphrase_file"):
@@ -202,13 +202,13 @@ class NamedAuthorities(Service):
         return TokenAuthority(
             certificates=self.use(KeyCertificates),
             journal=self.journal,
-            replica=self.connection.token(choice["token"]),
+            replica=self.connection.replicas.token(choice["token"]),
             key=KeyName.parse(choice["key"]),
             anchor=anchor,
         )
 
     def _passphrase(self, choice: CaChoice) -> Secret:
-        return make_passphrase_reader(lambda prompt: self.connection.secret_for_change(prompt, None))(choice)
+        return make_passphrase_reader(lambda prompt: self.connection.logins.secret_for_change(prompt, None))(choice)
 
     def _check_software_ca_allowed(self, choice: CaChoice) -> None:
         if self.context.protect and not choice.get("accepted"):

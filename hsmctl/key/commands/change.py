@@ -589,7 +589,7 @@ def _filter_keys(choice: TokenChoice, key_filter: KeyFilter, warnings: list[str]
     if matches.warnings and not matches.keys:
         raise Conflict("no key is known to match", matches.warnings[0], "select the keys by label")
     if key_filter.owners and not matches.keys:
-        user = choice.session.connection.login(choice.single_token()[0]).user.lower()
+        user = choice.session.connection.logins.get(choice.single_token()[0]).user.lower()
         if not key_filter.may_select_keys_of(user):
             owners = [owner if owner.isidentifier() else Blank("USER") for owner in key_filter.owners]
             why = f"the filter names another owner, and the command acts as {user}"
@@ -778,7 +778,7 @@ def _copy_end(session: Session, name: str, cluster: str | None, crypto_user: str
     name = token_name(connection.context, name)
     entry = next((entry for entry in connection.context.tokens if entry.name == name), None)
     if entry is not None:
-        (replica,) = replicas_named(connection.token_replicas(), [name])
+        (replica,) = replicas_named(connection.replicas.tokens(), [name])
         if entry.cluster:
             replica = replace(replica, user=crypto_user)
         return CopyEnd(replica=replica, serial=entry.serial, cluster_id=entry.cluster or None)
@@ -793,11 +793,11 @@ def _copy_end(session: Session, name: str, cluster: str | None, crypto_user: str
     if is_id(name):
         owning_cluster = connection.account.cluster_or_only(name)
         replicas = tuple(
-            replica for replica in connection.key_replicas(owning_cluster, crypto_user) if not replica.absent
+            replica for replica in connection.replicas.for_keys(owning_cluster, crypto_user) if not replica.absent
         )
     else:
         owning_cluster = connection.account.cluster_or_only(cluster)
-        replicas = replicas_named(connection.key_replicas(owning_cluster, crypto_user), [name])
+        replicas = replicas_named(connection.replicas.for_keys(owning_cluster, crypto_user), [name])
     if not replicas:
         raise no_hsm_error()
     return CopyEnd(replica=with_crypto_user(replicas, crypto_user)[0], cluster_id=owning_cluster.cluster_id)

@@ -243,7 +243,7 @@ def _show_first_pages(choice: TokenChoice, error: TimedOut, query: str, sort: st
     rows = key_rows(keys, choice.label(replica))
     document = KeyList(
         replica=replica.cluster_id or replica.name,
-        user=connection.login(replica).user,
+        user=connection.logins.get(replica).user,
         taken_at=connection.clock.now(),
         total=None,
         keys=tuple(rows[:limit]),
@@ -548,7 +548,7 @@ def _keys_of_one_user(choice: TokenChoice) -> _UnfilteredListing:
     if replicas and replicas[0].is_implied:
         from hsmctl.key.key_owners import KeyOwners  # slow to import, and a token of this machine does not need it
 
-        connection.login(replicas[0])  # prompt for the password before the other thread can print
+        connection.logins.get(replicas[0])  # prompt for the password before the other thread can print
         read_users = connection.use(KeyOwners).prefetch_users(replicas[0].cluster_id)
     read_counts = None
     # `names_aws`: the context names a cluster, account, region or profile, so AWS can be asked.

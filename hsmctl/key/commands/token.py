@@ -96,7 +96,7 @@ def list_tokens(session: Session, choice: TokenChoice) -> int:
     clock = session.connection.clock
     for replica in replicas:  # prompts do not count for the time limit
         with suppress(UsageError, Conflict, Unreachable):  # the token's row names the cause
-            session.connection.login(replica)
+            session.connection.logins.get(replica)
     end = clock.monotonic() + choice.seconds
     last = len(replicas) - 1
     # Each token but the last gets half of the remaining time, so that one that hangs does not use all of it.

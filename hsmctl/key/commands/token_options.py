@@ -137,7 +137,7 @@ class TokenChoice:
             check = Command("sync check", cluster=replicas[0].cluster_id, options={"--via": "login"})
             return Conflict(error.what, why, check)
         if owners:
-            user = connection.login(replicas[0]).user
+            user = connection.logins.get(replicas[0]).user
             why = f"it belongs to {printable(owners[0])}, and is not shared with {user}"
             if len(owners) > 1:
                 why = f"{list_names(owners)} each have such a key, and none is shared with {user}"
@@ -301,7 +301,7 @@ class TokenChoice:
             return session.replicas(self.cluster, [name])
         entry = next((entry for entry in context.tokens if entry.name == name), None)
         if entry and not is_cluster_token(entry):
-            token = session.connection.token(name)
+            token = session.connection.replicas.token(name)
             if self.cluster:
                 self.used.append(token)
             return (token,)
@@ -345,7 +345,7 @@ class TokenChoice:
         connection = self.session.connection
         context = connection.context
         if self.name is None and context.conveniences.hsms_are_tokens and context.tokens:
-            return (*connection.token_replicas(), *self.replicas())
+            return (*connection.replicas.tokens(), *self.replicas())
         implied = []
         is_selected = self.name or self.cluster or context.tokens or context.conveniences.hsms_are_tokens
         if context.clients and not (is_selected or self.client):

@@ -173,7 +173,9 @@ def _sign_report(session: Session, data: bytes, key: str) -> _ReportSignature:
     from hsmctl.posture.io.detached_signature import key_fingerprint
 
     signing_key = session.connection.use(SigningKeyOpener).open(
-        key, lambda: session.connection.secret_for_change(Prompt(PromptKind.PASSPHRASE, key), None), for_hsm=False
+        key,
+        lambda: session.connection.logins.secret_for_change(Prompt(PromptKind.PASSPHRASE, key), None),
+        for_hsm=False,
     )
     return _ReportSignature(
         signing_key.sign_document(data), signing_key.public_key, key_fingerprint(signing_key.public_key)

@@ -121,7 +121,7 @@ def manifest(session: Session, cluster: str | None, key: str, copy: Path | None,
     connection = session.connection
     selected_cluster = connection.account.cluster_or_only(cluster)
     prompt = Prompt(PromptKind.PASSPHRASE, key)
-    signing_key = connection.use(SigningKeyOpener).open(key, lambda: connection.secret_for_change(prompt, None))
+    signing_key = connection.use(SigningKeyOpener).open(key, lambda: connection.logins.secret_for_change(prompt, None))
     signed, scope = connection.use(Manifests).sign(
         selected_cluster, signing_key, host=client, copy=copy, seconds=seconds_left()
     )

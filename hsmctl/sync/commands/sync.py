@@ -20,6 +20,7 @@ from hsmctl.base.command import Command
 from hsmctl.base.errors import ExitCode, Unreachable, UsageError
 from hsmctl.base.fanout import run_within
 from hsmctl.base.fix import Fix
+from hsmctl.base.secret import is_stored
 from hsmctl.base.settings.clients import client_hint, has_client_host
 from hsmctl.base.settings.hints import config_set
 from hsmctl.base.text_format import list_names
@@ -27,7 +28,6 @@ from hsmctl.cli.parameters import CLUSTER_NAME, Completed, OutputPath, Rare, tim
 from hsmctl.cli.session import Session
 from hsmctl.cli.verb import Noun, verb
 from hsmctl.cli.view import View
-from hsmctl.connection import is_stored
 from hsmctl.password.places import PasswordPlaces
 from hsmctl.sync.all_clusters import AllClusterChecks, ClusterOutcome
 from hsmctl.sync.check_sources import has_evidence
@@ -253,7 +253,7 @@ def _lacks_set_up(session: Session, outcome: ClusterOutcome) -> bool:
     if not isinstance(outcome, EvidenceResult) or outcome.exit_code in (ExitCode.OK, ExitCode.NO):
         return False
     cluster = outcome.cluster
-    has_settings = session.connection.host_names(cluster) and session.connection.named_crypto_users(cluster.cluster_id)
+    has_settings = session.connection.host_names(cluster) and session.connection.logins.named_users(cluster.cluster_id)
     if outcome.report.evidence.needs_no_login:
         return False
     return bool(cluster.active_hsms) and (outcome.report.evidence.is_unserved or not has_settings)

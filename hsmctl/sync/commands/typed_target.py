@@ -68,7 +68,7 @@ class TypedTarget:
         """
         self.session.check_account(self.cluster_id)
         if all_tokens:
-            return self.session.connection.token_replicas()
+            return self.session.connection.replicas.tokens()
         if names:
             return self.session.replicas(self.cluster_id, names)
         return key_replicas(self.session, self.cluster_id)

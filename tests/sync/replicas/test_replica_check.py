@@ -55,7 +55,7 @@ def check(story: Story, *, deep: bool = False) -> tuple[Report, list[str]]:
     connection = here.hsmctl()
     nonce = connection.use(ReplicaChecks).nonce() if deep else None
     report = connection.use(ReplicaChecks).check(
-        connection.replicas(connection.account.cluster_or_only(None)), Memory(), seconds=10, nonce=nonce
+        connection.replicas.of_cluster(connection.account.cluster_or_only(None)), Memory(), seconds=10, nonce=nonce
     )
     return report, tokens.opened
 
@@ -117,7 +117,7 @@ def test_a_key_is_used_once_though_its_replica_is_read_again() -> None:
     here.tokens.answers[HSMS[1], "db-kek-002"] = Proof(ProofKind.DIGEST, b"of a twin", "encrypt")
     connection = here.hsmctl()
     report = connection.use(ReplicaChecks).check(
-        connection.replicas(connection.account.cluster_or_only(None)),
+        connection.replicas.of_cluster(connection.account.cluster_or_only(None)),
         Memory(),
         seconds=10,
         nonce=connection.use(ReplicaChecks).nonce(),
@@ -134,7 +134,7 @@ def test_the_others_are_judged_in_time_though_one_replica_never_answers() -> Non
     connection = here.hsmctl()
     connection.clock = SystemClock()
     report = connection.use(ReplicaChecks).check(
-        connection.replicas(connection.account.cluster_or_only(None)), Memory(), seconds=1.5
+        connection.replicas.of_cluster(connection.account.cluster_or_only(None)), Memory(), seconds=1.5
     )
     tokens.stuck.set()  # only now, so the report cannot have waited for it
 

@@ -1,0 +1,301 @@
+"""Chooses who logs in, reads passwords and other secrets from their sources, and keeps those that were typed."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection
+from copy import copy
+from dataclasses import dataclass
+from typing import TYPE_CHECKING
+
+from hsmctl.base.errors import UsageError
+from hsmctl.base.secret import Prompt, PromptKind, Secret, SecretCache, Source, SourceKind, is_stored
+from hsmctl.base.settings import Context
+from hsmctl.base.settings.clusters import (
+    PLACEHOLDER,
+    differs_by_cluster,
+    is_template,
+)
+from hsmctl.base.settings.hints import set_token_cluster
+from hsmctl.token.login import Login
+from hsmctl.token.rules.replica import Replica
+
+if TYPE_CHECKING:
+    from hsmctl.aws.cluster import Cluster
+    from hsmctl.base.settings.entries import TokenEntry
+    from hsmctl.connection import Connection
+
+
+@dataclass(frozen=True, slots=True)
+class LoginSetting:
+    """Who logs in, and where the password comes from."""
+
+    user: str
+    """Empty for a token whose only user has no name, or if the settings name nobody."""
+    source: Source | None
+    """None if no setting names the password; it is then typed."""
+    prompt_name: str
+    """Whose password a prompt asks for. A typed password is kept under this name."""
+
+    @property
+    def is_named(self) -> bool:
+        """Whether the settings name both a user and a password."""
+        return bool(self.user) and self.source is not None
+
+    @property
+    def is_stored(self) -> bool:
+        """Whether the password can be read without a prompt of hsmctl's."""
+        return is_stored(self.source)
+
+
+class Logins:
+    """The logins and other secrets of one connection."""
+
+    def __init__(self, connection: Connection) -> None:
+        self._connection = connection
+        self._passwords = SecretCache()
+        self._answers = SecretCache()
+        """The secrets of the change that is being planned or applied."""
+        self.fixed_login: Login | None = None
+        """The login for all replicas; None if the settings decide."""
+        self.known_password: Callable[[str, str], Source | None] | None = None
+        """Given a cluster id and a user, returns the source of a password that the context does not name, or None."""
+
+    def copy_for(self, connection: Connection) -> Logins:
+        """Return the logins of a copy of the connection, which shares what was typed."""
+        clone = copy(self)
+        clone._connection = connection
+        return clone
+
+    def get(self, target: Replica | Cluster | str | None, user: str = "") -> Login:
+        """Return the login that `find` chooses, with its password; prompt if that is not stored.
+
+        Raises UsageError if the password looks like a whole PIN, `user:password`.
+        """
+        cluster: Cluster | str | None
+        if isinstance(target, Replica):
+            if self.fixed_login is not None:
+                return self.fixed_login
+            cluster = target.cluster_id
+        else:
+            cluster = target
+        setting = self.find(target, user)
+        prompt = Prompt(PromptKind.PASSWORD, setting.prompt_name)
+        password = self.secret(setting.source or Source(SourceKind.PROMPT), prompt, cluster)
+        if setting.user:
+            _refuse_whole_pin(setting.user, password)
+        return Login(setting.user, password)
+
+    def find(self, target: Replica | Cluster | str | None, user: str = "") -> LoginSetting:
+        """Return who logs in to a replica or a cluster, without reading the password.
+
+        Args:
+            user: Any crypto user. The default is the one chosen for the replica, else the one in the settings.
+        """
+        if isinstance(target, Replica):
+            if chosen_user := user or target.user:
+                return self._user_setting(target.cluster_id, chosen_user)
+            return self._replica_setting(target)
+        if user:
+            return self._user_setting(target, user)
+        entry = self._checking_entry(target)
+        return LoginSetting(entry.user, entry.password, entry.user)
+
+    def named_users(self, cluster_id: str) -> tuple[str, ...]:
+        """Return the crypto user that checks a cluster's keys and its `crypto_users`, in lower case."""
+        checking_user = self._checking_entry(cluster_id).user
+        names = self._connection.context_of(cluster_id).crypto_users
+        if self.find(cluster_id, checking_user).is_named:
+            names = (checking_user, *names)
+        return tuple(dict.fromkeys(map(str.lower, names)))
+
+    def secret(self, source: Source, prompt: Prompt, cluster: Cluster | str | None) -> Secret:
+        """Return a secret from its source, which is read once in a run.
+
+        A secret that must be typed is asked for once for each cluster.
+        """
+        return self._read_once(self._passwords, source, prompt, cluster)
+
+    def secret_for_change(self, prompt: Prompt, cluster: Cluster | str | None) -> Secret:
+        """Return a secret that a change needs: the stored password if there is one, else a typed one.
+
+        Only a user's existing password can be stored; `prompt.owner` is that user. Its source is the user's entry in
+        the setting `passwords` or, for the context's own crypto user, the setting `password`. Any other secret, such as
+        a new password, is typed. The secret is read once for each change.
+
+        Args:
+            cluster: None only for a secret that belongs to no cluster, such as the passphrase of a key file.
+        """
+        source = None
+        if prompt.kind in (PromptKind.PASSWORD, PromptKind.CURRENT_PASSWORD):
+            context = self._connection.context_of(cluster)
+            source = context.password_source(prompt.owner)
+            if source is None and prompt.owner.lower() == context.user.lower() and is_stored(context.password):
+                source = context.password
+        secret = self._read_once(self._answers, source or Source(SourceKind.PROMPT), prompt, cluster)
+        if is_stored(source):
+            _refuse_whole_pin(prompt.owner, secret)
+        return secret
+
+    def carry_answers(self, name: str, cluster_id: str) -> None:
+        """Move the secrets that were typed for a planned cluster from its name to its new id."""
+        self._answers.move(_prompt_source_for(name), _prompt_source_for(cluster_id))
+        self._passwords.move(_prompt_source_for(name), _prompt_source_for(cluster_id))
+
+    def keep_password(self, user: str, cluster_id: str, password: Secret) -> None:
+        """Cache a crypto user's password that was just typed, so that its login needs no prompt."""
+        self._passwords.forget_refused()
+        self._passwords.get_or_read(
+            _prompt_source_for(cluster_id), Prompt(PromptKind.PASSWORD, user), lambda _: password
+        )
+
+    def forget_refused(self) -> None:
+        """Drop the typed passwords that a login refused, so that they are asked for again."""
+        self._passwords.forget_refused()
+
+    def forget_passwords(self) -> None:
+        """Drop the passwords of checks, because one was changed."""
+        self._passwords.forget()
+
+    def forget_answers(self) -> None:
+        """Drop the secrets of a change, which has ended."""
+        self._answers.forget()
+
+    def detach_answers(self) -> None:
+        """Keep the secrets of this change apart, so that the end of another change does not drop them."""
+        self._answers = self._answers.copy()
+
+    def discard(self, secrets: Collection[Secret]) -> None:
+        """Drop exactly these typed secrets."""
+        self._answers.discard(secrets)
+        self._passwords.discard(secrets)
+
+    def _user_setting(self, cluster: Cluster | str | None, user: str) -> LoginSetting:
+        """Return the setting of any crypto user: `password` for the context's own, else the first stored source."""
+        context = self._connection.context_of(cluster)
+        entry = self._checking_entry(cluster)
+        sources = [context.passwords.get(user.lower())]
+        if user.lower() == entry.user.lower():
+            user = entry.user  # a typed password is kept under the name as it is written
+            if context.user and entry.password:
+                return LoginSetting(user, entry.password, user)
+            sources.insert(0, entry.password)
+        cluster_id = id_of(cluster or "")
+        tokens = [
+            token for token in context.tokens if (token.cluster, token.user.lower()) == (cluster_id, user.lower())
+        ]
+        stored_sources = filter(is_stored, [*sources, *(token.password for token in tokens)])
+        return LoginSetting(user, next(stored_sources, None) or next(filter(None, sources), None), user)
+
+    def _replica_setting(self, replica: Replica) -> LoginSetting:
+        """Return the setting in a replica's entry under `tokens`, or else the one of its cluster's context."""
+        entry = self._replica_entry(replica)
+        name = entry.user or replica.name
+        names_a_secret = entry.user and entry.password and entry.password.in_aws  # its username is compared with `name`
+        if not names_a_secret and not isinstance(entry, Context) and self._is_ambiguous(name, replica):
+            name = f"{name} on {replica.cluster_id or replica.name}"
+        return LoginSetting(entry.user, entry.password, name)
+
+    def _replica_entry(self, replica: Replica) -> Context | TokenEntry:
+        """Return a replica's entry, with any `{cluster}` in its password's source filled in; else the context."""
+        for entry in self._connection.context.tokens:
+            if entry.name == replica.name and not (entry.password and is_template(entry.password)):
+                return entry
+        context = self._connection.context_of(replica.cluster_id)
+        return next((entry for entry in context.tokens if entry.name == replica.name), context)
+
+    def _is_ambiguous(self, name: str, replica: Replica) -> bool:
+        """Return whether a token's user has a namesake elsewhere, who must not get the same typed password."""
+        context = self._connection.context
+        if name == context.user:  # the bare name is that of the context's own user, on the context's clusters
+            return replica.cluster_id not in (context.clusters or {replica.cluster_id or replica.name})
+        namesakes = [entry for entry in context.tokens if (entry.user or entry.name) == name]
+        return len({entry.cluster or entry.name for entry in namesakes}) > 1
+
+    def _checking_entry(self, cluster: Cluster | str | None) -> Context | TokenEntry:
+        """Return the settings that name the crypto user that checks a cluster's keys.
+
+        That is the cluster's context if it has a user, and otherwise the first of the cluster's tokens that has one.
+        """
+        context = self._connection.context_of(cluster)
+        if context.user or not cluster:
+            return context
+        cluster_id = id_of(cluster)
+        return next((token for token in context.tokens if token.cluster == cluster_id and token.user), context)
+
+    def _read_once(self, cache: SecretCache, source: Source, prompt: Prompt, cluster: Cluster | str | None) -> Secret:
+        """Read a secret, or take it from the cache. A secret typed for one cluster is never used for another.
+
+        A stored secret is cached by its source, and a typed one by its cluster. Before an existing password is prompted
+        for, `known_password` may supply a source for it.
+
+        Raises UsageError if the source still contains the placeholder `{cluster}`.
+        """
+        if is_template(source):
+            why = f"its source has {PLACEHOLDER}, and it is not known which cluster is meant"
+            raise UsageError(prompt, why, set_token_cluster())
+        if source.kind is SourceKind.FD:  # it can be read only once, for checks and changes alike
+            return self._passwords.get_or_read(source, prompt, self._connection.ask)
+        if source.kind is not SourceKind.PROMPT or not cluster:
+            return cache.get_or_read(source, prompt, self._secret_reader(source))
+        cluster_id = id_of(cluster)
+        is_existing = prompt.kind in (PromptKind.PASSWORD, PromptKind.CURRENT_PASSWORD)
+        if is_existing and self.known_password and (known_source := self.known_password(cluster_id, prompt.owner)):
+            return cache.get_or_read(known_source, prompt, self._connection.ask)
+        return cache.get_or_read(
+            _prompt_source_for(cluster_id),
+            prompt,
+            lambda _: self._connection.ask(self._prompt_with_cluster(prompt, cluster_id)),
+        )
+
+    def _prompt_with_cluster(self, prompt: Prompt, cluster_id: str) -> Prompt:
+        """Return the prompt with the cluster's id, where the operator could think of another cluster.
+
+        That is so if the settings can differ by cluster, or if another cluster is known.
+        """
+        if prompt.owner.endswith(cluster_id):
+            return prompt
+        other_clusters = self._connection.known_cluster_ids() - {cluster_id}
+        if not other_clusters and not differs_by_cluster(self._connection.context):
+            return prompt
+        return Prompt(prompt.kind, prompt.owner, again=prompt.again, cluster=cluster_id)
+
+    def _secret_reader(self, source: Source) -> Callable[[Prompt], Secret]:
+        """Return the function that a cache calls for a missing secret: it prompts, or reads from AWS.
+
+        A secret in AWS is refused if it names another user than the prompt's owner. For a token without a user the
+        owner is the token's name, so no user is passed.
+        """
+        if not source.in_aws:
+            return self._connection.ask
+        from hsmctl.aws.secrets import AwsPassword
+
+        tokens_without_user = {entry.name for entry in self._connection.context.tokens if not entry.user}
+
+        def read_from_aws(prompt: Prompt) -> Secret:
+            user = "" if prompt.owner in tokens_without_user else prompt.owner
+            return AwsPassword(self._connection.aws, source, user).read_required()
+
+        return read_from_aws
+
+
+def id_of(cluster: Cluster | str) -> str:
+    """Return the id of a cluster, or the id or name that was given."""
+    if isinstance(cluster, str):
+        return cluster
+    return cluster.cluster_id
+
+
+def _prompt_source_for(cluster: str) -> Source:
+    """Return the cache key for the secrets that were typed for a cluster, given its id or name."""
+    return Source(SourceKind.PROMPT, (cluster,))
+
+
+def _refuse_whole_pin(user: str, password: Secret) -> None:
+    """Refuse a password that looks like a whole PIN, `user:password`; it would waste a login attempt."""
+    if password.reveal().startswith(f"{user}:"):
+        why = f"not used, because it begins with '{user}:' and hsmctl adds the user name itself"
+    elif ":" in password.reveal():
+        why = "not used, because it has a colon, which no CloudHSM password has"
+    else:
+        return
+    raise UsageError(f"password of {user}", why, "write only the password")
