@@ -23,7 +23,8 @@ from typing import Any
 from hsmctl.base.errors import Conflict, Unreachable, restore_error
 from hsmctl.base.extras import install_command
 from hsmctl.base.outdated_lab import outdated_lab_error
-from hsmctl.lab.client.host import check_available, client_hosts
+from hsmctl.lab.client import sshd
+from hsmctl.lab.client.host import client_hosts
 from hsmctl.lab.configuration import LabConfiguration, Options
 from hsmctl.lab.context import environment, ordinary_context, write_profile
 from hsmctl.lab.faults.fault import KINDS, ActiveFaults, Fault
@@ -51,14 +52,14 @@ def start(lab: LabFolder, options: Options) -> Mapping[str, Any]:
     Raises:
         UsageError: the options are not valid.
         Conflict: a lab with other options exists in this folder, or a required program is not installed.
-        Unreachable: the supervisor did not start.
+        Unreachable: the supervisor or a client host did not start.
     """
     options.check()
     check_machine()
     # The demo runs without sshd too. Then only the paths of its client hosts can be analysed.
     # Other networks and further client hosts need sshd; `history` marks the demo.
     if options.network != Topology.SAME_VPC or (options.clients > 1 and not options.history):
-        check_available()
+        sshd.check_usable()
     lab.path.mkdir(mode=0o700, parents=True, exist_ok=True)
     with exclusive_lock(lab.start_lock):
         if configuration := LabConfiguration.read(lab):
@@ -69,7 +70,11 @@ def start(lab: LabFolder, options: Options) -> Mapping[str, Any]:
             supervisor.call("repair")
         else:
             _launch_supervisor(lab, options)
-    return status(lab)
+    lab_status = status(lab)
+    for host in lab_status["client_hosts"]:
+        if host["state"] == "dead":
+            raise Unreachable(f"client host {host['name']} did not start", "its sshd has ended", f"see {lab.log}")
+    return lab_status
 
 
 def check_machine() -> None:
@@ -329,7 +334,7 @@ def _stopped_nodes(lab: LabFolder) -> list[dict[str, Any]]:
 def _stopped_hosts(lab: LabFolder, configuration: LabConfiguration | None) -> list[dict[str, Any]]:
     if configuration is None:
         return []
-    return [{**host.status_entry(), "state": "stopped"} for host in client_hosts(lab, configuration.network_plan)]
+    return [dict(host.status_entry(stopped=True)) for host in client_hosts(lab, configuration.network_plan)]
 
 
 def _describe_active_faults(lab: LabFolder) -> list[dict[str, Any]]:

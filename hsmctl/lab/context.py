@@ -12,7 +12,8 @@ import shlex
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
-from hsmctl.lab.client.host import EmulatedHost, available, client_hosts
+from hsmctl.lab.client import sshd
+from hsmctl.lab.client.host import EmulatedHost, client_hosts
 from hsmctl.lab.configuration import REGION, SECRET_KEY_FILE, LabConfiguration
 from hsmctl.lab.folder import LabFolder, write_private
 from hsmctl.lab.slow_profile import CREDENTIAL_HELPER_SECONDS, SlowProfile
@@ -76,7 +77,7 @@ def ordinary_context(lab: LabFolder, configuration: LabConfiguration, name: str)
         "user": CRYPTO_USER,
     }
     clients = [_client_settings(host) for host in hosts]
-    if available():
+    if sshd.is_usable():
         values["ssh_config"] = str(lab.ssh_config)
     else:
         clients.append(_local_client_settings(hosts[0]))
@@ -163,8 +164,8 @@ def _extra_crypto_users(configuration: LabConfiguration) -> tuple[str, ...]:
 
 
 def _client_settings(host: EmulatedHost) -> Mapping[str, str]:
-    """Return the context's entry for a client host; it has an SSH host only if this machine has sshd."""
-    ssh = {"host": host.name} if available() else {}
+    """Return the context's entry for a client host; it has an SSH host only if sshd is usable."""
+    ssh = {"host": host.name} if sshd.is_usable() else {}
     return {"name": host.name, **ssh, "source": host.plan.client_name, **_software_paths(host)}
 
 

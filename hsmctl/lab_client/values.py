@@ -72,7 +72,7 @@ class LabClientHost:
 
     name: str
     state: str
-    """running, dead, stopped, or missing where this machine has no sshd."""
+    """running, dead, stopped, missing where this machine has no sshd, or refused where sshd refuses the account."""
     address: str
     port: int
     ssh_config: str

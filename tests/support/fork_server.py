@@ -30,7 +30,7 @@ LATEST_METRICS_ONLY = "TESTS_LATEST_METRICS_ONLY"
 """If an idle lab is started with this variable, its CloudWatch keeps no values of earlier minutes."""
 IMPORTS = {
     "commands": ("hsmctl.lab.__main__", "hsmctl.lab.hsm.program_clone", "hsmctl.lab.hsm.managed_hsm"),
-    "supervisor": ("hsmctl.lab.__main__", "hsmctl.lab.supervisor", "werkzeug.serving", "botocore.session"),
+    "supervisor": ("hsmctl.lab.__main__", "hsmctl.lab.supervisor", "werkzeug.serving", "botocore.session", "paramiko"),
     "hsm": ("hsmctl.lab.hsm.__main__", "hsmctl.lab.hsm.provision", "hsmctl.agent.operations", "cryptography.x509"),
     "configure": ("hsmctl.lab.client.configure", "botocore.session"),
     "cli": ("hsmctl.lab.client.cloudhsm_cli", "encodings.idna"),

@@ -19,10 +19,8 @@ import time
 from collections.abc import Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
-from pathlib import Path
 
-from hsmctl.base.errors import Conflict
-from hsmctl.base.extras import system_install_command
+from hsmctl.lab.client import sshd
 from hsmctl.lab.client.configuration_file import Installation
 from hsmctl.lab.client.host_of_connection import PID_FILE, descendants
 from hsmctl.lab.client.software import PYTHON_FOLDER, SYSTEM_PATH
@@ -31,25 +29,9 @@ from hsmctl.lab.network.address_plan import NetworkPlan, host_name
 from hsmctl.lab.slow_profile import SlowProfile
 
 ADDRESS = "127.0.0.1"
-_SSHD = Path("/usr/sbin/sshd")
-_END_WITH_PARENT = ("/usr/bin/setpriv", "--pdeathsig", "TERM")
-"""A command prefix that makes a program get SIGTERM when its parent ends."""
-_PRIVILEGE_FOLDER = Path("/run/sshd")
 _START_SECONDS = 5.0
 
 _log = logging.getLogger(__name__)
-
-
-def available() -> bool:
-    """Whether sshd is installed."""
-    return _SSHD.exists() and Path(_END_WITH_PARENT[0]).exists()
-
-
-def check_available() -> None:
-    """Check that sshd is installed."""
-    if not available():
-        fix = system_install_command(apt="openssh-server", dnf="openssh-server", brew="openssh")
-        raise Conflict("no client host", f"{_SSHD} is not installed", fix)
 
 
 class EmulatedHost:
@@ -74,11 +56,11 @@ class EmulatedHost:
         """The CloudHSM client software on the host."""
         return Installation(self.folder / "opt" / "cloudhsm")
 
-    def status_entry(self) -> Mapping[str, object]:
+    def status_entry(self, *, stopped: bool = False) -> Mapping[str, object]:
         """Return the host's entry for `hsmctl lab status`."""
         return {
             "name": self.name,
-            "state": self.state,
+            "state": "stopped" if stopped else self.state,
             "address": ADDRESS,
             "port": self.port,
             "ssh_config": str(self._ssh_config),
@@ -89,13 +71,15 @@ class EmulatedHost:
 
     @property
     def state(self) -> str:
-        """The state of the sshd: `running`, `dead`, or `missing` if it is not installed."""
-        if self._process is None:
-            return "dead" if available() else "missing"
-        return "running" if self._process.poll() is None else "dead"
+        """The state of the sshd: `running`, `dead`, `missing` if it is not installed, or `refused` for this account."""
+        if not sshd.is_installed():
+            return "missing"
+        if not sshd.is_usable():
+            return "refused"
+        return "running" if self._process and self._process.poll() is None else "dead"
 
     def start(self) -> None:
-        """Start the sshd if it is installed and not running; a failure is only logged."""
+        """Start the sshd if it is usable and not running; a failure is only logged."""
         # The sshd gets SIGTERM when the thread that started it ends, so that thread lives as long as the supervisor.
         self._starter.submit(self._start).result()
 
@@ -114,14 +98,11 @@ class EmulatedHost:
     def _start(self) -> None:
         if self.state != "dead":
             return
-        if os.geteuid() == 0:
-            _PRIVILEGE_FOLDER.mkdir(mode=0o755, exist_ok=True)  # required for privilege separation when root runs sshd
-        self._make_keys()
         self.port = self._free_port()
-        self._configure()
+        command = self._configure()
         with (self.folder / "log").open("ab") as log:
             self._process = subprocess.Popen(  # noqa: S603 - words of our own
-                [*_END_WITH_PARENT, str(_SSHD), "-D", "-e", "-f", str(self.folder / "sshd_config")],
+                [*command, "-D"],
                 stdin=subprocess.DEVNULL,
                 stdout=log,
                 stderr=log,
@@ -129,19 +110,6 @@ class EmulatedHost:
         write_private(self.folder / PID_FILE, str(self._process.pid).encode())
         if not self._wait_until_listening():
             _log.error("sshd of the client host did not start: %s", (self.folder / "log").read_text()[-500:])
-
-    def _make_keys(self) -> None:
-        from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
-        from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat, PublicFormat
-
-        for name in ("host_key", "user_key"):
-            if not (self.folder / f"{name}.pub").exists():
-                key = Ed25519PrivateKey.generate()
-                private = key.private_bytes(Encoding.PEM, PrivateFormat.OpenSSH, NoEncryption())
-                public = key.public_key().public_bytes(Encoding.OpenSSH, PublicFormat.OpenSSH)
-                write_private(self.folder / name, private)
-                write_private(self.folder / f"{name}.pub", public + b"\n")
-        (self.folder / "home").mkdir(mode=0o700, exist_ok=True)
 
     def _free_port(self) -> int:
         """Reserve a port, preferably the previous one, because known_hosts and users refer to it."""
@@ -154,31 +122,20 @@ class EmulatedHost:
         write_private(file, str(port).encode())
         return port
 
-    def _configure(self) -> None:
-        """Write sshd_config, and a known_hosts file with the host's key."""
+    def _configure(self) -> list[str]:
+        """Write the files of sshd and a known_hosts file with its key, and return the command that runs it."""
         folder = self.folder
-        user = getpass.getuser()
-        public = (folder / "host_key.pub").read_text()
-        write_private(folder / "known_hosts", f"[{ADDRESS}]:{self.port} {public}".encode())
+        (folder / "home").mkdir(mode=0o700, exist_ok=True)
         # With a home of its own, the shell does not read the user's start-up files.
         # The host's own programs and Python scripts come before the system's; the emulated SDK comes last.
         path = f"{folder}/home/bin:{folder}/{PYTHON_FOLDER}:{SYSTEM_PATH}:{self.installation.bin}"
         variables = f'HOME="{folder}/home" PATH="{path}"'
         if sys.dont_write_bytecode:  # sessions inherit the lab's umask
             variables += " PYTHONDONTWRITEBYTECODE=1"
-        server = (
-            f"ListenAddress {ADDRESS}:{self.port}",
-            f'HostKey "{folder}/host_key"',
-            f'AuthorizedKeysFile "{folder}/user_key.pub"',
-            f"AllowUsers {user}",
-            f"SetEnv {variables}",
-            "AuthenticationMethods publickey",
-            "PidFile none",
-            "UsePAM no",
-            "StrictModes no",  # a parent of the lab's folder may be writable by others
-            "MaxSessions 100",
-        )
-        write_private(folder / "sshd_config", "\n".join((*server, "")).encode())
+        command = sshd.configure(folder, f"ListenAddress {ADDRESS}:{self.port}", f"SetEnv {variables}")
+        public = (folder / "host_key.pub").read_text()
+        write_private(folder / "known_hosts", f"[{ADDRESS}]:{self.port} {public}".encode())
+        return command
 
     def ssh_entry(self) -> str:
         """Return the host's entry for ssh_config. A lab that imitates AWS's delays adds a slow ProxyCommand."""
@@ -233,5 +190,5 @@ def start_hosts(lab: LabFolder, hosts: Sequence[EmulatedHost]) -> None:
     """Start the hosts that do not run, and write the SSH configuration for all of them."""
     for host in hosts:
         host.start()
-    if available():
+    if sshd.is_usable():
         write_private(lab.ssh_config, "\n".join(host.ssh_entry() for host in hosts).encode())

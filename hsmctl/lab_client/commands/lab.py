@@ -204,7 +204,11 @@ def _status_lines(lab: LabReport, page: Page) -> Iterator[str]:
 def _describe_client_host(client: LabClientHost) -> str:
     """Return the SSH command for a running client host, or else its state."""
     ssh_command = f"ssh -F {shlex.quote(client.ssh_config)} {shlex.quote(client.name)}"
-    texts_by_state = {"running": ssh_command, "missing": "no sshd on this machine; install the package openssh-server"}
+    texts_by_state = {
+        "running": ssh_command,
+        "missing": "no sshd on this machine; install the package openssh-server",
+        "refused": "sshd refuses this account, so the client is local",
+    }
     return texts_by_state.get(client.state, client.state)
 
 
