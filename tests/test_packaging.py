@@ -1,4 +1,4 @@
-"""Installs hsmctl as a user does, with pip's isolated build into an empty environment, and runs it elsewhere."""
+"""Installs hsmctl as a user does, with the newest packages into an empty environment, and runs it elsewhere."""
 
 from __future__ import annotations
 
@@ -8,9 +8,11 @@ import shutil
 import subprocess
 import sys
 import venv
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+from support.pasted_examples import LAB_WITHOUT_KEYS, examples, paste
 
 import hsmctl
 
@@ -44,33 +46,75 @@ main()
 
 
 @pytest.fixture(scope="module")
-def installed(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """An environment with nothing but hsmctl from its sdist, and what that requires without extras."""
+def sdist(tmp_path_factory: pytest.TempPathFactory) -> Path:
     folder = tmp_path_factory.mktemp("shipped")
-    source, environment = folder / "source", folder / "environment"
+    source = folder / "source"
     for name in ("hsmctl", "screens"):
         shutil.copytree(ROOT / name, source / name, ignore=NOT_SOURCE)
     for name in ("pyproject.toml", "README.md"):
         shutil.copy(ROOT / name, source)
     with (source / "hsmctl" / "__init__.py").open("a") as file:
         file.write(TRAP)
+    build_step(folder, "build", "--sdist", "--no-isolation", "--outdir", folder, source)
+    (archive,) = folder.glob("*.tar.gz")
+    return archive
+
+
+@pytest.fixture(scope="module")
+def installed(sdist: Path) -> Path:
+    """An environment with nothing but hsmctl, and what that requires without extras."""
+    return install(str(sdist), sdist.with_name("environment"))
+
+
+@pytest.fixture(scope="module")
+def installed_with_lab(sdist: Path) -> Path:
+    """What the README's line installs."""
+    return install(f"{sdist}[lab]", sdist.with_name("with-lab"))
+
+
+@pytest.fixture
+def reader_variables(installed_with_lab: Path, tmp_path: Path) -> Iterator[dict[str, str]]:
+    """The variables of a shell that finds that installation. Its lab is gone afterwards."""
+    variables = home_variables(tmp_path) | {"PATH": f"{installed_with_lab}/bin:{os.defpath}"}
+    variables |= {name: value for name, value in os.environ.items() if name.startswith(("LD_", "HSMCTL_SOFTHSM"))}
+    yield variables
+    subprocess.run(["hsmctl", "lab", "reset", "--yes"], env=variables, check=True)
+
+
+def build_step(folder: Path, *words: str | Path) -> None:
+    subprocess.run([sys.executable, "-m", *words], cwd=folder, env={**os.environ, "BUILDING": "1"}, check=True)
+
+
+def install(requirement: str, environment: Path) -> Path:
+    """Install with pip's isolated build, and without the pins."""
     venv.create(environment, symlinks=True)
-
-    def step(*words: str | Path) -> None:
-        subprocess.run([sys.executable, "-m", *words], cwd=folder, env={**os.environ, "BUILDING": "1"}, check=True)
-
-    step("build", "--sdist", "--no-isolation", "--outdir", folder, source)
-    (sdist,) = folder.glob("*.tar.gz")
-    pinned = ROOT / "scripts" / "constraints.txt"
-    step("pip", "--python", environment, "install", "--quiet", "--no-compile", "--constraint", pinned, sdist)
+    build_step(environment, "pip", "--python", environment, "install", "--quiet", "--no-compile", requirement)
     return environment
+
+
+def home_variables(home: Path) -> dict[str, str]:
+    offline = {"AWS_EC2_METADATA_DISABLED": "true", "AWS_ENDPOINT_URL": "http://127.0.0.1:9"}
+    return {"HOME": str(home), "PATH": os.defpath, "LANG": "C.UTF-8", **offline}
 
 
 def run(program: Path, home: Path, *words: str | Path) -> subprocess.CompletedProcess[str]:
     """Runs a program of the environment in an empty home."""
-    offline = {"AWS_EC2_METADATA_DISABLED": "true", "AWS_ENDPOINT_URL": "http://127.0.0.1:9"}
-    environ = {"HOME": str(home), "PATH": os.defpath, "LANG": "C.UTF-8", **offline}
+    environ = home_variables(home)
     return subprocess.run([program, *words], cwd=home, env=environ, check=False, capture_output=True, text=True)
+
+
+@pytest.mark.time_limit(1200)
+def test_the_examples_of_the_readme_run_as_printed(reader_variables: dict[str, str], tmp_path: Path) -> None:
+    blocks = examples((ROOT / "README.md").read_text().partition("\n## What it does")[2])
+    assert blocks
+    paste(blocks, reader_variables, tmp_path)
+
+
+@pytest.mark.time_limit(1200)
+def test_the_key_tasks_run_as_printed(reader_variables: dict[str, str], tmp_path: Path) -> None:
+    blocks = examples((ROOT / "hsmctl" / "manual" / "key-tasks.md").read_text())
+    assert blocks
+    paste(blocks, reader_variables, tmp_path, LAB_WITHOUT_KEYS)
 
 
 def test_the_wheel_holds_every_file_of_the_source_and_nothing_else(installed: Path) -> None:

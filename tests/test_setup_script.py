@@ -43,6 +43,18 @@ def test_a_user_is_told_what_sudo_will_install(run):
     assert "ran apt-get install -y -q --no-install-recommends softhsm2\n" in ran.stderr
 
 
+def test_a_python_that_does_not_exist_is_not_replaced_by_another(run):
+    ran = run("setup", {"python3": ""}, PYTHON="python3.99")
+    assert ran.returncode == 1
+    assert "PYTHON names python3.99" in ran.stderr
+
+
+def test_an_environment_of_another_python_is_not_taken_for_the_named_one(run):
+    ran = run("setup", {"apt-get": APT, "sudo": SUDO, "python": '[ -z "$2" ]'})
+    assert ran.returncode == 1
+    assert ".venv was not made with Python" in ran.stderr
+
+
 def test_root_needs_no_sudo(run):
     ran = run("setup", {"apt-get": APT, "sudo": SUDO, "id": "echo 0"})
     assert ran.returncode == 0, ran.stderr

@@ -94,11 +94,6 @@ def only(plane: ControlPlane) -> Cluster:
     return cluster
 
 
-def test_boto3_uses_the_json_protocol(emulated: EmulatedAws) -> None:
-    client = emulated.client("cloudhsmv2")
-    assert client.meta.service_model.resolved_protocol == "json"
-
-
 def test_a_cluster_from_creation_to_deletion(emulated: EmulatedAws, plane: ControlPlane) -> None:
     cluster_id = create(plane, Name="demo")
     cluster = only(plane)

@@ -3,12 +3,11 @@
 from __future__ import annotations
 
 import json
+import sys
 import xml.etree.ElementTree as ET
 from dataclasses import replace
 
 import pytest
-from py_ocsf_models.events.findings.compliance_finding import ComplianceFinding
-from py_ocsf_models.objects.cloud import Cloud
 from support.command_run import Ran, hsmctl
 from support.world import CLUSTER, World, lab_context
 
@@ -91,7 +90,11 @@ def test_a_whole_check_covers_clusters_and_account_and_asks_for_no_password() ->
     assert "password is not stored" in keys.observations[0].says
 
 
+@pytest.mark.skipif(sys.version_info >= (3, 15), reason="py-ocsf-models has no release for Python 3.15")
 def test_ocsf_events_match_the_models_of_the_schema() -> None:
+    from py_ocsf_models.events.findings.compliance_finding import ComplianceFinding
+    from py_ocsf_models.objects.cloud import Cloud
+
     here = World()
     here.account.policies["user/dev"] = (PolicyStatement(allows=True, actions=("*",)),)
     events = [json.loads(line) for line in check(here, "-o", "ocsf").out.splitlines()]

@@ -13,10 +13,9 @@ import click
 import pytest
 from hsmctl.screens.state.command_list import ALL
 from support import fork_server
+from support.pasted_examples import LAB_WITHOUT_KEYS, examples, paste
 from support.shown_output import (
     Example,
-    assert_printed,
-    block_examples,
     blocks_by_procedure,
     compared_procedures,
     compares_output,
@@ -39,7 +38,7 @@ TEXTS = PAGES | {"README": (Path(__file__).parents[2] / "README.md").read_text()
 ADD_KEYS = ("lab", "keys", "key-tasks", "README")
 """These run last, because the others show the number of keys in a new lab. The README replaces the lab."""
 HAS_OWN_CONTEXT = "key-tasks"
-"""This page makes an ordinary context. Its lab has no keys, so that its many commands take half the time."""
+"""This page makes an ordinary context."""
 CONTEXT = click.Context(root, info_name="hsmctl")
 
 
@@ -59,11 +58,6 @@ def choices(noun: str, verb: str, name: str) -> list[str]:
     assert command
     (found,) = [each for each in command.params if name in (each.name, *each.opts, f"{each.name}".removesuffix("s"))]
     return [str(each) for each in found.type.to_info_dict()["choices"]]
-
-
-def examples(text: str) -> list[list[Example]]:
-    """The lines that a reader types, each with the output shown below it, block by block."""
-    return [block_examples(block) for block in re.findall(r"```console\n(.*?)```", text, re.S)]
 
 
 def blocks_on_lab(name: str) -> list[list[Example]]:
@@ -199,17 +193,8 @@ def environment(tmp_path_factory: pytest.TempPathFactory) -> Iterator[dict[str, 
 
 @pytest.mark.parametrize("name", [*(name for name in TEXTS if name not in ("commands", *ADD_KEYS)), *ADD_KEYS])
 def test_examples_of_the_lab_run_as_printed(name: str, environment: dict[str, str], tmp_path: Path) -> None:
-    steps = [example for block in blocks_on_lab(name) for example in block]
-    script = "".join(f"{{ {line}\n}} >{n}.printed 2>&1; echo $? >{n}.code\n" for n, (line, _) in enumerate(steps))
-    if name == HAS_OWN_CONTEXT:
-        script = f"hsmctl lab reset --yes && hsmctl lab up --hsms 2 --seed-keys 0 || exit\n{script}"
-    if "HSMCTL_STATE_HOME=" in script:  # a reader's lab is in the state folder, and is not found from another
-        script = f"unset HSMCTL_LAB_HOME\n{script}"
-    subprocess.run(["bash", "-c", script], env=environment, cwd=tmp_path, check=True)
-    for n, example in enumerate(steps):
-        printed = (tmp_path / f"{n}.printed").read_text()
-        assert int((tmp_path / f"{n}.code").read_text()) == example.exit_code, f"$ {example.line}\n{printed}"
-        assert_printed(example, printed)
+    set_up = LAB_WITHOUT_KEYS if name == HAS_OWN_CONTEXT else ""
+    paste(blocks_on_lab(name), environment, tmp_path, set_up)
 
 
 def test_all_shown_output_is_compared() -> None:
