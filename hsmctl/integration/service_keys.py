@@ -35,6 +35,7 @@ from hsmctl.key.io.key_files import KeyFormats
 from hsmctl.key.key_references import KeyReferences
 from hsmctl.key.keys import Keys
 from hsmctl.key.labels import LabelChecks
+from hsmctl.key.rules.labels import future_keys
 from hsmctl.sync.replica_check import ReplicaChecks
 from hsmctl.token.io.agent_tokens import Token
 from hsmctl.token.key_search import KeySearch
@@ -226,7 +227,7 @@ class ServiceKeys:
 
     def check_label(self, key: ServiceKey) -> None:
         """Raise Conflict if a new key's label belongs to a key of this user that is missing on some HSM."""
-        self._user_connection.use(LabelChecks).check(self.replicas[0], [key.identity])
+        self._user_connection.use(LabelChecks).check(self.replicas[0], future_keys([key.identity]), ())
 
     def generate(self, key: ServiceKey) -> None:
         """Create a key pair that can only sign and cannot be exported."""

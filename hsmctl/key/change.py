@@ -17,6 +17,7 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
+from functools import partial
 from typing import NamedTuple
 
 from hsmctl.aws.cluster import Backup
@@ -52,6 +53,7 @@ from hsmctl.key.rules.change_steps import (
     Disabled,
     KeyAction,
     TokenInputs,
+    allows_duplicate,
     attributes_of_half,
     attributes_of_inputs,
     change_step,
@@ -64,8 +66,10 @@ from hsmctl.key.rules.change_steps import (
     plan_names,
     rename_record,
     value_as_text,
+    with_label_checks,
 )
 from hsmctl.key.rules.kms_keys import IMPORT_RECORD, check_no_backing_key, import_warnings
+from hsmctl.key.rules.labels import ANOTHER_LABEL
 from hsmctl.key.rules.lint_rules import TRUST_WRAPPING_KEY, Doubt
 from hsmctl.key.rules.lost_uses import what_stops
 from hsmctl.key.rules.restorable import backup_warnings
@@ -75,6 +79,7 @@ from hsmctl.state.remember import remember_deletion
 from hsmctl.state.rules.observation import StoredFinding
 from hsmctl.token.io.agent_tokens import Token
 from hsmctl.token.key_search import KeySearch
+from hsmctl.token.replicas import NoLibrary
 from hsmctl.token.rules.cloudhsm import CloudHsmToken
 from hsmctl.token.rules.key import Key, ObjectClass, text
 from hsmctl.token.rules.key_data import Template
@@ -107,6 +112,8 @@ class ChangeScope:
     retention_days: int | None = None
     bundle: str = ""
     """The file for approvals, if a key has a quorum."""
+    allow_duplicate: bool = False
+    """Whether a key may get a label that an unrelated key has."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -172,7 +179,9 @@ class KeyChange(Service):
         for key in selected:
             disable_hint: str = DISABLE_INSTEAD
             if len(selected) == 1:
-                disable_hint = Command("key disable", unique_label(key, keys) or uri_for(key), cluster=SAME_CLUSTER)
+                disable_hint = Command(
+                    "key disable", unique_label(key, keys) or key.reference or uri_for(key), cluster=SAME_CLUSTER
+                )
             preconditions.append(
                 self._quarantine_precondition(key, name_for(key), disabling_record(key), disable_hint, waiver_reason)
             )
@@ -248,10 +257,10 @@ class KeyChange(Service):
             if record is None:
                 why = "this machine's journal has no record that it was disabled"
                 raise Conflict(
-                    f"cannot enable {key.identity}",
+                    f"cannot enable {key.title}",
                     why,
                     "set each use that it needs: "
-                    + Command("key set", uri_for(key), Blank("USE=true"), cluster=SAME_CLUSTER),
+                    + Command("key set", key.reference or uri_for(key), Blank("USE=true"), cluster=SAME_CLUSTER),
                 )
             says = f"enable {key.identity.object_class} {name_for(key)}: {', '.join(record.uses)}"
             steps.append(change_step(key, token, dict.fromkeys(record.uses, True), says, "enable"))
@@ -288,14 +297,13 @@ class KeyChange(Service):
         object turns out to be a key.
 
         The search also finds the objects that already have the new label or id. An id that an unrelated key has is
-        refused, and such a label is only a warning.
+        refused. Without a PKCS#11 library cloudhsm-cli searches, as on a clone that is only set up for replication.
 
         A single object gets all of `wanted`. In a pair, `verify` for example goes to the public key, `sign` to the
         private key, and a label to both; a half that gets nothing has no step.
 
-        Last, `LabelChecks` adds a failed precondition if the new label belongs to a key that only some HSMs have. That
-        can need cloudhsm-cli, and is skipped if another precondition has already failed without a waiver (is not
-        `met`).
+        Last, `LabelChecks` adds a failed precondition if an unrelated key has the new label. That can need
+        cloudhsm-cli, and is skipped if another precondition has already failed without a waiver (is not `met`).
 
         Raises Conflict if no object matches, several do, or the id is taken. Raises UsageError if the token cannot make
         the change, or cloudhsm-cli cannot be given the label.
@@ -309,9 +317,13 @@ class KeyChange(Service):
         namesake_searches: list[Template] = [
             {name_for: wanted[name_for]} for name_for in ("label", "id") if name_for in wanted
         ]
-        replica, token, keys, selected = self.select_keys(
-            scope, choose, seconds, lambda search: search.find_each(namesake_searches)
-        )
+        select = partial(self.select_keys, find_more=lambda search: search.find_each(namesake_searches))
+        try:
+            replica, token, keys, selected = select(scope, choose, seconds)
+        except NoLibrary:
+            user = self.connection.logins.get(scope.replicas[0]).user.lower()
+            scope = replace(scope, replicas=(Replica.through_cli(scope.replicas[0].cluster_id, user),))
+            replica, token, keys, selected = select(scope, choose, seconds)
         if any(key.identity.object_class is not ObjectClass.CERTIFICATE for key in selected):
             self._check_changeable(scope)
         if isinstance(key_id := wanted.get("id"), bytes):
@@ -337,7 +349,6 @@ class KeyChange(Service):
             _irreversible_warning(wanted),
             _trusted_key_advice(wanted) if replica.cluster_id else "",
             _old_id_warning(wanted, selected, keys),
-            _shared_label_warning(wanted, selected, keys),
             _unchanged_halves_warning(unchanged_halves, "not changed"),
         )
         if isinstance(label := wanted.get("label"), bytes) and not all(map(_is_certificate, changed)):
@@ -345,15 +356,18 @@ class KeyChange(Service):
         plan = self._attribute_plan(f"change {_count_or_name(changed)}", scope, replica, steps, *warnings)
         if "label" not in wanted or not all(check.met for check in plan.preconditions):
             return plan
-        label_checks = self.use(LabelChecks).preconditions(
-            replica, [identity_after(key.identity, wanted) for key in changed]
-        )
+        plan = replace(plan, steps=with_label_checks(plan.steps, allow_duplicate=scope.allow_duplicate))
+        if scope.allow_duplicate:
+            return plan
+        renamed = [replace(key, identity=identity_after(key.identity, wanted)) for key in changed]
+        others = [key for key in keys if key not in changed]
+        label_checks = self.use(LabelChecks).preconditions(replica, renamed, others)
         return replace(plan, preconditions=(*label_checks, *plan.preconditions))
 
     def plan_rename(self, scope: ChangeScope, choose: ChooseKeys, label: bytes, *, seconds: float) -> Plan:
-        """Plan a new label, with a warning if a user that the key is shared with has another key with that label."""
+        """Plan a new label, which must also be free for the users that the key is shared with."""
         plan = self.plan_set(scope, choose, {"label": label}, seconds=seconds)
-        if not all(check.met for check in plan.preconditions):
+        if scope.allow_duplicate or not all(check.met for check in plan.preconditions):
             return plan
         replica = scope.replicas[0]
         keys = [key_of_inputs(step.inputs) for step in plan.steps]
@@ -361,10 +375,11 @@ class KeyChange(Service):
         new_labels_by_user = {user: [text(label)] for report in reports for user in report.shared}
         own_references = [report.reference for report in reports]
         failures, unchecked_user_warnings = self.use(SharedLabels).clashes(
-            replica.cluster_id, new_labels_by_user, "", own_references
+            replica.cluster_id, new_labels_by_user, ANOTHER_LABEL, own_references
         )
-        clash_warnings = (f"{failure.problem}; {failure.why}" for failure in failures)
-        return replace(plan, warnings=(*plan.warnings, *clash_warnings, *unchecked_user_warnings))
+        return replace(
+            plan, preconditions=(*plan.preconditions, *failures), warnings=(*plan.warnings, *unchecked_user_warnings)
+        )
 
     def owner_checks(self, replica: Replica, keys: Sequence[Key], seconds: float) -> tuple[Precondition, ...]:
         """Return a failed check for each key that another user owns.
@@ -670,19 +685,30 @@ class KeyChange(Service):
         wanted = attributes_of_inputs(step.inputs)
         yield f"setting {', '.join(wanted)}"
         change = ChangeInputs.of(step.inputs)
+        checks_label = "label" in wanted and not allows_duplicate(step)
         if change.reference is not None:
             replica = self.use(PlannedTokens).replica(step.inputs, results.get("cluster_id"))
             self._record_change(step)
             yield from self.use(ClusterAttributes).set(
-                replica, change.reference, key.identity, wanted, change.bundle or ""
+                replica, change.reference, key.identity, wanted, change.bundle or "", checks_label=checks_label
             )
         else:
             with self.use(PlannedTokens).open_step_token(step, results) as (replica, token):
+                if checks_label:
+                    self._check_label(replica, token, key, wanted)
                 self._record_change(step)
                 token.objects.change(key, wanted)
                 if key.identity.object_class is ObjectClass.CERTIFICATE:
                     self.use(CertificateNotes).note_stored(replica, token)
         return {}
+
+    def _check_label(self, replica: Replica, token: Token, key: Key, wanted: Mapping[str, bool | bytes]) -> None:
+        """Raise Conflict if an unrelated object has got the new label since the plan was made."""
+        identity = identity_after(key.identity, wanted)
+        if holders := KeySearch.for_token(token).find_labels([identity.label]):
+            present = _find_same_object(token, key) or key
+            others = [holder for holder in holders if holder != present]
+            self.use(LabelChecks).check(replica, [replace(present, identity=identity)], others)
 
     def _record_change(self, step: Step) -> None:
         """Write to the journal that a key is disabled, enabled or renamed.
@@ -695,6 +721,8 @@ class KeyChange(Service):
         wanted = attributes_of_inputs(step.inputs)
         change = ChangeInputs.of(step.inputs)
         token_field = {} if change.place is None else {"place": change.place}
+        if change.reference:
+            token_field["reference"] = change.reference
         if change.why:
             timestamp = self.clock.now().isoformat()
             uses = " ".join(change.uses)
@@ -706,6 +734,9 @@ class KeyChange(Service):
         """Tell a resumed operation whether its change has happened: empty results if so, else None."""
         wanted = attributes_of_inputs(step.inputs)
         key = key_of_inputs(step.inputs)
+        if key.reference:
+            replica = self.use(PlannedTokens).replica(step.inputs, results.get("cluster_id"))
+            return {} if self.use(ClusterAttributes).is_set(replica, key.reference, wanted) else None
         identity = identity_after(key.identity, wanted)
         changed_key = self._find_same(step, results, Key(identity=identity, key_type="", material=key.material))
         flags = {name: value for name, value in wanted.items() if isinstance(value, bool)}
@@ -840,19 +871,6 @@ def _old_id_warning(wanted: Mapping[str, bool | bytes], selected: Sequence[Key],
     return warning
 
 
-def _shared_label_warning(wanted: Mapping[str, bool | bytes], selected: Sequence[Key], keys: Sequence[Key]) -> str:
-    """Return a warning about another key that has the new label; a certificate is meant to have its key's label."""
-    if "label" not in wanted or selected[0].identity.object_class is ObjectClass.CERTIFICATE:
-        return ""
-    for key in _other_keys(selected, keys):
-        if key.identity.label == wanted["label"]:
-            return (
-                f"another {key.identity.object_class} already has the label {key.identity}; "
-                "applications that find a key by this label may get the wrong one"
-            )
-    return ""
-
-
 def _lost_uses_warning(settings: Mapping[Key, Mapping[str, bool | bytes]]) -> str:
     """Return a warning about the operations that will stop working; unchanged values are ignored."""
     new_values = {
@@ -876,5 +894,5 @@ def _count_or_name(keys: Sequence[Key]) -> str:
     if others:
         return f"{len(keys)} keys"
     if first.public:
-        return f"both halves of {first.key.identity}"
-    return str(first.key.identity)
+        return f"both halves of {first.key.title}"
+    return first.key.title

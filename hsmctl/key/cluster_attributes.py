@@ -34,10 +34,9 @@ from hsmctl.host.session_check import key_change_obstacles
 from hsmctl.key.cluster_keys import ClusterKeys, matching_reports, report_by_reference, reports_for
 from hsmctl.key.labels import keys_with_labels
 from hsmctl.key.rules.change_steps import attributes_of_inputs, identity_after, key_of_inputs, value_as_text
-from hsmctl.key.rules.labels import missing_key_label_conflicts
+from hsmctl.key.rules.labels import label_conflicts, missing_key_label_conflicts
 from hsmctl.key.rules.share_checks import approval_checks, key_approvers, owner_checks
-from hsmctl.key.rules.sharing import Reports
-from hsmctl.sync.key_coverage import reported_keys
+from hsmctl.key.rules.sharing import Reports, referenced_key
 from hsmctl.token.rules.key import Identity, Key, text
 from hsmctl.token.rules.key_data import Value
 from hsmctl.token.rules.replica import Replica
@@ -94,12 +93,27 @@ class ClusterAttributes(Service):
         ownership_failures = owner_checks(reports, self.connection.logins.get(replica).user.lower())
         return with_references, (available, *ownership_failures, *failures, *host_obstacles)
 
+    def is_set(self, replica: Replica, reference: str, wanted: Mapping[str, Value]) -> bool:
+        """Return whether cloudhsm-cli reports these values of a key for every HSM."""
+        with self.use(ClusterKeys).session(replica, seconds_left()) as (_, session):
+            report = report_by_reference(session, reference)
+        key = referenced_key(report)
+        has_flags = all((name in key.attributes) is value for name, value in wanted.items() if isinstance(value, bool))
+        return has_flags and identity_after(key.identity, wanted) == key.identity and not _differing(report, wanted)
+
     def set(
-        self, replica: Replica, reference: str, identity: Identity, wanted: Mapping[str, Value], bundle: str
+        self,
+        replica: Replica,
+        reference: str,
+        identity: Identity,
+        wanted: Mapping[str, Value],
+        bundle: str,
+        *,
+        checks_label: bool,
     ) -> Wait[None]:
         """Set attributes of one key on every HSM, and check the result.
 
-        Raises Conflict if, since the plan was made, a key that is missing on some HSMs has taken the new label.
+        Raises Conflict if `checks_label` is set, and an unrelated key has taken the new label meanwhile.
 
         Raises Partial if an HSM still has another value.
 
@@ -109,18 +123,16 @@ class ClusterAttributes(Service):
             bundle: The file for approvals; empty if the key needs none.
         """
         if bundle:
-            yield from self._set_with_approvals(replica, reference, identity, wanted, bundle)
+            yield from self._set_with_approvals(replica, reference, identity, wanted, bundle, checks_label=checks_label)
         with self.use(ClusterKeys).session(replica, seconds_left()) as (_, session):
             if not bundle:
-                _check_new_label(session, replica, reference, identity, wanted)
+                if checks_label:
+                    _check_new_label(session, replica, reference, identity, wanted)
                 for name, value in wanted.items():
                     session.set_attribute(reference, name.replace("_", "-"), _cli_value(name, value))
             with after_change(f"{identity} was changed"):
-                reports = reported_keys(session, identity_after(identity, wanted))
-            report = next((report for report in reports if report.reference == reference), None)
-            # `differing` names the attributes whose values are not the same on every HSM.
-            if report is None or report.differing:
-                differing = ", ".join(report.differing) if report else identity
+                reports = session.keys({"key-reference": reference})[0]
+            if differing := _differing(reports[0], wanted) if reports else str(identity):
                 what = f"{differing} of {reference}"
                 raise Partial(
                     what,
@@ -129,7 +141,14 @@ class ClusterAttributes(Service):
                 )
 
     def _set_with_approvals(
-        self, replica: Replica, reference: str, identity: Identity, wanted: Mapping[str, Value], bundle: str
+        self,
+        replica: Replica,
+        reference: str,
+        identity: Identity,
+        wanted: Mapping[str, Value],
+        bundle: str,
+        *,
+        checks_label: bool,
     ) -> Wait[None]:
         """Set each attribute with its own quorum token.
 
@@ -140,7 +159,8 @@ class ClusterAttributes(Service):
             self.connection.console.open(replica.cluster_id) as console,
             console.login(login, Role.CRYPTO_USER) as session,
         ):
-            _check_new_label(session, replica, reference, identity, wanted)
+            if checks_label:
+                _check_new_label(session, replica, reference, identity, wanted)
             key = report_by_reference(session, reference)
             needed = approvals(key.manage_quorum or 0)
             approvers = key_approvers(key, console.users())
@@ -160,12 +180,19 @@ class ClusterAttributes(Service):
 def _check_new_label(
     session: CliSession, replica: Replica, reference: str, identity: Identity, wanted: Mapping[str, Value]
 ) -> None:
-    """Raise Conflict if the new label belongs to another key that is missing on some HSMs."""
-    if "label" in wanted:
-        renamed = identity_after(identity, wanted)
-        reports = keys_with_labels(session, [renamed.label])
-        for failure in missing_key_label_conflicts(replica.cluster_id, [renamed], reports, [reference]):
+    """Raise Conflict if an unrelated key has the new label on any HSM."""
+    renamed = identity_after(identity, wanted)
+    holders = [key for key in keys_with_labels(session, [renamed.label]) if key.token and key.reference != reference]
+    if holders:
+        key = replace(referenced_key(report_by_reference(session, reference)), identity=renamed)
+        failures = missing_key_label_conflicts(replica.cluster_id, [renamed], holders)
+        for failure in failures or label_conflicts([key], map(referenced_key, holders), replica.cluster_id):
             failure.check()
+
+
+def _differing(report: ReportedKey, wanted: Mapping[str, Value]) -> str:
+    """Name those of the `wanted` attributes about which the HSMs disagree."""
+    return ", ".join(name for name in report.differing if name.replace("-", "_") in wanted)
 
 
 def _cli_value(name: str, value: Value) -> str:
@@ -219,10 +246,10 @@ def _changeable_precondition(key: Key, reported: ReportedKey) -> Precondition:
         fix = Command("sync check", cluster=SAME_CLUSTER, options={"--via": "login"})
         group = "the HSMs disagree about the quorum"
         holds = False
-    what = f"{key.identity} can be changed by its owner"
+    what = f"{key.title} can be changed by its owner"
     return Precondition(
         what=what,
-        problem=f"cannot change {key.identity}",
+        problem=f"cannot change {key.title}",
         holds=holds,
         grade=Grade.REPORTED,
         why=why,
@@ -251,6 +278,8 @@ def _manual_commands(step: Step) -> str:
     key = key_of_inputs(step.inputs)
     wanted = attributes_of_inputs(step.inputs)
     key_filter = f"attr.label={shell_word(text(key.identity.label))} attr.class={key.identity.object_class}"
+    if key.reference:
+        key_filter = f"key-reference={key.reference}"
     command = f"cloudhsm-cli key set-attribute --filter {key_filter}"
     return "; ".join(
         f"{command} --name {name.replace('_', '-')} --value {shell_word(value_as_text(name, value))}"

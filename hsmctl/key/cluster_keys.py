@@ -31,8 +31,9 @@ from hsmctl.key.rules.sharing import Reports, reports_about, reports_of
 from hsmctl.sync.key_coverage import reported_keys
 from hsmctl.sync.rules.replicas.hsm_listings import as_key
 from hsmctl.token.key_search import MOST_SEARCHES
-from hsmctl.token.rules.key import Key, Material, MaterialKind, ObjectClass
+from hsmctl.token.rules.key import Identity, Key, Material, MaterialKind, ObjectClass
 from hsmctl.token.rules.key_name import KeyName
+from hsmctl.token.rules.key_pairs import check_value
 from hsmctl.token.rules.replica import Replica
 from hsmctl.token.token_opener import find_one
 
@@ -149,20 +150,35 @@ def reports_for(session: CliSession, keys: Sequence[Key]) -> Reports:
     """Fetch the reports that may describe `keys`: with one search for each, or one full listing for many."""
     if len(keys) > MOST_SEARCHES:
         return reports_of(session.keys()[0])
-    return {
-        key.identity: reported_keys(session, key.identity) for key in keys if key.identity.object_class in _KEY_CLASSES
-    }
+    reports: dict[Identity, list[ReportedKey]] = {}
+    for key in keys:
+        if key.identity.object_class not in _KEY_CLASSES:
+            continue
+        if key.reference:
+            listed = list(session.keys({"key-reference": key.reference})[0])
+        else:
+            listed = reported_keys(session, key.identity, check_value(key))
+        known = reports.setdefault(key.identity, [])
+        known_references = {report.reference for report in known}
+        known += [report for report in listed if report.reference not in known_references]
+    return reports
 
 
 def matching_reports(key: Key, reports: Reports) -> Sequence[ReportedKey]:
-    """Return the reports that may describe a key; several candidates are narrowed down by fingerprint.
+    """Return the reports that may describe a key; candidates are narrowed down by key-reference or fingerprint.
 
-    The candidates are the reports with the key's identity, except those that are known to have another owner.
+    The candidates are the reports with the key's identity, except those that are known to have another owner. A key
+    whose label differs between HSMs is listed without one.
     """
     candidates = reports_about(key, reports)
-    if len(candidates) > 1:
-        return [report for report in candidates if has_fingerprint(report, key.material)]
-    return candidates
+    if not candidates:
+        unlabelled = reports.get(key.identity._replace(label=b""), ())
+        candidates = [report for report in unlabelled if "label" in report.differing]
+    if key.reference:
+        return [report for report in candidates if report.reference == key.reference]
+    if len(candidates) == 1 and (candidates[0].label or key.identity.key_id):
+        return candidates
+    return [report for report in candidates if has_fingerprint(report, key.material)]
 
 
 def only_match(key: Key, reports: Reports) -> ReportedKey | None:

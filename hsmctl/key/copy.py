@@ -25,7 +25,7 @@ from hsmctl.base.polling import Wait
 from hsmctl.base.time_limit import seconds_left
 from hsmctl.change.operations import Runner
 from hsmctl.change.rules.operation import StepResults
-from hsmctl.change.rules.plan import Plan, Step
+from hsmctl.change.rules.plan import Plan, Precondition, Step
 from hsmctl.cluster.certificate_notes import CertificateNotes
 from hsmctl.connection import Service
 from hsmctl.key.cloudhsm_limits import CloudHsmLimits
@@ -35,7 +35,14 @@ from hsmctl.key.new_keys import reject_new_key, remove_excess_rights
 from hsmctl.key.planned_tokens import PlannedTokens, token_uses
 from hsmctl.key.refusals import explain_certificate_storage
 from hsmctl.key.replication_check import replication_check
-from hsmctl.key.rules.change_steps import KeyAction, TokenInputs, key_of_inputs, plan_names
+from hsmctl.key.rules.change_steps import (
+    KeyAction,
+    TokenInputs,
+    allows_duplicate,
+    key_of_inputs,
+    plan_names,
+    with_label_checks,
+)
 from hsmctl.key.rules.copy_rules import (
     SECRET,
     CopyEnd,
@@ -51,9 +58,11 @@ from hsmctl.key.rules.copy_rules import (
     only_related,
     proof_in,
     public_keys_of,
+    rename_advice,
     same_fingerprint,
     with_serials,
 )
+from hsmctl.key.rules.labels import label_conflicts
 from hsmctl.key.rules.rights import as_words, restrictions_of
 from hsmctl.key.transport_keys import TransportKeys, aes_key_wrap
 from hsmctl.token.io.agent_tokens import Token
@@ -62,7 +71,7 @@ from hsmctl.token.rules.algorithms import ORDER_BYTES
 from hsmctl.token.rules.key import CLASS_NUMBERS, Identity, Key, ObjectClass, ProofKind
 from hsmctl.token.rules.key_data import Value
 from hsmctl.token.rules.key_name import KeyName
-from hsmctl.token.rules.key_pairs import other_halves
+from hsmctl.token.rules.key_pairs import distinct_keys, other_halves
 from hsmctl.token.rules.mechanism import Mechanism, TokenFacts
 from hsmctl.token.rules.pkcs11_uri import uri_of
 from hsmctl.token.rules.proof import NONCE_BYTES, verify_signatures
@@ -108,6 +117,8 @@ class KeyCopy(Service):
         names: Sequence[KeyName],
         choose: Callable[[Sequence[Key]], Sequence[Key]],
         account: str,
+        *,
+        allow_duplicate: bool = False,
     ) -> Plan:
         """Plan to copy keys and the public keys that belong to them.
 
@@ -123,9 +134,17 @@ class KeyCopy(Service):
         if not selected:
             raise Conflict("no key to copy", f"no key on {source.replica.name} matches", source.command("key list"))
         objects = (*selected, *public_keys_of(selected, source_content.keys))
-        identities = [key.identity for key in objects]
-        target_content, target_inputs = self._read_end(target, "to", lambda search: search.find_identities(identities))
+
+        def find_namesakes(search: KeySearch) -> None:
+            search.find_labels(key.identity.label for key in objects)
+            search.find_identities(key.identity for key in objects if not key.identity.label)
+
+        target_content, target_inputs = self._read_end(target, "to", find_namesakes)
+        label_checks: tuple[Precondition, ...] = ()
+        if not allow_duplicate:
+            label_checks = self._label_checks(objects, source, target, target_content.keys)
         name_for = plan_names(source_content.keys)
+        steps = (copy_step(key, name_for(key), source, target, source_inputs | target_inputs) for key in objects)
         noun = "objects" if len(objects) > 1 else "object"
         return Plan(
             title=self.use(PlannedTokens).title(f"copy {len(objects)} {noun} to {target.replica.name}", source.replica),
@@ -136,7 +155,7 @@ class KeyCopy(Service):
             subject="" if target.cluster_id else target.replica.name,
             noun="key",
             steps=(
-                *(copy_step(key, name_for(key), source, target, source_inputs | target_inputs) for key in objects),
+                *with_label_checks(steps, allow_duplicate=allow_duplicate),
                 *replication_check(objects, target.replica, target.cluster_id),
             ),
             preconditions=(
@@ -147,13 +166,34 @@ class KeyCopy(Service):
                 *check_copyable(objects, source_content.keys, source),
                 *check_cloudhsm_takes(objects, self.use(CloudHsmLimits).limits_of(target.replica)),
                 *check_keys(objects, target_content.keys, source),
-                *self.use(LabelChecks).preconditions(target.replica, identities),
+                *label_checks,
             ),
             warnings=tuple(
                 f"the private key {key.identity} is not copied; to copy the whole pair, name it too"
                 for key in other_halves(objects, source_content.keys)
             ),
         )
+
+    def _label_checks(
+        self, objects: Sequence[Key], source: CopyEnd, target: CopyEnd, on_target: Sequence[Key]
+    ) -> tuple[Precondition, ...]:
+        """Check that the copies share no label with an unrelated object of the target, nor with each other."""
+        keys = [group.key for group in distinct_keys(objects)]
+        if doubled := label_conflicts(keys, keys, source.replica.name, rename_advice(keys, keys, source)):
+            return doubled
+        # `check_keys` reports the objects that are there already.
+        identities = {key.identity for key in objects}
+        holders = [key for key in on_target if key.identity not in identities]
+        fix = rename_advice(objects, holders, target)
+        return self.use(LabelChecks).preconditions(target.replica, objects, holders, fix=fix)
+
+    def _check_label(self, step: Step, target: Replica, token: Token, original: Key) -> None:
+        """Raise Conflict if the copy's name has been taken since the plan was made."""
+        _check_name_unused(token, original, target)
+        if not allows_duplicate(step):
+            holders = KeySearch.for_token(token).find_labels([original.identity.label])
+            fix = "rename that key and resume the operation, or abandon it"
+            self.use(LabelChecks).check(target, [original], holders, fix=fix)
 
     @property
     def runners(self) -> Mapping[str, Runner]:
@@ -243,7 +283,6 @@ class KeyCopy(Service):
         """
         with self._transport.reserve_name() as name:
             with self._open_token(step, "to") as (target, token):
-                self.use(LabelChecks).check(target, [key.identity])
                 self._transport.delete_leftovers(target, token)
                 self._transport.begin(target, token, name)
             try:
@@ -266,7 +305,8 @@ class KeyCopy(Service):
                         )
                     yield f"{target.name} unwraps it"
                     with self._open_token(step, "to") as (target, token):
-                        if self._unwrap(target, token, name, wrapped):
+                        self._check_label(step, target, token, wrapped.original)
+                        if self._unwrap(token, name, wrapped):
                             break
                     yield f"{target.name} could not unwrap RSA-OAEP with SHA-256; trying SHA-1"
             finally:
@@ -299,14 +339,13 @@ class KeyCopy(Service):
             data = token.uses.wrap(aes_key, original, aes_key_wrap(source_facts)).data
             return _WrappedKey(sealed, data, original, hash_name, point)
 
-    def _unwrap(self, target: Replica, token: Token, name: TransportName, wrapped: _WrappedKey) -> bool:
+    def _unwrap(self, token: Token, name: TransportName, wrapped: _WrappedKey) -> bool:
         """Unwrap the key with its original attributes, and delete a copy that differs from the original.
 
         Return False if the target could not unwrap the AES key and another OAEP hash should be tried.
         """
         facts = token.objects.describe()
         original = wrapped.original
-        _check_name_unused(token, original, target)
         try:
             aes_key = self._transport.unwrap_aes_key(token, wrapped.sealed, wrapped.hash_name, name)
         except DeviceError:
@@ -333,8 +372,7 @@ class KeyCopy(Service):
             self._open_token(step, "to") as (target, token),
             explain_certificate_storage(target, token, key.identity.object_class),
         ):
-            _check_name_unused(token, original, target)
-            self.use(LabelChecks).check(target, [key.identity])
+            self._check_label(step, target, token, original)
             _check_copy(token, original, token.objects.create({**_copy_template_for(token, original), **values}))
             if key.identity.object_class is ObjectClass.CERTIFICATE:
                 self.use(CertificateNotes).note_stored(target, token)
@@ -355,6 +393,8 @@ class KeyCopy(Service):
         readings = []
         for end in ("from", "to"):
             with self._open_token(step, end) as (replica, token):
+                if len(token.objects.find(_search_attributes(original))) > 1:
+                    return _ChallengeResult(same=None, why_not="a challenge would also use other keys of its name")
                 proved = token.prove(nonce, {original.identity}, among=_identities_for_proof(token, original))
                 readings.append(Reading(replica, Ok(only_related(proved, original))))
         verifier = SignatureVerifier()
@@ -453,6 +493,8 @@ def _find_unchanged(token: Token, key: Key, replica: Replica) -> Key:
 def _find_one(token: Token, key: Key) -> Key:
     identity = key.identity
     matches = token.objects.find(_search_attributes(key))
+    if len(matches) > 1:
+        matches = tuple(match for match in matches if match.material == key.material)
     if len(matches) != 1:
         raise Conflict(
             f"cannot find {identity}",

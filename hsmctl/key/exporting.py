@@ -17,13 +17,11 @@ from hsmctl.key.certificates import renewal_warnings
 from hsmctl.key.io.jwk import jwk_with_metadata
 from hsmctl.key.io.key_files import KeyFormats
 from hsmctl.key.io.public_keys import load_public_key
-from hsmctl.key.key_pairs import public_key_of
-from hsmctl.key.rules.sharing import reports_of
-from hsmctl.sync.key_coverage import reported_keys
+from hsmctl.key.key_pairs import known_public_key, public_key_of, shown_public_key
 from hsmctl.token.io.agent_tokens import Token
-from hsmctl.token.key_search import pair_of
+from hsmctl.token.key_search import KeySearch, pair_of
 from hsmctl.token.rules.key import Key, ObjectClass, text
-from hsmctl.token.rules.key_name import KeyName
+from hsmctl.token.rules.key_name import AmbiguousName, KeyName
 from hsmctl.token.rules.key_purpose import USES
 from hsmctl.token.rules.pkcs11_uri import uri_of
 from hsmctl.token.rules.replica import Replica
@@ -95,7 +93,7 @@ class KeyExport(Service):
 
         Raises Conflict if the token is no cluster, or cloudhsm-cli does not list the key exactly once.
         """
-        from hsmctl.key.cluster_keys import ClusterKeys, matching_reports  # slow to import
+        from hsmctl.key.cluster_keys import ClusterKeys, matching_reports, reports_for  # slow to import
 
         def find_private_key(replica: Replica, token: Token) -> tuple[Replica, Key]:
             return replica, find_one(token, name, (ObjectClass.PRIVATE,), replica.name)
@@ -108,7 +106,7 @@ class KeyExport(Service):
         is_rsa_or_ecdsa = key.key_type in ("RSA", "EC") and key.curve != "Ed25519"
         encoding = "reference-pem" if is_rsa_or_ecdsa else "cloudhsm-reference-pem"
         with self.use(ClusterKeys).session(replica, seconds) as (_console, session):
-            reports = matching_reports(key, reports_of(reported_keys(session, key.identity)))
+            reports = matching_reports(key, reports_for(session, [key]))
             if len(reports) != 1:
                 why = f"cloudhsm-cli lists {len(reports)} keys with its class, id, label and fingerprint"
                 raise Conflict(
@@ -128,6 +126,11 @@ def _find_exportable(replica: Replica, token: Token, name: KeyName) -> Key:
         if "extractable" not in key.attributes:
             hint = "this one is not extractable: use it where it is"
         raise UsageError(f"cannot export {key.identity}", "secret keys can only be exported wrapped", hint)
+    if key.identity.object_class is ObjectClass.CERTIFICATE:  # it may be left from an earlier key of this name
+        for other in KeySearch.for_token(token).find_named([name]):
+            is_private = other.identity.object_class is ObjectClass.PRIVATE
+            if is_private and known_public_key(token, other) not in (b"", shown_public_key(token, key)):
+                raise AmbiguousName(name, [other, key])
     return key
 
 

@@ -27,7 +27,7 @@ from hsmctl.connection import Service
 from hsmctl.key.cloudhsm_limits import CloudHsmLimits
 from hsmctl.key.creation import track_creation_request
 from hsmctl.key.io.key_files import KeyFormats
-from hsmctl.key.key_pairs import shown_public_key
+from hsmctl.key.key_pairs import has_public_key, shown_public_key
 from hsmctl.key.new_key_access import NewKeyAccess
 from hsmctl.key.new_keys import check_name_is_free, remove_excess_rights
 from hsmctl.key.refusals import explain_certificate_storage, explain_unsupported_type
@@ -111,8 +111,9 @@ class KeyImportExport(Service):
         break_glass = self.connection.check_may_write()
 
         def import_on_token(replica: Replica, token: Token) -> tuple[Key, ...]:
-            check_name_is_free(self.connection, token, replica, wanted, imported.object_class)
             _check_same_pair(replica, token, imported, wanted)
+            is_related = partial(_belongs_to_file, token, imported, wanted)
+            check_name_is_free(self.connection, token, replica, wanted, imported.object_class, is_related)
             self.use(TransportKeys).delete_leftovers(replica, token)
             fields = {"on": replica.name, "label": wanted.label, "id": wanted.key_id, "class": imported.object_class}
             self.journal.append("key-import", {**fields, "algorithm": imported.says, "break_glass": break_glass})
@@ -327,6 +328,13 @@ def _suggest_key_only_import(imported: Imported) -> Iterator[None]:
         if imported.object_class is ObjectClass.PRIVATE:
             error.hint += "; to import only the key, add --kind private"
         raise
+
+
+def _belongs_to_file(token: Token, imported: Imported, wanted: ImportOptions, key: Key) -> bool:
+    """Return whether a half or certificate has the file's public key. If it cannot show that, --id vouches for it."""
+    if key.material is None and "sign" not in key.attributes and key.identity.key_id == wanted.key_id:
+        return True
+    return has_public_key(token, key, imported.public_key)
 
 
 def _check_same_pair(replica: Replica, token: Token, imported: Imported, wanted: ImportOptions) -> None:

@@ -90,6 +90,15 @@ def own_public_key(token: Token, key: Key, candidates: Sequence[bytes]) -> bytes
     return public_key if public_key in candidates else b""
 
 
+def has_public_key(token: Token, key: Key, public_key: bytes) -> bool:
+    """Return whether a half or certificate is known to have this public key, if necessary by a test signature."""
+    if shown := shown_public_key(token, key):
+        return shown == public_key
+    if "sign" in key.attributes:
+        return bool(_find_by_signature(token, key, [public_key]))
+    return known_public_key(token, key) == public_key
+
+
 def shown_public_key(token: Token, key: Key) -> bytes:
     """Return the public key in an object's own values; empty if they have none."""
     values = token.objects.values(key)

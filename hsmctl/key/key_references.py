@@ -7,18 +7,22 @@ class, id and label, and returns a `KeyName` whose URI finds exactly that key th
 from __future__ import annotations
 
 from collections.abc import Sequence
+from dataclasses import replace
 from functools import partial
 
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict, HsmctlError
 from hsmctl.connection import Service
+from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import INCONSISTENT
-from hsmctl.key.cluster_keys import ClusterKeys, has_fingerprint
+from hsmctl.key.cluster_keys import ClusterKeys, has_fingerprint, matching_reports, reports_for
 from hsmctl.key.keys import Keys
-from hsmctl.key.rules.sharing import reported_identity
+from hsmctl.key.rules.sharing import referenced_key, reported_identity
 from hsmctl.token.key_search import KeySearch
+from hsmctl.token.rules.key import Key
 from hsmctl.token.rules.key_name import KeyName, NoSuchKey
-from hsmctl.token.rules.pkcs11_uri import Uri, fingerprints_for_uris
+from hsmctl.token.rules.key_purpose import USES
+from hsmctl.token.rules.pkcs11_uri import Uri, exact_uris
 from hsmctl.token.rules.replica import Replica
 
 
@@ -31,8 +35,7 @@ class KeyReferences(Service):
         `name` is returned unchanged if it is no key reference, if the token is no cluster, or if a key has that text as
         its label.
 
-        Raises Conflict if no key has this reference, PKCS#11 cannot tell it from another key, or cloudhsm-cli cannot be
-        used.
+        Raises Conflict if no key has this reference, PKCS#11 does not find it, or cloudhsm-cli cannot be used.
 
         Args:
             replicas: The cluster's PKCS#11 tokens or HSMs, which are tried in turn until one answers.
@@ -42,13 +45,15 @@ class KeyReferences(Service):
             return name
         return self.use(Keys).search(replicas, partial(self._resolve, name, seconds), seconds=seconds)
 
-    def _resolve(self, name: KeyName, seconds: float, replica: Replica, search: KeySearch) -> KeyName:
-        """Ask cloudhsm-cli for the key with the reference, and find the same key on the token `replica`.
+    def add_to(self, replica: Replica, keys: Sequence[Key], seconds: float) -> list[Key]:
+        """Return the keys with their key-references. Equal keys get one each, in any order."""
+        with self.use(ClusterKeys).session(replica, seconds) as (_, session):
+            reports = reports_for(session, keys)
+        references = {key: (report.reference for report in matching_reports(key, reports)) for key in keys}
+        return [replace(key, reference=next(references[key], "")) for key in keys]
 
-        A key's *identity* is its class, id and label. If several keys on the token have the reported identity, their
-        fingerprints (`material`) must single one out, and the URI then includes the fingerprint. If none has it and
-        cloudhsm-cli calls the key's coverage inconsistent, the error says that the key is not on every HSM.
-        """
+    def _resolve(self, name: KeyName, seconds: float, replica: Replica, search: KeySearch) -> KeyName:
+        """Ask cloudhsm-cli for the key with the reference, and find the same key on the token `replica`."""
         if search.find_named([name]):
             return name
         try:
@@ -62,22 +67,50 @@ class KeyReferences(Service):
             why = f"no key with this key-reference or label is visible to this user on {replica.cluster_id}"
             hint = Command("key list", cluster=SAME_CLUSTER, options={"-o": "wide"})
             raise NoSuchKey(f"no key {name.text}", why, hint, name=name)
-        namesakes = search.find_identities([identity])
-        if not namesakes and reported[0].coverage == INCONSISTENT:
-            why = f"it is {identity}, which is not on every HSM"
-            check = Command("sync check", cluster=replica.cluster_id, options={"--via": "login"})
-            raise Conflict(f"cannot find {name.text} over PKCS#11", why, check)
-        matches = [key for key in namesakes if len(namesakes) == 1 or has_fingerprint(reported[0], key.material)]
-        if len(matches) != 1:
-            count = len(matches)
-            why = f"it is {identity}, and {replica.name} has {count} keys with its class, id, label and fingerprint"
-            raise Conflict(
-                f"cannot find {name.text} over PKCS#11",
-                why,
-                Command("key list", cluster=SAME_CLUSTER, options={"-o": "wide"}),
-            )
-        fingerprint = fingerprints_for_uris(namesakes).get((identity, matches[0].material), "")
-        uri = Uri(
-            label=identity.label, key_id=identity.key_id, object_class=identity.object_class, fingerprint=fingerprint
-        )
-        return KeyName(text=name.text, uri=uri)
+        report = reported[0]
+        has_label = bool(identity.label) and not _is_label_unknown(report)
+        namesakes = search.find_identities([identity]) if has_label else _find_without_label(search, report)
+        is_certain = has_label and len(namesakes) == 1 and report.coverage != INCONSISTENT
+        matches = [key for key in namesakes if is_certain or _may_be(report, key)]
+        if len({key.identity for key in matches}) != 1:
+            raise _not_found_error(name, report, replica, len(matches))
+        # Keys with the same name and fingerprint can still differ in their uses.
+        uses = referenced_key(report).attributes.intersection(USES)
+        key = max(matches, key=lambda match: match.attributes.intersection(USES) == uses)
+        uri = Uri.parse(exact_uris(namesakes)(key))
+        if "label" in report.differing and key.material:  # the next search may be answered by another HSM
+            uri = replace(uri, label=None, fingerprint=uri.fingerprint or key.material.digest.hex())
+        return KeyName(text=name.text, uri=uri, referenced=replace(key, reference=report.reference))
+
+
+def _is_label_unknown(report: ReportedKey) -> bool:
+    """Return whether the HSMs disagree about the label, or cloudhsm-cli may have replaced bytes that are no UTF-8."""
+    return "label" in report.differing or "\\x" in report.label or "\N{REPLACEMENT CHARACTER}" in report.label
+
+
+def _find_without_label(search: KeySearch, report: ReportedKey) -> list[Key]:
+    candidates = search.find_like(referenced_key(report))
+    return [key for key in candidates if _is_label_unknown(report) or not key.identity.label]
+
+
+def _may_be(report: ReportedKey, key: Key) -> bool:
+    """Return whether a key that the token lists can be the reported one, and is not just left in its absence."""
+    if key.reference:
+        return key.reference == report.reference
+    if key.material:
+        return has_fingerprint(report, key.material)
+    if key.identity.key_id:
+        return True
+    return report.coverage != INCONSISTENT and key.key_type == referenced_key(report).key_type
+
+
+def _not_found_error(name: KeyName, report: ReportedKey, replica: Replica, count: int) -> Conflict:
+    what = f"cannot find {name.text} over PKCS#11"
+    identity = reported_identity(report)
+    check = Command("sync check", cluster=replica.cluster_id, options={"--via": "login"})
+    if report.coverage == INCONSISTENT:
+        return Conflict(what, f"it is {identity}, which is not on every HSM", check)
+    if report.differing:
+        return Conflict(what, f"the HSMs disagree about its {', '.join(report.differing)}", check)
+    why = f"it is {identity}, and {replica.name} has {count} keys with its class, id, label and fingerprint"
+    return Conflict(what, why, Command("key list", cluster=SAME_CLUSTER, options={"-o": "wide"}))

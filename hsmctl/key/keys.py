@@ -24,10 +24,11 @@ from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.key.creation import is_uncertain, track_creation_request
 from hsmctl.key.key_problems import KeyProblems
 from hsmctl.key.labels import LabelChecks
-from hsmctl.key.new_keys import restrict_to_spec
+from hsmctl.key.new_keys import check_id_is_free, restrict_to_spec
 from hsmctl.key.refusals import generate_or_explain
 from hsmctl.key.rules.change_steps import new_identities
 from hsmctl.key.rules.key_access import OWNER_ONLY, KeyAccess
+from hsmctl.key.rules.labels import future_keys, label_conflicts
 from hsmctl.sync.key_coverage import CoverageWatch, KeyCoverage, KeyPresence
 from hsmctl.token.io.agent_tokens import Token
 from hsmctl.token.key_search import KeySearch
@@ -242,7 +243,7 @@ class Keys(Service):
             for failure in self.use(KeyProblems).label_conflicts(first.cluster_id, new_identities(spec)):
                 failure.check()
         else:
-            self.use(LabelChecks).check(first, new_identities(spec), watch.session)
+            self.use(LabelChecks).check(first, future_keys(new_identities(spec)), (), watch.session)
 
     def _search_each(
         self, replicas: Sequence[Replica], find: Callable[[KeySearch], Sequence[Key]], seconds: float
@@ -350,14 +351,6 @@ def _try_finding(replica: Replica, token: Token, keys: Sequence[Key]) -> dict[st
 
 def _check_name_is_free(spec: KeySpec, keys: Sequence[Key], replica: Replica) -> None:
     """Reject a label or id that is in use: PKCS#11 would create a second key that cannot be told apart."""
-    labels = {identity.label for identity in new_identities(spec)}
-    for key in keys:
-        if key.identity.label in labels:
-            name = f"label {text(key.identity.label)!r}"
-        elif key.identity.key_id == spec.key_id:
-            name = f"id {spec.key_id.hex()}"
-        else:
-            continue
-        raise Conflict(
-            f"{name} is already in use", f"{replica.name} has {key.algorithm} {key.identity}", "choose another"
-        )
+    for failure in label_conflicts(future_keys(new_identities(spec)), keys, replica.name):
+        failure.check()
+    check_id_is_free(spec.key_id, keys, replica)

@@ -1,11 +1,10 @@
-"""Checks that the label for a new or renamed key is not held by a key that exists on only some HSMs.
+"""Checks that the label for a new, copied or renamed object is free on every HSM.
 
-The PKCS#11 library lists only the keys of the HSM that answers, so such a label can look free. cloudhsm-cli asks all
-HSMs, and the stored sync checks also know keys that have vanished since.
+The PKCS#11 library lists only the keys of the HSM that answers, so a label can look free. cloudhsm-cli asks all HSMs,
+and the stored sync checks also know keys that have vanished since.
 
-A *plan* is a change that is shown before it runs. It includes the result of `preconditions`, and is refused if one does
-not hold. Commands without a plan call `check`. `replica` is the HSM or token that gets the key, and `new` has the
-class, id and label (`Identity`) of each new object.
+A plan includes the result of `preconditions`; commands without a plan call `check`. `new` has the objects with their
+new labels, and `holders` what a search for those labels has found on `replica`.
 """
 
 from __future__ import annotations
@@ -26,9 +25,9 @@ from hsmctl.connection import Service
 from hsmctl.host.rules.cli_word import cli_label
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.key.key_problems import KeyProblems
-from hsmctl.key.rules.labels import missing_key_label_conflicts
+from hsmctl.key.rules.labels import ANOTHER_LABEL, label_conflicts, missing_key_label_conflicts
 from hsmctl.sync.background_session import BackgroundSession
-from hsmctl.token.rules.key import Identity, text
+from hsmctl.token.rules.key import Identity, Key, text
 from hsmctl.token.rules.key_availability import NEEDED_HSMS
 from hsmctl.token.rules.key_purpose import HALVES
 from hsmctl.token.rules.replica import Replica
@@ -44,19 +43,31 @@ _MAX_LABEL_SEARCHES = 25
 class LabelChecks(Service):
     """Checks new labels on every HSM. Call it after the token has accepted the password. No key is used."""
 
-    def check(self, replica: Replica, new: Sequence[Identity], session: BackgroundSession | None = None) -> None:
+    def check(
+        self,
+        replica: Replica,
+        new: Sequence[Key],
+        holders: Sequence[Key],
+        session: BackgroundSession | None = None,
+        fix: str = ANOTHER_LABEL,
+    ) -> None:
         """Raise the first failure of `preconditions`, and log a warning if not every HSM could be asked."""
-        checks = self.preconditions(replica, new, session)
+        checks = self.preconditions(replica, new, holders, session, fix)
         for check in checks:
             check.check()
         warn_of_unchecked(checks)
 
     def preconditions(
-        self, replica: Replica, new: Sequence[Identity], session: BackgroundSession | None = None
+        self,
+        replica: Replica,
+        new: Sequence[Key],
+        holders: Sequence[Key],
+        session: BackgroundSession | None = None,
+        fix: str = ANOTHER_LABEL,
     ) -> tuple[Precondition, ...]:
-        """Return a failed precondition for each label in `new` that a key on only some HSMs has.
+        """Return a failed precondition for each label in `new` that an unrelated object has on any HSM.
 
-        The stored sync checks are consulted first. If they show no conflict, cloudhsm-cli is asked, provided that the
+        `holders` and the stored sync checks come first. Without a conflict, cloudhsm-cli is asked, provided that the
         token belongs to a cluster with a client host and `new` has a key with a label. If not every HSM could be asked,
         the result is one precondition that is marked unknown.
 
@@ -64,12 +75,16 @@ class LabelChecks(Service):
 
         Args:
             session: A cloudhsm-cli session that has already been started, which saves time.
+            fix: The advice if one of `holders` is in the way.
         """
+        if conflicts := label_conflicts(new, holders, replica.name, fix):
+            return conflicts
+        identities = [key.identity for key in new]
         cluster_id = replica.known_cluster_id
-        if conflicts := self.use(KeyProblems).label_conflicts(cluster_id, new):
+        if conflicts := self.use(KeyProblems).label_conflicts(cluster_id, identities):
             return conflicts
         # `HALVES` has the classes of keys: secret, private and public. cloudhsm-cli lists no certificates.
-        keys = [identity for identity in new if identity.label and identity.object_class in HALVES]
+        keys = [identity for identity in identities if identity.label and identity.object_class in HALVES]
         if not (keys and replica.cluster_id and self.connection.host_names(cluster_id)):
             return ()
         with ExitStack() as stack:

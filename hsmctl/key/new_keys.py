@@ -8,7 +8,7 @@ sensitive. The services that generate, import, unwrap or copy keys therefore pas
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command
@@ -16,8 +16,10 @@ from hsmctl.base.errors import Conflict, DeviceError
 from hsmctl.connection import Connection
 from hsmctl.key.labels import LabelChecks
 from hsmctl.key.rules.import_templates import ImportOptions
+from hsmctl.key.rules.labels import ANOTHER_LABEL, future_keys
 from hsmctl.key.rules.rights import as_words, excess_rights, rights_of_spec
 from hsmctl.token.io.agent_tokens import Token
+from hsmctl.token.key_search import KeySearch
 from hsmctl.token.rules.key import Identity, Key, KeySpec, ObjectClass
 from hsmctl.token.rules.pkcs11_uri import uri_of
 from hsmctl.token.rules.replica import Replica
@@ -78,28 +80,43 @@ def _try_delete(token: Token, key: Key) -> bool:
 
 
 def check_name_is_free(
-    connection: Connection, token: Token, replica: Replica, wanted: ImportOptions, object_class: ObjectClass
+    connection: Connection,
+    token: Token,
+    replica: Replica,
+    wanted: ImportOptions,
+    object_class: ObjectClass,
+    is_related: Callable[[Key], bool] = lambda _: False,
 ) -> None:
-    """Reject a label or id that another object of the same class has: the two could not be told apart.
+    """Raise Conflict if an unrelated object has the new object's label, or a key that is no other half has its id.
 
-    Raises Conflict if the label or id is in use, or if a key that is missing on some HSMs has the label.
+    Args:
+        is_related: Tells whether a half or certificate of another class has the new object's public key.
     """
     if wanted.allow_duplicate:
         return
-    # A renewed certificate has the id of its key, as the old one does.
-    unique_id = b"" if object_class is ObjectClass.CERTIFICATE else wanted.key_id
-    for attribute, value in (("label", wanted.label), ("id", unique_id)):
-        if not value:
-            continue
-        for key in token.objects.find({attribute: value}):
-            if key.identity.object_class is object_class:
-                name = value.hex() if attribute == "id" else str(key.identity)
-                fix = "choose another"
-                if wanted.offers_duplicate:
-                    fix += ", or use --allow-duplicate"
-                if object_class is ObjectClass.CERTIFICATE:
-                    rename = Command("key rename", uri_of(key.identity), Blank("OLD"), cluster=SAME_CLUSTER)
-                    fix += "; to renew that certificate, first rename it: " + rename
-                why = f"{replica.name} has {key.algorithm} {key.identity}"
-                raise Conflict(f"{attribute} {name} is already in use", why, fix)
-    connection.use(LabelChecks).check(replica, [Identity(object_class, wanted.key_id, wanted.label)])
+    search = KeySearch.for_token(token)
+
+    def may_be_related(other: Key) -> bool:
+        classes = {object_class, other.identity.object_class}
+        return len(classes) == 2 and ObjectClass.SECRET not in classes
+
+    holders = search.find_labels([wanted.label])
+    fix: str = ANOTHER_LABEL
+    if object_class is ObjectClass.CERTIFICATE:  # a renewed one has the id of its key, as the old one does
+        for certificate in [key for key in holders if key.identity.object_class is object_class][:1]:
+            rename = Command("key rename", uri_of(certificate.identity), Blank("OLD"), cluster=SAME_CLUSTER)
+            fix += "; to renew that certificate, first rename it: " + rename
+    else:
+        holders = [key for key in holders if not (may_be_related(key) and is_related(key))]
+        same_id = search.find_each([{"id": wanted.key_id}] if wanted.key_id else [])
+        check_id_is_free(wanted.key_id, [key for key in same_id if not may_be_related(key)], replica)
+    new = future_keys([Identity(object_class, wanted.key_id, wanted.label)])
+    connection.use(LabelChecks).check(replica, new, holders, fix=fix)
+
+
+def check_id_is_free(key_id: bytes, keys: Iterable[Key], replica: Replica) -> None:
+    """Raise Conflict if one of `keys` has this id."""
+    for key in keys:
+        if key.identity.key_id == key_id:
+            why = f"{replica.name} has {key.algorithm} {key.identity}"
+            raise Conflict(f"id {key_id.hex()} is already in use", why, "choose another, or use --allow-duplicate")

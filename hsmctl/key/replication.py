@@ -89,6 +89,8 @@ class Replication(Inputs):
     """The user names or key references that a step works on; empty in the input of `plan`."""
     labels: tuple[str, ...] | None = None
     """The labels of the keys in `items`, in hex, so that the step can search the clone for conflicts again."""
+    allow_duplicate: str | None = None
+    """`yes` if a key may get a label that an unrelated key has on the clone."""
 
 
 _ReadKeys = Callable[["CliSession", str], Sequence[ReportedKey]]
@@ -105,7 +107,7 @@ class KeyReplication(Service):
 
         Only keys that the source's crypto user sees are considered, and those that every HSM of the clone already has
         are skipped. A key is *blocked* if the source's HSMs disagree about it, if the clone has its reference with
-        other properties, or if the clone has another key with its class, id and label. A blocked key that the operator
+        other properties, or if an unrelated key of the clone has its label. A blocked key that the operator
         chose becomes a failed precondition, which stops the plan. When all keys are replicated, it is only left out
         with a warning.
 
@@ -141,8 +143,11 @@ class KeyReplication(Service):
                 "no key to copy", f"no key on {route.source} matches", Command("key list", cluster=SAME_CLUSTER)
             )
         lacking = [key for key in selected if not rules.is_replicated(key, clone)]
+        if names and clone.keys.keys() - source.keys.keys():  # the source may have those under other labels
+            references = {*source.keys, *clone.keys}
+            source = self._read_cluster(route, route.source, partial(_read_by_reference_or_label, references, ()))
         # A failed precondition for each key that cannot be replicated, by key reference.
-        blocked = rules.obstacles(lacking, source, clone)
+        blocked = rules.obstacles(lacking, source, clone, allow_duplicate=bool(route.allow_duplicate))
         keys = [key for key in lacking if key.reference not in blocked]
         needed_users = sorted({name for key in keys for name in (user, *key.owners, *key.shared)})
         missing_users = [name for name in needed_users if name not in clone.users]
@@ -209,6 +214,8 @@ class KeyReplication(Service):
             keys: The keys that are to be replicated.
             on_clone: What cloudhsm-cli lists on the clone now, including at least the keys with these labels.
         """
+        if route.allow_duplicate:
+            return ()
         identities = tuple(reports_of(keys))
         conflicts = self.use(KeyProblems).label_conflicts(route.clone, identities, {key.reference for key in keys})
         return conflicts or missing_key_label_conflicts(route.clone, identities, on_clone, source.keys)
@@ -253,31 +260,45 @@ class KeyReplication(Service):
     def _replicate_keys(self, step: Step, _: StepResults) -> Wait[StepResults]:
         """Run a step that replicates a batch of keys, except those that every HSM of the clone has.
 
-        The clone may have changed since the plan was made, so it is first searched for the keys' labels. Another key
-        with one of these labels that is on only some HSMs is a conflict, unless the source has that key as well. The
-        source is read only to decide that.
+        The clone may have changed since the plan was made, so it is first searched for the keys and their labels. If
+        that finds any key, the source is read too, and the keys are judged as in the plan.
 
-        Raises the error of the first failed precondition if a label conflicts.
+        Raises the error of the first failed precondition.
         """
         route = Replication.of(step.inputs)
-        with (
-            self._open_console(route, route.clone) as console,
-            console.login(self._crypto_user_login(route, route.clone), Role.CRYPTO_USER) as session,
-        ):
-            on_clone = {key.reference: key for name in route.items for key in session.keys({"key-reference": name})[0]}
-            keys_with_same_label = keys_with_labels(session, {*map(bytes.fromhex, route.labels or ())})
-        if any(key.coverage != FULL and key.reference not in route.items for key in keys_with_same_label):
-            references = (*route.items, *(key.reference for key in keys_with_same_label))
+        labels = {*map(bytes.fromhex, route.labels or ())}
+        clone = self._read_cluster(route, route.clone, partial(_read_by_reference_or_label, route.items, labels))
+        on_clone = clone.keys
+        if on_clone:
+            references = {*route.items, *on_clone}
             source = self._read_cluster(route, route.source, partial(_read_by_reference_or_label, references, ()))
             keys = [source.keys[name] for name in route.items if name in source.keys]
-            for failure in self._label_failures(route, keys, source, keys_with_same_label):
+            blocked = rules.obstacles(keys, source, clone, allow_duplicate=bool(route.allow_duplicate))
+            for failure in (*self._label_failures(route, keys, source, tuple(on_clone.values())), *blocked.values()):
                 failure.check()
         if missing := [name for name in route.items if name not in on_clone or on_clone[name].coverage != FULL]:
             with self._log_in_to_both(route) as session:
                 for reference in missing:
                     yield f"replicating {reference}"
-                    session.replicate_key(reference, route.source, route.clone)
+                    try:
+                        session.replicate_key(reference, route.source, route.clone)
+                    except Partial as error:
+                        self._raise_if_conflict(route, reference, error)
+                        raise
         return {}
+
+    def _raise_if_conflict(self, route: Replication, reference: str, error: Partial) -> None:
+        """Explain a failed `key replicate` if every HSM is connected, because repeating it then cannot help.
+
+        cloudhsm-cli has one message for an outage and for a key-reference that the clone has given to another key. The
+        plan cannot see such a key if it is another user's.
+        """
+        clone = self._read_cluster(route, route.clone, partial(_read_by_reference_or_label, [reference], ()))
+        if rules.check_reached(clone).holds and not clone.keys:
+            why = "every HSM answers, so a key of another crypto user probably has this key-reference there"
+            show = Command("key show", reference, cluster=route.clone)
+            fix = "abandon the operation, and copy the other keys by name; to see whose key it is: " + show
+            raise Partial(f"{route.clone} refused the key {reference}", why, fix) from error
 
     def _compare(self, step: Step, _: StepResults) -> Wait[StepResults]:
         """Read the replicated keys from both clusters again.

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 from hsmctl.base.errors import UsageError
 from hsmctl.host.rules.cli_word import cli_label
 from hsmctl.host.rules.reported import ReportedKey
-from hsmctl.sync.rules.replicas.hsm_listings import as_key
+from hsmctl.key.rules.sharing import referenced_key
 from hsmctl.token.rules.key import CLASSES, KEY_TYPES, Key
 from hsmctl.token.rules.key_data import Template, Value
 
@@ -51,13 +51,13 @@ class ReportedSource:
 
     def report_of(self, key: Key) -> ReportedKey:
         """Return the report of a key that was found."""
-        return next(report for report in self.reports.values() if as_key(report) == key)
+        return self.reports[key.reference]
 
     def _list(self, key_filter: Mapping[str, str]) -> list[Key]:
         reports, _ = self._session.keys(key_filter)
         token_keys = {report.reference: report for report in reports if report.token}
         self.reports |= token_keys
-        return list(map(as_key, token_keys.values()))
+        return list(map(referenced_key, token_keys.values()))
 
 
 def _filter_value(name: str, value: Value) -> str:

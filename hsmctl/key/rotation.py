@@ -48,6 +48,7 @@ from hsmctl.key.rules.change_steps import (
     KeyAction,
     TokenInputs,
     access_of_step,
+    allows_duplicate,
     attributes_of_inputs,
     create_step,
     identity_after,
@@ -55,10 +56,11 @@ from hsmctl.key.rules.change_steps import (
     key_of_inputs,
     new_identities,
     spec_of_inputs,
+    with_label_checks,
 )
 from hsmctl.key.rules.cli_key_words import generate_words
 from hsmctl.key.rules.key_access import OWNER_ONLY, KeyAccess
-from hsmctl.key.rules.labels import public_label_like
+from hsmctl.key.rules.labels import future_keys, label_conflicts, public_label_like
 from hsmctl.key.rules.rights import restrictions_of
 from hsmctl.key.rules.rotation_checks import (
     SAME_USERS,
@@ -72,7 +74,7 @@ from hsmctl.key.rules.share_checks import ShareInputs, user_check
 from hsmctl.key.share import KeyShare, only_report
 from hsmctl.key.shared_labels import SharedLabels
 from hsmctl.token.io.agent_tokens import Token
-from hsmctl.token.key_search import pair_of, related_keys
+from hsmctl.token.key_search import KeySearch, pair_of
 from hsmctl.token.rules.key import LONGEST_LABEL, PAIRED, SIZES, Identity, Key, KeyKind, KeySpec, ObjectClass, text
 from hsmctl.token.rules.key_name import KeyName, unique_label
 from hsmctl.token.rules.key_pairs import group_of
@@ -144,32 +146,33 @@ class KeyRotation(Service):
 
         def read_old_key(
             replica: Replica, token: Token
-        ) -> tuple[Replica, Mapping[str, str], Key, KeySpec, list[Precondition], str]:
+        ) -> tuple[Replica, Mapping[str, str], Key, KeySpec, list[Key], str]:
             """Read what the plan needs while the token is open.
 
             Returns the replica, the step inputs that identify its token, the old key, the new key's specification, the
-            checks of its labels, and the old key's name for a later `key disable`.
+            objects with its labels, and the old key's name for a later `key disable`.
             """
             key = find_one(token, name, _ROTATABLE, replica.name)
             spec = replacement_spec(token, key, label)
-            label_checks = _free_label_checks(
-                replica, token, [identity.label for identity in new_identities(spec)], "--label"
-            )
+            holders = KeySearch.for_token(token).find_labels(identity.label for identity in new_identities(spec))
             inputs = self.use(PlannedTokens).inputs(replica, token)
-            old_name = ""
-            if not disable:  # then the plan says how to disable it later
-                old_name = _name_to_type(token, key, name)
-            return replica, inputs, key, spec, label_checks, old_name
+            return replica, inputs, key, spec, holders, _name_to_type(token, key, name)
 
         opener = self.connection.token_opener
-        replica, token_inputs, old_key, spec, label_checks, old_name = opener.read(
-            scope.replicas, seconds, read_old_key
-        )
+        replica, token_inputs, old_key, spec, holders, old_name = opener.read(scope.replicas, seconds, read_old_key)
         identities = new_identities(spec)
-        access = self._read_access(replica, old_key, old_label or label, seconds)
+        new_keys = future_keys(identities)
+        _check_has_use(old_key, old_name)
+        if disable:
+            _check_modifiable([old_key], "disabled", "leave out --disable-old")
+        label_checks = _free_label_checks(replica, new_keys, holders, "--label", allow_duplicate=scope.allow_duplicate)
+        added_label = "" if scope.allow_duplicate else old_label or label
+        access = self._read_access(replica, old_key, added_label, seconds)
         if access.wanted.has_quorum:
             generate_words(spec, access.wanted)  # refuses a type or label that cloudhsm-cli is not given
-        create = _add_label_claim(create_step(spec, old_key, token_inputs, access.wanted), spec.label, [spec.key_id])
+        allowed_ids = [spec.key_id, *(holder.identity.key_id for holder in holders)]
+        create = _add_label_claim(create_step(spec, old_key, token_inputs, access.wanted), spec.label, allowed_ids)
+        (create,) = with_label_checks([create], allow_duplicate=scope.allow_duplicate)
         (shared_identity,) = (identity for identity in identities if identity.object_class is not ObjectClass.PUBLIC)
         share_steps = [_share_step(shared_identity, user, token_inputs) for user in access.wanted.users]
         # If `needed_for` names a later step, the replication check stops the plan unless every HSM is known to have
@@ -179,11 +182,10 @@ class KeyRotation(Service):
             needed_for = "disable the old key"
         elif share_steps:
             needed_for = "share the new key"
-        new_keys = [Key(identity=identity, key_type="") for identity in identities]
         steps = (create, *replication_check(new_keys, replica, scope.cluster_id, needed_for), *share_steps)
         preconditions = (*label_checks, *access.preconditions)
-        if not old_label and all(check.met for check in preconditions):
-            preconditions += self.use(LabelChecks).preconditions(replica, identities)
+        if not (old_label or scope.allow_duplicate) and all(check.met for check in preconditions):
+            preconditions += self.use(LabelChecks).preconditions(replica, new_keys, holders)
         preconditions = self._mark_unconfirmed_labels(replica, label_checks, preconditions)
         if disable:
             disabling = self._plan_disabling(scope, old_key, seconds)
@@ -201,8 +203,10 @@ class KeyRotation(Service):
             if access.wanted.has_quorum:
                 warning += " --bundle approve.json"
             plan = self.use(KeyChange).make_plan("", scope, replica, steps, preconditions, (warning,))
-        title = self.use(PlannedTokens).title(f"rotate {old_key.identity} to {label}", replica)
-        return replace(plan, title=title, warnings=(*access.warnings, *plan.warnings))
+        title = self.use(PlannedTokens).title(f"rotate {old_key.title} to {label}", replica)
+        return replace(
+            plan, title=title, warnings=(*access.warnings, *_trust_warnings(old_key, old_label, label), *plan.warnings)
+        )
 
     def plan_in_place(self, scope: ChangeScope, name: KeyName, old_label: str, *, seconds: float) -> Plan:
         """Plan a rotation after which the new key has the old one's label, and the old key `old_label`.
@@ -220,16 +224,28 @@ class KeyRotation(Service):
 
         Raises UsageError if one of the labels cannot be passed to cloudhsm-cli.
         """
+        another_label = "give the new key another label: " + Command(
+            "key rotate", name.text, cluster=SAME_CLUSTER, options={"--label": Blank("NEW")}
+        )
 
-        def read_old_labels(replica: Replica, token: Token) -> tuple[dict[Key, bytes], list[Precondition], list[bytes]]:
-            """Return each old object's future label, the checks of those, and the ids under the present label."""
+        def read_old_labels(replica: Replica, token: Token) -> tuple[Replica, dict[Key, bytes], list[Key]]:
+            """Return each old object's future label, and the objects with one of their present or future labels."""
             key = find_one(token, name, _ROTATABLE, replica.name)
-            retired = _retired_labels(key, related_keys(token, key), old_label.encode(errors="surrogateescape"))
-            holder_ids = [holder.identity.key_id for holder in token.objects.find({"label": key.identity.label})]
-            return retired, _free_label_checks(replica, token, retired.values(), "--rename-old"), holder_ids
+            if not key.identity.label:
+                raise UsageError(f"cannot rotate {key.title}", "it has no label for the new key to take", another_label)
+            search = KeySearch.for_token(token)
+            search.find_related([key])
+            retired = _retired_labels(key, search.keys, old_label.encode(errors="surrogateescape"))
+            return replica, retired, search.find_labels([*(old.identity.label for old in retired), *retired.values()])
 
-        future_labels, label_checks, holder_ids = self.connection.token_opener.read(
-            scope.replicas, seconds, read_old_labels
+        replica, future_labels, holders = self.connection.token_opener.read(scope.replicas, seconds, read_old_labels)
+        # CloudHSM's library renames certificates, whatever it says about this attribute.
+        _check_modifiable(
+            (key for key in future_labels if key.key_type or not replica.cluster_id), "renamed", another_label
+        )
+        retired_keys = future_keys(key.identity._replace(label=label) for key, label in future_labels.items())
+        label_checks = _free_label_checks(
+            replica, retired_keys, holders, "--rename-old", allow_duplicate=scope.allow_duplicate
         )
         if not old_label:
             # An empty label has failed its check, so this raises.
@@ -240,7 +256,7 @@ class KeyRotation(Service):
             self._plan_renaming(scope, future_labels, label, seconds) for label in dict.fromkeys(future_labels.values())
         ]
         create = rotation.steps[0]
-        present_labels = {key.identity.object_class: key.identity.label for key in future_labels}
+        present_labels = {key.identity.object_class: key.identity.label for key in future_labels if key.identity.label}
         # The first entry is the private or secret key.
         old_identity = next(iter(future_labels)).identity
         identities = new_identities(spec_of_inputs(create.inputs))
@@ -249,27 +265,30 @@ class KeyRotation(Service):
         }
         take_over = [_rename_step(create, identity, label, scope.bundle) for identity, label in new_labels.items()]
         still_free = FreeLabelsInputs(free_labels=tuple(sorted({label.hex() for label in future_labels.values()})))
-        take_over[0] = replace(take_over[0], inputs={**take_over[0].inputs, **still_free.stored()})
+        if not scope.allow_duplicate:
+            take_over[0] = replace(take_over[0], inputs={**take_over[0].inputs, **still_free.stored()})
         try:
             for label in new_labels.values():
                 check_can_rename_to(scope.replicas[0], label)
         except UsageError as error:
-            fix = "give the new key another label: " + Command(
-                "key rotate", name.text, cluster=SAME_CLUSTER, options={"--label": Blank("NEW")}
-            )
-            raise UsageError(f"the new key cannot take over the label {old_identity}", error.why, fix) from error
+            raise UsageError(
+                f"the new key cannot take over the label {old_identity}", error.why, another_label
+            ) from error
         preconditions = [*label_checks, *rotation.preconditions]
         for renaming in renamings:
-            preconditions += [check for check in renaming.preconditions if check not in preconditions]
-        if all(check.met for check in preconditions):
-            renamed = [identity._replace(label=label) for identity, label in new_labels.items()]
-            preconditions += self.use(LabelChecks).preconditions(scope.replicas[0], renamed)
+            known = {(check.what, check.holds) for check in preconditions}
+            preconditions += [check for check in renaming.preconditions if (check.what, check.holds) not in known]
+        if not scope.allow_duplicate and all(check.met for check in preconditions):
+            renamed = future_keys(identity._replace(label=label) for identity, label in new_labels.items())
+            staying = [holder for holder in holders if holder not in future_labels]
+            fix = "first rename that object, or use --allow-duplicate"
+            preconditions += self.use(LabelChecks).preconditions(replica, renamed, staying, fix=fix)
         warning = (
             f"what the old key encrypted, wrapped or signed then needs {old_label}, "
             "and its certificates do not fit the new key; during the last steps, the label finds both keys"
         )
         # Checked again after the new key has the label: of two rotations at once, at least one then sees the other.
-        allowed_ids = [*holder_ids, spec_of_inputs(create.inputs).key_id]
+        allowed_ids = [*(holder.identity.key_id for holder in holders), spec_of_inputs(create.inputs).key_id]
         retiring = [step for renaming in renamings for step in renaming.steps]
         phases = (rotation.steps, take_over, retiring)
         claiming_phases = [
@@ -316,7 +335,7 @@ class KeyRotation(Service):
 
     def _plan_disabling(self, scope: ChangeScope, old: Key, seconds: float) -> Plan:
         def choose(keys: Sequence[Key]) -> list[Key]:
-            return [key for key in keys if key == old]
+            return [replace(key, reference=old.reference) for key in keys if key == old]
 
         return _without_commands_to_type(self.use(KeyChange).plan_disable(scope, choose, seconds=seconds))
 
@@ -428,7 +447,9 @@ class KeyRotation(Service):
         with self.use(PlannedTokens).open_step_token(step, results) as (replica, _):
             replicas = [replica]
         access = access_of_step(step)
-        created = self.use(Keys).generate(replicas, spec, seconds=seconds_left(), access=access)
+        created = self.use(Keys).generate(
+            replicas, spec, seconds=seconds_left(), access=access, allow_duplicate=allows_duplicate(step)
+        )
         if access.has_quorum:
             self.use(NewKeyAccess).share(replicas[0], created.keys[0], access)
         try:
@@ -462,7 +483,13 @@ class KeyRotation(Service):
             cluster_id = replica.cluster_id or None
             names = [KeyName.parse(uri_of(identity))]
             scope = ChangeScope(
-                replicas=(replica,), cluster_id=cluster_id, account="", region="", names=names, bundle=bundle
+                replicas=(replica,),
+                cluster_id=cluster_id,
+                account="",
+                region="",
+                names=names,
+                bundle=bundle,
+                allow_duplicate=True,  # the old key still has the label
             )
         changes = self.use(KeyChange)
         plan = changes.plan_set(
@@ -479,10 +506,12 @@ class KeyRotation(Service):
     def _check_still_free(self, step: Step, replica: Replica, token: Token) -> None:
         """Refuse to move the label if the old key's future label has been taken, as after a long interruption."""
         labels = [*map(bytes.fromhex, FreeLabelsInputs.of(step.inputs).free_labels)]
-        checks = _free_label_checks(replica, token, labels, "--rename-old")
-        checks += self.use(LabelChecks).preconditions(
-            replica, [Identity(ObjectClass.SECRET, b"", label) for label in labels]
-        )
+        if not labels:
+            return
+        holders = KeySearch.for_token(token).find_labels(labels)
+        retired = (Identity(ObjectClass.SECRET, b"", label) for label in labels)
+        taking_over = identity_after(key_of_inputs(step.inputs).identity, attributes_of_inputs(step.inputs))
+        checks = self.use(LabelChecks).preconditions(replica, future_keys([*retired, taking_over]), holders)
         for check in checks:
             replace(check, fix="rename that key and resume the operation, or abandon it").check()
         warn_of_unchecked(checks)
@@ -514,21 +543,50 @@ def _id_text(key_id: bytes) -> str:
     return f"0x{key_id.hex()}"
 
 
-def _free_label_checks(replica: Replica, token: Token, labels: Iterable[bytes], option: str) -> list[Precondition]:
-    """Return a precondition for each label: that it is valid, and that no object on the token has it."""
+def _free_label_checks(
+    replica: Replica, new: Sequence[Key], holders: Sequence[Key], option: str, *, allow_duplicate: bool
+) -> list[Precondition]:
+    """Return a precondition for each label of `new`: that it is valid, and that no unrelated object has it."""
     fix = OptionAdvice(f"choose another {option}", in_window="choose another label in the form")
+    conflicts = {failure.key_label: failure.why for failure in label_conflicts(new, holders, replica.name)}
     checks = []
-    for label in dict.fromkeys(labels):
+    for label in dict.fromkeys(key.identity.label for key in new):
         why = ""
         if not 0 < len(label) <= LONGEST_LABEL:
             why = f"a label has 1 to {LONGEST_LABEL} bytes"
-        elif holders := token.objects.find({"label": label}):
-            why = f"the label is in use; {replica.name} has {holders[0].algorithm} {holders[0].identity}"
+        elif allow_duplicate:
+            continue
+        elif text(label) in conflicts:
+            why = f"it is already in use; {conflicts[text(label)]}"
         what = f"the label {text(label)} is free"
         checks.append(
             Precondition(what=what, problem=f"cannot use the label {text(label)}", holds=not why, why=why, fix=fix)
         )
     return checks
+
+
+def _check_has_use(old: Key, old_name: str) -> None:
+    """Refuse to rotate a key that permits nothing, because the new key gets the same uses."""
+    if old.attributes.isdisjoint(USES):
+        is_pair = old.identity.object_class is ObjectClass.PRIVATE
+        enable = Command("key enable", old_name, cluster=SAME_CLUSTER, options={"--pair": is_pair})
+        fix = "enable it for the rotation, and disable it again afterwards: " + enable
+        raise Conflict(f"cannot rotate {old.title}", "no permitted uses are left, so the new key would have none", fix)
+
+
+def _check_modifiable(old_objects: Iterable[Key], change: str, fix: str) -> None:
+    """Refuse a rotation whose last steps the token would refuse; `change` is `renamed` or `disabled`."""
+    for key in old_objects:
+        if "modifiable" in restrictions_of(key):
+            raise Conflict(f"{key.identity.object_class} {key.title} cannot be {change}", "it is not modifiable", fix)
+
+
+def _trust_warnings(old: Key, old_label: str, label: str) -> tuple[str, ...]:
+    """Warn that a new key is never trusted; the labels are those of `KeyRotation.plan`."""
+    if "trusted" not in old.attributes:
+        return ()
+    trust = Command("key set", old.title if old_label else label, "trusted=true", cluster=SAME_CLUSTER)
+    return (f"{old.title} is trusted, but the new key is not until an admin runs: " + trust,)
 
 
 def _retired_labels(key: Key, keys: Sequence[Key], label: bytes) -> dict[Key, bytes]:
@@ -540,11 +598,11 @@ def _retired_labels(key: Key, keys: Sequence[Key], label: bytes) -> dict[Key, by
 
 
 def _name_to_type(token: Token, key: Key, name: KeyName) -> str:
-    """Return the key's name in a command: its label, or its URI if the label does not tell it from others."""
+    """Return the key's name in a command: its label if that is unique, else its key-reference or URI."""
     label = ""
     if key.identity.label:
         label = unique_label(key, token.objects.find({"label": key.identity.label}))
-    return label or uri_to_type(key.identity, name.uri.fingerprint)
+    return label or key.reference or uri_to_type(key.identity, name.uri.fingerprint)
 
 
 def _rename_step(create: Step, identity: Identity, label: bytes, bundle: str) -> Step:
@@ -601,7 +659,7 @@ def replacement_spec(token: Token, key: Key, label: str) -> KeySpec:
     if kind in PAIRED:
         halves = pair_of(token, key).public
     public_label = b""
-    if halves and halves[0].identity.label != key.identity.label:
+    if halves and halves[0].identity.label not in (b"", key.identity.label):
         public_label = public_label_like(key.identity.label, halves[0].identity.label, new_label)
     return KeySpec(
         kind=kind,

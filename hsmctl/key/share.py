@@ -107,7 +107,7 @@ class KeyShare(Service):
             clashes = self._label_clashes(scope.cluster_id, reports, wanted.users)
         steps = tuple(_sharing_step(key, user, wanted, token.inputs) for user in wanted.users for key in reports)
         if len(shareable) == 1:
-            what = str(shareable[0].identity)
+            what = shareable[0].title
         else:
             what = pluralize(len(shareable), "key")
         title = f"{wanted.verb} {what} with {', '.join(wanted.users)}"

@@ -87,7 +87,7 @@ class KeyTrust(Service):
         (report,) = self.use(ClusterKeys).reports(replica, [key], seconds)
         if report is None:
             why = "cloudhsm-cli lists no key with its class, id and label, or several"
-            raise Conflict(f"cannot change {key.identity}", why, Command("key list", cluster=SAME_CLUSTER))
+            raise Conflict(f"cannot change {key.title}", why, Command("key list", cluster=SAME_CLUSTER))
         inputs = TrustInputs(reference=report.reference, value=str(is_trusted).lower())
         manual_command = (
             f"key set-attribute --filter key-reference={inputs.reference} --name {TRUSTED} --value {inputs.value}"
@@ -96,12 +96,12 @@ class KeyTrust(Service):
             reaches_all = self.use(KeyShare).reaches_all(access.cluster_id, console.host, len(console.hsms()))
             login_obstacles = change_obstacles(console, access.admin, Role.ADMIN, [manual_command])
             login_obstacles += self.use(Admins).login_obstacles(access, console.users())
-        says = f"set trusted {inputs.value} of {key.identity.object_class} {key.identity}, as {access.admin}"
+        says = f"set trusted {inputs.value} of {key.identity.object_class} {key.title}, as {access.admin}"
         step = access.step(KeyAction.TRUST_KEY, says, Effect.CHANGE, inputs)
         step = replace(step, inputs={**token.inputs, **step.inputs})
         preconditions = (reaches_all, *_key_obstacles(key, report, is_trusted=is_trusted), *login_obstacles)
         warnings = tuple(_trust_warnings(key, is_trusted=is_trusted))
-        return changes.make_plan(f"change {key.identity}", scope, replica, (step,), preconditions, warnings)
+        return changes.make_plan(f"change {key.title}", scope, replica, (step,), preconditions, warnings)
 
     def _set_trusted(self, step: Step, results: StepResults) -> Wait[StepResults]:
         """Set the attribute, and read it back as the crypto user.
@@ -143,9 +143,7 @@ def _key_obstacles(key: Key, report: ReportedKey, *, is_trusted: bool) -> Iterat
     The plan fails if the key is not on every HSM (its `coverage` is not `FULL`), or if a key that is to be trusted can
     neither wrap nor unwrap. A manage quorum of 2 or more gives an unknown result, with which the plan may go on.
     """
-    obstacle = Precondition(
-        what=f"an admin can change {key.identity}", problem=f"cannot change {key.identity}", holds=False
-    )
+    obstacle = Precondition(what=f"an admin can change {key.title}", problem=f"cannot change {key.title}", holds=False)
     if report.coverage != FULL:
         yield replace(obstacle, why=f"its coverage is {report.coverage}", fix=_SYNC_CHECK)
     if is_trusted and not key.attributes & {"wrap", "unwrap"}:
@@ -167,4 +165,4 @@ def _trust_warnings(key: Key, *, is_trusted: bool) -> Iterator[str]:
     if not is_trusted:
         yield "after this change, it can no longer wrap keys that have wrap_with_trusted=true"
     elif "extractable" in key.attributes:
-        yield f"{key.identity} is extractable, so a copy of it can unwrap every key that it wraps (KY-04)"
+        yield f"{key.title} is extractable, so a copy of it can unwrap every key that it wraps (KY-04)"

@@ -17,25 +17,29 @@ import logging
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
-from hsmctl.base.errors import DeviceError
+from hsmctl.base.errors import DeviceError, UsageError
 from hsmctl.base.pem import binary_of
 from hsmctl.connection import Service
 from hsmctl.key.cloudhsm_limits import CloudHsmLimits
 from hsmctl.key.creation import track_creation_request
+from hsmctl.key.key_pairs import has_public_key, shown_public_key
 from hsmctl.key.new_key_access import NewKeyAccess
-from hsmctl.key.new_keys import check_name_is_free, remove_excess_rights
+from hsmctl.key.new_keys import check_name_is_free, reject_new_key, remove_excess_rights
 from hsmctl.key.refusals import SAME_MASK_HINT, explain_missing_trust, explain_refused_use, missing_attributes_error
 from hsmctl.key.rules.algorithm_options import check_key_type
 from hsmctl.key.rules.import_templates import KEY_TYPE_NUMBERS, ImportOptions, import_attributes, import_template
+from hsmctl.key.rules.labels import future_keys, label_conflicts
 from hsmctl.key.rules.wrap_options import WrapOptions, rsa_block_size
 from hsmctl.key.transport_keys import TransportKeys, aes_key_wrap, mechanism_for_token, parse_wrapped_file, wrapped_file
 from hsmctl.key.unwrapped_keys import UnwrappedKey, check_no_padding, unpadded_bytes, with_size_and_check_value
 from hsmctl.token.io.agent_tokens import Token
+from hsmctl.token.key_search import KeySearch
 from hsmctl.token.rules.algorithms import GCM_IV_BYTES, new_iv
 from hsmctl.token.rules.cloudhsm import CloudHsmToken, Limit
 from hsmctl.token.rules.key import CLASS_NUMBERS, Key, KeyKind, ObjectClass
 from hsmctl.token.rules.key_data import Imported
 from hsmctl.token.rules.key_name import KeyName
+from hsmctl.token.rules.key_pairs import group_of
 from hsmctl.token.rules.key_purpose import Purpose
 from hsmctl.token.rules.mechanism import Mechanism
 from hsmctl.token.rules.replica import Replica
@@ -81,6 +85,11 @@ class KeyWrapping(Service):
             algorithm = options.algorithm_to_wrap(key, wrapping)
             mechanism = options.mechanism(algorithm)
             check_key_type(wrapping, mechanism.name.removeprefix("CLOUDHSM_"))
+            # The token itself refuses a key that lacks these rights, and that error says more.
+            is_permitted = "extractable" in key.attributes and "wrap" in wrapping.attributes
+            if is_permitted and wrapping in (key, *group_of(key, [key, wrapping]).public):
+                why = "only the key itself could unwrap the result"
+                raise UsageError(f"cannot wrap {key.title} with itself", why, "name another key with --by")
             fields = {"on": replica.name, "key": str(key.identity), "by": str(wrapping.identity)}
             self.journal.append("key-wrap", {**fields, "mechanism": mechanism.name, "break_glass": break_glass})
             data = _wrap_key(token, wrapping, key, mechanism)
@@ -178,6 +187,12 @@ class KeyWrapping(Service):
         break_glass = self.connection.check_may_write()
         content = options.iv + binary_of(data)
 
+        def accept(replica: Replica, token: Token, key: Key) -> Key:
+            key = remove_excess_rights(token, key, template)
+            if not (secret or wanted.allow_duplicate):
+                _check_label(replica, token, key)
+            return key
+
         def create(replica: Replica, token: Token, unwrapping: Key, mechanism: Mechanism) -> Key:
             """Unwrap the key, and remove any right that the token gave it against the template.
 
@@ -189,7 +204,7 @@ class KeyWrapping(Service):
                 access = self.use(NewKeyAccess)
                 with track_creation_request(wanted.label):
                     key = access.unwrap(replica, token, unwrapping, content, mechanism, template, wanted.access)
-                    return remove_excess_rights(token, key, template)
+                    return accept(replica, token, key)
             token_mechanism, wrapped = parse_wrapped_file(
                 mechanism_for_token(token.objects.describe(), mechanism), content
             )
@@ -198,9 +213,7 @@ class KeyWrapping(Service):
                     track_creation_request(wanted.label),
                     explain_refused_use(token, "unwrap", unwrapping, token_mechanism),
                 ):
-                    return remove_excess_rights(
-                        token, token.uses.unwrap(unwrapping, wrapped, token_mechanism, template), template
-                    )
+                    return accept(replica, token, token.uses.unwrap(unwrapping, wrapped, token_mechanism, template))
             except DeviceError as error:
                 if error.ckr != "CKR_TEMPLATE_INCOMPLETE":
                     raise
@@ -213,7 +226,8 @@ class KeyWrapping(Service):
             padding that the sender added would then become part of the key, so that is checked first. `measured` is the
             new key with its size and check value, which SoftHSM does not list.
             """
-            check_name_is_free(self.connection, token, replica, wanted, object_class)
+            # Which public key belongs to a wrapped key shows only afterwards, in `_check_label`.
+            check_name_is_free(self.connection, token, replica, wanted, object_class, lambda _: True)
             unwrapping = find_one(token, by, _SECRET_CLASSES, replica.name)
             algorithm = options.algorithm_to_unwrap(content, unwrapping)
             mechanism = options.mechanism(algorithm)
@@ -232,6 +246,17 @@ class KeyWrapping(Service):
 def public_digest(partner: Imported) -> str:
     """Return the SHA-256 of a public key in DER, as hex; its owner can compute the same with OpenSSL."""
     return hashlib.sha256(partner.public_key).hexdigest()
+
+
+def _check_label(replica: Replica, token: Token, key: Key) -> None:
+    """Delete a private key that was just unwrapped, and raise Conflict, if a part of another pair has its label."""
+    holders = [
+        holder
+        for holder in KeySearch.for_token(token).find_labels([key.identity.label])
+        if holder.identity != key.identity and not has_public_key(token, key, shown_public_key(token, holder))
+    ]
+    for failure in label_conflicts(future_keys([key.identity]), holders, replica.name):
+        raise reject_new_key(token, key, failure.problem, failure.why, failure.fix)
 
 
 def _wrap_key(token: Token, by: Key, key: Key, mechanism: Mechanism) -> bytes:

@@ -10,19 +10,20 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Iterable, Sequence
-from contextlib import closing
+from contextlib import closing, suppress
 from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING
 
 from hsmctl.base.command import SAME_CLUSTER, Command
-from hsmctl.base.errors import Conflict, HsmctlError
+from hsmctl.base.errors import Conflict, HsmctlError, UsageError
 from hsmctl.base.marks import Mark
 from hsmctl.base.pem import from_hex
 from hsmctl.base.settings.hints import ADD_CLIENT, set_token_cluster
 from hsmctl.base.text_format import pluralize
 from hsmctl.base.time_limit import end_of_limit
 from hsmctl.connection import Connection, Service
+from hsmctl.host.rules.cli_word import cli_label
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import FULL, INCONSISTENT, Role
 from hsmctl.sync.background_session import BackgroundSession
@@ -172,26 +173,36 @@ class CoverageWatch:
         )
 
 
-def reported_keys(session: CliSession, identity: Identity) -> list[ReportedKey]:
-    """Return the keys that cloudhsm-cli lists with this class, id and label."""
-    keys, _ = session.keys({"class": identity.object_class.value, **_name_filter(identity)})
+def reported_keys(session: CliSession, identity: Identity, check_value: bytes = b"") -> list[ReportedKey]:
+    """Return the keys that cloudhsm-cli lists with this class, id and label.
+
+    Args:
+        check_value: Narrows the search if neither id nor label can.
+    """
+    key_filter = _name_filter(identity)
+    if check_value and not key_filter:
+        key_filter = {"check-value": f"0x{check_value.hex()}"}
+    keys, _ = session.keys({"class": identity.object_class.value, **key_filter})
     return _keys_with_identity(keys, identity)
 
 
 def _name_filter(identity: Identity) -> dict[str, str]:
-    """Return the cloudhsm-cli filter that finds a key: by its id, or by its label if it has no id."""
+    """Return the cloudhsm-cli filter that finds a key by its id, or else by its label; empty if neither can."""
     if identity.key_id:
         return {"id": f"0x{identity.key_id.hex()}"}
-    return {"label": text(identity.label)}
+    with suppress(UsageError):
+        return {"label": cli_label(identity.label)}
+    return {}
 
 
 def _keys_with_identity(keys: Sequence[ReportedKey], identity: Identity) -> list[ReportedKey]:
     """Return the keys with this identity, among those that pass its `_name_filter`.
 
-    The filter has tested either the id or the label, and this tests the other. An identity without an id matches only
-    keys that have none.
+    An identity without an id matches only keys that have none. A label about which the HSMs disagree may be any.
     """
-    with_label = [key for key in keys if key.label.encode(errors="surrogateescape") == identity.label]
+    with_label = [
+        key for key in keys if key.label.encode(errors="surrogateescape") == identity.label or "label" in key.differing
+    ]
     if identity.key_id:
         return with_label
     return [key for key in with_label if not from_hex(str(key.attributes.get("id", "")))]

@@ -81,7 +81,7 @@ class KeySearch:
 
     def __init__(self, source: KeySource) -> None:
         self._source = source
-        self._objects = Counter[Key]()
+        self._objects = Counter[tuple[Key, str]]()
         self._results: dict[frozenset[tuple[str, object]], Sequence[Key] | None] = {}
         self._has_all = False
 
@@ -93,12 +93,12 @@ class KeySearch:
     @property
     def keys(self) -> tuple[Key, ...]:
         """All objects found so far. Equal ones appear as often as the token has them."""
-        return tuple(self._objects.elements())
+        return tuple(key for key, _ in self._objects.elements())
 
     def list_all(self) -> None:
         """Add every object of the token."""
         if not self._has_all:
-            self._objects = Counter(self._source.list_all())
+            self._objects = _count(self._source.list_all())
             self._has_all = True
 
     def find_each(self, templates: Iterable[Template]) -> list[Key]:
@@ -110,15 +110,15 @@ class KeySearch:
         new_templates = {_frozen(template): template for template in templates}
         if len(self._results.keys() | new_templates.keys()) > MOST_SEARCHES:
             self.list_all()
-        matches = Counter[Key]()
+        matches = Counter[tuple[Key, str]]()
         for template in new_templates.values():
             objects = self._find(template)
             if objects is None:
                 self.list_all()
-            matches |= Counter(objects or ())
+            matches |= _count(objects or ())
         if self._has_all:
             return list(self.keys)
-        return list(matches.elements())
+        return [key for key, _ in matches.elements()]
 
     def find_identities(self, identities: Iterable[Identity]) -> list[Key]:
         """Add and return the objects that have exactly one of these classes, ids and labels."""
@@ -133,11 +133,30 @@ class KeySearch:
             names: Parsed names as an operator types them. `uri` has the label and id that one asks for, if any.
         """
         names = list(names)
-        templates = [_name_templates(name.uri.label, name.uri.key_id) for name in names]
-        if not all(templates):
-            self.list_all()
-        candidates = self.find_each(name_templates[0] for name_templates in templates if name_templates)
-        return [key for key in candidates if any(name.fits(key) for name in names)]
+        templates = []
+        for name in names:
+            if name_templates := _name_templates(name.uri.label, name.uri.key_id):
+                templates.append(name_templates[0])
+            elif name.referenced:
+                self.find_like(name.referenced)
+            else:
+                self.list_all()
+        self.find_each(templates)
+        return [key for key in self.keys if any(name.fits(key) for name in names)]
+
+    def find_labels(self, labels: Iterable[bytes]) -> list[Key]:
+        """Add and return the objects that have one of these labels. An empty label finds nothing."""
+        wanted = dict.fromkeys(filter(None, labels))
+        return [key for key in self.find_each({"label": label} for label in wanted) if key.identity.label in wanted]
+
+    def find_like(self, key: Key) -> list[Key]:
+        """Add and return objects with the class and id of a key whose label is of no help, the key among them."""
+        identity = key.identity._replace(label=b"")
+        candidates = None
+        if not identity.key_id and (value := check_value(key)):
+            candidates = self._find({"check_value": value})
+        candidates = candidates or self.find_each([_narrowest_template(identity)])
+        return [other for other in candidates if other.identity._replace(label=b"") == identity]
 
     def find_related(self, keys: Sequence[Key]) -> None:
         """Add the objects that share a label or an id with these keys, and the other halves of their pairs."""
@@ -173,7 +192,7 @@ class KeySearch:
         name = _frozen(template)
         if name not in self._results:
             self._results[name] = self._source.find(template, most)
-            self._objects |= Counter(self._results[name] or ())
+            self._objects |= _count(self._results[name] or ())
         return self._results[name]
 
     def _find_namesakes(self, keys: Iterable[Key]) -> None:
@@ -245,6 +264,11 @@ def related_keys(token: Token, key: Key) -> tuple[Key, ...]:
 def pair_of(token: Token, key: Key) -> KeyGroup:
     """Return the pair that a key belongs to, or the key alone."""
     return group_of(key, related_keys(token, key))
+
+
+def _count(keys: Iterable[Key]) -> Counter[tuple[Key, str]]:
+    """Count equal objects, but keep those apart whose key-references differ."""
+    return Counter((key, key.reference) for key in keys)
 
 
 def _name_templates(label: bytes | None, key_id: bytes | None) -> list[Template]:

@@ -84,13 +84,10 @@ def test_a_key_renamed_while_disabled_can_be_enabled(world: TokenWorld) -> None:
     assert "has no record that it was disabled" in again.err
 
 
-def test_a_new_label_that_another_key_has_gets_a_warning_unless_that_is_the_other_half(world: TokenWorld) -> None:
-    def plan(*words: str) -> str:
-        return world.ok("key", *words, "--dry-run", "--on", "alpha").out
-
-    assert "warning: another secret-key already has the label kek" in plan("rename", "stays", "kek")
-    assert "already has" not in plan("rename", "stays", "unused")
-    assert "already has" not in plan("rename", "pkcs11:object=ec;type=public", "ec")
+def test_a_new_label_that_another_key_has_is_refused_unless_that_is_the_other_half(world: TokenWorld) -> None:
+    world.key("rename stays kek --dry-run --on alpha", ExitCode.CONFLICT, "label kek is already in use")
+    world.key("rename stays unused --dry-run --on alpha")
+    world.key("rename pkcs11:object=ec;type=public ec --dry-run --on alpha")
 
 
 def test_deletion_needs_a_disabled_week_or_a_reason(world: TokenWorld) -> None:

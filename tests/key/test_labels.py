@@ -41,7 +41,7 @@ class Cluster(World):
     """A cluster with one key, which cloudhsm-cli lists too."""
 
     def __init__(self, folder, label="kek"):
-        key = replace(aes(label), attributes=frozenset({"unwrap"}))
+        key = replace(aes(label), attributes=frozenset({"unwrap", "modifiable"}))
         super().__init__([key])
         self.folder = folder
         self.context = None

@@ -57,9 +57,11 @@ def test_halves_that_share_only_a_label_are_joined_by_value(world):
     put(world, 1, b"loose", b"1")
     put(world, 2, b"loose", b"2", private=False)
     world.key("csr loose --subject CN=a --on alpha", ExitCode.CONFLICT, "--label loose --id 31")
+    world.key("export loose --on alpha", ExitCode.CONFLICT, "the public key of loose is missing")
     put(world, 1, b"loose", b"3", private=False)
+    world.key("csr loose --subject CN=a --on alpha", ExitCode.CONFLICT, "3 objects match")
     assert tool(
-        world.folder, "openssl", "req", "-verify", stdin=world.made("csr loose --subject 'cn=a, O=b' --on alpha")
+        world.folder, "openssl", "req", "-verify", stdin=world.made("csr id:31 --subject 'cn=a, O=b' --on alpha")
     )
 
 

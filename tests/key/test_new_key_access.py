@@ -27,7 +27,7 @@ DUAL = KeyAccess(users=("bob",), use_quorum=2, manage_quorum=2)
 
 def cluster(**changes):
     key = aes("signer")
-    world = World([replace(key, attributes=frozenset({"encrypt"})), aes("other")])
+    world = World([replace(key, attributes=frozenset({"encrypt", "modifiable"})), aes("other")])
     for users in world.consoles.cluster.users.values():
         users.update(dict.fromkeys(("crypto_user", "bob", *TEAM), replace(users["crypto_user"], quorum=True)))
     report = ReportedKey(

@@ -19,7 +19,7 @@ def key_of(owner, number, label, object_class="secret-key", **fields):
 
 
 def usable(report):
-    return replace(as_key(report), key_type="AES", bits=256, attributes=frozenset({"encrypt"}))
+    return replace(as_key(report), key_type="AES", bits=256, attributes=frozenset({"encrypt", "modifiable"}))
 
 
 OWN = key_of("crypto_user", 1, "tls")
@@ -208,7 +208,7 @@ def test_a_deletion_that_leaves_the_key_is_no_success(world, tmp_path):
         ("share ledger --with billing --dry-run", ExitCode.CONFLICT),
         ("rotate tls --label cards --dry-run", ExitCode.CONFLICT),
         ("rotate tls --rename-old cards --dry-run", ExitCode.CONFLICT),
-        ("rename tls cards --dry-run", ExitCode.OK),
+        ("rename tls cards --dry-run", ExitCode.CONFLICT),
         ("generate aes --label cards --share-with payments", ExitCode.CONFLICT),
         ("import {folder}/key.bin --kind aes --label cards --share-with payments", ExitCode.CONFLICT),
     ],
@@ -230,7 +230,7 @@ def test_a_label_that_another_user_of_the_key_has_is_a_clash_or_said_to_be_unche
 def test_a_rotation_in_place_renames_the_certificate_of_the_old_key(world, tmp_path):
     private = key_of("crypto_user", 5, "signer", "private-key", key_type="rsa")
     hold_keys(world, private)
-    key = replace(as_key(private), key_type="RSA", bits=2048, attributes=frozenset({"sign"}))
+    key = replace(as_key(private), key_type="RSA", bits=2048, attributes=frozenset({"sign", "modifiable"}))
     certificate = Key(identity=key.identity._replace(object_class=ObjectClass.CERTIFICATE), key_type="")
     world.tokens.held[CLUSTER] = [key, certificate]
     for line in ("rotate signer --rename-old old", "rename 'pkcs11:object=signer;type=cert' old"):

@@ -40,7 +40,7 @@ TWINS = (key(SECRET, b"twin"), key(SECRET, b"twin", digest=b"\xdd\xee\xff"))
     [
         ("tls", (PRIVATE, SECRET), PAIR[1]),
         ("tls", (PUBLIC,), PAIR[0]),
-        ("id:01", (PRIVATE,), PAIR[1]),
+        ("pkcs11:id=%01;object=tls", (PRIVATE,), PAIR[1]),
         ("pkcs11:object=tls;type=public", (), PAIR[0]),
         ("fingerprint:ddee", (), TWINS[1]),
     ],
@@ -55,6 +55,7 @@ def test_a_name_matches_the_object_with_the_needed_class(
     ("text", "classes", "why"),
     [
         ("tls", (), "type=private"),
+        ("id:01", (PRIVATE,), "4 objects match"),
         ("twin", (), "x-fingerprint=ddeeff"),
         ("nobody", (), "hsmctl key list|no such key is visible"),
         ("tls", (SECRET,), "name a secret-key|it is a private-key"),
@@ -65,7 +66,9 @@ def test_a_name_without_exactly_one_match_is_refused(text: str, classes: tuple[O
         choose(KeyName.parse(text), (*PAIR, *TWINS), classes)
 
 
-@pytest.mark.parametrize("text", ["", "id:xyz", "fingerprint:zz", "pkcs11:nonsense=1", "x" * 65_537])
+@pytest.mark.parametrize(
+    "text", ["", "id:", "id:0x", "fingerprint:", "id:xyz", "fingerprint:zz", "pkcs11:nonsense=1", "x" * 65_537]
+)
 def test_invalid_names_are_refused(text: str) -> None:
     with pytest.raises(UsageError):
         KeyName.parse(text)

@@ -39,7 +39,7 @@ from hsmctl.host.rules.serving import NotServed
 from hsmctl.host.rules.user import ADMIN_NAME, check_name
 from hsmctl.key.change import ChangeScope, ChooseKeys, KeyChange
 from hsmctl.key.commands.key_filter import KeyFilter
-from hsmctl.key.commands.token_options import TokenChoice, token_name, with_token_options
+from hsmctl.key.commands.token_options import TokenChoice, allow_duplicate_option, token_name, with_token_options
 from hsmctl.key.copy import KeyCopy
 from hsmctl.key.replication import KeyLeftOut, KeyReplication, Replication
 from hsmctl.key.rotation import KeyRotation
@@ -147,7 +147,7 @@ def disable_keys(
 
     `key enable` undoes it.
     """
-    selection = _choose_keys(choice, keys, terms, pair=pair)
+    selection = _choose_keys(choice, keys, terms, _resolve_for_cli, pair=pair)
     return run_change(
         session,
         options,
@@ -176,7 +176,7 @@ def enable_keys(
     pair: bool,
 ) -> int:
     """Enable disabled keys again. The journal of this machine has their previous uses."""
-    selection = _choose_keys(choice, keys, terms, pair=pair)
+    selection = _choose_keys(choice, keys, terms, _resolve_for_cli, pair=pair)
     return run_change(
         session,
         options,
@@ -221,7 +221,7 @@ def set_attributes(
 
     For a cluster this uses cloudhsm-cli on a client host. There an admin sets trusted, and the owner all others.
     """
-    selection = _choose_keys(choice, (key,), "", pair=pair)
+    selection = _choose_keys(choice, (key,), "", _resolve_for_cli, pair=pair)
     id_words = [word for word in attributes if word.lower().startswith(("id=", "cka_id="))]
     settings = parse_attributes((word for word in attributes if word not in id_words), also_settable=(TRUSTED,))
     # A prefix, as in `public.verify`, never selects another key. It must fit the named key, and is then dropped.
@@ -275,12 +275,21 @@ def set_attributes(
 @verb("rename", "hsmctl key rename tls tls-2026", rare=True)
 @click.argument("key", type=Completed("key"))
 @click.argument("label")
+@allow_duplicate_option
 @_pair_option
 @_bundle_option
 @changes
 @with_token_options
 def rename_key(
-    session: Session, choice: TokenChoice, options: ChangeOptions, key: str, label: str, bundle: str, *, pair: bool
+    session: Session,
+    choice: TokenChoice,
+    options: ChangeOptions,
+    key: str,
+    label: str,
+    bundle: str,
+    *,
+    pair: bool,
+    allow_duplicate: bool,
 ) -> int:
     """Change the label of one key. For a cluster this uses cloudhsm-cli on a client host."""
     selection = _choose_keys(choice, (key,), "", _resolve_allowing_duplicates, pair=pair)
@@ -290,7 +299,10 @@ def rename_key(
         options,
         lambda: selection.with_warnings(
             session.connection.use(KeyChange).plan_rename(
-                _change_scope(choice, selection.names, bundle), selection.pick, encoded, seconds=choice.seconds
+                _change_scope(choice, selection.names, bundle, allow_duplicate=allow_duplicate),
+                selection.pick,
+                encoded,
+                seconds=choice.seconds,
             )
         ),
     )
@@ -323,6 +335,7 @@ def rename_key(
     show_default=True,
     help="With --replicate: admin who replicates users, and keys of other users.",
 )
+@allow_duplicate_option
 @crypto_user_option
 @changes
 def copy_keys(
@@ -338,6 +351,7 @@ def copy_keys(
     crypto_user: str,
     *,
     replicate: bool,
+    allow_duplicate: bool,
 ) -> int:
     """Copy keys to an unrelated cluster or token, or with --replicate to a clone of their cluster.
 
@@ -361,10 +375,19 @@ def copy_keys(
         with choice.explain_missing_key():
             replicated_keys = None
             if keys or terms:
-                replicated_keys = _choose_keys(choice, keys, terms)
+                replicated_keys = _choose_keys(choice, keys, terms, _resolve_to_private_half)
                 # Called only to refuse key URIs that name another token.
                 _apply_uri_token(choice, replicated_keys.names)
-            return _replicate(session, options, replicated_keys, (source, target), client, admin, crypto_user)
+            return _replicate(
+                session,
+                options,
+                replicated_keys,
+                (source, target),
+                client,
+                admin,
+                crypto_user,
+                allow_duplicate=allow_duplicate,
+            )
     if admin != ADMIN_NAME:
         raise UsageError("cannot use --admin", "it works only with --replicate", "add --replicate")
     if client:
@@ -389,7 +412,9 @@ def copy_keys(
         elif crypto_user:
             raise UsageError("cannot use --crypto-user", "neither token names a cluster", "leave it out")
         return selection.with_warnings(
-            session.connection.use(KeyCopy).plan(source_end, target_end, selection.names, selection.pick, account)
+            session.connection.use(KeyCopy).plan(
+                source_end, target_end, selection.names, selection.pick, account, allow_duplicate=allow_duplicate
+            )
         )
 
     with choice.explain_missing_key(), choice.explain_quorum_errors():
@@ -406,6 +431,7 @@ def copy_keys(
 @click.option("--label", help="Label of the new key.")
 @click.option("--rename-old", metavar="LABEL", help="Give the old key this label, and the new key the old label.")
 @click.option("--disable-old", is_flag=True, help="Disable the old key when every HSM has the new one.")
+@allow_duplicate_option
 @_bundle_option
 @changes
 @with_token_options
@@ -419,6 +445,7 @@ def rotate_key(
     bundle: str,
     *,
     disable_old: bool,
+    allow_duplicate: bool,
 ) -> int:
     """Create a new key to replace an old one. It has the same type, size and uses, and is checked on every HSM.
 
@@ -439,7 +466,7 @@ def rotate_key(
     name = choice.key_name(key)
 
     def plan() -> Plan:
-        scope = _change_scope(choice, [name], bundle)
+        scope = _change_scope(choice, [name], bundle, allow_duplicate=allow_duplicate)
         rotation = session.connection.use(KeyRotation)
         if rename_old is not None:
             return rotation.plan_in_place(scope, name, rename_old, seconds=choice.seconds)
@@ -577,7 +604,11 @@ def _keys_by_names(
     names: Sequence[KeyName], key_named: Callable[[KeyName, Sequence[Key]], Key], keys: Sequence[Key]
 ) -> list[Key]:
     """Return the key of each name, without repeats."""
-    return list(dict.fromkeys(key_named(name, keys) for name in names))
+    selected = {}
+    for name in names:
+        key = key_named(name, keys)
+        selected[key, name.twin and name.reference] = key
+    return list(selected.values())
 
 
 def _filter_keys(choice: TokenChoice, key_filter: KeyFilter, warnings: list[str], keys: Sequence[Key]) -> list[Key]:
@@ -637,13 +668,18 @@ def _resolve_name(name: KeyName, keys: Sequence[Key]) -> Key:
     return choose(name, keys, (ObjectClass.SECRET, ObjectClass.PRIVATE))
 
 
+def _resolve_for_cli(name: KeyName, keys: Sequence[Key]) -> Key:
+    """Find one key for a change that cloudhsm-cli makes, which needs only its key-reference."""
+    return name.twin or _resolve_name(name, keys)
+
+
 def _resolve_to_private_half(name: KeyName, keys: Sequence[Key]) -> Key:
     """Find one key by its name; the public key of a pair stands for its private key.
 
     A URI with `type=` (`names_one_half`) means exactly the object that it names.
     """
-    key = _resolve_name(name, keys)
-    if name.names_one_half:
+    key = _resolve_for_cli(name, keys)
+    if name.names_one_half or key.identity.object_class is not ObjectClass.PUBLIC:
         return key
     return group_of(key, keys).key
 
@@ -656,7 +692,7 @@ def _resolve_allowing_duplicates(name: KeyName, keys: Sequence[Key]) -> Key:
     """
     matching = [key for key in keys if name.fits(key)]
     if matching and name.uri.is_shared and name.uri.object_class:
-        return matching[0]
+        return name.twin or matching[0]
     return _resolve_name(name, keys)
 
 
@@ -686,13 +722,17 @@ def _new_id(word: str) -> bytes:
     return key_id
 
 
-def _change_scope(choice: TokenChoice, names: Sequence[KeyName], bundle: str = "") -> ChangeScope:
+def _change_scope(
+    choice: TokenChoice, names: Sequence[KeyName], bundle: str = "", *, allow_duplicate: bool = False
+) -> ChangeScope:
     """Describe where a change applies: the token, or the cluster with its account and usable backups."""
     connection = choice.session.connection
     replicas = _apply_uri_token(choice, names).whole_cluster()
     cluster_id = replicas[0].cluster_id or None
     if cluster_id is None:
-        return ChangeScope(replicas=replicas, cluster_id=None, account="", region="", names=names)
+        return ChangeScope(
+            replicas=replicas, cluster_id=None, account="", region="", names=names, allow_duplicate=allow_duplicate
+        )
     cluster = connection.account.cluster(cluster_id)
     return ChangeScope(
         replicas=replicas,
@@ -703,6 +743,7 @@ def _change_scope(choice: TokenChoice, names: Sequence[KeyName], bundle: str = "
         backups=connection.use(Backups).usable_backups(cluster_id),
         retention_days=cluster.backup_retention_days,
         bundle=_bundle_path(bundle),
+        allow_duplicate=allow_duplicate,
     )
 
 
@@ -714,6 +755,8 @@ def _replicate(
     client: str | None,
     admin: str,
     crypto_user: str,
+    *,
+    allow_duplicate: bool,
 ) -> int:
     """Run `key copy --replicate`.
 
@@ -734,7 +777,12 @@ def _replicate(
         source, clone = (_cluster_of(session, name) for name in ends)
         host = client or connection.console.serving_host(clone)
         route = Replication(
-            source=source, clone=clone, host=host, admin=check_name(admin), crypto_user=crypto_user or None
+            source=source,
+            clone=clone,
+            host=host,
+            admin=check_name(admin),
+            crypto_user=crypto_user or None,
+            allow_duplicate="yes" if allow_duplicate else None,
         )
         if selection is None:
             return connection.use(KeyReplication).plan(route, None)

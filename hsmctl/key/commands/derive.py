@@ -30,7 +30,12 @@ from hsmctl.key.commands.file_output import SECRET_PATH, parse_hex, write_pieces
 from hsmctl.key.commands.generate import coverage_lines, creation_exit_code, parse_id, parse_purpose
 from hsmctl.key.commands.import_export import check_change_allowed
 from hsmctl.key.commands.key_table import KeyRow, key_row, key_table
-from hsmctl.key.commands.token_options import TokenChoice, break_glass_option, with_token_options
+from hsmctl.key.commands.token_options import (
+    TokenChoice,
+    allow_duplicate_option,
+    break_glass_option,
+    with_token_options,
+)
 from hsmctl.key.derive import KeyDerive
 from hsmctl.key.io.key_files import KeyFormats
 from hsmctl.key.keys import Keys
@@ -76,6 +81,7 @@ class _NewKeyOptions:
     kind: KeyKind
     purpose: str | None
     break_glass: str
+    allow_duplicate: bool
 
 
 @verb(
@@ -118,6 +124,7 @@ class _NewKeyOptions:
     type=click.Choice(list(PURPOSE_WORDS)),
     help="Purpose of the new key; it permits nothing else.",
 )
+@allow_duplicate_option
 @break_glass_option
 @with_token_options
 def derive_secret(
@@ -135,6 +142,8 @@ def derive_secret(
     kind: str,
     purpose: str | None,
     break_glass: str,
+    *,
+    allow_duplicate: bool,
 ) -> int:
     """Derive a secret with ECDH or HKDF. The result is a file or, with HKDF, a new key.
 
@@ -150,7 +159,12 @@ def derive_secret(
     )
     if label and hkdf and not out:
         key_options = _NewKeyOptions(
-            label=label, key_id=key_id, kind=KeyKind(kind), purpose=purpose, break_glass=break_glass
+            label=label,
+            key_id=key_id,
+            kind=KeyKind(kind),
+            purpose=purpose,
+            break_glass=break_glass,
+            allow_duplicate=allow_duplicate,
         )
         return _derive_key(session, choice, key, mechanism, bits, key_options)
     if out is None or label:
@@ -181,11 +195,10 @@ def _derive_key(
     """Store the HKDF secret of the base key `key` as a new token key, and check that every HSM lists it.
 
     If the command is interrupted, or fails after the request was sent, `creates_key` adds whether the key exists.
-    `offers_duplicate` is off because this command has no --allow-duplicate that an error could advise.
     """
     check_change_allowed(session, choice, new.break_glass)
     import_options = ImportOptions(
-        offers_duplicate=False,
+        allow_duplicate=new.allow_duplicate,
         label=new.label.encode(errors="surrogateescape"),
         key_id=parse_id(new.key_id),
         purpose=parse_purpose(new.purpose),

@@ -48,7 +48,7 @@ from hsmctl.token.key_search import KeySearch
 from hsmctl.token.replicas import NoLibrary
 from hsmctl.token.rules.key import Key, ObjectClass
 from hsmctl.token.rules.key_name import KeyName, choose
-from hsmctl.token.rules.key_pairs import JoinedBy, group_of, group_pairs
+from hsmctl.token.rules.key_pairs import JoinedBy, group_of
 from hsmctl.token.rules.pkcs11_uri import exact_uris
 from hsmctl.token.rules.replica import Inventory, Replica
 
@@ -364,21 +364,9 @@ def _add_report(document: KeyShown, report: ReportedKey | None) -> KeyShown:
 
 
 def _find_key_or_pair(search: KeySearch, name: KeyName, where: str) -> Key:
-    """Return the object that `key show` describes for a name.
-
-    One label often names a private key, its public key and certificates. If the matches, apart from certificates, are
-    one key or one pair, that key or the pair's private key is returned. Otherwise `choose` returns the only match, such
-    as a lone certificate, and raises Conflict if there are none or several.
-
-    Args:
-        where: The name of the HSM or token, for error messages.
-    """
+    """Return the object that `key show` describes for a name: a key before a certificate, and of a pair the private."""
     named = search.find_named([name])
-    groups = group_pairs(key for key in named if key.identity.object_class is not ObjectClass.CERTIFICATE)
-    # `is_shared` marks a URI that was printed for several indistinguishable keys.
-    if len(groups) == 1 and len(groups[0].public) <= 1 and not name.uri.is_shared:
-        return groups[0].key
-    return choose(name, named, (), where)
+    return name.twin or choose(name, named, tuple(ObjectClass), where)
 
 
 def _describe_through_cli(choice: TokenChoice, replica: Replica, name: KeyName) -> tuple[Key, KeyShown]:

@@ -38,7 +38,7 @@ from hsmctl.cli.parameters import CLUSTER_NAME, Completed, Rare, crypto_user_opt
 from hsmctl.cli.session import Session, replicas_named
 from hsmctl.token.replicas import cluster_tokens, missing_setting, with_crypto_user
 from hsmctl.token.rules.cloudhsm import is_cloudhsm
-from hsmctl.token.rules.key_name import KeyName, NoSuchKey
+from hsmctl.token.rules.key_name import AmbiguousName, KeyName, NoSuchKey
 from hsmctl.token.rules.pkcs11_uri import SCHEME, Uri
 from hsmctl.token.rules.replica import Replica
 
@@ -51,6 +51,9 @@ client_option = click.option(
     type=Completed("client"),
     metavar="NAME",
     help="Client host to use. Default: the first that reaches the cluster.",
+)
+allow_duplicate_option = click.option(
+    "--allow-duplicate", cls=Rare, is_flag=True, help="Use a label even if an unrelated key has it."
 )
 break_glass_option = click.option(
     "--break-glass", metavar="REASON", default="", help="Reason for changing a protected context (logged)."
@@ -114,7 +117,10 @@ class TokenChoice:
 
     @contextmanager
     def explain_missing_key(self) -> Iterator[None]:
-        """If a named key is not found on a cluster, say which other crypto user has it, or may have it."""
+        """If a named key is not found on a cluster, say which other crypto user has it, or may have it.
+
+        If several keys have the name, give their key-references.
+        """
         try:
             yield
         except NoSuchKey as error:
@@ -122,6 +128,20 @@ class TokenChoice:
             with suppress(HsmctlError):
                 explained = self._error_naming_owners(error) or explained
             raise explained from error
+        except AmbiguousName as error:
+            with_references = error
+            with suppress(HsmctlError):
+                with_references = self._error_with_references(error)
+            raise Conflict(error.what, with_references.why, with_references.hint) from error
+
+    def _error_with_references(self, error: AmbiguousName) -> AmbiguousName:
+        connection = self.session.connection
+        replica = self.single_token(error.name.uri)[0]
+        if error.keys[0].reference or not (replica.cluster_id and connection.host_names(replica.cluster_id)):
+            return error
+        from hsmctl.key.key_references import KeyReferences  # slow to import, and rarely needed
+
+        return AmbiguousName(error.name, connection.use(KeyReferences).add_to(replica, error.keys, self.seconds))
 
     def _error_naming_owners(self, error: NoSuchKey) -> Conflict | None:
         """Search other users' keys, and return a more helpful error than `error`; None if there is nothing to add."""

@@ -44,6 +44,7 @@ class KeyAction(StrEnum):
     WAIT_KEYS = "wait-keys"
 
 
+_ALLOW_DUPLICATE = "allow_duplicate"
 QUARANTINE = timedelta(days=7)
 """How long a key must be disabled before it is deleted; by then, applications that need it should have failed."""
 DISABLE_INSTEAD = OptionAdvice("run the same command with disable instead of delete", in_window="disable the keys")
@@ -57,6 +58,8 @@ class Disabled:
     at: datetime
     uses: tuple[str, ...]
     """The uses that the key had before it was disabled."""
+    reference: str = ""
+    """Its key-reference, if the record has one."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -162,25 +165,45 @@ def key_inputs(key: Key) -> dict[str, str]:
 
 
 def key_of_inputs(inputs: Mapping[str, str]) -> Key:
-    """Return the key that a step's inputs describe; only its identity and fingerprint are set."""
+    """Return the key that a step's inputs describe; only identity, fingerprint and reference are set."""
     identity = Identity(ObjectClass(inputs["class"]), bytes.fromhex(inputs["id"]), bytes.fromhex(inputs["label"]))
     kind, _, rest = inputs["material"].partition(":")
     digest, _, by = rest.partition(":")
     material = None
     if kind:
         material = Material(MaterialKind(kind), bytes.fromhex(digest), by)
-    return Key(identity=identity, key_type="", material=material)
+    return Key(identity=identity, key_type="", material=material, reference=inputs.get("reference", ""))
+
+
+def allows_duplicate(step: Step) -> bool:
+    """Return whether a step gives its label without checking that it is free."""
+    return _ALLOW_DUPLICATE in step.inputs
+
+
+def with_label_checks(steps: Iterable[Step], *, allow_duplicate: bool) -> tuple[Step, ...]:
+    """Return steps that give labels, of which only the first for each label checks it, or else none.
+
+    A later step is for the other half or the certificate, and would find the object of the first.
+    """
+    marked_steps = []
+    checked_labels = set()
+    for step in steps:
+        label = step.inputs.get("set:label", step.inputs["label"])
+        mark = {_ALLOW_DUPLICATE: "yes"} if allow_duplicate or label in checked_labels else {}
+        marked_steps.append(replace(step, inputs={**step.inputs, **mark}))
+        checked_labels.add(label)
+    return tuple(marked_steps)
 
 
 def plan_names(keys: Sequence[Key]) -> Callable[[Key], str]:
-    """Return a function that names a key in a plan: by label, or by URI if the label is ambiguous in `keys`."""
+    """Return a function that names a key in a plan: by label if that is unique, else by key-reference or URI."""
     namesakes = Counter((key.identity.object_class, key.identity.label) for key in keys)
     uri = exact_uris(keys)
 
     def name_of(key: Key) -> str:
         if key.identity.label and namesakes[key.identity.object_class, key.identity.label] <= 1:
             return str(key.identity)
-        return uri(key)
+        return key.reference or uri(key)
 
     return name_of
 
@@ -203,7 +226,7 @@ def delete_step(key: Key, token: ChangedToken, name: str, only_on: str) -> Step:
         effect=Effect.DESTROY,
         inputs={**key_inputs(key), **token.inputs},
         group=f"delete {kind_of(key)}{where}",
-        key_label=str(key.identity),
+        key_label=key.title,
     )
 
 
@@ -215,12 +238,14 @@ def change_step(key: Key, token: ChangedToken, wanted: Mapping[str, bool | bytes
     Args:
         says: The step's description for the operator.
     """
-    change = ChangeInputs(place=token.identity, why=why, uses=tuple(sorted(key.attributes & {*USES})))
+    change = ChangeInputs(
+        place=token.identity, why=why, uses=tuple(sorted(key.attributes & {*USES})), reference=key.reference or None
+    )
     inputs = {**key_inputs(key), **token.inputs, **change.stored()}
     for name, value in wanted.items():
         inputs[f"set:{name}"] = value.hex() if isinstance(value, bytes) else str(value)
     group = f"{why} {kind_of(key)}" if why else ""
-    return Step(action=KeyAction.CHANGE_KEY, says=says, inputs=inputs, group=group, key_label=str(key.identity))
+    return Step(action=KeyAction.CHANGE_KEY, says=says, inputs=inputs, group=group, key_label=key.title)
 
 
 def value_as_text(name: str, value: object) -> str:
@@ -294,25 +319,36 @@ def disabled_keys(records: Iterable[Mapping[str, Any]], token: str) -> Callable[
     for record in records:
         if record.get("place", token) != token:
             continue
-        name_before = tuple(record.get(name) for name in names)
-        if record.get("kind") == "key-disabled":
-            disabled_at = datetime.fromisoformat(str(record["at"]))
-            uses = tuple(str(record["uses"]).split())
-            disabled[name_before] = Disabled(at=disabled_at, uses=uses)
-        elif record.get("kind") == "key-enabled":
-            disabled.pop(name_before, None)
-        elif record.get("kind") == "key-renamed":
-            name_after = tuple(record.get(f"to_{name}") for name in names)
-            disabled.pop(name_after, None)
-            # Keep the old name too: an interrupted change may not have been made.
-            if name_before in disabled:
-                disabled[name_after] = disabled[name_before]
+        # A mark is also kept under the key-reference, which tells apart keys with the same name and fingerprint.
+        own_reference = record.get("reference", "")
+        for reference in {"", own_reference}:
+            name_before = (*(record.get(name) for name in names), reference)
+            if record.get("kind") == "key-disabled":
+                disabled_at = datetime.fromisoformat(str(record["at"]))
+                uses = tuple(str(record["uses"]).split())
+                disabled[name_before] = Disabled(at=disabled_at, uses=uses, reference=own_reference)
+            elif record.get("kind") == "key-enabled":
+                disabled.pop(name_before, None)
+            elif record.get("kind") == "key-renamed":
+                name_after = (*(record.get(f"to_{name}") for name in names), reference)
+                disabled.pop(name_after, None)
+                # Keep the old name too: an interrupted change may not have been made.
+                if mark := _mark_of(disabled, name_before[:-1], own_reference):
+                    disabled[name_after] = mark
 
     def disabled_since(key: Key) -> Disabled | None:
         inputs = key_inputs(key)
-        return disabled.get(tuple(inputs[name] for name in names))
+        return _mark_of(disabled, tuple(inputs[name] for name in names), key.reference)
 
     return disabled_since
+
+
+def _mark_of(disabled: Mapping[tuple[Any, ...], Disabled], name: tuple[Any, ...], reference: str) -> Disabled | None:
+    """Return the mark of a key by its name, unless that mark is known to be of another key-reference."""
+    mark = disabled.get((*name, reference)) or disabled.get((*name, ""))
+    if mark and reference and mark.reference not in ("", reference):
+        return None
+    return mark
 
 
 def is_only_unwrapper(key: Key, keys: Sequence[Key]) -> bool:
@@ -326,7 +362,7 @@ def create_step(spec: KeySpec, old: Key, token: Mapping[str, str], access: KeyAc
     labels = text(spec.label)
     if spec.public_label:
         labels += f" and its public key {text(spec.public_label)}"
-    says = f"create {old.algorithm} {labels}, with the uses of {old.identity}"
+    says = f"create {old.algorithm} {labels}, with the uses of {old.title}"
     key_fields = _NewKeyInputs(
         kind=spec.kind,
         size=spec.size,

@@ -21,6 +21,7 @@ from hsmctl.base.evidence import Ok
 from hsmctl.base.settings.hints import set_token
 from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step
 from hsmctl.key.rules.change_steps import KeyAction, TokenInputs, key_inputs, kind_of
+from hsmctl.key.rules.labels import unrelated_holders
 from hsmctl.key.rules.rights import restrictions_of
 from hsmctl.token.rules.cloudhsm import CloudHsmToken
 from hsmctl.token.rules.key import CLASS_NUMBERS, KEY_TYPES, Key, ObjectClass, Proof, ProofKind
@@ -200,10 +201,18 @@ def check_keys(keys: Sequence[Key], target_keys: Sequence[Key], source: CopyEnd)
     return tuple(failures)
 
 
+def rename_advice(new: Sequence[Key], holders: Sequence[Key], end: CopyEnd) -> str:
+    """Return how to free the first label of `new` that an unrelated object of this end has; empty if none has."""
+    for holder, public, _ in group_pairs(unrelated_holders(new, holders)):
+        rename = end.command("key rename", exact_uris(holders)(holder), Blank("OLD"), options={"--pair": bool(public)})
+        return "use --allow-duplicate, or first rename that key: " + rename
+    return ""
+
+
 def _not_copyable(key: Key, why: str, fix: str = "") -> Precondition:
     return Precondition(
         what=f"{key.identity} can be copied",
-        problem=f"cannot copy {key.identity}",
+        problem=f"cannot copy {key.title}",
         holds=False,
         why=why,
         fix=fix,
@@ -243,26 +252,27 @@ def check_token_takes(selected: Sequence[Key], target: CopyEnd, facts: TokenFact
 
 def public_keys_of(selected: Sequence[Key], keys: Sequence[Key]) -> tuple[Key, ...]:
     """Return the public keys in `keys` that belong to `selected` private keys and are not selected themselves."""
-    identities = {key.identity for key in selected}
-    public_keys = (public for group in group_pairs(keys) if group.key.identity in identities for public in group.public)
-    return tuple(key for key in dict.fromkeys(public_keys) if key.identity not in identities)
+    selected_set = set(selected)
+    public_keys = (public for group in group_pairs(keys) if group.key in selected_set for public in group.public)
+    return tuple(key for key in dict.fromkeys(public_keys) if key not in selected_set)
 
 
 def check_copyable(selected: Sequence[Key], keys: Sequence[Key], source: CopyEnd) -> Iterator[Precondition]:
-    """Yield a failure for each object whose type hsmctl does not copy, or whose name is not unique.
+    """Yield a failure for each object whose type hsmctl does not copy, or that could be taken for another.
 
     Args:
         keys: All objects that were found on the source.
     """
-    identity_counts = Counter(key.identity for key in keys)
+    identity_counts = Counter(key.identity for key in selected)
+    equal_counts = Counter((key.identity, key.material) for key in keys)
     uri = exact_uris(keys)
     for key in selected:
         if key.key_type not in _KEY_TYPE_NUMBERS and key.identity.object_class is not ObjectClass.CERTIFICATE:
             why = f"hsmctl does not copy objects of the type {key.key_type or key.identity.object_class}"
             yield _not_copyable(key, why, "use the vendor's own tool")
-        elif identity_counts[key.identity] > 1:
+        elif identity_counts[key.identity] > 1 or equal_counts[key.identity, key.material] > 1:
             why = "another object has the same class, id and label"
-            fix = source.command("key rename", uri(key), Blank("NEW"))
+            fix = source.command("key rename", key.reference or uri(key), Blank("NEW"))
             yield _not_copyable(key, why, fix)
 
 

@@ -50,8 +50,6 @@ class ImportOptions:
     """The values of --attr by name, such as `sign` or `public.verify`; None if there are none."""
     extractable: bool = False
     allow_duplicate: bool = False
-    offers_duplicate: bool = True
-    """Whether the command has --allow-duplicate, so that a refusal may advise it."""
     access: KeyAccess = OWNER_ONLY
     """The users and the quorum that the key gets on a cluster."""
 

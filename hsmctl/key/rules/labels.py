@@ -1,5 +1,7 @@
 """Rules for the labels of new and renamed keys.
 
+`label_conflicts` refuses a label that an unrelated object has.
+
 A *missing key* exists on only some HSMs, so a PKCS#11 listing may not show it, but its label must not be reused. The
 label checks of the key services get their failed preconditions for that case from here. `public_label_like` derives the
 label of a new public key for `key rotate`.
@@ -9,13 +11,58 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Sequence
 
-from hsmctl.base.command import Command
+from hsmctl.base.command import Command, OptionAdvice
 from hsmctl.change.rules.plan import Precondition
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import FULL
+from hsmctl.key.rules.change_steps import kind_of
 from hsmctl.key.rules.sharing import reported_identity
-from hsmctl.token.rules.key import Identity, ObjectClass, text
-from hsmctl.token.rules.key_pairs import HALF_IN_LABEL
+from hsmctl.token.rules.key import Identity, Key, ObjectClass, text
+from hsmctl.token.rules.key_pairs import HALF_IN_LABEL, may_share_label
+
+ANOTHER_LABEL = OptionAdvice("choose another label, or use --allow-duplicate", in_window="choose another label")
+
+
+def future_keys(identities: Iterable[Identity]) -> list[Key]:
+    """Return keys that do not exist yet, and so belong to no object that does."""
+    return [Key(identity=identity, key_type="") for identity in identities]
+
+
+def unrelated_holders(new: Iterable[Key], holders: Iterable[Key]) -> list[Key]:
+    """Return those of `holders` that have the label of one of the objects `new`, and may not share it with that."""
+    new_by_label: dict[bytes, list[Key]] = {}
+    for key in new:
+        new_by_label.setdefault(key.identity.label, []).append(key)
+    new_by_label.pop(b"", None)
+    return [
+        holder
+        for holder in holders
+        if not all(key is holder or may_share_label(key, holder) for key in new_by_label.get(holder.identity.label, ()))
+    ]
+
+
+def label_conflicts(
+    new: Iterable[Key], holders: Iterable[Key], where: str, fix: str = ANOTHER_LABEL
+) -> tuple[Precondition, ...]:
+    """Return a failed precondition for each label of `new` that an unrelated one of `holders` has.
+
+    Args:
+        new: The objects as they will be, with their new labels.
+        where: The name of the cluster or token that has `holders`.
+    """
+    failures = {}
+    for holder in unrelated_holders(new, holders):
+        label = text(holder.identity.label)
+        failures[label] = Precondition(
+            what=f"the label {label} is free",
+            problem=f"label {label} is already in use",
+            holds=False,
+            why=f"{where} has the {kind_of(holder)} {label}",
+            fix=fix,
+            group="the label is already in use",
+            key_label=label,
+        )
+    return tuple(failures.values())
 
 
 def missing_key_label_conflicts(

@@ -15,14 +15,17 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
 from hsmctl.aws.cluster import Cluster, ClusterState, next_command
-from hsmctl.base.command import SAME_CLUSTER, Blank, Command
+from hsmctl.base.command import SAME_CLUSTER, Blank, Command, join_text
 from hsmctl.base.settings.hints import FILE, config_set
 from hsmctl.base.text_format import printable, short_label
 from hsmctl.change.rules.plan import Precondition
+from hsmctl.host.rules.quorum import approvals
 from hsmctl.host.rules.reported import ReportedKey, connected_hsms
 from hsmctl.host.rules.user import FULL, INCONSISTENT, HsmUser, Role
-from hsmctl.key.rules.sharing import reports_of
-from hsmctl.token.rules.key import Identity, Key, ObjectClass
+from hsmctl.key.rules.labels import unrelated_holders
+from hsmctl.key.rules.sharing import referenced_key
+from hsmctl.token.rules.key import Key, ObjectClass
+from hsmctl.token.rules.key_purpose import USES
 
 _OLD_HSM_TYPE = "hsm1.medium"
 
@@ -64,30 +67,10 @@ def chosen_keys(keys: Sequence[ReportedKey], choose: Callable[[Sequence[Key]], S
     Args:
         choose: Applies the operator's selection. It takes PKCS#11 `Key`s, so the reports are converted for it.
     """
-    keys_by_reference = {
-        key.reference: _as_key(identity, key) for identity, reports in reports_of(keys).items() for key in reports
-    }
-    selected_keys = set(choose(list(keys_by_reference.values())))
-    selected_reports = [key for key in keys if keys_by_reference.get(key.reference) in selected_keys]
-    pairs = {
-        _pair_signature(key) for key in selected_reports if key.object_class == ObjectClass.PRIVATE and key.check_value
-    }
-    return [
-        key
-        for key in keys
-        if keys_by_reference.get(key.reference) in selected_keys or (_is_public(key) and _pair_signature(key) in pairs)
-    ]
-
-
-def _as_key(identity: Identity, key: ReportedKey) -> Key:
-    true_attributes = frozenset(name.replace("-", "_") for name, value in key.attributes.items() if value is True)
-    length = key.attributes.get("key-length-bytes")
-    bits = None
-    if isinstance(length, int) and identity.object_class is ObjectClass.SECRET:
-        bits = 8 * length
-    return Key(
-        identity=identity, key_type=key.key_type.upper().removesuffix("-SECRET"), bits=bits, attributes=true_attributes
-    )
+    references = {key.reference for key in choose(list(map(referenced_key, keys)))}
+    selected = [key for key in keys if key.reference in references]
+    pairs = {_pair_signature(key) for key in selected if key.object_class == ObjectClass.PRIVATE and key.check_value}
+    return [key for key in keys if key.reference in references or (_is_public(key) and _pair_signature(key) in pairs)]
 
 
 def _is_public(key: ReportedKey) -> bool:
@@ -112,16 +95,20 @@ def is_replicated(key: ReportedKey, clone: ClusterContent) -> bool:
     return copy is not None and copy.coverage == FULL and not differences(key, copy)
 
 
-def obstacles(keys: Sequence[ReportedKey], source: ClusterContent, clone: ClusterContent) -> dict[str, Precondition]:
+def obstacles(
+    keys: Sequence[ReportedKey], source: ClusterContent, clone: ClusterContent, *, allow_duplicate: bool = False
+) -> dict[str, Precondition]:
     """Return a failed precondition for each of `keys` that cannot be replicated, by key reference.
 
     There are three obstacles: the source's HSMs disagree about the key, its attributes or its sharing; the clone has
-    the key's reference with other properties; or the clone has another key, unknown to the source, with its class, id
-    and label.
+    the key's reference with other properties; or an unrelated key has its label on the clone, as the old key does
+    after a rotation. A label that the same keys share on the source is no obstacle, because a clone mirrors its source.
     """
-    names_only_on_clone = {
-        _class_id_and_label(key) for key in clone.keys.values() if key.reference not in source.keys and key.label
-    }
+    holders: dict[str, list[Key]] = {}
+    for holder in clone.keys.values():
+        original = source.keys.get(holder.reference)
+        if not allow_duplicate and (original is None or original.label != holder.label):
+            holders.setdefault(holder.label, []).append(referenced_key(holder))
     failures = {}
     for key in keys:
         copy = clone.keys.get(key.reference)
@@ -131,9 +118,12 @@ def obstacles(keys: Sequence[ReportedKey], source: ClusterContent, clone: Cluste
         elif copy and (differing := differences(key, copy)):
             why = f"{clone.cluster_id} has it with different {', '.join(differing)}"
             fix = "change it on one of the clusters; hsmctl never overwrites a key"
-        elif not copy and _class_id_and_label(key) in names_only_on_clone:
-            why = f"{clone.cluster_id} has another key with its class, id and label"
-            fix = Command("key rename", key.label, Blank("NEW"), cluster=source.cluster_id)
+            if commands := join_text("; ", _commands_to_match(key, copy, source, clone)):
+                fix = "change it there too: " + commands
+        elif not copy and (unrelated := unrelated_holders([referenced_key(key)], holders.get(key.label, ()))):
+            why = f"{clone.cluster_id} has another key with its label"
+            renamings = (_rename_command(clone.keys[holder.reference], source, clone) for holder in unrelated)
+            fix = "rename that key, and copy again: " + join_text("; ", renamings)
         else:
             continue
         failures[key.reference] = Precondition(
@@ -146,8 +136,40 @@ def obstacles(keys: Sequence[ReportedKey], source: ClusterContent, clone: Cluste
     return failures
 
 
-def _class_id_and_label(key: ReportedKey) -> tuple[object, ...]:
-    return key.object_class, key.attributes.get("id"), key.label
+def _commands_to_match(
+    key: ReportedKey, copy: ReportedKey, source: ClusterContent, clone: ClusterContent
+) -> Iterator[Command]:
+    """Yield the commands that give a copy the label and uses of its original; none if it is another key."""
+    if not _is_same_key(key, copy):
+        return
+    differing = differences(key, copy)
+    if "label" in differing:
+        yield _rename_command(copy, source, clone)
+    if settings := [f"{use}={str(key.attributes[use]).lower()}" for use in USES if use in differing]:
+        options = _owner_options(copy, source, clone)
+        yield Command("key set", copy.reference, *settings, cluster=clone.cluster_id, options=options)
+
+
+def _rename_command(copy: ReportedKey, source: ClusterContent, clone: ClusterContent) -> Command:
+    """Return the command that renames a key of the clone, to the label that it has on the source if it is there."""
+    label: str = Blank("NEW")
+    if (original := source.keys.get(copy.reference)) and _is_same_key(original, copy):
+        label = original.label or label
+    options = _owner_options(copy, source, clone)
+    return Command("key rename", copy.reference, label, cluster=clone.cluster_id, options=options)
+
+
+def _is_same_key(key: ReportedKey, copy: ReportedKey) -> bool:
+    """Return whether one key-reference means one key; since the backup, each cluster may have given it to its own."""
+    return (key.object_class, _pair_signature(key)) == (copy.object_class, _pair_signature(copy))
+
+
+def _owner_options(copy: ReportedKey, source: ClusterContent, clone: ClusterContent) -> dict[str, str]:
+    """Return the options with which a command changes a key of the clone."""
+    options = {"--crypto-user": copy.owner, "--client": clone.host, **_region_option(clone, source)}
+    if approvals(copy.manage_quorum or 0):
+        options["--bundle"] = "approve.json"
+    return options
 
 
 def check_clusters(source: ClusterContent, clone: ClusterContent) -> Iterator[Precondition]:

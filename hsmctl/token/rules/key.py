@@ -169,6 +169,15 @@ class Key:
     """The result of a challenge, in addition to the fingerprint, if keys were used."""
     owner: str = ""
     """The crypto user that owns it, in a listing of a whole cluster; PKCS#11 does not show it."""
+    reference: str = field(default="", compare=False)
+    """The key-reference, if the key was named by it or found with cloudhsm-cli; PKCS#11 does not show it."""
+
+    @property
+    def title(self) -> str:
+        """The name for a message: the label, or else the key-reference if it is known, or else the id."""
+        if self.reference and not self.identity.label:
+            return self.reference
+        return str(self.identity)
 
     def with_proof(self, proof: Proof | None) -> Key:
         """Return a copy with this proof, and without the `owner`.

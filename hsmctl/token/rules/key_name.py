@@ -1,9 +1,9 @@
 """Parses the name of a key as an operator types it, and picks the object that it means.
 
-A name is a label, `id:HEX`, `fingerprint:HEX`, a key-reference of cloudhsm-cli, or a PKCS#11 URI. It must match exactly
-one object. If several match, the class that the command needs decides (a private key to sign, a public key to verify);
-otherwise the command fails and lists them. The name of one half of a key pair also stands for the other, if a command
-needs that.
+A name is a label, `id:HEX`, `fingerprint:HEX`, a key-reference of cloudhsm-cli, or a PKCS#11 URI. It must mean one pair
+or one single key; if it matches unrelated keys, of whatever class, the command fails and lists them. Only then does the
+class that the command needs decide: a private key to sign, a public key to verify. The name of one half of a pair also
+stands for the other, if a command needs that.
 """
 
 from __future__ import annotations
@@ -16,7 +16,8 @@ from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.base.text_format import shell_word
 from hsmctl.token.rules.key import CLASS_NUMBERS, LONGEST_LABEL, Key, ObjectClass, text
-from hsmctl.token.rules.key_pairs import group_of
+from hsmctl.token.rules.key_pairs import JoinedBy, KeyGroup, distinct_keys, group_of
+from hsmctl.token.rules.key_purpose import HALVES
 from hsmctl.token.rules.pkcs11_uri import SCHEME, Uri, exact_uris
 
 _MOST_SHOWN = 5
@@ -32,6 +33,8 @@ class KeyName:
     """The original text."""
     uri: Uri = field(default_factory=Uri)
     """The attributes that the name asks for. Every form of name is converted to a URI."""
+    referenced: Key | None = None
+    """The key that a key-reference was found to mean."""
 
     @classmethod
     def parse(cls, text: str) -> KeyName:
@@ -49,13 +52,7 @@ class KeyName:
         if text.startswith("id:"):
             return cls(text=text, uri=Uri(key_id=_hex_after_prefix(text, "id:")))
         if text.startswith("fingerprint:"):
-            if not (digest := _hex_after_prefix(text, "fingerprint:")):
-                raise UsageError(
-                    f"invalid key name {text}",
-                    "the fingerprint is empty",
-                    Command("key list", cluster=SAME_CLUSTER, options={"-o": "wide"}),
-                )
-            return cls(text=text, uri=Uri(fingerprint=digest.hex()))
+            return cls(text=text, uri=Uri(fingerprint=_hex_after_prefix(text, "fingerprint:").hex()))
         return cls(text=text, uri=Uri(label=text.encode(errors="surrogateescape")))
 
     @property
@@ -65,6 +62,11 @@ class KeyName:
         if match:
             return f"0x{match[1]:0>16}"
         return ""
+
+    @property
+    def twin(self) -> Key | None:
+        """The key of a key-reference, if only cloudhsm-cli can tell it from another; otherwise None."""
+        return self.referenced if self.uri.is_shared else None
 
     @property
     def names_one_half(self) -> bool:
@@ -86,6 +88,8 @@ class KeyName:
         Label, id and class must be equal as far as the name has them. If it has a fingerprint, that must be the start
         of the key's own, which is in `key.material`.
         """
+        if self.referenced and key.reference:
+            return key.reference == self.reference
         identity = key.identity
         pairs = (
             (self.uri.label, identity.label),
@@ -104,13 +108,30 @@ class NoSuchKey(Conflict):
         self.name = name
 
 
+class AmbiguousName(Conflict):
+    """A name matches several objects, `keys`. The error gives a name for each."""
+
+    def __init__(self, name: KeyName, keys: Sequence[Key]) -> None:
+        uri_for = exact_uris(keys)
+        shown = keys[:_MOST_SHOWN]
+        if all(key.reference for key in shown):
+            names = [f"{key.reference} ({key.algorithm} {key.identity.object_class})" for key in shown]
+            hint = "specify one of them by its key-reference"
+        else:
+            names = list(map(uri_for, shown))
+            hint = "specify one of them by its URI"
+        rest = f" and {len(keys) - _MOST_SHOWN} more" if len(keys) > _MOST_SHOWN else ""
+        super().__init__(f"{len(keys)} objects match {name.text}", ", ".join(names) + rest, hint)
+        self.name = name
+        self.keys = keys
+
+
 def choose(name: KeyName, keys: Sequence[Key], classes: Sequence[ObjectClass] = (), where: str = "") -> Key:
-    """Return the one object among `keys` that a name matches, preferring the best class.
+    """Find the pair or single key among `keys` that a name means, and return its object of the best class.
 
-    If the name matches one half of a pair and only the other is usable, the other is taken. A URI that `is_shared` was
-    printed for one of several indistinguishable objects, and is always refused.
+    A URI that `is_shared` stands for one of several indistinguishable objects, and is always refused.
 
-    Raises NoSuchKey if none matches or none has a usable class, and Conflict if several match.
+    Raises NoSuchKey if nothing matches or has a usable class, and AmbiguousName if unrelated objects match.
 
     Args:
         classes: The usable classes, the best first; empty for any.
@@ -123,31 +144,53 @@ def choose(name: KeyName, keys: Sequence[Key], classes: Sequence[ObjectClass] = 
         if name.reference:
             why = f"no key on {where} has this label, and key-references cannot be looked up here"
         raise NoSuchKey(f"no key {name.text}", why, _not_found_hint(name), name=name)
-    if needs_other_half(name, matches, classes):
-        # The pair's private key and its public keys; without a partner, just the matched key.
-        key, public, _ = group_of(matches[0], keys)
-        matches = [key, *public]
     if name.uri.is_shared:
         why = "several objects had this class, id, label and fingerprint when this URI was printed"
+        if name.referenced:
+            why = "PKCS#11 cannot tell it from another key, so it needs a label of its own"
         raise Conflict(
             f"{name.text} is ambiguous", why, Command("key rename", name.text, Blank("NEW"), cluster=SAME_CLUSTER)
         )
-    usable = [key for key in matches if key.identity.object_class in classes] if classes else matches
-    for object_class in classes:
-        best = [key for key in usable if key.identity.object_class is object_class]
-        if best:
-            usable = best
-            break
+    matched_keys = [key for key in matches if key.identity.object_class in HALVES]
+    candidates = [key for key in matches if key.identity.object_class not in HALVES]
+    # A command that wants a certificate above all, and finds one, does not depend on the keys of that name.
+    if matched_keys and not (classes and _of_best_class(candidates, classes[:1])):
+        group, *unrelated = distinct_keys(matched_keys)
+        if unrelated:
+            raise AmbiguousName(name, matched_keys)
+        if needs_other_half(name, matches, classes):
+            group = group_of(group.key, keys)
+        candidates += _usable_halves(group, classes)
+    usable = _of_best_class(candidates, classes) if classes else candidates
     if not usable:
-        actual_classes = ", ".join(sorted({str(key.identity.object_class) for key in matches}))
+        actual_classes = ", ".join(sorted({str(key.identity.object_class) for key in candidates}))
         raise NoSuchKey(
             f"cannot use {name.text}", f"it is a {actual_classes}", f"name a {' or a '.join(classes)}", name=name
         )
     if len(usable) > 1:
-        raise Conflict(
-            f"{len(usable)} objects match {name.text}", _list_matches(usable), "specify one of them by its URI"
-        )
+        raise AmbiguousName(name, usable)
+    if name.referenced and name.fits(usable[0]):
+        return replace(usable[0], reference=name.reference)
     return usable[0]
+
+
+def _of_best_class(keys: Sequence[Key], classes: Sequence[ObjectClass]) -> list[Key]:
+    for object_class in classes:
+        if best := [key for key in keys if key.identity.object_class is object_class]:
+            return best
+    return []
+
+
+def _usable_halves(group: KeyGroup, classes: Sequence[ObjectClass]) -> tuple[Key, ...]:
+    """Return the keys of a group that a command may take.
+
+    Some tokens show no value of a private key on a curve, and a label alone does not prove a pair. A command that can
+    take the private key then gets only that, and finds the public key with a test signature.
+    """
+    can_prove = group.key.curve and "sign" in group.key.attributes
+    if group.joined_by is JoinedBy.LABEL and can_prove and ObjectClass.PRIVATE in classes:
+        return (group.key,)
+    return group.key, *group.public
 
 
 def unique_label(key: Key, keys: Sequence[Key]) -> str:
@@ -182,6 +225,7 @@ def needs_other_half(name: KeyName, fitting: Sequence[Key], classes: Sequence[Ob
     Args:
         fitting: The objects that the name matches.
     """
+    fitting = [key for key in fitting if key.identity.object_class in HALVES]
     if len(fitting) != 1 or name.names_one_half:
         return False
     halves = {ObjectClass.PRIVATE, ObjectClass.PUBLIC}
@@ -216,15 +260,12 @@ def _from_hex(text: str) -> bytes:
     return bytes.fromhex(re.sub("[:%]", " ", text.lower().removeprefix("0x")))
 
 
-def _list_matches(keys: Sequence[Key]) -> str:
-    """List the first objects, each by a URI that matches only that one if its fingerprint is known."""
-    uris = list(map(exact_uris(keys), keys))
-    rest = f" and {len(uris) - _MOST_SHOWN} more" if len(uris) > _MOST_SHOWN else ""
-    return ", ".join(uris[:_MOST_SHOWN]) + rest
-
-
 def _hex_after_prefix(text: str, prefix: str) -> bytes:
     try:
-        return _from_hex(text.removeprefix(prefix))
+        value = _from_hex(text.removeprefix(prefix))
     except ValueError:
         raise UsageError(f"invalid key name {text}", "it is not hexadecimal", f"such as {prefix}0a01") from None
+    if not value:
+        listing = Command("key list", cluster=SAME_CLUSTER, options={"-o": "wide"})
+        raise UsageError(f"invalid key name {text}", f"the {prefix.removesuffix(':')} is empty", listing)
+    return value

@@ -17,6 +17,7 @@ from enum import StrEnum
 from typing import NamedTuple
 
 from hsmctl.token.rules.key import Key, MaterialKind, ObjectClass
+from hsmctl.token.rules.key_purpose import HALVES
 
 HALF_IN_LABEL = re.compile(rb"private|public|(?<![a-z])(priv|pub)(?![a-z])")
 """Matches the words by which a label in lower case names its half, as in `tls:private` or `tls-pub`."""
@@ -124,6 +125,45 @@ def may_be_pair(private: Key, public: Key) -> bool:
         if (private_value := value_of(private)) and (public_value := value_of(public)):
             return private_value == public_value
     return True
+
+
+def distinct_keys(objects: Iterable[Key]) -> list[KeyGroup]:
+    """Return the pairs and single keys among these objects. A further copy of a pair's public key is left out.
+
+    Different public keys that could each belong to one private key count as single keys.
+    """
+    groups = []
+    for group in group_pairs(key for key in objects if key.identity.object_class in HALVES):
+        if len({public.material for public in group.public}) > 1:
+            groups += map(KeyGroup, (group.key, *group.public))
+        else:
+            groups.append(group)
+    paired_values = {_public_value(public) for group in groups for public in group.public} - {b""}
+    return [
+        group
+        for group in groups
+        if group.key.identity.object_class is not ObjectClass.PUBLIC or _public_value(group.key) not in paired_values
+    ]
+
+
+def may_share_label(new: Key, holder: Key) -> bool:
+    """Return whether `new` may get the label that `holder` has. This is the rule for every label that is given.
+
+    Of two keys, only the halves of one pair may: their values must agree or, if the token shows none, their ids. A
+    certificate is meant to have the label of its pair. A key that does not exist yet has no `key_type`, and belongs to
+    nothing.
+    """
+    by_class = {key.identity.object_class: key for key in (new, holder)}
+    if len(by_class) == 1:
+        return False
+    if by_class.keys() == {ObjectClass.PRIVATE, ObjectClass.PUBLIC}:
+        private = by_class[ObjectClass.PRIVATE]
+        public = by_class[ObjectClass.PUBLIC]
+        is_linked = _evidence(private, public) is not None or private.identity.key_id == public.identity.key_id
+        return is_linked and may_be_pair(private, public)
+    if holder.identity.object_class is ObjectClass.CERTIFICATE:
+        return bool(new.key_type) and ObjectClass.SECRET not in by_class
+    return not by_class.keys() <= HALVES.keys()
 
 
 def _evidence(private: Key, public: Key) -> JoinedBy | None:

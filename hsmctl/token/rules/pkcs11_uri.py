@@ -215,7 +215,15 @@ def fingerprints_for_uris(keys: Iterable[Key]) -> Mapping[tuple[Identity, Materi
 def exact_uris(keys: Iterable[Key]) -> Callable[[Key], str]:
     """Return a function that gives each of these objects a URI that matches no other."""
     fingerprints = fingerprints_for_uris(keys)
-    return lambda key: uri_of(key.identity, fingerprint=fingerprints.get((key.identity, key.material), ""))
+
+    def exact_uri(key: Key) -> str:
+        fingerprint = fingerprints.get((key.identity, key.material), "")
+        # A search does not collect the other objects that have no name, so there may be more.
+        if not (fingerprint or key.identity.label or key.identity.key_id) and key.material:
+            fingerprint = key.material.digest.hex()[:16]
+        return uri_of(key.identity, fingerprint=fingerprint)
+
+    return exact_uri
 
 
 def _parse_attributes(part: str, separator: str, allowed: Sequence[str], text: str) -> dict[str, bytes]:
