@@ -50,7 +50,7 @@ class AllClusterChecks(Service):
                 client host without a login, and the other values log in to list keys. Its `seconds` is replaced by most
                 of what is left of the command's time limit.
         """
-        request = replace(request, via=request.via or self._default_level(request))
+        request = replace(request, via=request.via or self._default_level(request), skips_tokens=True)
         choose_sources(self.context, request, None)  # refuses wrong options once, and not in every row
         # Without any cluster, `cluster_or_only` is called for its error.
         clusters = self.account.clusters() or (self.account.cluster_or_only(None),)

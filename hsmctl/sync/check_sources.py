@@ -10,7 +10,7 @@ the evidence. The lab is hsmctl's emulator, whose HSMs can be read as separate t
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from hsmctl.base.errors import UsageError
 from hsmctl.base.settings import Context
@@ -31,64 +31,66 @@ class Sources:
     levels: frozenset[EvidenceLevel] = frozenset()
     """The levels of evidence to read; empty if only replicas are compared."""
     each_hsm: bool = False
-    """Whether the HSMs are read one by one through a client host; the evidence is read only if that fails."""
+    """Whether the HSMs are read one by one through a client host."""
     compares: bool = False
     """Whether HSMs or tokens are compared over PKCS#11."""
     all_tokens: bool = False
     """Whether the comparison covers all tokens of the context, instead of the named ones or the cluster's."""
+    other_tokens: bool = False
+    """Whether the context's tokens need a comparison of their own, because an option compares something else."""
 
 
 def choose_sources(context: Context, request: SyncRequest, cluster_id: str | None) -> Sources:
     """Return the sources of a check. The lab is checked like a real cluster, unless its HSMs are requested.
 
-    `request.reads_tokens` means that an option such as --replica or --deep needs the keys to be read over PKCS#11. The
-    first of these cases that applies decides:
-
-    1. `--via each-hsm` reads the HSMs one by one. `--via control`, `host` or `login` reads that level of evidence and
-    the levels below it. None of these can be combined with `reads_tokens`.
-
-    2. Only replicas are compared with `--via lab-node`, with `reads_tokens`, or if there is no cluster to collect
-    evidence about. `lab-node` needs `hsms_are_tokens`, which is true only in the lab.
-
-    3. If the context has several tokens, they are compared and the evidence is read too.
-
-    4. Otherwise only the evidence is read: all levels with `--client`, else the default ones.
-
-    In cases 2 and 3, a context with several tokens compares all of them (`all_tokens`), with three exceptions:
-    --replica names some (`request.names`), the context is the lab, or `reads_tokens` asks about a cluster that none of
-    the tokens can be.
+    The plain check reads the cluster's evidence, and compares the context's tokens if there are several. `--via
+    each-hsm` and the options that read keys over PKCS#11 (`request.reads_tokens`) add a comparison to that. Only
+    `--replica` and the other values of `--via` replace it, because they name what to read.
 
     Raises UsageError if the options do not fit together.
 
     Args:
         cluster_id: The cluster that the operator named; None if none was named.
     """
+    _check_options(context, request)
     via = request.via
+    all_levels = list(EvidenceLevel)
+    if via in all_levels:
+        return Sources(levels=frozenset(all_levels[: all_levels.index(EvidenceLevel(via)) + 1]))
+    if via == LAB_NODE or request.names:
+        return Sources(compares=True)
+    plain = _plain_sources(context, cluster_id)
+    if request.client and plain.levels:
+        plain = replace(plain, levels=frozenset(all_levels))
     if via == EACH_HSM:
-        if request.reads_tokens:
-            raise UsageError(
-                "--via each-hsm", "it only compares the key listings of one cluster", _OMIT_COMPARISON_OPTIONS
-            )
-        return Sources(levels=frozenset(EvidenceLevel), each_hsm=True)
+        other_tokens = plain.all_tokens and not request.skips_tokens
+        return Sources(levels=frozenset(all_levels), each_hsm=True, other_tokens=other_tokens)
+    if not request.reads_tokens:
+        return plain
+    if cluster_id and not cluster_tokens(context, cluster_id):  # tokens that agree say nothing about this cluster
+        return Sources(levels=plain.levels, compares=True, other_tokens=plain.all_tokens)
+    return replace(plain, compares=True)
+
+
+def _check_options(context: Context, request: SyncRequest) -> None:
+    via = request.via
     if via == LAB_NODE and not context.conveniences.hsms_are_tokens:
         raise UsageError("--via lab-node", "only the lab's HSMs can be read individually", "--via login")
-    if via and via != LAB_NODE:
-        if request.reads_tokens:
-            raise UsageError(
-                f"--via {via}", "the HSMs of a real cluster cannot be read individually", _OMIT_COMPARISON_OPTIONS
-            )
-        all_levels = list(EvidenceLevel)
-        return Sources(levels=frozenset(all_levels[: all_levels.index(EvidenceLevel(via)) + 1]))
+    if via in (None, LAB_NODE) or not request.reads_tokens:
+        return
+    why = "the HSMs of a real cluster cannot be read individually"
+    if via == EACH_HSM:
+        why = "it only compares the key listings of one cluster"
+    raise UsageError(f"--via {via}", why, _OMIT_COMPARISON_OPTIONS)
+
+
+def _plain_sources(context: Context, cluster_id: str | None) -> Sources:
+    """Return what a check without options reads."""
     has_several_tokens = _compares_tokens(context, cluster_id)
-    # Replicas that --replica names, and the lab's HSMs, are compared instead of all tokens.
-    all_tokens = has_several_tokens and not (request.names or context.conveniences.hsms_are_tokens)
-    if request.reads_tokens and cluster_id and not cluster_tokens(context, cluster_id):
-        all_tokens = False  # other tokens that agree say nothing about the named cluster
-    if via or request.reads_tokens or not has_evidence(context, cluster_id):
+    all_tokens = has_several_tokens and not context.conveniences.hsms_are_tokens
+    if not has_evidence(context, cluster_id):
         return Sources(compares=True, all_tokens=all_tokens)
-    if has_several_tokens:
-        return Sources(levels=default_levels(context), compares=True, all_tokens=all_tokens)
-    return Sources(levels=frozenset(EvidenceLevel) if request.client else default_levels(context))
+    return Sources(levels=default_levels(context), compares=has_several_tokens, all_tokens=all_tokens)
 
 
 def has_evidence(context: Context, cluster_id: str | None) -> bool:

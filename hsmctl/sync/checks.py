@@ -19,6 +19,8 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass, replace
+from datetime import datetime
+from itertools import takewhile
 from typing import Protocol
 
 from hsmctl.aws.cluster import Cluster
@@ -36,6 +38,7 @@ from hsmctl.password.places import PasswordPlaces
 from hsmctl.state.io.key_names import store_key_names
 from hsmctl.state.recall import recall_if_readable
 from hsmctl.state.remember import remember
+from hsmctl.state.rules.lost_keys import ExpectedBy
 from hsmctl.state.rules.observation import Memory, Observation, Scope
 from hsmctl.state.rules.past_check import PastCheck
 from hsmctl.sync.check_sources import Sources, choose_sources, default_levels, is_only_counted, required_users
@@ -43,10 +46,11 @@ from hsmctl.sync.evidence_check import EvidenceChecks
 from hsmctl.sync.key_listing import KeyListings
 from hsmctl.sync.replica_check import ReplicaChecks
 from hsmctl.sync.replica_cli_check import ReplicaCliChecks
+from hsmctl.sync.rules.baseline_losses import observe_baseline
 from hsmctl.sync.rules.copies import tokens_to_count
 from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport, judge_parked
-from hsmctl.sync.rules.history import past_comparison, past_evidence
+from hsmctl.sync.rules.history import history_scope, past_comparison, past_evidence, with_exit_code
 from hsmctl.sync.rules.replicas.comparison import Report, only_cluster
 from hsmctl.sync.rules.request import Requirements, SyncRequest
 from hsmctl.sync.rules.required_keys import RequiredUsers, offer_counting
@@ -58,6 +62,7 @@ from hsmctl.sync.rules.result import (
     evidence_result,
     with_clusters,
     with_listed_keys,
+    with_other_tokens,
     with_requirements,
 )
 from hsmctl.sync.rules.situation import READING_FAILED
@@ -66,7 +71,7 @@ from hsmctl.token.rules.replica import Reading, Replica
 
 _logger = logging.getLogger(__name__)
 _PART_FOR_HSMS = 2 / 3
-"""The share of the time limit for `--via each-hsm`; the rest is kept for the fallback to the evidence."""
+"""The share of the time limit for `--via each-hsm`; the rest is kept for the evidence."""
 
 Progress = tuple[Replica, ...] | Reading | Report
 """What a comparison reports while it runs: its replicas, the first reading of each, and then its report."""
@@ -127,20 +132,9 @@ class SyncChecks(Service):
     def check(
         self, target: Target, request: SyncRequest, on_progress: Callable[[Progress], object] = lambda _: None
     ) -> SyncResult:
-        """Check the target: by its evidence, by comparing its HSMs or tokens, or both, as the request asks.
+        """Read all that `choose_sources` names, apply the request's requirements, and store the final result.
 
-        `choose_sources` derives one of three ways from the options and the context:
-
-        1. `each_hsm`: a real cluster's HSMs are read one by one with cloudhsm-cli, and compared.
-
-        2. Neither `each_hsm` nor `compares`: only the evidence of the `levels` is read.
-
-        3. `compares`: replicas are compared over PKCS#11. If there are `levels` too, the evidence of their clusters is
-        added. Otherwise it is added only if `--min-copies` demands more copies than there are replicas, because a
-        cluster's token then has to count for each of its HSMs.
-
-        The request's `requirements` are applied last, and can make the exit code worse. `copies` is `--min-copies`.
-        `listed_keys` is `--require-keys`, which demands that keys were listed and not just counted.
+        The result is a comparison if anything was compared. It then includes the evidence, and the worse one decides.
 
         Raises UsageError if the options do not fit each other or the context, and HsmctlError if no source answered.
 
@@ -148,28 +142,73 @@ class SyncChecks(Service):
             on_progress: Called as a comparison proceeds; a check by evidence does not call it.
         """
         sources = choose_sources(self.context, request, target.cluster_id)
+        began = self.clock.now()
+        result: SyncResult
         if sources.each_hsm:
-            return self._check_each_hsm(target, request, sources)
-        if not sources.compares:
-            return self._check_evidence(target, request, sources.levels)
-        result = self.compare(target, request, on_progress)
-        requirements = request.requirements
-        replicas = [reading.replica for reading in result.report.readings]
-        if requirements.listed_keys:  # evidence that follows lists the keys of its clusters itself
-            result = self._require_listed_keys(result, () if sources.levels else replicas)
-        if sources.levels:
-            listed_keys = Requirements(listed_keys=requirements.listed_keys)
-            result = self._add_cluster_evidence(
-                result, target.clusters, replace(request, requirements=listed_keys), sources.levels
-            )
-        elif tokens := tokens_to_count(replicas, requirements.copies):
-            result = self._add_hsm_counts(result, tokens, request)
-        return with_requirements(result, requirements)
+            result = self._check_each_hsm(target, request, sources)
+        elif sources.compares:
+            result = self._complete(self._compare(target, request, on_progress), target, request, sources)
+        else:
+            result = self._check_evidence(target, request, sources.levels)
+        if sources.other_tokens:
+            result = with_other_tokens(result, self.compare(target, SyncRequest(seconds=request.seconds)))
+        if isinstance(result, EvidenceResult):
+            self._record_evidence(result.report, result.exit_code)
+        else:
+            self._remember_losses(result, request.requirements.baseline_path, began)
+            self._record_comparison(result)
+        return result
 
     def compare(
         self, target: Target, request: SyncRequest, on_progress: Callable[[Progress], object] = lambda _: None
     ) -> ComparisonResult:
-        """Compare HSMs or tokens over PKCS#11, and store the outcome. Time at a password prompt does not count."""
+        """Only compare HSMs or tokens over PKCS#11, and store the outcome."""
+        result = self._compare(target, request, on_progress)
+        self._record_comparison(result)
+        return result
+
+    def accept_losses(self, result: ComparisonResult, baseline_path: str) -> None:
+        """Close the losses against a baseline file, because the operator has saved this check's keys in it."""
+        now = self.clock.now()
+        observation = Observation(at=now, scope=Scope(subjects=frozenset({ExpectedBy.BASELINE.subject(baseline_path)})))
+        for cluster_id in result.cluster_ids:
+            self._remember(cluster_id, recall_if_readable(self.connection.history, cluster_id, now), observation)
+
+    def _complete(
+        self, result: ComparisonResult, target: Target, request: SyncRequest, sources: Sources
+    ) -> ComparisonResult:
+        """Add the evidence of the clusters to a comparison, and apply the requirements."""
+        requirements = request.requirements
+        if requirements.listed_keys:  # beside other tokens, a cluster's keys are listed by its evidence alone
+            is_left_to_evidence = sources.all_tokens and sources.levels and not request.reads_tokens
+            result = self._require_listed_keys(result, () if is_left_to_evidence else result.replicas)
+        tokens = tokens_to_count(result.replicas, requirements.copies)
+
+        def find_clusters() -> Sequence[Cluster]:
+            """Return the clusters of the plain check, and those whose HSMs --min-copies has to count."""
+            clusters: list[Cluster] = []
+            if sources.levels:
+                clusters += target.clusters() if sources.all_tokens else [result.each_hsm_of or target.cluster()]
+            other_ids = {token.cluster_id for token in tokens} - {cluster.cluster_id for cluster in clusters}
+            return [*clusters, *map(self.account.find_in_any_region, sorted(other_ids))]
+
+        levels = frozenset(EvidenceLevel) if tokens else sources.levels
+        refusing_tokens = (reading.replica for reading in result.report.readings if reading.was_refused)
+        if not sources.all_tokens and any(not token.cluster_id for token in refusing_tokens):
+            levels -= {EvidenceLevel.LOGIN}  # the refusal is stored for the token, so the same PIN would be sent again
+        if levels:
+            result = self._add_cluster_evidence(result, find_clusters, request, levels)
+        unlisted_ids = {
+            evidence.cluster.cluster_id for evidence in result.clusters if evidence.report.evidence.keys is None
+        }
+        if result.exit_code is ExitCode.OK and any(token.cluster_id in unlisted_ids for token in tokens):
+            raise UsageError("--min-copies cannot count HSMs", "no client host has listed the keys", ADD_CRYPTO_USER)
+        return with_requirements(result, requirements)
+
+    def _compare(
+        self, target: Target, request: SyncRequest, on_progress: Callable[[Progress], object]
+    ) -> ComparisonResult:
+        """Compare over PKCS#11, and store the observation. Time at a password prompt does not count."""
         deadline = self._end_time(request)
         sources = choose_sources(self.context, request, target.cluster_id)
         replicas = run_within(
@@ -240,6 +279,23 @@ class SyncChecks(Service):
             absent_users: Crypto users whom the context may name but the cluster is known to lack. Their errors are
                 ignored.
         """
+        report = self._observe_cluster(
+            cluster, levels, host, deadline, may_prompt=may_prompt, absent_users=absent_users
+        )
+        self._record_evidence(report, report.exit_code)
+        return report
+
+    def _observe_cluster(
+        self,
+        cluster: Cluster,
+        levels: frozenset[EvidenceLevel],
+        host: str | None,
+        deadline: float | None,
+        *,
+        may_prompt: bool = True,
+        absent_users: Collection[str] = (),
+    ) -> CoverageReport:
+        """Do all of `check_cluster` but its entry in `sync history`."""
         checks = self.use(EvidenceChecks)
         began = self.clock.now()
         if parking := self._parking(cluster, deadline):
@@ -249,19 +305,23 @@ class SyncChecks(Service):
         report = checks.with_observation(cluster, report, memory, began, deadline, is_sync_check=True)
         self._remember(cluster.cluster_id, memory, report.observation, *report.certificate_notes)
         report = checks.with_steps(cluster, report, memory)
-        self._add_to_history(past_evidence(report, report.observation.at if report.observation else began), frozenset())
         if report.evidence.keys is not None:
             store_key_names(self.connection.settings, cluster.cluster_id, (key.label for key in report.evidence.keys))
         return report
 
-    def read_each_hsm(
-        self, cluster: Cluster, host: str | None = None, *, seconds: float, may_prompt: bool = False
-    ) -> ComparisonResult:
+    def read_each_hsm(self, cluster: Cluster, *, seconds: float) -> ComparisonResult:
         """Read each HSM of a real cluster separately through a client host, and compare their keys.
 
         Raises HsmctlError if an HSM was not read, or the listings cannot be trusted. That says nothing about any key.
         The failure is stored, so that the next steps do not suggest the same reading again.
         """
+        result = self._read_each_hsm(cluster, None, seconds=seconds, may_prompt=False)
+        self._record_comparison(result)
+        return result
+
+    def _read_each_hsm(
+        self, cluster: Cluster, host: str | None, *, seconds: float, may_prompt: bool
+    ) -> ComparisonResult:
         if may_prompt:
             self.use(KeyListings).ask_passwords(cluster.cluster_id)
         deadline = self.clock.monotonic() + seconds
@@ -294,19 +354,19 @@ class SyncChecks(Service):
         return self._cluster_result(cluster, levels, request.client, request.requirements, deadline)
 
     def _check_each_hsm(self, target: Target, request: SyncRequest, sources: Sources) -> SyncResult:
-        """Compare the HSMs one by one; if that fails, check the evidence of the whole cluster."""
+        """Compare the HSMs one by one, and add the evidence. If they cannot be read, the evidence stands alone."""
         deadline = self._end_time(request)
         cluster = run_within(target.cluster, "the cluster", clock=self.clock, deadline=deadline)
         if self._parking(cluster, deadline):
             return self._check_evidence(target, request, sources.levels)
         try:
             seconds = (deadline - self.clock.monotonic()) * _PART_FOR_HSMS
-            result = self.read_each_hsm(cluster, request.client, seconds=seconds, may_prompt=True)
+            result = self._read_each_hsm(cluster, request.client, seconds=seconds, may_prompt=True)
         except HsmctlError as error:
             return replace(self._check_evidence(target, request, sources.levels), not_read=error)
-        if request.requirements.listed_keys:
-            result = self._require_listed_keys(result, [reading.replica for reading in result.report.readings])
-        return with_requirements(result, request.requirements)
+        if request.seconds:
+            request = replace(request, seconds=deadline - self.clock.monotonic())
+        return self._complete(result, target, request, sources)
 
     def _require_listed_keys(self, result: ComparisonResult, replicas: Sequence[Replica]) -> ComparisonResult:
         """Apply `--require-keys` to a comparison, for the clusters to which these replicas belong."""
@@ -327,22 +387,6 @@ class SyncChecks(Service):
                 raise UsageError("--min-copies cannot count HSMs", why, set_token_cluster(token.name))
             if not self.connection.host_names(token.cluster_id):
                 raise UsageError("--min-copies cannot count HSMs", f"{why}, and no client host serves it", ADD_CLIENT)
-
-    def _add_hsm_counts(
-        self, result: ComparisonResult, tokens: Sequence[Replica], request: SyncRequest
-    ) -> ComparisonResult:
-        """Add the evidence that shows on how many HSMs the keys of these tokens are."""
-        cluster_ids = dict.fromkeys(token.cluster_id for token in tokens)
-        result = self._add_cluster_evidence(
-            result,
-            lambda: [self.account.find_in_any_region(cluster_id) for cluster_id in cluster_ids],
-            replace(request, requirements=Requirements()),
-            frozenset(EvidenceLevel),
-        )
-        if result.exit_code is ExitCode.OK and any(cluster.report.evidence.keys is None for cluster in result.clusters):
-            why = "no client host has listed the keys"
-            raise UsageError("--min-copies cannot count HSMs", why, ADD_CRYPTO_USER)
-        return result
 
     def _add_cluster_evidence(
         self,
@@ -381,7 +425,7 @@ class SyncChecks(Service):
         if is_only_counted(context) and not host:
             levels = default_levels(context)
             requirements = replace(requirements, listed_keys=False)
-        report = self.check_cluster(cluster, levels, host, deadline)
+        report = self._observe_cluster(cluster, levels, host, deadline)
         result = evidence_result(cluster, levels, report, requirements, required)
         if result.report.problems and not (host or context.count_only or EvidenceLevel.HOST in default_levels(context)):
             section = own_section(self.context, cluster, self.account.describe_clusters)
@@ -405,17 +449,40 @@ class SyncChecks(Service):
         return self._end_time(request)
 
     def _remember_comparison(self, result: ComparisonResult, memory: Memory) -> None:
-        """Store a comparison with the result's final verdict, unless no replica could be read."""
-        report = result.report
-        if len(report.unreadable) == len(report.readings):
+        """Store the observation of a comparison, so that the evidence which follows knows what it has read."""
+        if observation := result.report.observation:
+            observation = replace(observation, verdict=result.verdict, says=result.says)
+            self._remember(only_cluster(result.replicas), memory, observation)
+
+    def _remember_losses(self, result: ComparisonResult, baseline_path: str, began: datetime) -> None:
+        """Store the losses against a baseline. A loss that another check has found since `began` stays open."""
+        observation = observe_baseline(result, baseline_path, self.clock.now())
+        if observation is None:
             return
-        now = self.clock.now()
+        for cluster_id in result.cluster_ids:
+            stored = recall_if_readable(self.connection.history, cluster_id, observation.at).observations
+            memory = Memory(observations=tuple(takewhile(lambda earlier: earlier.at <= began, stored)))
+            self._remember(cluster_id, memory, observation)
+
+    def _record_comparison(self, result: ComparisonResult) -> None:
+        """Add the final result to `sync history`, and that of each cluster whose history would not show it."""
+        report = result.report
+        is_read = len(report.unreadable) < len(report.readings)
+        for evidence in result.clusters:
+            if evidence.cluster.cluster_id != history_scope(report):
+                code = result.exit_code if len(result.replicas) == 1 else evidence.exit_code
+                self._record_evidence(evidence.report, code)
+            elif not is_read:
+                self._record_evidence(evidence.report, result.exit_code)
+        if is_read:
+            check = past_comparison(report, report.observation.at if report.observation else self.clock.now())
+            check = with_exit_code(replace(check, verdict=result.verdict, says=result.says), result.exit_code)
+            self._add_to_history(check, frozenset(row.identity for row in report.rows))
+
+    def _record_evidence(self, report: CoverageReport, code: ExitCode) -> None:
+        """Add a check of the evidence to `sync history`, unless the cluster is parked and was not read."""
         if report.observation:
-            now = report.observation.at
-            observation = replace(report.observation, verdict=result.verdict, says=result.says)
-            self._remember(only_cluster(reading.replica for reading in report.readings), memory, observation)
-        check = replace(past_comparison(report, now), verdict=result.verdict, says=result.says, exit=result.exit_code)
-        self._add_to_history(check, frozenset(row.identity for row in report.rows))
+            self._add_to_history(with_exit_code(past_evidence(report, report.observation.at), code), frozenset())
 
     def _remember(self, cluster_id: str, memory: Memory, observation: Observation | None, *notes: Observation) -> None:
         """Store an observation and its notes on certificates, for `status`, metrics and the guards."""

@@ -19,6 +19,7 @@ from hsmctl.state.recall import recall
 from hsmctl.state.remember import store
 from hsmctl.state.rules.certificate_list import ListedCertificate, list_certificates
 from hsmctl.state.rules.certificates import CertificateKind, CertificateReading, certificate_readings
+from hsmctl.state.rules.lost_keys import is_lost_key
 from hsmctl.state.rules.observation import Method, Observation, Scope, Sighting, StoredFinding, Topic
 from hsmctl.state.rules.open_problems import open_problems
 from hsmctl.sync.holds import check_reason
@@ -111,8 +112,10 @@ def _dismissal_names(finding: StoredFinding) -> list[str]:
 
     A refused password (topic LOGIN) goes by the name of its user. A check that could not finish (topic CHECK), and any
     finding without a name, goes by the word `check`. Anything else goes by its own name, and a key also by its
-    reference.
+    reference. A lost key also goes by what expected it, such as `baseline`.
     """
+    if is_lost_key(finding):
+        return [finding.name, finding.cause]
     if finding.subject.topic is Topic.LOGIN:
         return [finding.subject.name]
     if finding.subject.topic is Topic.CHECK or not finding.name:

@@ -26,7 +26,8 @@ from typing import TYPE_CHECKING
 
 from hsmctl.aws.cluster import Backup, Cluster, HsmState
 from hsmctl.aws.cluster_section import own_section
-from hsmctl.base.errors import Denied, HsmctlError
+from hsmctl.base.command import Command
+from hsmctl.base.errors import Denied, HsmctlError, TimedOut, Unreachable
 from hsmctl.base.evidence import Failed, Ok, Outcome
 from hsmctl.base.fanout import fan_out, run_within
 from hsmctl.base.settings.clients import has_client_host
@@ -77,7 +78,7 @@ from hsmctl.sync.rules.evidence.key_location import MISSING
 from hsmctl.sync.rules.evidence.observed import as_sync_check, observe_report
 from hsmctl.sync.rules.evidence.refused_listings import with_unavailable_keys
 from hsmctl.sync.rules.key_count import keeps_changing
-from hsmctl.sync.rules.key_listing import ClusterKeyListing
+from hsmctl.sync.rules.key_listing import ClusterKeyListing, count_still_connected
 from hsmctl.sync.rules.next_steps import with_next_steps
 from hsmctl.sync.rules.problem_findings import current_finding, merge_with_earlier_checks
 from hsmctl.sync.rules.sightings import CLOCKS_APART, logged_sighting
@@ -440,9 +441,9 @@ class EvidenceChecks(Service):
             anchors: Whether to read the trust anchors of mutual TLS; hsm1.medium has none.
         """
         retired_names = self.connection.context_of(evidence.cluster_id).retired_users
-        connected = len(console.hsms())
+        hsms = console.hsms()
         users = with_retired(console.users(), retired_names)
-        evidence = replace(evidence, host=console.host, connected=connected, users=users)
+        evidence = replace(evidence, host=console.host, hsms_at_start=hsms, connected=len(hsms), users=users)
         if entry := console.configuration().entry_for(evidence.cluster_id):
             evidence = replace(evidence, configured=entry.addresses)
         try:
@@ -522,7 +523,7 @@ class EvidenceChecks(Service):
             with self.connection.console.open(cluster.cluster_id, None) as console:
                 evidence = self._add_host_report(evidence, console, anchors=has_anchors)
                 if not has_anchors:
-                    return replace(evidence, enforcement="none")
+                    return _count_hsms_again(replace(evidence, enforcement="none"), console)
                 return self._add_enforcement(evidence, console, may_prompt=may_prompt)
         except HsmctlError as error:
             return _add_failure(evidence, EvidenceLevel.HOST, error)
@@ -532,14 +533,17 @@ class EvidenceChecks(Service):
         try:
             setting = self.connection.logins.find(evidence.cluster_id)
             if not setting.is_named or not (may_prompt or setting.is_stored):
-                return _add_failure(evidence, EvidenceLevel.LOGIN, HsmctlError("the context has no crypto user"))
+                no_user = HsmctlError("the context has no crypto user")
+                return _add_failure(_count_hsms_again(evidence, console), EvidenceLevel.LOGIN, no_user)
             login = self.connection.logins.get(evidence.cluster_id)
             with console.login(login, Role.CRYPTO_USER) as session:
-                return replace(evidence, as_user=login.user, enforcement=session.enforcement())
+                evidence = replace(evidence, as_user=login.user, enforcement=session.enforcement())
+                return _count_hsms_again(evidence, session)
         except Denied as error:
-            return self._add_denial(evidence, self.connection.context_of(evidence.cluster_id).user, error)
+            evidence = self._add_denial(evidence, self.connection.context_of(evidence.cluster_id).user, error)
         except HsmctlError as error:
-            return _add_failure(evidence, EvidenceLevel.LOGIN, error)
+            evidence = _add_failure(evidence, EvidenceLevel.LOGIN, error)
+        return _count_hsms_again(evidence, console)
 
     def _read_client_host(
         self,
@@ -573,7 +577,7 @@ class EvidenceChecks(Service):
                 evidence = replace(evidence, skipped_hosts=tuple(skipped))
                 evidence = self._add_host_report(evidence, console, anchors=evidence.hsm_type != _TYPE_WITHOUT_MTLS)
                 if EvidenceLevel.LOGIN not in levels:
-                    return evidence
+                    return _count_hsms_again(evidence, console)
                 entry = console.configuration().entry_for(evidence.cluster_id)
                 if entry and entry.client_certificate:
                     pem = self.use(CertificateNotes).read_file(console.host, entry.client_certificate)
@@ -587,7 +591,7 @@ class EvidenceChecks(Service):
             if not host or host in host_names:
                 is_unserved = isinstance(error, NotServed) and not skipped
                 evidence = replace(evidence, skipped_hosts=tuple(skipped), is_unserved=is_unserved)
-            return _add_failure(evidence, EvidenceLevel.HOST, error)
+            return _add_failure(replace(evidence, was_cut_short=True), EvidenceLevel.HOST, error)
 
     def _add_keys(
         self,
@@ -620,6 +624,10 @@ class EvidenceChecks(Service):
         )
         self.use(KeyLabelCache).remember(evidence.cluster_id, listing)
         evidence = replace(_with_listing(evidence, listing), enforcement=enforcement)
+        if listing.missed_keys:
+            why = f"only {len(listing.keys):,} of {evidence.total:,} keys were listed"
+            again = Command("sync check", cluster=evidence.cluster_id)
+            evidence = _add_failure(evidence, EvidenceLevel.LOGIN, Unreachable("cloudhsm-cli", why, again))
         for user, error in listing.unaccepted_errors.items():
             if user in absent_users:
                 continue
@@ -627,7 +635,12 @@ class EvidenceChecks(Service):
                 evidence = self._add_denial(evidence, user, error)
             else:
                 evidence = _add_failure(evidence, EvidenceLevel.LOGIN, error)
-        return evidence
+        if listing.connected is not None:
+            return replace(evidence, connected=min(len(evidence.hsms_at_start), listing.connected))
+        for error in listing.errors.values():
+            if isinstance(error, TimedOut):  # no time is left to ask again
+                return _add_failure(replace(evidence, was_cut_short=True), EvidenceLevel.LOGIN, error)
+        return _count_hsms_again(evidence, console)
 
     def _add_denial(self, evidence: ClusterEvidence, user: str, error: HsmctlError) -> ClusterEvidence:
         """Add the reason why a crypto user could not log in, and where its password is stored."""
@@ -642,6 +655,17 @@ class EvidenceChecks(Service):
             failed_logins={**evidence.failed_logins, user.lower(): error},
             stored_passwords={**evidence.stored_passwords, user.lower(): stored},
         )
+
+
+def _count_hsms_again(evidence: ClusterEvidence, cli: CliConsole | CliSession) -> ClusterEvidence:
+    """Narrow a host's report to the HSMs that are still connected after it."""
+    try:
+        return replace(evidence, connected=count_still_connected(evidence.hsms_at_start, cli.hsms()))
+    except HsmctlError as error:
+        evidence = replace(evidence, was_cut_short=True)
+        if evidence.failures:  # they have the same cause
+            return evidence
+        return _add_failure(evidence, EvidenceLevel.HOST, error)
 
 
 def _with_counts(evidence: ClusterEvidence, metrics: RecentMetrics, now: datetime) -> ClusterEvidence:

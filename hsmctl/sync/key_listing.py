@@ -37,7 +37,7 @@ from hsmctl.sync.recent_metrics import RecentMetrics
 from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC
 from hsmctl.sync.rules.evidence.key_events import has_unlisted_key
 from hsmctl.sync.rules.key_count import HighestKeyCount, keeps_changing
-from hsmctl.sync.rules.key_listing import ClusterKeyListing
+from hsmctl.sync.rules.key_listing import ClusterKeyListing, count_still_connected
 from hsmctl.sync.rules.key_scope import UnlistedReason, UnlistedUser
 from hsmctl.sync.second_listing import CopyWait, refresh_differing_keys
 from hsmctl.token.login import Login
@@ -61,6 +61,8 @@ class _UserKeys:
     """How many keys cloudhsm-cli announced but did not list."""
     later_error: HsmctlError | None = None
     """What failed in the session after the listing."""
+    connected: int | None = None
+    """How many HSMs were connected both before and after it; None for a search or a count."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -238,6 +240,7 @@ class KeyListings(Service):
         finally:
             has_ended.set()
         listing = logins.left_out
+        connected_counts = []
         for user in logins_by_user:
             outcome = outcomes[user]
             if isinstance(outcome, Failed):
@@ -248,7 +251,9 @@ class KeyListings(Service):
             listing = listing.with_keys(user, outcome.value.keys, outcome.value.missed_keys)
             if outcome.value.later_error:
                 listing = listing.with_error(user, outcome.value.later_error)
-        return listing
+            if outcome.value.connected is not None:
+                connected_counts.append(outcome.value.connected)
+        return replace(listing, connected=min(connected_counts, default=None))
 
     def count(
         self,
@@ -366,16 +371,25 @@ class KeyListings(Service):
 
         `session.keys` returns the keys and the total that cloudhsm-cli announced. Unless `having` selects keys, those
         that differ between HSMs are read again after a pause, because they may only be new (`refresh_differing_keys`).
+        cloudhsm-cli drops a failed HSM without a word, so its HSMs are counted before and after all that.
         """
         user_keys = None
+        later_error = None
         try:
             with console.login(login, Role.CRYPTO_USER) as session:
                 if having:
                     return _UserKeys(session.keys(having)[0], 0)
+                hsms_before = session.known_hsms()
                 keys, total = refresh_differing_keys(session, *session.keys(), self.connection, wait)
-                user_keys = _UserKeys(keys, max(0, (total or 0) - len(keys)))
-                if after_listing:
-                    after_listing(session)
+                try:
+                    if after_listing:
+                        after_listing(session)
+                except HsmctlError as error:
+                    later_error = error
+                connected = count_still_connected(hsms_before, session.hsms())
+                user_keys = _UserKeys(keys, max(0, (total or 0) - len(keys)), connected=connected)
+                if later_error:
+                    raise later_error  # the login has to learn of a password that is refused late
         except HsmctlError as error:
             if user_keys is None:
                 raise

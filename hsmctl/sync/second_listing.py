@@ -13,7 +13,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from hsmctl.base.errors import HsmctlError
+from hsmctl.base.errors import HsmctlError, Unreachable
 from hsmctl.connection import Connection
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import INCONSISTENT
@@ -54,8 +54,7 @@ def refresh_differing_keys(
 ) -> tuple[Sequence[ReportedKey], int | None]:
     """Return the listing with its inconsistent keys read again after a pause, and the corrected total.
 
-    If the first listing has fewer keys than it announced, keys came or went between its pages, so it is first repeated
-    in full.
+    If the first listing may lack keys, it is first repeated in full.
 
     Then every key that differs in any way is read again, after a pause. Without `wait`, that is all. With it, further
     rounds read the keys that some HSM still lacks (their `coverage` is inconsistent) and that `wait` selects. The
@@ -69,7 +68,7 @@ def refresh_differing_keys(
         total: The number of keys that cloudhsm-cli announced with it; None if it gave none.
         wait: Says which keys to poll further, and for how long.
     """
-    if (total or 0) > len(keys):  # keys that came or went have shifted the pages
+    if (total or 0) > len(keys):
         with suppress(HsmctlError):
             keys, total = session.keys()
     clock = connection.clock
@@ -114,7 +113,9 @@ def _list_by_reference(session: CliSession, references: Sequence[str]) -> Sequen
         if len(keys) == len(references):
             return keys
     # A filter may not find a key that an HSM lacks, so only the whole listing shows that a key is gone.
-    all_keys, _ = session.keys()
+    all_keys, total = session.keys()
+    if (total or 0) > len(all_keys):
+        raise Unreachable("key list", f"it listed {len(all_keys):,} of {total:,} keys")
     return all_keys
 
 

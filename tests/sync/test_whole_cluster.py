@@ -18,6 +18,7 @@ from hsmctl.host.rules.user import Role
 from hsmctl.integration.service_keys import find_replicas
 from hsmctl.state.recall import recall
 from hsmctl.state.rules.open_problems import unclosed_problems
+from hsmctl.token.io.pin_breaker import FileBreaker
 from hsmctl.token.rules.replica import Replica
 
 CLONE = "cluster-b2b3c4d5e6f"
@@ -170,6 +171,7 @@ def test_each_hsm_is_read_as_every_user_that_can_log_in(world, monkeypatch):
     assert world.run("sync check --via each-hsm --require-keys", world.context()).code == 6
     stored_password(world.folder, "payments", "outdated")
     world.consoles.cluster.attempts.clear()
+    world.consoles.cluster.gate = FileBreaker(world.folder, world.clock).gate
     answer = world.run("sync check --via each-hsm -o json", context).document["data"]
     assert (answer["verdict"], answer["keys"]) == ("incomplete", 2)
     assert world.consoles.cluster.attempts.count("payments") == 1

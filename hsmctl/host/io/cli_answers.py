@@ -345,30 +345,82 @@ def reported_key(entry: Mapping[str, Any]) -> ReportedKey:
 
 
 class KeyPages:
-    """Collects the pages of `key list`. Page tokens are offsets, so concurrent changes can shift the keys."""
+    """Collects the pages of `key list`, and proves that no key has slipped between them.
+
+    A page token is an offset, so a deletion moves a key that is not listed yet onto a page that was read already. Each
+    page therefore starts a little before the end of the last one, and must begin with a key that is listed. If it does
+    not, it is read again from an earlier offset.
+    """
 
     def __init__(self) -> None:
         self.entries: dict[str, Mapping[str, Any]] = {}
         """The listed keys, by key-reference. A key that is listed twice counts once."""
         self.total: int | None = None
         """The total number of keys on the last page."""
+        self._start = 0
+        self._overlap = 0
+        self._pages_without_news = 0
+        self._may_have_slipped = False
+        self._are_all_joined = True
+        """Whether each page has continued the earlier ones in the same order, and the last has reached the total."""
+
+    @property
+    def missed(self) -> int:
+        """How many keys the listing may lack, not counting those that were created while it ran."""
+        if self._are_all_joined:
+            return 0
+        return max((self.total or 0) - len(self.entries), int(self._may_have_slipped))
 
     def take(self, answer: CliAnswer) -> str | None:
         """Add a page, and return the `--starting-token` of the next one; None after the last."""
-        new_keys = 0
-        for entry in _entries(answer, "matched_keys"):
-            reference = _required_text(entry, "key-reference", "matched_keys")
-            if reference not in self.entries:
-                new_keys += 1
-            self.entries[reference] = entry
-        self.total = _number(answer.members.get("total_key_count"))
-        token = answer.members.get("next_token")
-        # A page without new keys ends the list, even if it names a next page: otherwise it might never end.
-        if token not in (None, "") and new_keys:
+        page = {
+            _required_text(entry, "key-reference", "matched_keys"): entry for entry in _entries(answer, "matched_keys")
+        }
+        total = _number(answer.members.get("total_key_count"))
+        deleted = max(0, (self.total or 0) - (total or 0))
+        self.total = total
+        if self._start and self._overlap and next(iter(page), None) not in self.entries:
+            return self._step_back(deleted)
+        repeated = [reference for reference in self.entries if reference in page]
+        if repeated != list(page)[: len(repeated)]:
+            self._are_all_joined = False
+        if deleted and not self._overlap:
+            self._may_have_slipped = True
+        self.entries |= page
+        return self._next_token(answer.members.get("next_token"), len(page), has_news=len(page) > len(repeated))
+
+    def _next_token(self, token: object, page_size: int, *, has_news: bool) -> str | None:
+        """Return where to go on after a page that named this token."""
+        end = self._start + page_size
+        if token in (None, ""):
+            if end < (self.total or 0):
+                self._are_all_joined = False
+            return None
+        self._pages_without_news = 0 if has_news else self._pages_without_news + 1
+        if _number(token) == end and page_size > 1 and self._pages_without_news < _MOST_PAGES_WITHOUT_NEWS:
+            self._overlap = max(1, page_size // _KEYS_PER_REPEATED_KEY)
+            self._start = end - self._overlap
+            return str(self._start)
+        # The pages cannot overlap, so only the totals show whether keys have slipped.
+        self._are_all_joined = False
+        self._overlap = 0
+        self._start = end
+        if has_news:
             return str(token)
+        self._may_have_slipped = True
         return None
 
+    def _step_back(self, deleted: int) -> str:
+        """Return an earlier offset for a page that has left a gap. The step doubles, so it ends at the first key."""
+        self._overlap *= 2
+        self._start = max(0, self._start - deleted - self._overlap)
+        return str(self._start)
 
+
+_KEYS_PER_REPEATED_KEY = 100
+"""A page of 1,000 keys repeats 10 of the last page, so that a few deletions cost no further command."""
+_MOST_PAGES_WITHOUT_NEWS = 20
+"""After this many pages in a row without a new key, a listing ends as incomplete."""
 _HSM_MEMBERS = ("serial-number", "vendor", "model", "firmware-version-major", "firmware-version-minor", "fips-state")
 _USER_MEMBERS = ("username", "role", "locked", "mfa", "quorum", "cluster-coverage")
 _ANCHOR_MEMBERS = ("certificate-reference", "certificate", "cluster-coverage")

@@ -92,8 +92,8 @@ class CliChannel:
         self._is_closed = False
         self.skipped_lines: list[str] = []
         """Commands that were left out for lack of a session; the operator types them before the next that needs one."""
-        self.connected_hsms: int | None = None
-        """How many HSMs `hsms` has listed last."""
+        self.connected_hsms: tuple[HsmInfo, ...] = ()
+        """The HSMs that `hsms` has listed last."""
 
     @property
     def is_interactive(self) -> bool:
@@ -139,7 +139,7 @@ class CliChannel:
             connected = read.hsms(self._single.ask_without_login(_HSM_INFO, self._deadline()))
         else:
             connected = read.hsms(self.ask(_HSM_INFO))
-        self.connected_hsms = len(connected)
+        self.connected_hsms = connected
         return connected
 
     def log_in(self, login: Login, role: Role, cluster_id: str = "") -> None:

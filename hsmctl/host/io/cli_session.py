@@ -67,6 +67,10 @@ class CliSession:
         """The HSMs that this session is connected to."""
         return self._channel.hsms()
 
+    def known_hsms(self) -> tuple[HsmInfo, ...]:
+        """The HSMs that this session was last seen to be connected to. It is asked only if it never was."""
+        return self._channel.connected_hsms or self.hsms()
+
     def ask(self, line: str) -> CliAnswer:
         """Run a command as it would be typed, and return its data. It must not ask questions."""
         return self._channel.ask(line)
@@ -208,9 +212,10 @@ class CliSession:
     def keys(
         self, only: Mapping[str, str] | None = None, *, verbose: bool = True
     ) -> tuple[tuple[ReportedKey, ...], int | None]:
-        """List the keys that the user can see, and return them with the total that cloudhsm-cli reports.
+        """List the keys that the user can see, and return them with their total. No key is used.
 
-        No key is used. The total is None if it is not reported.
+        The total exceeds their number if the listing may lack a key that existed all the while. Otherwise it is None if
+        cloudhsm-cli reports none.
 
         Args:
             only: Filters by cloudhsm-cli's attribute names: `label`, `class`, `id` as `0x…`, `key-reference`.
@@ -224,7 +229,10 @@ class CliSession:
                 new_entries = list(pages.entries.values())[len(tally.items) :]
                 tally.add(map(read.reported_key, new_entries), pages.total)
                 answer = self._channel.ask(f"{line} --starting-token {next_page}")
-        return tuple(map(read.reported_key, pages.entries.values())), pages.total
+        keys = tuple(map(read.reported_key, pages.entries.values()))
+        if pages.total is None and not pages.missed:
+            return keys, None
+        return keys, len(keys) + pages.missed
 
     def count_keys(self) -> int:
         """Count the keys that the user can see, from one short page if that reports the total."""
@@ -285,7 +293,7 @@ class CliSession:
         Args:
             what: The command to name in the error.
         """
-        if self._checks_availability and (self._channel.connected_hsms or len(self.hsms())) < NEEDED_HSMS:
+        if self._checks_availability and len(self.known_hsms()) < NEEDED_HSMS:
             why = "cloudhsm-cli is connected to one HSM, and its key availability check needs two HSMs"
             raise Conflict(what, why, one_hsm_fix("cli"))
 

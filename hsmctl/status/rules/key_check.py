@@ -20,7 +20,7 @@ from hsmctl.cluster.rules.safety_checks import has_keys
 from hsmctl.state.rules.observation import Memory
 from hsmctl.status.rules.problem import Cause, Problem, StatusSeverity, StatusTopic
 from hsmctl.status.rules.status import ClusterStatus
-from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceKind
+from hsmctl.sync.rules.evidence.cluster_evidence import NO_COUNTS, EvidenceKind
 from hsmctl.sync.rules.required_keys import accept_command, unaccepted_users, why_unaccepted
 
 _DIFFERENCES = (Cause.MISSING, Cause.DIFFERS, Cause.LASTING_GAP, Cause.CHECK_FAILED)
@@ -68,6 +68,12 @@ def _unlisted_users(status: ClusterStatus) -> list[str]:
     return unaccepted_users(check.unlisted_users, status.facts.accepted_users) if check else []
 
 
+def _has_counted_keys(status: ClusterStatus) -> bool:
+    """Return whether some keys are compared by count alone."""
+    check = value_or(status.facts.memory, Memory()).last_sufficient_check() if status.facts else None
+    return check is None or bool(check.unlisted_users)
+
+
 def key_check_age(status: ClusterStatus) -> timedelta | None:
     """Return the time since all keys were listed; zero if no check is needed, and None if it is unknown."""
     if not needs_key_check(status.cluster) or _is_only_counted(status):
@@ -101,14 +107,16 @@ def key_check_failure(status: ClusterStatus, max_age: timedelta) -> tuple[ExitCo
     keys or users could not be checked, the last check left out a required crypto user, or all keys were last listed
     more than `max_age` ago, or never.
 
-    A key count that is unknown does not fail it, because the listing is better evidence.
+    A key count that is unknown fails it only if some keys are compared by count; a listing is better evidence.
     """
     if not needs_key_check(status.cluster):
         return None
     for problem in difference_problems(status):
         return ExitCode.NO, problem.says
     for problem in filter(is_unchecked, status.problems):
-        if not (problem.sync_finding and problem.sync_finding.kind is EvidenceKind.COUNT):
+        finding = problem.sync_finding
+        is_count = finding and finding.kind is EvidenceKind.COUNT
+        if not is_count or (finding and finding.cause == NO_COUNTS and _has_counted_keys(status)):
             return ExitCode.PARTIAL, problem.says
     if users := _unlisted_users(status):
         accept = accept_command(users, status.facts.section if status.facts else None)

@@ -36,17 +36,20 @@ from hsmctl.base.text_format import short_label as shortened
 from hsmctl.cluster.rules.count_gaps import SETTLED, latest_common_counts
 from hsmctl.host.rules.user import UserDefect
 from hsmctl.state.rules.earlier_releases import UNFINISHED_VERDICTS
+from hsmctl.state.rules.lost_keys import is_lost_key
 from hsmctl.state.rules.observation import Method, Topic
 from hsmctl.state.rules.open_problems import OpenProblem, ProblemStanding
 from hsmctl.status.rules.client_findings import check_fix
 from hsmctl.status.rules.facts import Facts
 from hsmctl.status.rules.host_findings import follows_from_hosts
+from hsmctl.status.rules.lost_key_findings import judge_lost_keys
 from hsmctl.status.rules.problem import Cause, Measurement, Problem, Remedy, StatusSeverity, StatusTopic
 from hsmctl.sync.rules.evidence.cluster_evidence import (
     COPYING,
     GONE,
     KEY_METRIC,
     LASTING_GAP,
+    NO_COUNTS,
     USER_METRIC,
     ClusterEvidence,
     EvidenceKind,
@@ -140,6 +143,8 @@ def _count_explained_keys(problem: Problem, gap: SyncFinding) -> int:
 
 def _convert_finding(finding: SyncFinding, seen_at: datetime | None = None) -> Problem:
     """Convert a finding of a sync check to a problem; `seen_at` is when an earlier check saw it."""
+    if finding.cause == NO_COUNTS:  # `allow_time_to_start` knows better whether the HSM is new
+        finding = replace(finding, severity=SyncSeverity.UNSEEN)
     topic = _topic_of(finding)
     cause = _cause_of(finding)
     severity = StatusSeverity.of(finding.severity)
@@ -333,7 +338,7 @@ def _is_about_check(problem: OpenProblem) -> bool:
     topic = problem.finding.subject.topic
     if topic is Topic.KEYS:
         return bool(problem.found_in.verdict) and problem.finding.key is None
-    return topic in (Topic.CHECK, Topic.TOKENS)
+    return topic in (Topic.CHECK, Topic.TOKENS) and not is_lost_key(problem.finding)
 
 
 def _has_own_problem(unseen: SyncFinding, facts: Facts, clients_with_problems: set[str]) -> bool:
@@ -369,11 +374,14 @@ def judge_open_problems(facts: Facts) -> Iterator[Problem]:
     Addresses, key availability and probes are left to `client_findings.py`. Hosts that no longer belong to the cluster
     are skipped, and so is a user that is only locked, if the setting `retired_users` says that it is meant to be.
     """
+    yield from judge_lost_keys(facts)
     reported_identities: set[Hashable] = set()
     keys_without_details = []
     for problem in facts.open_problems:
         stored = problem.finding
         if stored.subject.topic in (Topic.ADDRESSES, Topic.AVAILABILITY, Topic.PROBE) or _is_about_check(problem):
+            continue
+        if is_lost_key(stored):
             continue
         if stored.subject.topic is Topic.CLIENT and facts.is_host_gone(stored.name, problem.found_in.at):
             continue

@@ -328,6 +328,9 @@ def progress_line(reading: Reading) -> str:
 def _lines(report: SyncReport, page: Page) -> Iterator[str]:
     yield from _comparison_lines(report, page)
     for cluster in report.clusters:
+        has_same_hsms = {row.name for row in report.replicas} == {row.hsm_id for row in cluster.hsms}
+        if has_same_hsms and not (cluster.findings or cluster.skipped_hosts or page.wide):
+            continue  # the comparison has said as much
         yield ""
         yield f"{cluster.cluster_id}:"
         yield from coverage_lines(cluster, page)

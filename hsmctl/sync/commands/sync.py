@@ -46,6 +46,7 @@ from hsmctl.sync.rules.verdict import SyncVerdict
 
 T = TypeVar("T")
 _EXPERIMENTAL = "--via each-hsm is experimental: it has not been tried on AWS"
+_TOKENS_SKIPPED = "The context's tokens were not compared with each other; that needs a check without the option"
 
 
 @verb(
@@ -160,6 +161,7 @@ def check_sync(
             full_scope=bool(require_scope),
             copies=min_copies or 0,
             baseline=load_baseline(baseline_file) if baseline_file else None,
+            baseline_path=str(baseline_file.resolve()) if baseline_file else "",
         ),
     )
     if all_clusters and cluster:
@@ -220,7 +222,7 @@ def _check_all_clusters(session: Session, request: SyncRequest) -> int:
     outcomes = connection.use(AllClusterChecks).check(request)
     warnings = unmatched_sections(connection.context, connection.account.listed_so_far())
     if len(connection.context.tokens) > 1:
-        warnings += ("The context's tokens were not compared with each other; that needs a check without the option",)
+        warnings += (_TOKENS_SKIPPED,)
     if request.via == EACH_HSM:
         warnings += (_EXPERIMENTAL,)
     for cluster_id, outcome in outcomes.items():
@@ -269,6 +271,8 @@ def _show_evidence(session: Session, result: EvidenceResult, request: SyncReques
     """
     connection = session.connection
     warnings = unmatched_sections(connection.context, connection.account.listed_so_far())
+    if request.via == EvidenceLevel.LOGIN and len(connection.context.tokens) > 1:
+        warnings += (_TOKENS_SKIPPED,)
     if error := result.not_read:
         warning = f"Could not read the HSMs individually, so this result is for the cluster as a whole. Cause: {error}"
         if error.hint:
@@ -357,9 +361,9 @@ def _view_for_exit_code(view: View[T], request: SyncRequest, code: ExitCode) -> 
 def _suggest_next_check(session: Session, result: ComparisonResult, request: SyncRequest) -> None:
     """Suggest what to run after reading single HSMs, and the steps for keys that were not listed.
 
-    Keys that are still changing (`report.unsettled`) need only time, so the same check is suggested again. For other
-    trouble, a check of the cluster's evidence tells more. It is suggested after --via each-hsm if keys differ, and
-    after --via lab-node if the verdict is incomplete or unknown for another reason than changing keys.
+    Keys that are still changing (`report.unsettled`) need only time, so the same check is suggested again. After --via
+    lab-node, which reads no evidence, the plain check is suggested if the verdict is incomplete or unknown for another
+    reason.
     """
     report = result.report
     # A gap is a finding of --require-keys: the keys of a required crypto user were not listed.
@@ -368,9 +372,7 @@ def _suggest_next_check(session: Session, result: ComparisonResult, request: Syn
             session.out.advise(str(Fix(command=step.command, says=step.title or step.says)))
     if result.each_hsm_of:
         check = Command("sync check", cluster=result.each_hsm_of.cluster_id, options={"--client": request.client or ""})
-        if report.differences:
-            session.suggest(check.with_changes(options={"--via": "login"}))
-        elif report.unsettled:
+        if report.unsettled and not report.differences:
             session.suggest(check.with_changes(options={"--via": EACH_HSM}))
     elif request.via == LAB_NODE and report.verdict in (SyncVerdict.INCOMPLETE, SyncVerdict.UNKNOWN):
         check = Command("sync check", cluster=only_cluster(reading.replica for reading in report.readings))
@@ -402,3 +404,5 @@ def _save_baseline(session: Session, result: ComparisonResult, file: Path, earli
     if report.unread_keys:
         raise Unreachable("--save-baseline", report.unread_keys[0], "try again when every key can be read")
     save_baseline(file, make_baseline(report.readings, session.connection.clock.now()))
+    if not keys_changed:
+        session.connection.use(SyncChecks).accept_losses(result, str(file.resolve()))

@@ -13,15 +13,17 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import datetime, timedelta
 
+from hsmctl.base.errors import ExitCode
 from hsmctl.base.evidence import Ok
 from hsmctl.state.rules.past_check import Cell, PastCheck, PastDifference, PastReplica
 from hsmctl.sync.rules.evidence.cluster_evidence import COPYING
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
 from hsmctl.sync.rules.replicas.compared_key import ERRORS, UNSETTLED
 from hsmctl.sync.rules.replicas.comparison import Report
+from hsmctl.sync.rules.verdict import SyncVerdict
 from hsmctl.token.rules.key import Identity, ObjectClass
 from hsmctl.token.rules.replica import Reading
 
@@ -61,6 +63,14 @@ def history_scope(report: Report) -> str:
     """Return the name under which a comparison is stored: its cluster ids, and the names of other tokens."""
     replicas = [reading.replica for reading in report.readings]
     return " ".join(sorted({replica.cluster_id or replica.name for replica in replicas}))
+
+
+def with_exit_code(check: PastCheck, code: ExitCode) -> PastCheck:
+    """Return a history entry with the final exit code. A check that has missed a requirement has not passed."""
+    verdict = check.verdict
+    if check.passed and code is not ExitCode.OK:
+        verdict = SyncVerdict.NOT_IN_SYNC if code is ExitCode.NO else SyncVerdict.INCOMPLETE
+    return replace(check, verdict=verdict, exit=code)
 
 
 def past_evidence(report: CoverageReport, at: datetime) -> PastCheck:

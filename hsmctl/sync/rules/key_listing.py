@@ -8,11 +8,13 @@ cloudhsm-cli identifies them.
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
 from hsmctl.base.errors import HsmctlError
 from hsmctl.host.rules.reported import ReportedKey
+from hsmctl.host.rules.user import HsmInfo
 from hsmctl.sync.rules.key_count import HighestKeyCount
 from hsmctl.sync.rules.key_scope import KeyScope, UnlistedReason, UnlistedUser
 
@@ -33,6 +35,8 @@ class ClusterKeyListing:
     """What failed, by user; also for a user that the context names and the cluster does not have."""
     missed_keys: int = 0
     """How many keys are lacking: the totals that cloudhsm-cli stated for these users, minus the keys it returned."""
+    connected: int | None = None
+    """The fewest HSMs that were connected both before and after a user's listing; None if no listing has ended."""
     count: HighestKeyCount = field(default_factory=HighestKeyCount)
     """CloudWatch's count of token keys, which shows whether unlisted users have any."""
     accepted_users: frozenset[str] = frozenset()
@@ -104,3 +108,8 @@ class ClusterKeyListing:
     def unaccepted_errors(self) -> dict[str, HsmctlError]:
         """Return the `errors` of the users whose keys must be listed."""
         return {user: error for user, error in self.errors.items() if user not in self.accepted_users}
+
+
+def count_still_connected(before: Sequence[HsmInfo], after: Sequence[HsmInfo]) -> int:
+    """Count the HSMs that were connected at both times. Two HSMs may have the same serial number."""
+    return (Counter(hsm.serial for hsm in before) & Counter(hsm.serial for hsm in after)).total()

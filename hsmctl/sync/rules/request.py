@@ -20,7 +20,7 @@ EACH_HSM = "each-hsm"
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Requirements:
-    """What a check must show besides equal keys. This decides its exit code, but not the stored result."""
+    """What a check must show besides equal keys."""
 
     listed_keys: bool = False
     """Whether the keys of every crypto user must have been listed; keys that are being copied then pass."""
@@ -32,6 +32,8 @@ class Requirements:
     """The smallest number of HSMs or tokens that must hold each key; 0 for no such demand."""
     baseline: Baseline | None = None
     """A saved list of keys, all of which must still exist with the same value."""
+    baseline_path: str = ""
+    """The absolute path of its file, under which a loss is stored."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -47,6 +49,8 @@ class SyncRequest:
     """The HSMs, tokens or clusters to compare; empty for those of the cluster or the context."""
     reads_tokens: bool = False
     """Whether the keys must be read over PKCS#11, as `names`, `deep` and baselines require."""
+    skips_tokens: bool = False
+    """Whether `--via each-hsm` leaves out the context's tokens, as in a check of all clusters."""
     deep: bool = False
     """Whether to verify each key cryptographically by using it once."""
     confirmed: bool = False

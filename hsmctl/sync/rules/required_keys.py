@@ -26,6 +26,7 @@ from hsmctl.base.text_format import user_names
 from hsmctl.host.rules.user import KMS_USER
 from hsmctl.sync.rules.evidence.cluster_evidence import (
     COPYING,
+    NO_COUNTS,
     EvidenceKind,
     EvidenceLevel,
     NextStep,
@@ -134,7 +135,7 @@ def require_keys(report: CoverageReport, required: RequiredUsers) -> CoverageRep
 
     Nothing has to be listed if all crypto users are accepted and AWS has key counts to compare instead
     (`are_counts_enough`). If nobody logged in and a user is not accepted, an empty scope stands in, so that the finding
-    can name the users.
+    can name the users. Keys that are only counted need the count of every HSM.
     """
     evidence = report.evidence
     if evidence.are_counts_enough:
@@ -143,9 +144,16 @@ def require_keys(report: CoverageReport, required: RequiredUsers) -> CoverageRep
     if scope is None and any(not other.accepted for other in evidence.unlisted):
         scope = KeyScope.of(0, (), evidence.unlisted, None)
     gap = listing_gap(scope, required)
-    if gap is None or settled_exit(report) is not ExitCode.OK:
+    if settled_exit(report) is not ExitCode.OK:
         return report
-    return replace(report, findings=(gap, *report.findings), verdict=SyncVerdict.INCOMPLETE)
+    if gap:
+        return replace(report, findings=(gap, *report.findings), verdict=SyncVerdict.INCOMPLETE)
+    for note in report.findings:
+        if note.cause == NO_COUNTS:
+            other_findings = (finding for finding in report.findings if finding is not note)
+            findings = (replace(note, severity=SyncSeverity.UNSEEN), *other_findings)
+            return replace(report, findings=findings, verdict=SyncVerdict.INCOMPLETE)
+    return report
 
 
 def offer_counting(report: CoverageReport, section: ClusterSection) -> CoverageReport:
@@ -168,7 +176,10 @@ def settled_exit(report: CoverageReport) -> ExitCode:
 
     So an INCOMPLETE report is OK if all its problems are of those two kinds. Any other report keeps its exit code.
     """
-    only_needs_time = all(problem.cause == COPYING or problem.kind is EvidenceKind.COUNT for problem in report.problems)
+    only_needs_time = all(
+        problem.cause == COPYING or (problem.kind is EvidenceKind.COUNT and problem.cause != NO_COUNTS)
+        for problem in report.problems
+    )
     if report.verdict is SyncVerdict.INCOMPLETE and only_needs_time:
         return ExitCode.OK
     return report.exit_code

@@ -18,14 +18,15 @@ from dataclasses import dataclass, replace
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import ExitCode, HsmctlError
 from hsmctl.base.text_format import pluralize, user_names
-from hsmctl.sync.rules.copies import ScarceKey, find_scarce_keys
-from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel, SyncFinding
+from hsmctl.sync.rules.copies import ScarceKey, find_scarce_keys, tokens_to_count
+from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceKind, EvidenceLevel, SyncFinding, SyncSeverity
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
 from hsmctl.sync.rules.replicas.baseline import Baseline, BaselineChanges, changes_since
 from hsmctl.sync.rules.replicas.comparison import Report
 from hsmctl.sync.rules.request import Requirements
 from hsmctl.sync.rules.required_keys import RequiredUsers, comparison_exit, listing_gap, require_keys, settled_exit
 from hsmctl.sync.rules.verdict import SyncVerdict
+from hsmctl.token.rules.replica import Replica
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -66,6 +67,22 @@ class ComparisonResult:
     """The evidence of the clusters behind the tokens."""
     clusters_error: HsmctlError | None = None
     """The error that kept the evidence of the remaining clusters from being read."""
+
+    @property
+    def replicas(self) -> list[Replica]:
+        """The HSMs or tokens that were compared."""
+        return [reading.replica for reading in self.report.readings]
+
+    @property
+    def cluster_ids(self) -> list[str]:
+        """The clusters that the check was about."""
+        cluster_ids = {replica.cluster_id for replica in self.replicas if replica.cluster_id}
+        return sorted(cluster_ids.union(evidence.cluster.cluster_id for evidence in self.clusters))
+
+    @property
+    def has_whole_listings(self) -> bool:
+        """Whether every replica has returned all objects of the users who logged in."""
+        return not self.report.unreadable and self.report.unread_keys == self.report.user_failures
 
 
 SyncResult = EvidenceResult | ComparisonResult
@@ -141,19 +158,17 @@ def with_requirements(result: ComparisonResult, requirements: Requirements) -> C
     cryptographically on every replica, and `full_scope`, if a replica may have objects that the check could not see.
     """
     report = result.report
-    # `unread_keys` is `user_failures` plus a sentence for each replica that refused to return some of its objects.
-    missing_key_exit_code = (
-        ExitCode.PARTIAL if report.unreadable or report.unread_keys != report.user_failures else ExitCode.NO
-    )
+    missing_key_exit_code = ExitCode.NO if result.has_whole_listings else ExitCode.PARTIAL
     if requirements.baseline:
         result = _with_baseline(result, requirements.baseline, missing_key_exit_code)
-    if requirements.copies and not result.clusters_error:
+    counts_hsms = bool(tokens_to_count(result.replicas, requirements.copies))
+    if requirements.copies and not (counts_hsms and result.clusters_error):
         clusters = [cluster.report for cluster in result.clusters]
         result = replace(result, scarce=find_scarce_keys(report, requirements.copies, clusters))
         if result.scarce:
             says = f"{pluralize(len(result.scarce), 'key')} with fewer than {requirements.copies} copies"
             result = _add_failure(result, [says], missing_key_exit_code)
-        elif clusters and result.exit_code is ExitCode.OK:
+        elif counts_hsms and result.exit_code is ExitCode.OK:
             result = replace(result, says=f"No key has fewer than {requirements.copies} copies. {result.says}")
     lacks_proof = requirements.proved and report.unproven > 0
     lacks_scope = requirements.full_scope and not report.scope.full
@@ -214,6 +229,8 @@ def with_clusters(
     """Return a comparison of tokens with the evidence of their clusters; the worst of them decides."""
     reports = [cluster.report for cluster in clusters]
     sentences = [f"{report.evidence.cluster_id}: {report.headline}" for report in reports if report.problems]
+    if result.exit_code is ExitCode.NO and all(replica.is_single_hsm for replica in result.replicas):
+        sentences = []  # the comparison says more exactly what is wrong with the same HSMs
     verdicts = {report.verdict for report in reports}
     codes = {cluster.exit_code for cluster in clusters}
     if error:
@@ -231,6 +248,22 @@ def with_clusters(
         clusters=tuple(clusters),
         clusters_error=error,
     )
+
+
+def with_other_tokens(result: SyncResult, tokens: ComparisonResult) -> SyncResult:
+    """Return a cluster's result with the comparison of the context's tokens; the worse one decides."""
+    if tokens.exit_code is ExitCode.OK:
+        return result
+    says = f"The context's tokens: {tokens.says}"
+    code = _joined_exit(result.exit_code, {tokens.exit_code})
+    if isinstance(result, ComparisonResult):
+        verdict = _joined_verdict(result.verdict, {tokens.verdict})
+        return replace(result, verdict=verdict, says=f"{says}. {result.says}", exit_code=code)
+    severity = SyncSeverity.DRIFT if tokens.exit_code is ExitCode.NO else SyncSeverity.UNSEEN
+    finding = SyncFinding(EvidenceKind.KEY, "tokens", tokens.says, severity, EvidenceLevel.LOGIN, headline=says)
+    verdict = _joined_verdict(result.report.verdict, {tokens.verdict})
+    report = replace(result.report, findings=(*result.report.findings, finding), verdict=verdict)
+    return replace(result, report=report, exit_code=code)
 
 
 def _joined_verdict(comparison: SyncVerdict, evidence: set[SyncVerdict]) -> SyncVerdict:

@@ -9,7 +9,7 @@ from __future__ import annotations
 import base64
 import threading
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
 from dataclasses import dataclass, field, replace
 from datetime import datetime, timedelta
 from hashlib import sha256
@@ -18,7 +18,7 @@ from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict, Denied, HsmctlError, MfaRequired, PinRefused, Unreachable
 from hsmctl.base.secret import Secret
 from hsmctl.base.settings.entries import CliMode
-from hsmctl.host.approval import Approval, SigningKey
+from hsmctl.host.approval import Approval, LoginGate, SigningKey
 from hsmctl.host.rules.cli_session_commands import no_session
 from hsmctl.host.rules.client_check import ClientConfiguration, ClientState, Component, ConfiguredCluster
 from hsmctl.host.rules.mtls import Anchor, MtlsEnforcement
@@ -27,6 +27,7 @@ from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import HsmInfo, HsmUser, Role, check_may_log_in, find
 from hsmctl.host.rules.wheels import HostPython
 from hsmctl.token.login import Login
+from hsmctl.token.rules.replica import Replica
 
 ADMIN_PASSWORD = "correct horse"
 STOCK_PYTHON = HostPython(
@@ -87,6 +88,8 @@ class MemoryCluster:
     """The path of the client certificate in every host's configuration."""
     down: dict[str, HsmctlError] = field(default_factory=dict)
     """The errors of client hosts that fail."""
+    gate: LoginGate = field(default=lambda *_: nullcontext())
+    """Stands around each login, as hsmctl's guard against refused passwords does on a real host."""
 
     def __post_init__(self) -> None:
         admin = Stored("admin", ADMIN_PASSWORD)
@@ -150,6 +153,9 @@ class MemorySession:
 
     def hsms(self) -> tuple[HsmInfo, ...]:
         return tuple(HsmInfo(serial=hsm) for hsm in self._cluster.reached())
+
+    def known_hsms(self) -> tuple[HsmInfo, ...]:
+        return self.hsms()
 
     def create_user(self, name: str, role: Role, password: Secret, approval: Approval | None = None) -> None:
         self._approved(QuorumTopic.USER, approval)
@@ -367,16 +373,17 @@ class MemoryConsole:
         check_may_log_in(user, role)
         if user.mfa and factor is None:
             raise MfaRequired(f"user {user.name}", "it has a second factor")
-        self._cluster.attempts.append(login.user)
-        for hsm in self._cluster.reached():
-            held = self._cluster.users[hsm]
-            if held[login.user].password != login.password.reveal():
-                held[login.user] = replace(held[login.user], failures=held[login.user].failures + 1)
-                raise PinRefused(
-                    f"user {login.user}",
-                    "the cluster rejected the password",
-                    Command("user list", cluster=SAME_CLUSTER),
-                )
+        with self._cluster.gate(Replica(name=self.host, cluster_id=self._cluster_id), login, float("inf")):
+            self._cluster.attempts.append(login.user)
+            for hsm in self._cluster.reached():
+                held = self._cluster.users[hsm]
+                if held[login.user].password != login.password.reveal():
+                    held[login.user] = replace(held[login.user], failures=held[login.user].failures + 1)
+                    raise PinRefused(
+                        f"user {login.user}",
+                        "the cluster rejected the password",
+                        Command("user list", cluster=SAME_CLUSTER),
+                    )
         yield MemorySession(self._cluster, login.user)
         self._cluster.tokens = {k: v for k, v in self._cluster.tokens.items() if v[0] != login.user}
 

@@ -16,6 +16,7 @@ LEFT_OUT = {
         "change/test_every_change.py",
         "status/test_every_fault_at_every_door.py",
         "status/test_healthy_shapes.py",
+        "sync/test_laws_of_checks.py",
     ),
     "packaging": ("test_packaging.py",),
 }

@@ -29,11 +29,11 @@ class ComparedWorld(World):
     ("report", "options", "suggested"),
     [
         (EQUAL, "", []),
-        (MISSING, "", ["--via login"]),
+        (MISSING, "", []),
         (HEALING, "--client app1", ["--client app1 --via each-hsm"]),
     ],
 )
-def test_a_difference_leads_to_its_steps_and_a_new_key_to_another_check(report, options, suggested):
+def test_only_a_new_key_leads_to_another_check(report, options, suggested):
     world = ComparedWorld()
     world.report = report
     ran = hsmctl(world, "sync", "check", "--via", "each-hsm", *options.split())

@@ -30,7 +30,7 @@ from hsmctl.host.rules.mtls import Anchor
 from hsmctl.host.rules.quorum import QuorumToken, QuorumValues
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.serving import SkippedHost
-from hsmctl.host.rules.user import FULL, UNKNOWN, HsmUser
+from hsmctl.host.rules.user import FULL, UNKNOWN, HsmInfo, HsmUser
 from hsmctl.password.rules.stored_password import StoredPassword
 from hsmctl.sync.rules.key_count import HighestKeyCount, keeps_changing
 from hsmctl.sync.rules.key_scope import KeyScope, UnlistedUser
@@ -50,6 +50,8 @@ GONE = "gone"
 """The cause of a finding about a reported key or user that no HSM lists any more."""
 LASTING_GAP = "lasting gap"
 """The cause of a finding about an HSM whose CloudWatch count of keys or users stays behind that of the others."""
+NO_COUNTS = "no counts"
+"""The cause of a finding about an HSM without a key count, while some keys can be compared only by count."""
 
 
 class EvidenceLevel(StrEnum):
@@ -346,8 +348,12 @@ class ClusterEvidence:
     """All HSMs as AWS describes them."""
     configured: tuple[str, ...] | None = None
     """The addresses that the configuration of the client host names."""
+    hsms_at_start: tuple[HsmInfo, ...] = ()
+    """The HSMs that the client host was connected to before its report."""
     connected: int | None = None
-    """The number of HSMs that the client host is connected to."""
+    """The number of HSMs that the client host was connected to both before and after its report."""
+    was_cut_short: bool = False
+    """Whether the host stopped answering, so that `connected` is known only for the start of its report."""
     users: tuple[HsmUser, ...] | None = None
     anchors: tuple[Anchor, ...] | None = None
     """The trust anchors for mutual TLS."""
@@ -416,15 +422,18 @@ class ClusterEvidence:
         """Return whose keys were listed, and whose were not; None if no crypto user listed any.
 
         If every ACTIVE HSM has a key count, the highest is compared with the number of listed token keys. Equal numbers
-        show that the other crypto users have no keys, unless the count keeps changing or misses a newer key.
+        show that the other crypto users have no keys, unless the count keeps changing or misses a newer key. Nor do
+        they if the HSMs lack more listed keys than their counts are behind: other keys then make up the number.
         """
         if self.keys is None:
             return None
         counts = self.counts.get(KEY_METRIC, {})
         count = HighestKeyCount()
-        if counts and counts.keys() >= {*self.active}:
+        if self.has_all_key_counts:
             is_changing = self.has_uncounted_key or keeps_changing(self.series.get(KEY_METRIC, {}).values())
-            count = HighestKeyCount(max(counts.values()), is_changing)
+            highest = max(counts.values())
+            hides_keys = sum(highest - keys for keys in counts.values()) < len(self.missing_keys)
+            count = HighestKeyCount(highest, is_changing or hides_keys)
         listed_keys = sum(key.token for key in self.keys)
         return KeyScope.of(listed_keys, self.as_users, self.unlisted, count.comparable_count(listed_keys))
 
@@ -446,6 +455,12 @@ class ClusterEvidence:
         That takes the counts of two HSMs, or of the only one.
         """
         return self.needs_no_login and len(self.counts.get(KEY_METRIC, {})) >= min(2, len(self.active))
+
+    @property
+    def has_all_key_counts(self) -> bool:
+        """Whether every ACTIVE HSM has a recent key count."""
+        counts = self.counts.get(KEY_METRIC, {})
+        return bool(counts) and counts.keys() >= {*self.active}
 
     @property
     def known_keys(self) -> tuple[ReportedKey, ...]:
@@ -489,7 +504,7 @@ class ClusterEvidence:
 
         Only their number is known, and not which HSMs they are.
         """
-        return (self.connected or 0) >= max(1, self.members)
+        return not self.was_cut_short and (self.connected or 0) >= max(1, self.members)
 
     @property
     def sees_every_hsm(self) -> bool:

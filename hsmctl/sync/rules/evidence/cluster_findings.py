@@ -31,6 +31,7 @@ from hsmctl.host.rules.user import FULL, UNKNOWN, HsmUser, Role
 from hsmctl.password.rules.stored_password import StoredPassword
 from hsmctl.sync.rules.evidence.cluster_evidence import (
     KEY_METRIC,
+    NO_COUNTS,
     USER_METRIC,
     ClusterEvidence,
     EvidenceKind,
@@ -216,17 +217,24 @@ def _unhealthy_hsm_findings(evidence: ClusterEvidence) -> Iterator[SyncFinding]:
 def _missing_count_findings(evidence: ClusterEvidence) -> Iterator[SyncFinding]:
     """Report the HSMs for which CloudWatch has no recent count of keys or users.
 
-    No count is needed if a client host that is connected to all HSMs has listed those keys or users.
+    No count is needed if a client host that is connected to all HSMs has listed all of those keys or users. If it has
+    listed only some users' keys, an HSM that has not published any count yet gets only a note, because it may be new.
     """
     is_listed = {KEY_METRIC: evidence.keys is not None, USER_METRIC: evidence.users is not None}
+    has_counted_keys = len(evidence.active) > 1 and not evidence.sees_every_key
     for metric in evidence.counts:
         hsm_ids = _hsms_without_count(evidence, metric)
-        if hsm_ids and not (evidence.reaches_all and is_listed.get(metric)):
-            says = _not_published_sentence(hsm_ids)
-            headline = f"CloudWatch has no recent count of {COUNTED[metric]} for {', '.join(hsm_ids)}"
-            severity = SyncSeverity.UNSEEN
-            level = EvidenceLevel.CONTROL
-            yield SyncFinding(EvidenceKind.COUNT, metric, says, severity, level, headline=headline)
+        has_listing = evidence.reaches_all and is_listed.get(metric)
+        cause = NO_COUNTS if metric == KEY_METRIC and has_counted_keys else ""
+        if not hsm_ids or (has_listing and not cause):
+            continue
+        severity = SyncSeverity.UNSEEN
+        if has_listing and not any(map(evidence.series.get(metric, {}).get, hsm_ids)):
+            severity = SyncSeverity.NOTE
+        says = _not_published_sentence(hsm_ids)
+        headline = f"CloudWatch has no recent count of {COUNTED[metric]} for {', '.join(hsm_ids)}"
+        level = EvidenceLevel.CONTROL
+        yield SyncFinding(EvidenceKind.COUNT, metric, says, severity, level, headline=headline, cause=cause)
 
 
 def _hsms_without_count(evidence: ClusterEvidence, metric: str) -> list[str]:
@@ -239,9 +247,10 @@ def _not_published_sentence(hsm_ids: Sequence[str]) -> str:
 
 
 def explain_new_hsms(finding: SyncFinding, evidence: ClusterEvidence, new_ids: set[str]) -> SyncFinding:
-    """Reword a finding about missing counts if all its HSMs have just joined; its severity stays.
+    """Reword a finding about missing counts if all its HSMs have just joined.
 
-    Any other finding is returned unchanged.
+    Its severity stays, but `--require-keys` then waits for the counts instead of failing. Any other
+    finding is returned unchanged.
 
     Args:
         new_ids: The HSMs that were ordered so recently that they need not have metrics yet.
@@ -250,7 +259,7 @@ def explain_new_hsms(finding: SyncFinding, evidence: ClusterEvidence, new_ids: s
     if finding.says != _not_published_sentence(silent_ids) or not new_ids.issuperset(silent_ids):
         return finding
     headline = f"{', '.join(silent_ids)} just joined; counts are not known yet"
-    return replace(finding, headline=headline, effect="This is expected in the first half hour.")
+    return replace(finding, headline=headline, cause="", effect="This is expected in the first half hour.")
 
 
 def _quorum_findings(

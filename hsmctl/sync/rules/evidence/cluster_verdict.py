@@ -166,7 +166,7 @@ class CoverageReport:
         evidence = self.evidence
         if evidence.keys is None:
             what = "Keys" if evidence.users is not None else "Keys, users and policies"
-            if evidence.counts.get(KEY_METRIC):
+            if evidence.has_all_key_counts:
                 return f"{what} were not listed, only counted. {self.gap_limit}".strip()
             return f"{what} were not listed."
         if others := self._other_keys:
@@ -189,7 +189,7 @@ class CoverageReport:
             return f"{_count_surplus(scope.unseen_keys)}."
         if scope.complete and scope.unlisted:  # the count is some minutes old
             return f"AWS counts no keys of {user_names(scope.unlisted_users)}."
-        if self.evidence.counts.get(KEY_METRIC):
+        if self.evidence.has_all_key_counts:
             return scope.uncovered_sentence("compared by count")
         return scope.uncovered_sentence()
 

@@ -299,8 +299,9 @@ def _sightings(report: CoverageReport, problems: Sequence[OpenProblem], subjects
     if not problems or not evidence.reaches_all:
         return {}
     references_with_findings = {reference for finding in report.findings for reference in finding.references}
+    is_whole = (evidence.total or 0) <= len(evidence.keys or ())  # else its HSMs were not counted afterwards
     is_consistent = {
-        seen_key(key): key.coverage == FULL and key.reference not in references_with_findings
+        seen_key(key): is_whole and key.coverage == FULL and key.reference not in references_with_findings
         for key in evidence.keys or ()
     }
     if not evidence.sees_every_key:
