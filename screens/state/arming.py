@@ -53,7 +53,7 @@ class Arming:
             Denied: the context is read-only, or it is protected and no reason is given.
         """
         context = self._connection.context
-        if self.needs_reason and not reason:
+        if self.needs_reason and reason in ("", "REASON"):
             raise Denied(f"context {context.name}", "it is protected and needs a reason", ":arm REASON")
         check_may_write(context, reason)
         self._connection.break_glass = reason if context.protect else ""

@@ -30,7 +30,8 @@ class AllowWindow(Window[bool]):
     AUTO_FOCUS = "Input, #apply"
     BINDINGS: ClassVar[list[BindingType]] = [
         Binding("escape,n", "dismiss(False)", "stay read-only", show=False),
-        Binding("y,ctrl+j", "allow", "allow changes", show=False),
+        Binding("y", "allow", "allow changes", show=False),
+        Binding("ctrl+j", "submit", "allow changes", show=False),
         Binding("left,right", "app.focus_next", "the other button", show=False),
     ]
 
@@ -58,6 +59,11 @@ class AllowWindow(Window[bool]):
 
     @on(Input.Submitted)
     @on(Button.Pressed, "#apply")
+    def action_submit(self) -> None:
+        """Allow changes, unless the key was meant for something else."""
+        if self.is_answered():
+            self.action_allow()
+
     def action_allow(self) -> None:
         """Allow changes, or say why the context refuses them."""
         reason = "".join(field.value for field in self.query(Input)).strip()

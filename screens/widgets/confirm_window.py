@@ -21,8 +21,7 @@ from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator,
 from dataclasses import dataclass
 from functools import partial
 from itertools import groupby
-from time import monotonic
-from typing import TYPE_CHECKING, ClassVar, cast
+from typing import TYPE_CHECKING, ClassVar
 
 from hsmctl.screens.state.capitals import capital
 from hsmctl.screens.state.hints import error_text
@@ -34,6 +33,7 @@ from hsmctl.screens.widgets.column import wrap_spans
 from hsmctl.screens.widgets.detail import Detail
 from hsmctl.screens.widgets.field_controls import Check
 from hsmctl.screens.widgets.glyph import ROLES, Spans, TextRole, content, keycap, sign
+from hsmctl.screens.widgets.key_queue import key_queue_of
 from hsmctl.screens.widgets.password_fields import PasswordFields
 from hsmctl.screens.widgets.theme import WINDOW_CSS
 from hsmctl.screens.widgets.window import SHORT, Frame, Window, button_row
@@ -56,8 +56,6 @@ from hsmctl.change.rules.plan_checks import fold_checks
 from hsmctl.change.rules.plan_summary import summarize_plan
 
 if TYPE_CHECKING:
-    from hsmctl.screens.widgets.base_app import BaseApp
-
     from hsmctl.app.form_fields import Field
     from hsmctl.app.plan_secrets import RefusedAnswer, SecretQuestion
     from hsmctl.base.command import Command
@@ -202,7 +200,6 @@ class ConfirmWindow(Window[Plan | None]):
         """What was typed before the plan last changed, by the names of the fields."""
         self._busy = False
         self._refused_logins = 0
-        self._shown_at = 0.0
         self._build()
 
     def _build(self) -> None:
@@ -450,7 +447,6 @@ class ConfirmWindow(Window[Plan | None]):
     def on_mount(self) -> None:
         """Put the cursor where something must be typed, if there is such a field."""
         self._set_up_focus_and_watchers()
-        self._shown_at = monotonic()
 
     def _set_up_focus_and_watchers(self, focus: str = "") -> None:
         """Focus the widget with the selector `focus`, or else the first required field, and watch the scrolling."""
@@ -592,19 +588,16 @@ class ConfirmWindow(Window[Plan | None]):
     def action_apply(self) -> None:
         """Apply the plan, go to what is missing, or say that it cannot be applied.
 
-        A key that was pressed within `reaction_seconds` after the plan appeared is refused, because it was typed ahead
-        and the plan cannot have been read. If the plan needs passwords, they are tested before the window closes.
+        If the plan needs passwords, they are tested before the window closes.
         """
         if self._busy or not self.is_active:
             return
         if not self._can_apply:
             self._show_message(Mark.ATTENTION, "Not applied; esc closes the plan")
             return
-        keys = cast("BaseApp[None]", self.app).key_queue
         if missing := self._unfilled_fields():
             self._focus_unfilled_field(missing[0])
-        elif keys.pressed_at < self._shown_at + keys.reaction_seconds:
-            self._shown_at = max(self._shown_at, keys.pressed_at)  # so that a key that is held down stays too early
+        elif not key_queue_of(self).is_answer():
             self._show_message(
                 Mark.ATTENTION, "Not applied: the plan had only just appeared. Read it, then press enter"
             )
@@ -673,7 +666,7 @@ class ConfirmWindow(Window[Plan | None]):
     async def _show_new_plan(self, event: PlanReplaced) -> None:
         self._offer = event.offer
         await self._rebuild_window()
-        self._shown_at = monotonic()
+        key_queue_of(self).note_shown()
         if self._failed:
             self._show_message(Mark.ATTENTION, f"Checked again: {pluralize(len(self._failed), 'check')} still failed")
         elif any(check.is_partial for check in plan_text.checks_of(self._plan)):

@@ -14,7 +14,7 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from concurrent.futures import Future
 from dataclasses import dataclass, replace
 from functools import partial
-from typing import TYPE_CHECKING, ClassVar, cast
+from typing import TYPE_CHECKING, ClassVar
 
 from hsmctl.screens.state.background_threads import start, wait_for
 from hsmctl.screens.state.typed_settings import shell_line
@@ -23,8 +23,9 @@ from hsmctl.screens.widgets.column import wrap_spans
 from hsmctl.screens.widgets.detail import Detail
 from hsmctl.screens.widgets.field_list import Control, FieldList
 from hsmctl.screens.widgets.glyph import ROLES, Spans, TextRole, content, sign
+from hsmctl.screens.widgets.key_queue import key_queue_of
 from hsmctl.screens.widgets.theme import COVER, WINDOW_CSS
-from hsmctl.screens.widgets.window import SHORT, Frame, Window, button_row
+from hsmctl.screens.widgets.window import SHORT, TOO_EARLY, Frame, Window, button_row
 from textual import on, work
 from textual.app import ComposeResult
 from textual.binding import Binding, BindingType
@@ -36,8 +37,6 @@ from hsmctl.base.errors import HsmctlError, UsageError
 from hsmctl.base.marks import Mark
 
 if TYPE_CHECKING:
-    from hsmctl.screens.widgets.base_app import BaseApp
-
     from hsmctl.base.command import Command
 
 FORM_SECONDS = 300.0
@@ -180,10 +179,19 @@ class FormWindow(Window[FormAnswer | Future[FormAnswer] | HsmctlError | None]):
         self.watch(self.query_one(".foot"), "virtual_size", self._follow_cursor, init=False)
         if self._initial_error:
             self._show_error(self._initial_error)
-        if self._at_once:
-            self.action_send()
+        if self._at_once and not (self._form.changes and key_queue_of(self).is_enter_held):
+            self._start()
 
     def action_send(self) -> None:
+        """Run the command. A key that was held or typed ahead can only ask for a plan."""
+        if self._form.plans or self.is_answered():
+            self._start()
+
+    def show_too_early(self) -> None:
+        """Say below the fields that a key was ignored."""
+        self._show_message(Mark.ATTENTION, TOO_EARLY)
+
+    def _start(self) -> None:
         """Run the command, unless it is already running.
 
         The window has the CSS class `COVER` for as long as it runs. That class also makes the app's key queue hold back
@@ -240,7 +248,7 @@ class FormWindow(Window[FormAnswer | Future[FormAnswer] | HsmctlError | None]):
         except TimeoutError:
             self.dismiss(self._pending_answer)
         except HsmctlError as error:
-            cast("BaseApp[None]", self.app).key_queue.drop()
+            key_queue_of(self).drop()
             if self._wording.missing_fields([error.hint]):
                 self.dismiss(error)
             else:

@@ -14,7 +14,8 @@ import asyncio
 from collections import deque
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
-from typing import Any
+from time import monotonic
+from typing import Any, cast
 
 from hsmctl.screens.widgets.table import Table
 from hsmctl.screens.widgets.theme import COVER
@@ -25,6 +26,11 @@ from textual.events import Callback, Key, MouseEvent, MouseUp, Paste
 
 BURST = 0.05
 """Keys that follow each other within this many seconds are one burst."""
+REPEAT = 0.12
+"""A key that is held down repeats within this many seconds, which is faster than a finger."""
+FIRST_REPEAT = 1.0
+"""The longest time until a key that is held down begins to repeat."""
+_ENTER = ("enter", "ctrl+j")
 LONGEST_WAIT = 10.0
 """Seconds after which the next key is delivered although a widget is still busy."""
 
@@ -32,24 +38,39 @@ LONGEST_WAIT = 10.0
 class KeyQueue:
     """The keys and pasted texts that were not delivered yet.
 
-    Its public attributes serve other code. The confirmation window refuses a key whose `pressed_at` is less than
-    `reaction_seconds` after the plan appeared, because that key was typed ahead. `skipped_form` lets a script of keys
-    leave out the Enter that was meant for a form which never opened.
+    A window asks `is_answer` before it changes anything. `skipped_form` lets a script of keys leave out the Enter that
+    was meant for a form which never opened.
     """
 
     def __init__(self, app: App[Any], deliver: Callable[[Key | Paste | MouseEvent], Awaitable[None]]) -> None:
         self._app = app
         self._deliver = deliver
         self._waiting: deque[Key | Paste] = deque()
-        self.pressed_at = 0.0
+        self._pressed_at = 0.0
         """When the key or click that is being handled was made."""
+        self._entered_at = -FIRST_REPEAT
+        """When the previous key was pressed, if that was Enter."""
+        self._shown_at = 0.0
+        self.is_enter_held = False
+        """Whether the key that is being handled is a repetition of an Enter that is held down."""
         self.reaction_seconds = 0.4
-        """A key that comes sooner after something has appeared is no answer to it."""
+        """A key that comes sooner after something has appeared is no answer to it. With 0, no key counts as held."""
         self.skipped_form = False
         """Whether the open plan came without its form, which had no field."""
         self._drop_until = 0.0
         self._focused_screen: DOMNode | None = None
         """The screen that is known to have set its focus."""
+
+    def note_shown(self) -> None:
+        """Note that a window has appeared, or shows something new to decide."""
+        self._shown_at = monotonic()
+
+    def is_answer(self) -> bool:
+        """Return whether the key or click that is being handled was neither held down nor typed ahead."""
+        if self.is_enter_held or self._pressed_at < self._shown_at + self.reaction_seconds:
+            self._shown_at = max(self._shown_at, self._pressed_at)  # so that a slow repetition stays too early
+            return False
+        return True
 
     async def put(self, event: Key | Paste) -> None:
         """Deliver a key in its turn. Escape cancels a wait, and with it the keys typed ahead.
@@ -78,7 +99,8 @@ class KeyQueue:
         if not target.is_attached:  # removed, and still drawn; Textual would fail to select its text
             return
         involved = _widget_and_ancestors(target)
-        self.pressed_at = event.time
+        self._pressed_at = event.time
+        self.is_enter_held = False
         await self._deliver(event)
         if isinstance(event, MouseUp):
             for node in involved:
@@ -97,12 +119,38 @@ class KeyQueue:
                 await _wait_until_handled(screen)
                 self._focused_screen = screen
                 continue
+            if (seconds := self._seconds_to_wait_for_repeat()) > 0:
+                self._app.set_timer(seconds, partial(self._app.call_later, self.flush))
+                return
             event = self._waiting.popleft()
-            self.pressed_at = event.time
+            self._note_key(event)
             involved = self._widgets_to_wait_for(event)
             await self._deliver(event)
             for node in involved:
                 await _wait_until_handled(node)
+
+    def _seconds_to_wait_for_repeat(self) -> float:
+        """Return how long the next key must wait: only a third Enter shows that a second one was held down."""
+        event = self._waiting[0]
+        may_be_first_repeat = self._is_enter(event) and REPEAT <= event.time - self._entered_at < FIRST_REPEAT
+        if may_be_first_repeat and len(self._waiting) == 1 and self._widgets_to_wait_for(event):
+            return event.time + REPEAT - monotonic()
+        return 0.0
+
+    def _note_key(self, event: Key | Paste) -> None:
+        """Note when the key that is delivered next was pressed, and whether it is a repeated Enter."""
+        pause = event.time - self._entered_at
+        self._pressed_at = event.time
+        self._entered_at = -FIRST_REPEAT
+        self.is_enter_held = False
+        if self._is_enter(event):
+            if pause < FIRST_REPEAT and self._waiting and self._is_enter(self._waiting[0]):
+                pause = min(pause, self._waiting[0].time - event.time)
+            self._entered_at = event.time
+            self.is_enter_held = pause < REPEAT
+
+    def _is_enter(self, event: Key | Paste) -> bool:
+        return self.reaction_seconds > 0 and isinstance(event, Key) and event.key in _ENTER
 
     def _widgets_to_wait_for(self, event: Key | Paste) -> Sequence[DOMNode]:
         """Return the widgets that must have handled a key before the next is delivered, in order.
@@ -130,6 +178,11 @@ class KeyQueue:
     def _is_holding_keys(self) -> bool:
         """Whether the top screen is waiting for another window, which is to get the keys."""
         return bool(self._app.screen_stack) and self._app.screen.has_class(COVER)
+
+
+def key_queue_of(node: DOMNode) -> KeyQueue:
+    """Return the queue of a widget's app."""
+    return cast("KeyQueue", cast("Any", node.app).key_queue)
 
 
 def _widget_and_ancestors(widget: DOMNode) -> Sequence[DOMNode]:

@@ -73,6 +73,8 @@ class PasswordWindow(Window[Secret | None]):
     def action_submit(self) -> None:
         """Return the password and clear the field."""
         value = self._typed.value
+        if not value and not self.is_answered():  # an empty answer cancels the change
+            return
         self._typed.value = ""
         instruction = ""
         if self._prompt.kind is PromptKind.NEW_PASSWORD:

@@ -38,7 +38,7 @@ class QuitWindow(Window[bool]):
     AUTO_FOCUS = "#cancel"
     BINDINGS: ClassVar[list[BindingType]] = [
         Binding("escape", "dismiss(False)", "do not quit", show=False),
-        Binding("ctrl+j", "dismiss(True)", "quit", show=False),
+        Binding("ctrl+j", "leave", "quit", show=False),
         Binding("left,right", "app.focus_next", "the other button", show=False),
     ]
 
@@ -83,5 +83,7 @@ class QuitWindow(Window[bool]):
         self.dismiss(result=False)
 
     @on(Button.Pressed, "#apply")
-    def _quit_pressed(self) -> None:
-        self.dismiss(result=True)
+    def action_leave(self) -> None:
+        """Quit, which stops the changes after their present steps."""
+        if self.is_answered():
+            self.dismiss(result=True)

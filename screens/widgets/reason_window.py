@@ -66,7 +66,7 @@ class ReasonWindow(Window[str | None]):
         if not reason:
             self._note.update(content([(sign(Mark.BAD), (" Type a reason first", TextRole.PLAIN))]))
             self.set_focus(self._reason)
-        elif self.is_active:
+        elif self.is_active and self.is_answered():
             self.dismiss(reason)
 
     @on(Button.Pressed, "#cancel")

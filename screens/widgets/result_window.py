@@ -112,10 +112,10 @@ class ResultWindow(ReadingWindow):
     @on(Input.Submitted)
     def action_submit(self) -> None:
         """Save the file if its name is shown, else close the window."""
-        if self.has_class("-saving"):
-            self._save(self._file_name.value)
-        else:
+        if not self.has_class("-saving"):
             self.dismiss(None)
+        elif self.is_answered():
+            self._save(self._file_name.value)
 
     @work(description="")
     async def _save(self, name: str) -> None:

@@ -11,6 +11,7 @@ from typing import ClassVar, TypeVar
 
 from hsmctl.screens.widgets.clipboard import copy_text
 from hsmctl.screens.widgets.glyph import ROLES, Spans, content
+from hsmctl.screens.widgets.key_queue import key_queue_of
 from hsmctl.screens.widgets.theme import WINDOW_CSS
 from textual.app import ComposeResult
 from textual.await_complete import AwaitComplete
@@ -25,6 +26,7 @@ from hsmctl.base.text_format import printable
 
 Result = TypeVar("Result")
 
+TOO_EARLY = "That key came too early. Read this, then press it again"
 SHORT = [(0, "-short"), (36, "-tall")]
 """Textual's vertical breakpoints: a window has the class `-short` below 36 lines, and `-tall` from there on."""
 
@@ -73,8 +75,21 @@ class Window(ModalScreen[Result]):
         self._postponed = (result,)
         return AwaitComplete()
 
+    def is_answered(self) -> bool:
+        """Return whether the key that is being handled may change something; if not, say why."""
+        if key_queue_of(self).is_answer():
+            return True
+        self.show_too_early()
+        return False
+
+    def show_too_early(self) -> None:
+        """Say that a key was ignored, because it was held down or typed ahead."""
+        if not key_queue_of(self).is_enter_held:
+            self.notify(TOO_EARLY, severity="warning", timeout=2)
+
     def on_screen_resume(self) -> None:
-        """Close now, if that had to wait."""
+        """Note that the window can be read from now on; close it, if that had to wait."""
+        key_queue_of(self).note_shown()
         if self._postponed:
             self.dismiss(*self._postponed)
 

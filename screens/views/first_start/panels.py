@@ -17,6 +17,7 @@ from hsmctl.screens.widgets.column import wrap_spans
 from hsmctl.screens.widgets.detail import Detail
 from hsmctl.screens.widgets.field_controls import MOST_CHOICES, Check, Choice, FieldChoice
 from hsmctl.screens.widgets.glyph import SPACE, Spans, TextRole, content, sign
+from hsmctl.screens.widgets.key_queue import key_queue_of
 from hsmctl.screens.widgets.panel import Panel
 from rich.text import Text
 from textual import on, work
@@ -161,6 +162,8 @@ class AwsPanel(Panel):
     @on(Input.Submitted)
     def submit(self) -> None:
         """Validate the region and the name, then post `SetupWanted`."""
+        if key_queue_of(self).is_enter_held:
+            return
         context = self._entered_context
         if not context.region:
             self.screen.set_focus(self._region)
@@ -327,7 +330,7 @@ class LabPanel(Panel):
     @on(ChoiceList.Taken)
     def submit(self) -> None:
         """Start the lab, unless it is starting."""
-        if not self._button.disabled:
+        if not self._button.disabled and not key_queue_of(self).is_enter_held:
             self.screen.set_focus(self._scenario)
             self._button.disabled = True
             self._start_lab()

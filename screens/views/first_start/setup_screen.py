@@ -17,6 +17,7 @@ from hsmctl.screens.views.first_start.panels import SetupWanted, key_line
 from hsmctl.screens.widgets.column import wrap_text
 from hsmctl.screens.widgets.detail import Detail
 from hsmctl.screens.widgets.glyph import ROLES, SPACE, Spans, TextRole, sign
+from hsmctl.screens.widgets.key_queue import key_queue_of
 from hsmctl.screens.widgets.panel import Panel
 from hsmctl.screens.widgets.password_window import password_asker
 from textual import on, work
@@ -133,6 +134,8 @@ class SetupScreen(Screen[str | HsmctlError]):
 
     def action_submit(self) -> None:
         """Answer the question; at the end, go on to the clusters."""
+        if key_queue_of(self).is_enter_held:
+            return
         if self._has_ended:
             self.dismiss(self._context_name)
         else:
