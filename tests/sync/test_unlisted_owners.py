@@ -97,7 +97,7 @@ def test_no_password_is_offered_for_the_user_of_kms(tmp_path):
     world = world_after(tmp_path, miss_counted_key, check_keys, hold, shape=replace(TWO_HOSTS, has_key_store=True))
     out = world.run("sync", "check").out
     assert "config set" not in out
-    assert "may hold the last copy of a key of kmsuser" in out
+    assert "next: hsmctl hsm add" in out
 
 
 MISSING = StoredFinding(

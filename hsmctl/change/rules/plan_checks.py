@@ -11,6 +11,8 @@ from dataclasses import dataclass
 from hsmctl.change.rules.interlock import SafetyCheck
 from hsmctl.change.rules.plan import Plan, Precondition
 
+SHOWS_LOSS = "shows_loss"
+"""The name of an input that marks a check which has found a loss, not only a risk. It comes first, even if waived."""
 _COUNT_CHECKS = (SafetyCheck.COUNTS, SafetyCheck.MOST_KEYS)
 """The checks that compare only the number of keys on each HSM."""
 
@@ -51,8 +53,12 @@ def fold_checks(plan: Plan) -> FoldedChecks:
     if limits and count_checks and all(check.holds for check in count_checks):
         limits = [f"{limit} The counts agree." for limit in limits]
     return FoldedChecks(
-        for_decision=tuple(sorted((check for check in checks if check not in passing), key=lambda check: check.met)),
+        for_decision=tuple(sorted((check for check in checks if check not in passing), key=_urgency)),
         partial=tuple(partial),
         limits=tuple(dict.fromkeys(limits)),
         passed=tuple(check for check in passing if not check.is_partial),
     )
+
+
+def _urgency(check: Precondition) -> tuple[bool, bool]:
+    return SHOWS_LOSS not in check.inputs, check.met

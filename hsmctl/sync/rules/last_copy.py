@@ -24,14 +24,15 @@ from urllib.parse import quote
 
 from hsmctl.base.command import SAME_CLUSTER, Command, join_text, waive
 from hsmctl.base.evidence import Grade
-from hsmctl.base.text_format import instant, list_names, printable
+from hsmctl.base.text_format import instant, list_names, pluralize, printable
 from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.interlock import LAST_COPY_WAIVER, UNCHECKED_WAIVER, SafetyCheck
 from hsmctl.change.rules.plan import Precondition
+from hsmctl.change.rules.plan_checks import SHOWS_LOSS
 from hsmctl.change.rules.precondition import LIMIT
 from hsmctl.cluster.rules.count_gaps import FRESH
 from hsmctl.host.rules.user import FULL, HsmUser, UserDefect
-from hsmctl.state.rules.observation import RECENT, Observation, SeenKey, StoredFinding, Subject, Topic, keys_of
+from hsmctl.state.rules.observation import NEVER, RECENT, Observation, SeenKey, StoredFinding, Subject, Topic, keys_of
 from hsmctl.state.rules.open_problems import OpenProblem
 from hsmctl.sync.rules.evidence.cluster_evidence import (
     KEY_METRIC,
@@ -45,6 +46,7 @@ from hsmctl.sync.rules.evidence.cluster_evidence import (
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
 from hsmctl.sync.rules.evidence.key_location import MISSING
 from hsmctl.sync.rules.sightings import KeyIndex, seen_key
+from hsmctl.sync.rules.unlisted_counts import compare_unlisted
 from hsmctl.sync.rules.unlisted_owners import hsms_that_missed_keys, last_unlisted_owners, owner_names
 
 _SAME_VALUE = ("attributes", "sharing")
@@ -79,6 +81,8 @@ class CopyAtRisk:
     """Whether this stands for any key of the unlisted owners. `name` is then the id of the HSM that may have it."""
     is_out_of_reach: bool = False
     """Whether only an HSM that does not answer could show if the key still exists."""
+    surplus: int = 0
+    """How many more unlisted keys that HSM has than every remaining one."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -310,9 +314,9 @@ def unlisted_owners(
 def unlisted_copies(
     problems: Sequence[OpenProblem], report: CoverageReport, leaving: Collection[str], owners: Collection[str]
 ) -> Iterator[CopyAtRisk]:
-    """Yield a risk for each leaving HSM that has missed a key.
+    """Yield a risk for each leaving HSM that has more unlisted keys than the others, or has missed a key.
 
-    Such an HSM was out of step with the others, so it may have a key of the unlisted `owners` that the others lack. An
+    The latter was out of step with the others, so it may have a key of the unlisted `owners` that the others lack. An
     HSM has missed a key if an open problem says so, or if its key count stays behind the others' (`LASTING_GAP`).
 
     Every leaving HSM is suspected if the client host does not reach all HSMs, and a key that was reported missing is on
@@ -327,6 +331,12 @@ def unlisted_copies(
         missed = [problem.finding for problem in problems if problem.finding.is_partial and not problem.finding.is_new]
         if any(finding.key and even_keys.same_as(finding.key) for finding in missed):
             hsm_ids.update(leaving)  # it is missing on an HSM that the host no longer reaches
+    evidence = report.evidence
+    samples = evidence.series.get(KEY_METRIC, {})
+    counts = compare_unlisted(problems, samples, leaving, _remaining(evidence, leaving), evidence.at or NEVER)
+    for hsm_id, surplus in counts.surplus.items():
+        says = f"{hsm_id} counts {pluralize(surplus, 'more key')} of {owner_names(owners)} than any HSM that remains"
+        yield CopyAtRisk(hsm_id, says, is_unlisted=True, surplus=surplus)
     for hsm_id in sorted(hsm_ids & {*leaving}):
         says = f"{hsm_id} has already missed a key, and hsmctl cannot list the keys of {owner_names(owners)}"
         yield CopyAtRisk(hsm_id, says, is_unlisted=True)
@@ -393,6 +403,9 @@ def no_last_copy(cluster_id: str, risks: RemovalRisks, inputs: LastCopyInputs) -
         if not any(copy.is_unlisted for copy in risks.copies):
             why = _append_unlisted_owners(why, risks)
         fix = join_text("; or ", _ways_forward(cluster_id, risks))
+        if surplus := max(copy.surplus for copy in risks.copies):
+            problem = f"by CloudWatch's counts, the removal would destroy {pluralize(surplus, 'key')}"
+            base = replace(base, problem=problem, inputs={**base.inputs, SHOWS_LOSS: "yes"})
         return replace(base, why=why, fix=fix, waiver=LAST_COPY_WAIVER)
     if risks.failure:
         unknown = replace(
@@ -441,6 +454,8 @@ def with_earlier_waiver(repeated: Precondition, planned: Precondition) -> Precon
 def _stored_name(copy: CopyAtRisk) -> str:
     """Return the name by which a plan remembers that the operator has accepted this risk."""
     name = quote(copy.name, safe="", errors="replace")
+    if copy.surplus:
+        return f"surplus:{name}:{copy.surplus}"
     if copy.is_unlisted:
         return f"unlisted:{name}"
     return f"user:{name}" if copy.is_user else name
@@ -451,8 +466,14 @@ def _ways_forward(cluster_id: str, risks: RemovalRisks) -> Iterator[str]:
 
     First come the repairs: `user repair` for named users, then either the passwords of the unlisted owners or the steps
     that `sync check` suggests. If only listed keys or users are at risk, and at least one is a key, ways to locate it
-    follow: more passwords, a reading of each HSM, and AWS Support.
+    follow: more passwords, a reading of each HSM, and AWS Support. No waiver is offered where the counts show a loss.
     """
+    support = "ask AWS Support: " + Command("sync evidence", cluster=cluster_id, options={"--out": "case.json"})
+    if any(copy.surplus for copy in risks.copies):
+        if risks.password_command:
+            yield "let hsmctl list those keys: " + risks.password_command
+        yield "keep the HSM, and " + support
+        return
     users = [copy.name for copy in risks.copies if copy.is_user and copy.name]
     repairs = ["run " + Command("user repair", user, cluster=cluster_id) for user in users[:_MOST_NAMED]]
     has_unlisted = any(copy.is_unlisted for copy in risks.copies)
@@ -467,7 +488,7 @@ def _ways_forward(cluster_id: str, risks: RemovalRisks) -> Iterator[str]:
             yield f"let hsmctl list the keys of {list_names(risks.owners_to_list)}: " + risks.password_command
         if risks.obstacle:
             yield "let hsmctl read each HSM (" + risks.obstacle + ")"
-        yield "ask AWS Support: " + Command("sync evidence", cluster=cluster_id, options={"--out": "case.json"})
+        yield support
     if all(copy.is_out_of_reach for copy in risks.copies):
         yield waive(LAST_COPY_WAIVER) + " if you know of the deletion or accept the loss"
     else:

@@ -14,7 +14,8 @@ keys, or from a *reading* of each HSM separately. The keys of users that were no
 in the counts.
 
 The advice has three limits. It buys at most one new HSM for each faulty one. No command in it overrides the guard
-against losing the last copy of a key. Where that leaves no way forward, it ends with AWS Support.
+against losing the last copy of a key, except for the keys of KMS, which can never be listed, after their numbers were
+compared. Where that leaves no way forward, it ends with AWS Support.
 """
 
 from __future__ import annotations
@@ -24,7 +25,7 @@ from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 
 from hsmctl.aws.cluster import Hsm, HsmState
-from hsmctl.base.command import Blank, Command, OptionValue
+from hsmctl.base.command import Blank, Command, OptionValue, change_commands
 from hsmctl.base.fix import Fix
 from hsmctl.base.settings.hints import ClusterSection
 from hsmctl.base.text_format import pluralize, printable, short_label
@@ -250,6 +251,9 @@ class _MissingKeyAdvice:
         present_ids = {hsm.hsm_id for hsm in situation.cluster.hsms}
         self._original_ids = {*finding.first_hsms} or present_ids - {purchase.hsm_id for purchase in self._purchases}
         self._joined_ids = present_ids - self._original_ids
+        self._unlisted = situation.unlisted_counts(self._faulty_ids)
+        self._relies_on_counts = situation.lists_all_but_kms and not self._unlisted.doubt
+        self._needs_listing = bool(situation.unlisted_owners) and not self._relies_on_counts
 
     def steps(self) -> Steps:
         """Return the steps for the stage that the repair has reached.
@@ -266,14 +270,16 @@ class _MissingKeyAdvice:
         and an HSM has joined since, the repair goes on with verifying that HSM: no check can name one until it has
         counts.
 
-        4. A replacement has joined: verify it, then remove the faulty HSM.
+        4. The faulty HSM has more unlisted keys than the others: keep it. Else, if a replacement has joined: verify
+        it, then remove the faulty HSM.
 
         5. As many HSMs were ordered as the advice allows, and none is a replacement now: ask AWS Support.
 
         6. The faulty HSM may have the last copy of a key or user (`copies_at_risk`): as in case 3, because its removal
         would be refused and a new HSM would be bought in vain.
 
-        7. Some crypto users' keys are unlisted: get them listed, or add an HSM despite that risk.
+        7. Some crypto users' keys are unlisted: get them listed, or add an HSM despite that risk. For the keys of KMS
+        it is enough that their numbers agree.
 
         8. Otherwise the repair is at its beginning, and the full sequence is returned.
         """
@@ -296,8 +302,10 @@ class _MissingKeyAdvice:
             if self._finding.named_before and self._joined_ids and not self._why_reading_is_useless():
                 return _mark_due(hold, wait, verify)
             return self._locating_steps(hold, wait)
+        if self._unlisted.surplus:
+            return _mark_due(hold, wait, _listing_step(situation, self._faulty_ids))
         add = _add_hsm_step(situation, self._faulty_ids, "AWS does not prescribe this.")
-        removal = _removal_steps(situation, self._faulty_ids, "it lacks a key")
+        removal = self._removal_steps()
         if self._has_replacement():
             joined_zones = [hsm.zone for hsm in situation.cluster.hsms if hsm.hsm_id in self._joined_ids]
             done_addition = replace(add, title=addition_title(joined_zones), done=True)
@@ -309,12 +317,28 @@ class _MissingKeyAdvice:
             return _mark_due(hold, wait, _support_step(situation, _REPLACEMENT_DID_NOT_HELP))
         if situation.copies_at_risk(self._faulty_ids):
             return self._locating_steps(hold, wait)
-        # These are the crypto users whose keys the last check did not list.
-        if situation.unlisted_owners:
+        if self._needs_listing:
             return self._steps_with_unlisted_owners(hold, wait, add)
         return _with_choice(
             hold, wait, _support_step(situation), add, verify, *(replace(step, done=False) for step in removal)
         )
+
+    def _removal_steps(self) -> Steps:
+        """Return the steps of the removal, with the override that it needs beside a key store.
+
+        The reason is left to the operator if the counts change too much to show a single key.
+        """
+        release, remove, check = _removal_steps(self._situation, self._faulty_ids, "it lacks a key")
+        if not self._relies_on_counts:
+            return release, remove, check
+        reason = f"it counts no extra key of {KMS_USER}"
+        says = f"The keys of {KMS_USER} can only be counted. It has no more of them than the other HSMs."
+        if self._unlisted.smallest > 1:
+            reason = Blank("REASON")
+            hidden_keys = pluralize(self._unlisted.smallest - 1, "key")
+            says = f"The changing counts can hide {hidden_keys} of {KMS_USER} that would be lost with it."
+        command = change_commands(remove.command, lambda old: old.with_changes(options={LAST_COPY_WAIVER: reason}))
+        return release, replace(remove, says=says, command=command), check
 
     def _steps_with_unlisted_owners(self, hold: NextStep, wait: NextStep, add: NextStep) -> Steps:
         """Return the steps while the keys of some crypto users are unknown.
@@ -356,10 +380,11 @@ class _MissingKeyAdvice:
         situation = self._situation
         counts_settled_at = max((purchase.ended for purchase in self._purchases), default=self._since) + SETTLED
         if self._is_on_remaining_hsms(counts_settled_at) and not situation.copies_at_risk(self._faulty_ids):
-            if situation.unlisted_owners:
-                return _mark_due(
-                    hold, *earlier_steps, replace(verify, done=True), _listing_step(situation, self._faulty_ids)
-                )
+            if self._needs_listing:
+                step = _listing_step(situation, self._faulty_ids)
+                if situation.lists_all_but_kms and situation.now < counts_settled_at:
+                    step = _check_later_step(counts_settled_at, situation, "The keys of KMS can then be counted.")
+                return _mark_due(hold, *earlier_steps, replace(verify, done=True), step)
             return _mark_due(replace(hold, done=True), *earlier_steps, replace(verify, done=True), *removal)
         obstacle = self._why_reading_is_useless()
         if (situation.reading_failure or not self._is_listed) and self._last_checked_at() < counts_settled_at:
@@ -660,8 +685,14 @@ def _listing_step(situation: Situation, faulty: Sequence[str]) -> NextStep:
     """
     owners = owner_names(situation.unlisted_owners)
     risk = f"{some_hsms(faulty)} may hold the last copy of a key of {owners}"
+    counts = situation.unlisted_counts(faulty)
+    if counts.surplus:
+        extra_keys = pluralize(max(counts.surplus.values()), "more key")
+        risk = f"Do not remove {some_hsms(tuple(counts.surplus))}: it counts {extra_keys} of {owners} than the others"
+    elif counts.doubt and situation.lists_all_but_kms:
+        risk += f": {counts.doubt}"
     if not situation.password_command:
-        return _support_step(situation, f"{risk}, so only {LAST_COPY_WAIVER} removes it.")
+        return _support_step(situation, f"{risk}.")
     return NextStep(
         StepAction.REPLACE, "Store the missing password, and check again", f"{risk}.", situation.password_command
     )

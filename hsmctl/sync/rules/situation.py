@@ -31,10 +31,12 @@ from hsmctl.change.rules.operation import Operation
 from hsmctl.change.storage import Hold
 from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.cluster.rules.safety_checks import Removal, most_keys_remain
+from hsmctl.host.rules.user import KMS_USER
 from hsmctl.state.rules.observation import RECENT, Method, Observation
 from hsmctl.state.rules.open_problems import OpenProblem, open_problems
 from hsmctl.sync.rules.evidence.cluster_evidence import ClusterEvidence
 from hsmctl.sync.rules.last_copy import is_at_risk, uneven_copies
+from hsmctl.sync.rules.unlisted_counts import UnlistedCounts, compare_unlisted
 from hsmctl.sync.rules.unlisted_owners import last_unlisted_owners
 
 FIRST_METRICS = timedelta(minutes=30)
@@ -143,6 +145,11 @@ class Situation:
         return last_unlisted_owners(self.observations, self.now) or ()
 
     @property
+    def lists_all_but_kms(self) -> bool:
+        """Whether only the keys of KMS were not listed, which no stored password can change."""
+        return self.unlisted_owners == (KMS_USER,)
+
+    @property
     def failed_hsms(self) -> list[Hsm]:
         """Return the degraded and unhealthy HSMs."""
         return [hsm for hsm in self.cluster.hsms if hsm.state is HsmState.DEGRADED or hsm.hsm_id in self.unhealthy]
@@ -237,6 +244,13 @@ class Situation:
         removal = Removal(hsm_ids=frozenset(leaving), keep={})
         # The guard names this waiver only when it refuses because of a possible last copy.
         return most_keys_remain(self.cluster, removal, Ok(self.key_counts), self.now).waiver == LAST_COPY_WAIVER
+
+    def unlisted_counts(self, leaving: Collection[str]) -> UnlistedCounts:
+        """Compare the numbers of unlisted keys on the `leaving` HSMs and the others, as the removal guard does."""
+        if not self.unlisted_owners:
+            return UnlistedCounts()
+        remaining_ids = [hsm.hsm_id for hsm in self.remaining_hsms(leaving)]
+        return compare_unlisted(self.problems, self.key_counts, leaving, remaining_ids, self.now)
 
     def _evidence(self, hsms: Sequence[Hsm]) -> ClusterEvidence:
         """Return minimal evidence in which only these HSMs are ACTIVE, for the rules of the removal guard."""

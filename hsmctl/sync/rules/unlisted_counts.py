@@ -1,0 +1,75 @@
+"""Compares how many unlisted keys each HSM has: its count in CloudWatch, minus the keys that were listed on it.
+
+For example, three HSMs count 40 keys each, and a reading shows that one lacks a listed key. That HSM has one unlisted
+key more than the others, which its removal would destroy. Equal numbers prove less: they can be of different keys.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping, Sequence
+from dataclasses import dataclass, field
+from datetime import datetime
+
+from hsmctl.aws.metrics import Samples
+from hsmctl.cluster.rules.count_gaps import counts_by_minute, latest_hsm_counts, select_recent
+from hsmctl.cluster.rules.lasting_gaps import present_gap
+from hsmctl.state.rules.observation import RECENT
+from hsmctl.state.rules.open_problems import OpenProblem
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class UnlistedCounts:
+    """How the unlisted keys of the HSMs to be removed compare with those of the remaining HSMs."""
+
+    surplus: Mapping[str, int] = field(default_factory=dict)
+    """By leaving HSM, how many more it has than every remaining one."""
+    doubt: str = ""
+    """Why the numbers do not rule a surplus out; empty if they do."""
+    smallest: int = 1
+    """The smallest surplus that the counts would show."""
+
+
+def compare_unlisted(
+    problems: Sequence[OpenProblem],
+    samples: Samples,
+    leaving: Collection[str],
+    remaining: Collection[str],
+    now: datetime,
+) -> UnlistedCounts:
+    """Compare each leaving HSM with each remaining one.
+
+    Only a reading may say which listed keys an HSM lacks, because any other answer was derived from these counts.
+    """
+    lacking_by_key = {}
+    for problem in problems:
+        finding = problem.finding
+        if finding.key is None or not finding.is_partial or problem.vanished_in:
+            continue
+        if problem.reading and _was_read_on(problem, leaving, now):
+            lacking_by_key[finding.key.reference or finding.problem_id] = problem.reading.hsms
+        elif not finding.is_new:
+            return UnlistedCounts(doubt="the HSMs were not read one by one")
+    reporting_ids = latest_hsm_counts(select_recent(samples, now)).keys()
+    other_ids = reporting_ids & {*remaining}
+    if not other_ids or not reporting_ids >= {*leaving}:
+        return UnlistedCounts(doubt="CloudWatch has no recent key counts of these HSMs")
+    counts = {}  # as if each HSM had every listed key
+    for hsm_id, hsm_counts in counts_by_minute(samples, [*leaving, *other_ids]).items():
+        lacked_keys = sum(hsm_id in lacking_ids for lacking_ids in lacking_by_key.values())
+        counts[hsm_id] = {minute: count + lacked_keys for minute, count in hsm_counts.items()}
+    surplus = {}
+    doubt = ""
+    smallest = 1
+    for hsm_id in sorted(leaving):
+        gaps = [present_gap(counts[hsm_id], counts[other_id], now) for other_id in other_ids]
+        if lead := min(gap.size for gap in gaps):
+            surplus[hsm_id] = lead
+        if any(gap.size or gap.is_doubtful for gap in gaps):
+            doubt = f"another HSM counts fewer of them than {hsm_id}"
+        smallest = max(smallest, min(gap.smallest for gap in gaps))
+    return UnlistedCounts(surplus=surplus, doubt=doubt, smallest=smallest)
+
+
+def _was_read_on(problem: OpenProblem, hsm_ids: Collection[str], now: datetime) -> bool:
+    reading = problem.read_in
+    return reading is not None and now - reading.at <= RECENT and {*hsm_ids} <= {*reading.scope.hsms}
