@@ -97,7 +97,18 @@ class Denied(HsmctlError):
     exit_code = ExitCode.DENIED
 
 
-class PinRefused(Denied):
+class PinError(Denied):
+    """A PIN is taken to be wrong.
+
+    `unknown_message` is what the login failed with, if hsmctl does not know that message. The PIN may then be right.
+    """
+
+    def __init__(self, what: str, why: str = "", hint: str = "", *, unknown_message: str = "") -> None:
+        super().__init__(what, why, hint)
+        self.unknown_message = unknown_message
+
+
+class PinRefused(PinError):
     """The HSM or token refused a PIN (CKR_PIN_*); a user has only a few attempts."""
 
 
@@ -105,12 +116,12 @@ class MfaRequired(Denied):
     """A user has MFA, and the login has no key for it."""
 
 
-class LoginBlocked(Denied):
+class LoginBlocked(PinError):
     """hsmctl did not try a PIN, because it was refused before."""
 
 
 class SourceBlocked(LoginBlocked):
-    """The team's shared state records that a password from the same source was refused."""
+    """The team's shared state records that this password was refused."""
 
 
 class Conflict(HsmctlError):

@@ -125,7 +125,7 @@ class Prompt(str):
 
 
 class SecretCache:
-    """Remembers secrets by source and prompt, so that the operator is not asked twice."""
+    """Keeps the secrets that were typed, or that can be read only once."""
 
     def __init__(self) -> None:
         self._secrets: dict[tuple[Source, str], Secret] = {}
@@ -134,18 +134,16 @@ class SecretCache:
     def get_or_read(self, source: Source, prompt: Prompt, ask: Callable[[Prompt], Secret]) -> Secret:
         """Return the cached secret, or read it from its source.
 
-        The prompt is part of the cache key and names the user, so two users never share a secret. A stored secret is
-        read again after a login has refused it; the PIN breaker (`token/io/pin_breaker.py`) prevents a second login
-        with the same value. Raises the errors of `read_secret`.
+        The prompt is part of the cache key and names the user, so two users never share a secret. Raises the errors
+        of `read_secret`.
         """
         # A descriptor is empty after the first read, whichever cluster, token or thread that was for.
-        is_descriptor = source.kind is SourceKind.FD
+        is_descriptor = source.kind is not SourceKind.PROMPT
         key = (source, "" if is_descriptor else prompt)
         with self._descriptor_lock if is_descriptor else nullcontext():
-            cached = self._secrets.get(key)
-            if cached is None or (cached.was_refused and source.kind not in _READ_ONCE):
+            if key not in self._secrets:
                 secret = read_secret(source, lambda: ask(prompt), name=str(prompt))
-                if source.kind is not SourceKind.PROMPT:
+                if is_descriptor:
                     secret.source = source
                 self._secrets[key] = secret
             return self._secrets[key]
@@ -178,8 +176,15 @@ class SecretCache:
             if any(cached is secret for secret in secrets):
                 self._secrets.pop(key, None)
 
+    def forget_typed(self, source: Source, user: str) -> None:
+        """Drop the password that was typed for a user."""
+        for key in tuple(self._secrets):
+            cached_source, prompt = key
+            if cached_source == source and isinstance(prompt, Prompt) and prompt.owner.lower().split()[:1] == [user]:
+                self._secrets.pop(key, None)
+
     def forget(self) -> None:
-        """Drop all secrets, because the change has ended or a secret was refused."""
+        """Drop all secrets, because the change has ended."""
         self._secrets.clear()
 
     def __repr__(self) -> str:
@@ -204,8 +209,6 @@ class SourceKind(StrEnum):
 
 
 _IN_AWS = (SourceKind.SECRETS_MANAGER, SourceKind.PARAMETER)
-_READ_ONCE = (SourceKind.PROMPT, SourceKind.FD)
-"""The sources that are not read again automatically after a refused login."""
 PENDING_SUFFIX = ".pending"
 """Appended to the name of a parameter or file for a new password that is not set on the HSMs yet."""
 REPLACED_SUFFIX = ".replaced-"
@@ -227,6 +230,28 @@ class Source:
     def is_writable(self) -> bool:
         """Whether a password can be saved in this kind of source."""
         return self.kind not in (SourceKind.PROMPT, SourceKind.FD, SourceKind.COMMAND)
+
+    @property
+    def file(self) -> Path | None:
+        """The file that is read, directly or with `cat`; None for any other source."""
+        if self.kind is SourceKind.FILE or (self.kind is SourceKind.COMMAND and self.where[:-1] == ("cat",)):
+            return Path(self.where[-1])
+        return None
+
+    @property
+    def is_read_once(self) -> bool:
+        """Whether a second read would find nothing, as with a descriptor or the pipe of `<(COMMAND)`."""
+        if self.file is None:
+            return self.kind is SourceKind.FD
+        try:
+            return not stat.S_ISREG(self.file.stat().st_mode)
+        except OSError:  # reading it reports the error
+            return False
+
+    @property
+    def may_ask(self) -> bool:
+        """Whether reading it may open a dialog of another program, for example to unlock a password manager."""
+        return self.kind in (SourceKind.KEYRING, SourceKind.COMMAND) and self.file is None
 
     @property
     def in_aws(self) -> bool:

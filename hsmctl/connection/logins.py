@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 
 from hsmctl.base.errors import UsageError
 from hsmctl.base.secret import Prompt, PromptKind, Secret, SecretCache, Source, SourceKind, is_stored
+from hsmctl.base.secret_rounds import RecentSecrets
 from hsmctl.base.settings import Context
 from hsmctl.base.settings.clusters import (
     PLACEHOLDER,
@@ -52,9 +53,12 @@ class Logins:
 
     def __init__(self, connection: Connection) -> None:
         self._connection = connection
+        self._stored = RecentSecrets()
         self._passwords = SecretCache()
         self._answers = SecretCache()
         """The secrets of the change that is being planned or applied."""
+        self.asking_clusters: set[str] = set()
+        """The clusters whose checks have read a source that may ask the operator; "" stands for other tokens."""
         self.fixed_login: Login | None = None
         """The login for all replicas; None if the settings decide."""
         self.known_password: Callable[[str, str], Source | None] | None = None
@@ -81,6 +85,8 @@ class Logins:
         setting = self.find(target, user)
         prompt = Prompt(PromptKind.PASSWORD, setting.prompt_name)
         password = self.secret(setting.source or Source(SourceKind.PROMPT), prompt, cluster)
+        if setting.source and setting.source.may_ask:
+            self.asking_clusters.add(id_of(cluster or ""))
         if setting.user:
             _refuse_whole_pin(setting.user, password)
         return Login(setting.user, password)
@@ -109,18 +115,15 @@ class Logins:
         return tuple(dict.fromkeys(map(str.lower, names)))
 
     def secret(self, source: Source, prompt: Prompt, cluster: Cluster | str | None) -> Secret:
-        """Return a secret from its source, which is read once in a run.
-
-        A secret that must be typed is asked for once for each cluster.
-        """
-        return self._read_once(self._passwords, source, prompt, cluster)
+        """Return a secret from its source. One that must be typed is asked for once for each cluster."""
+        return self._read(self._passwords, source, prompt, cluster)
 
     def secret_for_change(self, prompt: Prompt, cluster: Cluster | str | None) -> Secret:
         """Return a secret that a change needs: the stored password if there is one, else a typed one.
 
         Only a user's existing password can be stored; `prompt.owner` is that user. Its source is the user's entry in
         the setting `passwords` or, for the context's own crypto user, the setting `password`. Any other secret, such as
-        a new password, is typed. The secret is read once for each change.
+        a new password, is typed, once for each change.
 
         Args:
             cluster: None only for a secret that belongs to no cluster, such as the passphrase of a key file.
@@ -131,7 +134,7 @@ class Logins:
             source = context.password_source(prompt.owner)
             if source is None and prompt.owner.lower() == context.user.lower() and is_stored(context.password):
                 source = context.password
-        secret = self._read_once(self._answers, source or Source(SourceKind.PROMPT), prompt, cluster)
+        secret = self._read(self._answers, source or Source(SourceKind.PROMPT), prompt, cluster)
         if is_stored(source):
             _refuse_whole_pin(prompt.owner, secret)
         return secret
@@ -152,9 +155,14 @@ class Logins:
         """Drop the typed passwords that a login refused, so that they are asked for again."""
         self._passwords.forget_refused()
 
-    def forget_passwords(self) -> None:
-        """Drop the passwords of checks, because one was changed."""
-        self._passwords.forget()
+    def forget_stored(self) -> None:
+        """Read every stored secret again, because a store was written."""
+        self._stored.forget()
+
+    def note_password_set(self, cluster_id: str, login: Login) -> None:
+        """End the refusals of a password that the HSMs now have, and drop the one that was typed for checks."""
+        self._passwords.forget_typed(_prompt_source_for(cluster_id), login.user.lower())
+        self._connection.state.logins.forget(self._connection.breaker, cluster_id, login)
 
     def forget_answers(self) -> None:
         """Drop the secrets of a change, which has ended."""
@@ -222,25 +230,27 @@ class Logins:
         cluster_id = id_of(cluster)
         return next((token for token in context.tokens if token.cluster == cluster_id and token.user), context)
 
-    def _read_once(self, cache: SecretCache, source: Source, prompt: Prompt, cluster: Cluster | str | None) -> Secret:
+    def _read(self, cache: SecretCache, source: Source, prompt: Prompt, cluster: Cluster | str | None) -> Secret:
         """Read a secret, or take it from the cache. A secret typed for one cluster is never used for another.
 
-        A stored secret is cached by its source, and a typed one by its cluster. Before an existing password is prompted
-        for, `known_password` may supply a source for it.
+        Before an existing password is prompted for, `known_password` may supply a source for it.
 
         Raises UsageError if the source still contains the placeholder `{cluster}`.
         """
         if is_template(source):
             why = f"its source has {PLACEHOLDER}, and it is not known which cluster is meant"
             raise UsageError(prompt, why, set_token_cluster())
-        if source.kind is SourceKind.FD:  # it can be read only once, for checks and changes alike
+        if source.is_read_once:  # it is kept for checks and changes alike
             return self._passwords.get_or_read(source, prompt, self._connection.ask)
-        if source.kind is not SourceKind.PROMPT or not cluster:
-            return cache.get_or_read(source, prompt, self._secret_reader(source))
+        if is_stored(source):
+            now = self._connection.clock.monotonic()
+            return self._stored.get_or_read(source, prompt, lambda: self._read_from_aws(source, prompt), now)
+        if not cluster:
+            return cache.get_or_read(source, prompt, self._connection.ask)
         cluster_id = id_of(cluster)
         is_existing = prompt.kind in (PromptKind.PASSWORD, PromptKind.CURRENT_PASSWORD)
         if is_existing and self.known_password and (known_source := self.known_password(cluster_id, prompt.owner)):
-            return cache.get_or_read(known_source, prompt, self._connection.ask)
+            return self._read(cache, known_source, prompt, cluster)
         return cache.get_or_read(
             _prompt_source_for(cluster_id),
             prompt,
@@ -259,23 +269,13 @@ class Logins:
             return prompt
         return Prompt(prompt.kind, prompt.owner, again=prompt.again, cluster=cluster_id)
 
-    def _secret_reader(self, source: Source) -> Callable[[Prompt], Secret]:
-        """Return the function that a cache calls for a missing secret: it prompts, or reads from AWS.
-
-        A secret in AWS is refused if it names another user than the prompt's owner. For a token without a user the
-        owner is the token's name, so no user is passed.
-        """
-        if not source.in_aws:
-            return self._connection.ask
+    def _read_from_aws(self, source: Source, prompt: Prompt) -> Secret:
+        """Read a secret in AWS. It is refused if it names another user than the prompt does."""
         from hsmctl.aws.secrets import AwsPassword
 
         tokens_without_user = {entry.name for entry in self._connection.context.tokens if not entry.user}
-
-        def read_from_aws(prompt: Prompt) -> Secret:
-            user = "" if prompt.owner in tokens_without_user else prompt.owner
-            return AwsPassword(self._connection.aws, source, user).read_required()
-
-        return read_from_aws
+        user = "" if prompt.owner in tokens_without_user else prompt.owner
+        return AwsPassword(self._connection.aws, source, user).read_required()
 
 
 def id_of(cluster: Cluster | str) -> str:

@@ -247,8 +247,16 @@ class PasswordPlaces(Service):
         return values
 
     def sole_use(self, cluster: Cluster, user: str, place: str) -> Precondition:
-        """Return the precondition that no other cluster logs in with a password that is to be replaced."""
+        """Return the precondition that no other user or cluster logs in with a password that is to be replaced."""
         place_text = self.use(Passwords).describe_place(place, user)
+        if other_user := self._other_reader(cluster, user, place):
+            return Precondition(
+                what=f"no other user's password is read from {place_text}",
+                problem=f"the password of {other_user} is also read from {place_text}",
+                holds=False,
+                why=f"{other_user} could no longer log in",
+                fix=f"copy the password to a place that only {other_user} reads, and name that in the context",
+            )
         readers = [other for other in self._readers_of(cluster, user, place) if self._may_have_user(other, user)]
         why = ""
         fix = ""
@@ -291,15 +299,23 @@ class PasswordPlaces(Service):
         own_context = self.connection.context_of(cluster)
         if self._is_among(place, _places(own_context, user)):
             return
-        for context in (own_context, *map(self.connection.context_of, self._other_clusters(cluster))):
+        if other_user := self._other_reader(cluster, user, place):
+            raise Conflict(
+                f"{passwords.describe_place(place, user)} cannot hold the password of {user}",
+                f"the context reads the password of {other_user} from there",
+                "give --sink another place",
+            )
+
+    def _other_reader(self, cluster: Cluster, user: str, place: str) -> str:
+        """Return another user, or "a token", whose password any context reads from this place; else empty."""
+        contexts = list(map(self.connection.context_of, (cluster, *self._other_clusters(cluster))))
+        contexts += [variant for context in self._other_contexts() for variant in every_variant(context)]
+        for context in contexts:
+            home = SecretLocation(context.region, context.account_id)
             for other in sorted(_users(context) - {user}):
-                if self._is_among(place, _places(context, other)):
-                    why = f"the context reads the password of {other or 'a token'} from there"
-                    raise Conflict(
-                        f"{passwords.describe_place(place, user)} cannot hold the password of {user}",
-                        why,
-                        "give --sink another place",
-                    )
+                if self._is_among(place, _places(context, other), home):
+                    return other or "a token"
+        return ""
 
     def needs_copy(self, cluster: Cluster, user: str, role: Role, place: str) -> bool:
         """Return whether the old password must be kept before it is replaced, because others may need it.
@@ -443,6 +459,8 @@ def _comparison_key(source: Source | None) -> str:
     """
     if source is None or source.kind in (SourceKind.PROMPT, SourceKind.FD):
         return ""
+    if source.file:
+        return real_place(f"file:{source.file}")
     return real_place(typed_source(source))
 
 

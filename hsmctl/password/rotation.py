@@ -184,7 +184,7 @@ class PasswordRotation(Service):
             yield from self._wait_until_stored(storage, password)
         if storage.pending().read() in (None, password):
             storage.pending().discard()
-        self.connection.logins.forget_passwords()
+        self.connection.logins.forget_stored()
 
     def _wait_until_stored(self, storage: PasswordStorage, password: Secret) -> Wait[None]:
         def read_new() -> Secret | None:

@@ -33,6 +33,11 @@ class LocalLogins:
         """Return whether the cluster is known to have refused this password."""
         return breaker.has_refused(cluster_id, login)
 
+    def forget(self, breaker: FileBreaker, cluster_id: str, login: Login) -> None:
+        """Unblock a password that hsmctl has set, and stop reporting the user's other refused ones."""
+        breaker.forget(cluster_id, login)
+        breaker.outdate_others(cluster_id, login)
+
     @contextmanager
     def gate(self, breaker: FileBreaker, replica: Replica, login: Login, deadline: float) -> Iterator[None]:
         """Guard the one login that is made inside the `with` block; the breaker raises an error to forbid it.

@@ -1,43 +1,40 @@
 """Shares refused passwords with a team, so that many machines together do not lock an HSM user.
 
-Five failed logins lock a user. On one machine the *breaker* (`FileBreaker`) remembers a refused password and does not
-try it again. But CI runners start with an empty state folder: five of them with an outdated password would lock the
-user. So such a machine first announces its login in the bucket, and the others wait for the answer. After a refusal
-they do not try.
+Five failed logins lock a user, and a `FileBreaker` guards only one machine. So a machine announces its login in the
+bucket, and the others wait for the answer. After a refusal they do not try that value.
 
-The bucket has one object for each cluster, user and *source* (where the password is stored, such as a secret in Secrets
-Manager). It lies below `checks/`, where even the viewer role may write, and nothing in it is derived from the password.
-A new version of the source, or `login reset`, allows another try. A machine that has had its own answer for a source
-relies on its breaker.
+The bucket has one object for each cluster, user and source of a password. It lies below `checks/`, where even the
+viewer role may write. A refused value is known there by its version in AWS, or else by a checksum that is too short to
+confirm a guess. Nothing is derived from any other password.
 """
 
 from __future__ import annotations
 
 import json
 import logging
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, field, replace
 from datetime import timedelta
 from enum import StrEnum
 from functools import partial
-from hashlib import sha256
+from hashlib import pbkdf2_hmac, sha256
 from pathlib import Path
 from secrets import token_hex
 
 from hsmctl.base.clock import Clock
-from hsmctl.base.command import Command
 from hsmctl.base.documents import json_document
 from hsmctl.base.errors import HsmctlError, PinRefused, SourceBlocked, Unreachable
-from hsmctl.base.secret import Source, SourceKind
+from hsmctl.base.secret import Secret, Source, SourceKind
 from hsmctl.base.settings.loader import config_path
+from hsmctl.base.text_format import printable
 from hsmctl.state.bucket_access import BucketAccess, BucketFailed
 from hsmctl.state.io.s3_bucket import BucketObject
 from hsmctl.state.io.state_copy import StateCopy
-from hsmctl.state.local_logins import LOCKOUT_RISK
+from hsmctl.state.local_logins import LOCKOUT_RISK, LocalLogins
 from hsmctl.state.rules.check_file import CHECKS
 from hsmctl.token.io.pin_breaker import FRESH_SECONDS, FileBreaker
-from hsmctl.token.login import Login, RefusedLogin
+from hsmctl.token.login import Login, RefusedLogin, reset_command, unknown_refusal
 from hsmctl.token.rules.replica import Replica
 
 _FOLDER = f"{CHECKS}logins/"
@@ -45,6 +42,11 @@ _ANNOUNCEMENT_LIFE = timedelta(seconds=30)
 """How long an announced login keeps other machines waiting. It expires because its process may have been killed."""
 _POLL_SECONDS = 0.3
 _TRIES = 10
+_CHECKSUM_DIGITS = 3
+"""One in 4,096 passwords has the same checksum as a refused one, and needs `login reset`."""
+_CHECKSUM_ROUNDS = 100_000
+_ANY_VALUE = ""
+"""Stands for the value in a refusal by an earlier release, which did not say which value it was."""
 _NOT_SHARED = "passwords that were refused on other machines may be tried again"
 
 _logger = logging.getLogger("hsmctl.team")
@@ -68,6 +70,8 @@ class _SharedLogin:
     version: str = ""
     """The version of the password's source; empty if the source has no versions."""
     result: _Result = _Result.TRYING
+    refused: Mapping[str, str] = field(default_factory=dict)
+    """The refused values, each with the message of its refusal if hsmctl does not know that message."""
 
     @property
     def key(self) -> str:
@@ -75,61 +79,52 @@ class _SharedLogin:
         digest = sha256(ascii((self.cluster, self.user, self.source)).encode()).hexdigest()
         return f"{_FOLDER}{digest[:32]}.json"
 
-    @property
-    def note(self) -> str:
-        """The name of the note in which a machine's local copy keeps its own result for this version."""
-        return f"{self.key} {self.version}"
+    def value_id(self, password: Secret) -> str:
+        """Return what tells a refused password from the other values of its source."""
+        if password.version:
+            return password.version
+        digest = pbkdf2_hmac("sha256", password.reveal().encode(), self.key.encode(), _CHECKSUM_ROUNDS)
+        return digest.hex()[:_CHECKSUM_DIGITS]
 
-    @property
-    def fix(self) -> str:
-        """The advice for an operator whose source is blocked."""
-        reset = Command("login reset", *filter(None, [self.user]), cluster=None)
-        store = "unless another cluster reads that source, store the current password there"
-        if self.version:
-            return f"{store} as a new version, or allow a retry with " + reset
-        return f"{store}, then run " + reset
+    def blocks(self, password: Secret) -> bool:
+        """Return whether this password is among the refused values."""
+        return bool(self.refused) and self.value_id(password) in self.refused
 
-    def body(self, result: _Result) -> bytes:
-        """Serialize the attempt with a result.
+    def accepted(self, *value_ids: str) -> _SharedLogin:
+        """Return the record after a password has worked or was set, without the refusals that this ends."""
+        refused = {value: message for value, message in self.refused.items() if value not in (_ANY_VALUE, *value_ids)}
+        return replace(self, result=_Result.ACCEPTED, refused=refused)
+
+    def body(self) -> bytes:
+        """Serialize the record.
 
         A write counts as successful if the bucket has the same content. The random id keeps two machines that announce
         the same login from both believing that they were first.
         """
-        return json.dumps({**asdict(self), "result": result, "id": token_hex(8)}).encode()
+        return json.dumps({**asdict(self), "id": token_hex(8)}).encode()
 
 
-class SharedLogins:
+class SharedLogins(LocalLogins):
     """The logins of a team. While the bucket fails, only this machine's breaker guards them.
 
     The bucket holds the latest result for each source: TRYING while a login is announced, and then ACCEPTED, REFUSED,
-    or NO_ANSWER after any other error. `login reset` writes RESET. `copy` is this machine's local copy of the shared
-    state. It also keeps the machine's *own result* for each version of a source: empty at first, then "accepted" or
-    "refused". Only a machine without an own result waits for others and announces its login.
-
-    `bucket.optional(text)` turns a failure of the bucket into a warning with that text.
+    or NO_ANSWER after any other error. `login reset` writes RESET. The local `copy` notes which sources have worked on
+    this machine, and which refusals it has shared.
     """
 
     def __init__(self, bucket: BucketAccess, copy: StateCopy, clock: Clock) -> None:
         self._bucket = bucket
         self._copy = copy
         self._clock = clock
+        self._own_announcements: dict[str, str] = {}
+        """The ETags of this process's latest announcements, by key. The breaker orders its own logins."""
 
     @contextmanager
     def gate(self, breaker: FileBreaker, replica: Replica, login: Login, deadline: float) -> Iterator[None]:
-        """Allow one login, which is made inside the `with` block.
+        """Allow one login, which is made inside the `with` block. A typed password is guarded by the breaker alone.
 
-        The breaker always guards it, and is the only guard of a password without a source. The first login with a
-        source on this machine also waits for its turn and is announced in the bucket; its result then replaces the
-        announcement. A refusal is always shared. If this machine blocked the source and somebody has reset that since,
-        the breaker forgets the refusal too.
-
-        Raises LoginBlocked if this machine knows that the password was refused, or the team knows that of its source.
-
-        Raises Unreachable if other logins of the user took until the deadline.
-
-        Args:
-            replica: The HSM or token to log in to.
-            deadline: The monotonic time until which to wait for other logins.
+        Raises LoginBlocked if this machine or the team knows that the password was refused, and Unreachable if other
+        logins of the user took until the monotonic time `deadline`.
         """
         password = login.password
         if password.source is None:
@@ -138,168 +133,206 @@ class SharedLogins:
             return
         cluster = replica.cluster_id or replica.name
         attempt = _SharedLogin(cluster, login.user.lower(), _shared_name(password.source), password.version)
-        if self._own_result(attempt) == _Result.REFUSED and self._was_reset(attempt):
+        if breaker.has_refused(cluster, login) and self._was_reset(attempt, password):
             breaker.forget(cluster, login)
-            self._store_own_result(attempt, "")
+            self._set_note(attempt, attempt.value_id(password), "")
         with breaker.gate(replica, login, deadline):
-            own_result = self._own_result(attempt)
-            announcement_etag = None if own_result else self._take_turn(attempt, login, deadline)
-            result = _Result.NO_ANSWER
+            has_worked = self._note(attempt, attempt.version) == _Result.ACCEPTED
+            announced, etag = self._take_turn(attempt, login, deadline, has_worked=has_worked)
+            outcome = replace(announced, result=_Result.NO_ANSWER)
             try:
                 yield
-                result = _Result.ACCEPTED
-            except PinRefused:
-                result = _Result.REFUSED
-                self._share_refusal(attempt)
+                outcome = announced.accepted()
+            except PinRefused as error:
+                etag = None
+                self._share_refusal(attempt, password, error.unknown_message)
                 raise
             finally:
-                if announcement_etag and result is not _Result.REFUSED:
+                if etag:
                     with self._bucket.optional(_NOT_SHARED):
-                        self._put(attempt, result, announcement_etag)
-            if own_result != _Result.ACCEPTED:
-                self._store_own_result(attempt, _Result.ACCEPTED)
+                        self._put(outcome, etag)
+            if not has_worked:
+                self._set_note(attempt, attempt.version, _Result.ACCEPTED)
 
     def has_refused(self, breaker: FileBreaker, cluster_id: str, login: Login) -> bool:
-        """Return whether the cluster refused this password here, or this version of its source on another machine."""
+        """Return whether the cluster has refused this password, here or on another machine."""
         if breaker.has_refused(cluster_id, login):
             return True
         password = login.password
         if password.source is None:
             return False
-        attempt = _SharedLogin(cluster_id, login.user.lower(), _shared_name(password.source), password.version)
-        result = None
+        last = None
         with self._bucket.optional("passwords that were refused on other machines are unknown"):
-            result = _current_result(self._get(attempt), attempt)
-        return result is _Result.REFUSED
+            last = _parse(self._get(_SharedLogin(cluster_id, login.user.lower(), _shared_name(password.source))))
+        return last is not None and (last.blocks(password) or _ANY_VALUE in last.refused)
+
+    def forget(self, breaker: FileBreaker, cluster_id: str, login: Login) -> None:
+        """Unblock a password that hsmctl has set, for the whole team."""
+        super().forget(breaker, cluster_id, login)
+
+        def unblock(last: _SharedLogin) -> _SharedLogin:
+            return replace(last.accepted(last.value_id(login.password)), result=_Result.RESET)
+
+        with self._bucket.optional("passwords that were refused on other machines stay blocked"):
+            for record, _ in self._records_with_refusals():
+                if (record.cluster, record.user) == (cluster_id, login.user.lower()):
+                    self._update(record, unblock)
 
     def refused(self) -> Sequence[RefusedLogin]:
-        """Return the sources that are blocked for the team; raises BucketFailed."""
-        refusals = []
-        for batch in self._bucket.batches(list(self._bucket.versions(_FOLDER))):
-            for stored in batch.values():
-                attempt = _parse(stored)
-                if attempt and attempt.result is _Result.REFUSED:
-                    refusal = RefusedLogin(
-                        cluster_or_token=attempt.cluster,
-                        user=attempt.user,
-                        replica=f"team: {attempt.source}",
-                        at=self._clock.now() - stored.age,
-                        fingerprint="",
-                        source=attempt.source,
-                    )
-                    refusals.append(refusal)
-        return refusals
+        """Return the sources that have had a value which is blocked for the team; raises BucketFailed."""
+        return [
+            RefusedLogin(
+                cluster_or_token=record.cluster,
+                user=record.user,
+                replica=f"team: {record.source}",
+                at=self._clock.now() - age,
+                fingerprint="",
+                source=record.source,
+                is_outdated=record.result is not _Result.REFUSED,
+                unknown_message=list(record.refused.values())[-1],
+            )
+            for record, age in self._records_with_refusals()
+        ]
 
     def reset(self, refusal: RefusedLogin) -> None:
-        """Allow the team one more login with a blocked source; raises BucketFailed."""
-        self._write(_SharedLogin(refusal.cluster_or_token, refusal.user, refusal.source), _Result.RESET)
+        """Allow the team one more login with each refused value of a source; raises BucketFailed."""
+        record = _SharedLogin(refusal.cluster_or_token, refusal.user, refusal.source, result=_Result.RESET)
+        self._update(record, lambda _: record)
 
-    def _take_turn(self, attempt: _SharedLogin, login: Login, deadline: float) -> str | None:
+    def _records_with_refusals(self) -> Iterator[tuple[_SharedLogin, timedelta]]:
+        """Yield each record that has a refused value, with its age."""
+        for batch in self._bucket.batches(list(self._bucket.versions(_FOLDER))):
+            for stored in batch.values():
+                record = _parse(stored)
+                if record and record.refused:
+                    yield record, stored.age
+
+    def _take_turn(
+        self, attempt: _SharedLogin, login: Login, deadline: float, *, has_worked: bool
+    ) -> tuple[_SharedLogin, str | None]:
         """Wait until no other machine is trying this source, then announce this login.
 
         The announcement is a conditional write, so only one of several machines succeeds; the others read again.
 
-        Returns the ETag of the announcement's object, with which the result can replace it. Returns None if the login
-        may go ahead unannounced, because the source has just worked elsewhere or the bucket fails.
+        Returns the announcement and its ETag. That is None if the login goes ahead unannounced: the source has just
+        worked elsewhere, or the bucket fails.
 
-        Raises SourceBlocked if the source was refused.
+        Raises SourceBlocked if the password was refused, and Unreachable if another machine's login has no answer by
+        the deadline.
 
-        Raises Unreachable if another machine's login has no answer by the deadline.
+        Args:
+            has_worked: Whether the source has worked on this machine. Another machine's login that hangs then takes
+                only half of the time.
         """
+        half_time = (self._clock.monotonic() + deadline) / 2
         while True:
             try:
                 stored = self._get(attempt)
-                result = _current_result(stored, attempt)
-                if result is _Result.ACCEPTED:
-                    return None
+                last = _parse(stored) or attempt
+                if last.blocks(login.password) or (_ANY_VALUE in last.refused and not has_worked):
+                    login.password.was_refused = True
+                    raise _blocked_error(last, login)
                 replaces = stored.version if stored else None
-                if result is None and (announcement_etag := self._put(attempt, _Result.TRYING, replaces)):
-                    return announcement_etag
+                result = _current_result(stored, attempt)
+                if result is _Result.ACCEPTED or (result and replaces == self._own_announcements.get(attempt.key)):
+                    return attempt, None
+                announced = replace(attempt, refused=last.refused)
+                if result is None and (etag := self._put(announced, replaces)):
+                    self._own_announcements[attempt.key] = etag
+                    return announced, etag
             except BucketFailed as error:
-                self._bucket.warn(_NOT_SHARED, error)
-                return None
-            if result is _Result.REFUSED:
-                login.password.was_refused = True
-                why = f"the password from {attempt.source} was refused in an earlier run; hsmctl will not retry it"
-                raise SourceBlocked(f"user {login.user}", why, attempt.fix)
+                if not has_worked:
+                    self._bucket.warn(_NOT_SHARED, error)
+                return attempt, None
+            if has_worked and self._clock.monotonic() >= half_time:
+                return attempt, None
             if self._clock.monotonic() >= deadline:
                 raise Unreachable(f"user {login.user}", "another machine's login has no answer yet", "try again")
             self._clock.sleep(_POLL_SECONDS)
 
-    def _share_refusal(self, attempt: _SharedLogin) -> None:
+    def _share_refusal(self, attempt: _SharedLogin, password: Secret, unknown_message: str) -> None:
+        value_id = attempt.value_id(password)
+
+        def add(last: _SharedLogin) -> _SharedLogin:
+            return replace(attempt, result=_Result.REFUSED, refused={**last.refused, value_id: unknown_message})
+
         with self._bucket.optional(LOCKOUT_RISK):
-            self._write(attempt, _Result.REFUSED)
-            _logger.warning("%s is now blocked for the team; `login status` lists it", attempt.source)
-            if not self._own_result(attempt):
-                self._store_own_result(attempt, _Result.REFUSED)
+            self._update(attempt, add)
+            _logger.warning(
+                "this password from %s is now blocked for the team; `login status` lists it", attempt.source
+            )
+            self._set_note(attempt, value_id, _Result.REFUSED)
 
-    def _was_reset(self, attempt: _SharedLogin) -> bool:
-        """Return whether the refusal that this machine has shared was reset since.
-
-        That is so if the bucket now has any other result for this version of the source, or for no version, which is
-        how `reset` writes it. A result for another version says nothing about this one.
-        """
+    def _was_reset(self, attempt: _SharedLogin, password: Secret) -> bool:
+        """Return whether this machine has shared the refusal of a password, and the bucket no longer has it."""
+        if self._note(attempt, attempt.value_id(password)) != _Result.REFUSED:
+            return False
         last = None
         with self._bucket.optional(_NOT_SHARED):
             last = _parse(self._bucket.get(attempt.key))
-        return last is not None and last.result is not _Result.REFUSED and last.version in ("", attempt.version)
+        return last is not None and not last.blocks(password) and _ANY_VALUE not in last.refused
 
-    def _write(self, attempt: _SharedLogin, result: _Result) -> None:
-        """Store a result in the bucket, whatever result is there."""
+    def _update(self, record: _SharedLogin, change: Callable[[_SharedLogin], _SharedLogin]) -> None:
+        """Replace the record in the bucket with what `change` makes of it."""
         for _ in range(_TRIES):
-            stored = self._get(attempt)
-            if self._put(attempt, result, stored.version if stored else None):
+            stored = self._get(record)
+            if self._put(change(_parse(stored) or record), stored.version if stored else None):
                 return
-        raise Unreachable(f"{self._bucket.url}/{attempt.key}", "too many machines are writing to it", "try again")
+        raise Unreachable(f"{self._bucket.url}/{record.key}", "too many machines are writing to it", "try again")
 
-    def _get(self, attempt: _SharedLogin) -> BucketObject | None:
-        return self._bucket.call_with_retries(partial(self._bucket.get, attempt.key))
+    def _get(self, record: _SharedLogin) -> BucketObject | None:
+        return self._bucket.call_with_retries(partial(self._bucket.get, record.key))
 
-    def _put(self, attempt: _SharedLogin, result: _Result, replaces: str | None) -> str | None:
-        """Write a result if the object's ETag is still `replaces`, or with None if there is no object.
+    def _put(self, record: _SharedLogin, replaces: str | None) -> str | None:
+        """Write a record if the object's ETag is still `replaces`, or with None if there is no object.
 
         Returns the new ETag, or None if another machine wrote first.
         """
-        return self._bucket.call_with_retries(partial(self._bucket.put, attempt.key, attempt.body(result), replaces))
+        return self._bucket.call_with_retries(partial(self._bucket.put, record.key, record.body(), replaces))
 
-    def _own_result(self, attempt: _SharedLogin) -> str:
-        """Return "accepted" if the source ever worked on this machine, "refused" if this machine blocked it, or ""."""
+    def _note(self, attempt: _SharedLogin, value_id: str) -> str:
         with suppress(HsmctlError):  # the bucket is asked instead
-            return self._copy.note(attempt.note)
+            return self._copy.note(f"{attempt.key} {value_id}")
         return ""
 
-    def _store_own_result(self, attempt: _SharedLogin, result: str) -> None:
+    def _set_note(self, attempt: _SharedLogin, value_id: str, result: str) -> None:
         with suppress(HsmctlError):  # a full disk must not fail a login
-            self._copy.set_note(attempt.note, result)
+            self._copy.set_note(f"{attempt.key} {value_id}", result)
+
+
+def _blocked_error(record: _SharedLogin, login: Login) -> SourceBlocked:
+    if message := record.refused.get(record.value_id(login.password)):
+        return SourceBlocked(*unknown_refusal(login.user, message), unknown_message=message)
+    why = f"the password from {record.source} was refused in an earlier run; hsmctl will not retry it"
+    fix = "unless another cluster reads that source, store the current password there; if it is there already, run "
+    return SourceBlocked(f"user {login.user}", why, fix + reset_command(record.user))
 
 
 def _parse(stored: BucketObject | None) -> _SharedLogin | None:
-    """Parse a stored attempt. Return None for a missing or damaged object, which the next login replaces."""
+    """Parse a stored record. Return None for a missing or damaged object, which the next login replaces."""
     if stored is None:
         return None
     try:
         document = json_document(stored.body)
         cluster, user, source, version = (str(document[name]) for name in ("cluster", "user", "source", "version"))
-        return _SharedLogin(cluster, user, source, version, _Result(document["result"]))
+        result = _Result(document["result"])
+        refused = {str(value): printable(str(message)) for value, message in dict(document.get("refused", ())).items()}
     except (KeyError, TypeError, ValueError):
         return None
+    if result is _Result.REFUSED and not refused:  # by an earlier release
+        refused = {version: ""}
+    return _SharedLogin(cluster, user, source, version, result, refused)
 
 
 def _current_result(stored: BucketObject | None, attempt: _SharedLogin) -> _Result | None:
-    """Return the stored result, if it still says something about this version of the source.
-
-    A refusal never expires. An announcement does, and a success counts only for a few seconds, because the password may
-    change. NO_ANSWER and RESET give None, as does a missing object: the next machine may try.
-    """
+    """Return TRYING while a login is announced, and ACCEPTED if this version of the source has just worked."""
     last = _parse(stored)
-    if stored is None or last is None or last.version != attempt.version:
+    if stored is None or last is None:
         return None
-    lifetimes = {
-        _Result.REFUSED: timedelta.max,
-        _Result.TRYING: _ANNOUNCEMENT_LIFE,
-        _Result.ACCEPTED: timedelta(seconds=FRESH_SECONDS),
-    }
-    if last.result in lifetimes and stored.age < lifetimes[last.result]:
+    if last.result is _Result.TRYING and stored.age < _ANNOUNCEMENT_LIFE:
+        return last.result
+    is_fresh = last.version == attempt.version and stored.age < timedelta(seconds=FRESH_SECONDS)
+    if last.result is _Result.ACCEPTED and is_fresh:
         return last.result
     return None
 
@@ -309,14 +342,11 @@ def _shared_name(source: Source) -> str:
 
     A command's arguments are left out, because they can contain the password.
     """
-    if source.kind is SourceKind.FILE:
-        return f"file:{_portable_path(Path(source.where[0]))}"
-    if source.kind is not SourceKind.COMMAND:
-        return f"{source.kind}:{'/'.join(source.where)}"
-    program, *arguments = source.where
-    if program == "cat" and len(arguments) == 1:
-        return f"file:{_portable_path(Path(arguments[0]))}"
-    return f"command:{Path(program).name}"
+    if source.file:
+        return f"file:{_portable_path(source.file)}"
+    if source.kind is SourceKind.COMMAND:
+        return f"command:{Path(source.where[0]).name}"
+    return f"{source.kind}:{'/'.join(source.where)}"
 
 
 def _portable_path(path: Path) -> Path:

@@ -16,6 +16,7 @@ from datetime import datetime, timedelta
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import HsmctlError, UsageError
 from hsmctl.base.fanout import run_within
+from hsmctl.base.secret_rounds import new_round
 from hsmctl.base.settings.hints import ADD_CLIENT
 from hsmctl.base.time_limit import end_of_limit
 from hsmctl.connection import Connection, Service
@@ -119,7 +120,8 @@ class PeriodicSyncChecks(Service):
         if named_users and not stored_users:
             raise UsageError(f"the password of {named_users[0]} is not stored", "an exporter cannot ask for it")
         # The set of all `EvidenceLevel`s asks for every kind of evidence.
-        self.use(SyncChecks).check_cluster(cluster, frozenset(EvidenceLevel), deadline=deadline, may_prompt=False)
+        with new_round():
+            self.use(SyncChecks).check_cluster(cluster, frozenset(EvidenceLevel), deadline=deadline, may_prompt=False)
         for user in named_users:
             if user not in stored_users:
                 yield f"the sync check of {cluster.cluster_id} left out {user}: its password is not stored"

@@ -274,6 +274,11 @@ class DataScreen(Screen[None]):
         return any(worker.node is self and not worker.is_finished for worker in self.workers)
 
     @property
+    def reload_may_ask(self) -> bool:
+        """Return whether `reload` reads a password whose source may open a dialog, so that no timer may call it."""
+        return False
+
+    @property
     def reloads_by_itself(self) -> bool:
         """Return whether `reload` is called at the interval, and not only after a change."""
         return True

@@ -73,7 +73,11 @@ class Reloader:
         self._notice_denial()
         now = screen.session.connection.clock.now()
         something_changed = self._epoch != screen.session.epoch
-        if (something_changed or self._has_new_alarm or self._is_due(now)) and not screen.busy:
+        if screen.reload_may_ask:  # somebody must be there to answer
+            should_reload = something_changed and screen.session.has_focus
+        else:
+            should_reload = something_changed or self._has_new_alarm or self._is_due(now)
+        if should_reload and not screen.busy:
             self._note_load()
             screen.reload()
 

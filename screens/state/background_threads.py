@@ -17,6 +17,7 @@ from functools import partial
 from typing import TypeVar
 
 from hsmctl.base.errors import Unreachable
+from hsmctl.base.secret_rounds import new_round
 from hsmctl.base.time_limit import seconds_left
 
 THREADS = 32
@@ -151,6 +152,7 @@ def _run_into_future(work: Callable[[], T], future: Future[T]) -> None:
     if not future.set_running_or_notify_cancel():
         return
     try:
-        future.set_result(work())
+        with new_round():
+            future.set_result(work())
     except BaseException as error:  # noqa: BLE001 - raised again where the future is awaited
         future.set_exception(error)

@@ -8,14 +8,12 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from hsmctl.base.secret import SourceKind, is_stored
+from hsmctl.base.secret import is_stored
 from hsmctl.base.settings.clients import has_client_host
 from hsmctl.connection import Connection
 
 if TYPE_CHECKING:
     from hsmctl.aws.cluster import Cluster
-
-_MAY_OPEN_A_DIALOG = frozenset({SourceKind.COMMAND, SourceKind.KEYRING})
 
 
 def needs_typed_password(connection: Connection, cluster: Cluster) -> bool:
@@ -42,6 +40,17 @@ def may_check_unasked(connection: Connection, cluster: Cluster) -> bool:
     if cluster.is_temporary or not cluster.active_hsms:
         return False
     sources = (context.password, *context.passwords.values(), *(token.password for token in context.tokens))
-    if any(source and source.kind in _MAY_OPEN_A_DIALOG for source in sources):
+    if any(source and source.may_ask for source in sources):
         return False
     return not needs_typed_password(connection, cluster)
+
+
+def may_repeat_unasked(connection: Connection, cluster: Cluster, *, needs_operator: bool) -> bool:
+    """Return whether the UI may repeat a check, which reads its stored passwords anew.
+
+    After a refusal (`needs_operator`) it may if no password is typed: the refused value is not sent again, and the
+    check passes once the store has the current one.
+    """
+    if connection.logins.asking_clusters & {cluster.cluster_id, ""}:
+        return False
+    return not (needs_operator and needs_typed_password(connection, cluster))

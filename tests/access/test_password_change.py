@@ -416,7 +416,7 @@ def test_only_a_cluster_that_is_seen_to_lack_the_user_is_no_reader(
     [
         (OTHER, "PAY", "pay", False),
         (world.CLUSTER, "pay", "pay", True),
-        (OTHER, "billing", "pay", True),
+        (OTHER, "billing", "pay", False),
         (OTHER, "pay", "elsewhere", True),
     ],
 )

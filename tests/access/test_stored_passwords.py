@@ -28,6 +28,7 @@ from hsmctl.base.password_flaws import is_placeholder
 from hsmctl.base.private_files import write_private
 from hsmctl.base.secret import Secret, SecretCache, Source, SourceKind, aws_source, parse_source, read_secret
 from hsmctl.base.secret_names import name_problem
+from hsmctl.base.secret_rounds import RecentSecrets
 from hsmctl.base.settings import Context
 from hsmctl.base.settings.check import find_problems
 from hsmctl.base.settings.entries import TokenEntry
@@ -303,10 +304,10 @@ def try_login(folder: Path, password: Secret, tried: list[str]) -> None:
 
 def test_a_refused_password_is_read_again_but_not_tried_again(tmp_path: Path) -> None:
     stored = ["old-pw", "old-pw", "new-pw"]
-    cache = SecretCache()
+    cache = RecentSecrets()
     tried = []
     for _ in range(4):
-        password = cache.get_or_read(Source(SourceKind.PARAMETER, ("/ann",)), "ann", lambda _: Secret(stored.pop(0)))
+        password = cache.get_or_read(Source(SourceKind.PARAMETER, ("/ann",)), "ann", lambda: Secret(stored.pop(0)), 0)
         try_login(tmp_path, password, tried)
     assert tried == ["old-pw", "new-pw", "new-pw"]
 

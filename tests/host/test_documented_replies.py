@@ -120,7 +120,7 @@ NUMBERS = ("approvals-required", "number-of-approvals", "token-timeout-seconds")
             "quorum token-sign list",
             read.quorum_tokens,
             {"tokens": [{"username": "u", "service": "key-usage", "key-reference": "0x0a", "minimum-token-count": 2}]},
-            [("required", 2), ("key_reference", "0x0a")],
+            [("required", None), ("key_reference", "0x0a")],
         ),
     ],
 )

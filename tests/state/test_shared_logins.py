@@ -87,12 +87,46 @@ def test_a_new_version_and_another_source_are_not_blocked(team):
     assert team.log_in("a", "stale", SECRET, "v1") == "blocked"
 
 
-def test_a_machine_that_has_had_an_answer_follows_its_own_record(team):
+def test_a_refusal_blocks_only_its_value_and_outlasts_logins_with_another(team):
     assert team.log_in("laptop", "current") == "accepted"
     assert team.log_in("colleague") == "refused"
-    assert team.log_in("laptop", "current") == "accepted"
+    assert team.log_in("runner", "current") == "accepted"
     assert team.log_in("colleague", "current") == "accepted"
-    assert team.log_in("runner") == "blocked"
+    assert "file:/run/pin" not in team.run("login", "status").out
+    assert [team.log_in(machine) for machine in ("laptop", "colleague", "new")] == ["blocked"] * 3
+
+
+def test_a_password_that_hsmctl_sets_is_unblocked_for_the_team(team):
+    assert team.log_in("a") == "refused"
+    team.hsmctl(folder=team.folder / "desk").logins.note_password_set(CLUSTER, Login("ops", Secret("stale")))
+    with team.gate("a", "stale"):
+        assert "ops" not in team.run("login", "status").out
+
+
+def test_a_refusal_by_an_earlier_release_blocks_new_machines_until_the_source_has_worked(team):
+    assert team.log_in("laptop", "current") == "accepted"
+    (key,) = team.bucket.objects
+    earlier = {"cluster": CLUSTER, "user": "ops", "source": "file:/run/pin", "version": "", "result": "refused"}
+    team.bucket.overwrite(key, json.dumps(earlier).encode())
+    assert [team.log_in(machine, "current") for machine in ("new", "laptop", "new")] == ["blocked", *["accepted"] * 2]
+
+
+@pytest.mark.parametrize("machine", ["a", "new"])
+def test_every_answer_quotes_an_unknown_message_and_offers_a_reset(team, machine):
+    with pytest.raises(PinRefused), team.gate("a", "current"):
+        raise PinRefused("user ops", unknown_message="Error 4711")
+    with pytest.raises(LoginBlocked, match="Error 4711") as blocked, team.gate(machine, "current"):
+        pass
+    assert "login reset ops" in blocked.value.hint
+    assert "Error 4711" in team.run("login", "status").err
+
+
+def test_a_machine_on_which_the_password_has_worked_waits_half_its_time_for_another(team):
+    assert team.log_in("laptop", "current") == "accepted"
+    team.clock.sleep(FRESH_SECONDS)
+    with team.gate("hanging", "current"):
+        assert team.log_in("laptop", "current") == "accepted"
+    assert team.clock.monotonic() == pytest.approx(FRESH_SECONDS + 5, abs=0.5)
 
 
 def test_runners_at_the_same_time_wait_for_the_first_answer_but_not_for_ever(team):
@@ -119,13 +153,15 @@ def test_a_login_without_an_answer_blocks_nobody(team):
     assert team.log_in("b", "current") == "accepted"
 
 
-def test_nothing_of_a_password_is_shared_and_a_viewer_may_write_it(team):
+def test_only_a_short_checksum_of_a_refused_password_is_shared_and_a_viewer_may_write_it(team):
     team.log_in("a", "typed", None)
     team.log_in("a", "stale", Source(SourceKind.COMMAND, ("echo", "stale")))
     ((key, (body, *_)),) = team.bucket.objects.items()
     assert key.startswith("checks/")
     shared = {"cluster": CLUSTER, "user": "ops", "source": "command:echo", "version": "", "result": "refused", "id": ""}
-    assert json.loads(body) | {"id": ""} == shared
+    document = json.loads(body)
+    assert [len(checksum) for checksum in document.pop("refused")] == [3]
+    assert document | {"id": ""} == shared
 
 
 def test_a_file_beside_the_configuration_is_one_source_in_every_workspace(team, monkeypatch):

@@ -33,6 +33,8 @@ _KNOWN_WORDS = frozenset({"true", "false", "full", "inconsistent", "crypto-user"
 """Values that are shown under any member except a label or user name, because they explain a new member."""
 _STRUCTURE = frozenset({"data", "user", "users", "quorum", "cluster", "token", "label", "id", "sign", "verify", "wrap"})
 """Documented members, which stay readable even if a user or a key has the same name."""
+_LISTS_OF_NAMED = frozenset({"users", "key-owners", "shared-users", "matched_keys", "tokens"})
+"""The lists that would have names of users or keys as their members, if they were objects."""
 _FORMS = {
     "empty": r"",
     "digits": r"\d+",
@@ -70,11 +72,13 @@ def describe_answers(assumptions: Assumptions, context: Context) -> dict[str, ob
 def _private_names(context: Context, shapes: Iterable[Shape], entries: Iterable[AuditEntry]) -> Iterator[str]:
     """Yield every text that the cluster's owner may have chosen, and that must therefore be redacted."""
     yield from (context.name, context.profile or "", context.user, *context.crypto_users, *context.passwords)
+    yield from (*context.count_only_users, *context.retired_users, *context.admin_keys)
     for client in context.clients:
         yield from (client.name, client.host or "", client.user or "")
     for entry in entries:
         yield from (entry.user, entry.actor)
     for shape in shapes:
+        yield from (path[-1] for path in shape.types if _LISTS_OF_NAMED & set(path[-2:-1]) and path[-1] != ITEM)
         for path, texts in shape.texts.items():
             if path and path[-1] not in _WORD_MEMBERS:
                 yield from (text for text in texts if not text.isdecimal())

@@ -260,7 +260,7 @@ def quorum_tokens(answer: CliAnswer) -> tuple[QuorumToken, ...]:
         QuorumToken(
             user=_required_text(entry, "username", "tokens").lower(),
             service=_text(entry, "service"),
-            required=_number(entry.get("approvals-required", entry.get("minimum-token-count"))),
+            required=_number(entry.get("approvals-required")),
             approvals=_number(entry.get("number-of-approvals")),
             seconds=_number(entry.get("token-timeout-seconds")),
             coverage=_text(entry, "cluster-coverage"),

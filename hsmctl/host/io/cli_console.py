@@ -61,12 +61,13 @@ from hsmctl.host.io.host_files import (
     without_ca_file,
 )
 from hsmctl.host.io.trusted_ca import read_trusted_ca
-from hsmctl.host.rules.cli_session_commands import login_line
+from hsmctl.host.rules.cli_messages import WRONG_PASSWORD
+from hsmctl.host.rules.cli_session_commands import PartlyRefused, login_line
 from hsmctl.host.rules.client_check import CLI, CLI_FOLDER, ClientConfiguration, ConfiguredCluster
 from hsmctl.host.rules.mtls import Anchor
 from hsmctl.host.rules.quorum import QuorumToken
 from hsmctl.host.rules.user import UNACTIVATED, HsmInfo, HsmUser, Role, check_may_log_in, find
-from hsmctl.token.login import Login
+from hsmctl.token.login import Login, unknown_refusal
 from hsmctl.token.rules.replica import Replica
 
 if TYPE_CHECKING:
@@ -337,12 +338,12 @@ class CliConsole:
                 yield session
             except HsmctlError as error:
                 # `channel.refusal` is set if a single command was refused with the password that had been accepted.
-                if channel.refusal or _NOT_LOGGED_IN in str(error):
-                    self._record_late_refusal(login)
+                if channel.refusal or isinstance(error, PartlyRefused) or _NOT_LOGGED_IN in str(error):
+                    self._record_late_refusal(login, channel.refusal or error)
                 raise
             if channel.refusal:  # the caller has caught the error and carried on
                 with suppress(Denied):
-                    self._record_late_refusal(login)
+                    self._record_late_refusal(login, channel.refusal)
 
     def join(self, session: CliSession, login: Login, role: Role, factor: SigningKey | None = None) -> None:
         """Log a session of another cluster in to this one too, as replication needs; raises the errors of `login`."""
@@ -436,25 +437,18 @@ class CliConsole:
                 session.log_in(login, role, factor, joined_cluster)
                 if everywhere:
                     session.check_logged_in()
-            except (Unreachable, UsageError):
-                raise
             except HsmctlError as error:
-                why = f"{error.why}; attempts left: unknown"
-                raise PinRefused(
-                    f"user {login.user}",
-                    why,
-                    "check whether it is locked: " + Command("user list", cluster=SAME_CLUSTER),
-                ) from error
+                if isinstance(error, Unreachable | UsageError) and not WRONG_PASSWORD.search(error.why):
+                    raise
+                raise _refusal_error(login.user, error) from error
 
-    def _record_late_refusal(self, login: Login) -> None:
+    def _record_late_refusal(self, login: Login, error: HsmctlError) -> None:
         """Raise PinRefused, and keep the password from being sent again, after a login that had seemed to succeed.
 
         A login succeeds if the first HSM accepts it, and a password can be changed between two single commands.
         """
         with self._gate(Replica(name=self.host, cluster_id=self._cluster_id), login, self._login_deadline()):
-            why = "an HSM rejected the login; the password may differ between HSMs"
-            fix = "find out which password is the current one; see hsmctl help troubleshooting"
-            raise PinRefused(f"user {login.user}", why, fix)
+            raise _refusal_error(login.user, error)
 
     def _login_deadline(self) -> float:
         return self._clock.monotonic() + answer_timeout(LONG_SILENCE_SECONDS)
@@ -502,3 +496,15 @@ class CliConsole:
         if needs_cluster_id:
             return ("--cluster-id", self._cluster_id)
         return ()
+
+
+def _refusal_error(user: str, error: HsmctlError) -> PinRefused:
+    """Return the error for a login that the cluster has refused, or may have."""
+    if WRONG_PASSWORD.search(error.why):
+        fix = "check whether it is locked: " + Command("user list", cluster=SAME_CLUSTER)
+        return PinRefused(f"user {user}", f"{error.why}; attempts left: unknown", fix)
+    if isinstance(error, PartlyRefused) or _NOT_LOGGED_IN in error.why:
+        why = "an HSM rejected the login; the password may differ between HSMs"
+        fix = "find out which password is the current one; see hsmctl help troubleshooting"
+        return PinRefused(f"user {user}", why, fix)
+    return PinRefused(*unknown_refusal(user, error.why), unknown_message=error.why)

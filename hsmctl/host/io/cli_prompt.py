@@ -9,10 +9,11 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Mapping
+from contextlib import suppress
 
 from hsmctl.base.clock import Clock
 from hsmctl.base.command import SAME_CLUSTER, Command
-from hsmctl.base.errors import Conflict, Denied, Unreachable
+from hsmctl.base.errors import Conflict, Denied, HsmctlError, Unreachable
 from hsmctl.base.secret import Secret
 from hsmctl.base.settings.entries import CliMode
 from hsmctl.base.settings.hints import FILE, NAME, set_client
@@ -103,7 +104,10 @@ class CliDialog:
             printed = self._reply(command, question, replies or {}, deadline)
         if _ends_with_prompt(printed):
             printed = printed.removesuffix(_last_line(printed))
-        return answer(command, printed)
+        with suppress(HsmctlError):  # a name in the answer may contain the password, so only errors are masked
+            return answer(command, printed)
+        passwords = (reply for reply in (replies or {}).values() if isinstance(reply, Secret))
+        return answer(command, without_password(printed, *passwords))
 
     def close(self) -> None:
         """End the session, and with it the tokens that were created in it."""
@@ -120,7 +124,7 @@ class CliDialog:
         if not isinstance(reply, Secret):
             return self._read(command, deadline)
         printed = self._read(command, deadline, reply)
-        if text in printed:
+        if text.strip() in map(str.strip, printed.splitlines()):  # the prompt or an answer may merely contain it
             raise Denied(
                 command, "the terminal printed the password", "change that password, because others may have read it"
             )

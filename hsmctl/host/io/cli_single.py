@@ -18,6 +18,7 @@ from hsmctl.base.settings.entries import CliMode
 from hsmctl.host.client_host import CommandResult
 from hsmctl.host.io.cli_answers import CliAnswer, CliExchange, CliListener, answer, command_name, without_password
 from hsmctl.host.io.cli_prompt import check_program_ran
+from hsmctl.host.rules.cli_messages import WRONG_PASSWORD, is_outage
 from hsmctl.host.rules.user import Role
 from hsmctl.token.login import Login
 from hsmctl.token.rules.key_availability import KeyUnavailable
@@ -35,11 +36,9 @@ _LOGIN_TEST = "key list --filter attr.label=hsmctl-login-test"
 """The command that tests a login: admins and crypto users may run it, and it should match no key."""
 _NO_MATCH = "Key selection criteria matched"
 REFUSED_LOGIN = re.compile(
-    r"login failed|failed to log ?in|you must be logged in|authentication (?:failed|credentials)"
-    r"|(?:incorrect|invalid|wrong) (?:credentials|password)",
-    re.IGNORECASE,
+    rf"login failed|failed to log ?in|you must be logged in|{WRONG_PASSWORD.pattern}", re.IGNORECASE
 )
-"""Matches the likely messages for a wrong password, which AWS does not document."""
+"""Matches the likely messages of a command whose login has failed."""
 _DESTINATION_OPTION = "--destination-cluster-id"
 
 
@@ -166,7 +165,7 @@ class SingleCommands:
         try:
             return answer(command, masked_stdout, masked_stderr)
         except HsmctlError as error:
-            if logins and REFUSED_LOGIN.search(error.why):
+            if logins and REFUSED_LOGIN.search(error.why) and not is_outage(error.why):
                 raise _RefusedLogin(command, error.why, error.hint) from error
             raise
 

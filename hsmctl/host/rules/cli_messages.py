@@ -8,6 +8,7 @@ guide, or says who reported a message that AWS does not document.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping
 from dataclasses import dataclass
 from enum import StrEnum
@@ -361,6 +362,24 @@ _USAGE_ERRORS: Mapping[str, type[HsmctlError]] = {
 """What cloudhsm-cli prints for a command that it does not know, as an unsupported release may."""
 
 
+WRONG_PASSWORD = re.compile(
+    r"authentication (?:failed|credentials)|(?:incorrect|invalid|wrong) (?:credentials|password)", re.IGNORECASE
+)
+"""Matches the reported message for a wrong password, and its likely variants. AWS documents none."""
+_LOST_OR_BUSY = re.compile(
+    r"(?:connection|connection to provider|communication with the device) was lost|could not queue the request",
+    re.IGNORECASE,
+)
+"""Texts of the SDK that were seen through JCE; `java_messages.py` explains them. cloudhsm-cli may print them too."""
+
+
+def is_outage(text: str) -> bool:
+    """Return whether a message is known to mean a lost connection or a busy HSM, and not a wrong password."""
+    if WRONG_PASSWORD.search(text):
+        return False
+    return bool(_LOST_OR_BUSY.search(text)) or any(entry.error is Unreachable for entry in find_known_messages(text))
+
+
 def find_known_messages(text: str) -> tuple[KnownMessage, ...]:
     """Return the catalogue's entries that match a text."""
     folded = text.casefold()
@@ -374,5 +393,7 @@ def as_error(what: str, text: str) -> HsmctlError:
     if entries:
         entry = entries[0]
         return entry.error(what, f"{message}: {entry.means}", entry.next)
+    if is_outage(text):
+        return Unreachable(what, message, "try again; if it continues: " + Command("net probe", cluster=SAME_CLUSTER))
     error_type = next((error for fragment, error in _USAGE_ERRORS.items() if fragment in text), DeviceError)
     return error_type(what, message or "it failed without an error message", _READ_LOG_HINT)

@@ -10,7 +10,7 @@ from __future__ import annotations
 import re
 from collections.abc import Sequence
 
-from hsmctl.base.errors import Conflict
+from hsmctl.base.errors import Conflict, Denied
 from hsmctl.base.settings.hints import config_unset
 from hsmctl.host.rules.cli_word import cli_word
 
@@ -31,6 +31,10 @@ _FILE_OPTION = re.compile(rf"(?<= )({'|'.join(_FILE_NAMES)}) \S+")
 
 class NoSession(Conflict):
     """A command needs the interactive mode of cloudhsm-cli, and the host has none. Nothing was sent."""
+
+
+class PartlyRefused(Denied):
+    """A login has succeeded, but one of the HSMs has refused it."""
 
 
 def login_line(user: str, role: str, cluster_id: str = "", *, mfa_file: str = "") -> str:

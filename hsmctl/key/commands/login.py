@@ -22,7 +22,7 @@ from hsmctl.cli.table import Column
 from hsmctl.cli.verb import Noun, verb
 from hsmctl.cli.view import Page, View, list_view
 from hsmctl.key.refused_logins import RefusedLogins
-from hsmctl.token.login import RefusedLogin
+from hsmctl.token.login import RefusedLogin, unknown_refusal
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -43,7 +43,11 @@ def status(session: Session) -> int:
     """List the users whose login failed; hsmctl does not retry their passwords."""
     refused = session.local_state.use(RefusedLogins).list_refused(session.state_connection)
     # A refusal is outdated once another PIN of that user has been accepted or set.
-    return session.show_local(STATUS, _login_rows([login for login in refused if not login.is_outdated]))
+    current = [login for login in refused if not login.is_outdated]
+    unexplained = {login.user: login.unknown_message for login in current if login.unknown_message}
+    texts = (unknown_refusal(user, message) for user, message in unexplained.items())
+    warnings = tuple(f"{what}: {why}; " + hint for what, why, hint in texts)
+    return session.show_local(STATUS, _login_rows(current), warnings=warnings)
 
 
 @verb("reset", "hsmctl login reset", "hsmctl login reset ops_cu")

@@ -26,7 +26,7 @@ from hsmctl.lab.hsm.user import LoginResult, User, UserRole
 
 _BUSY_SECONDS = 10.0
 """How long the creation of a crypto user waits for running requests to finish."""
-LOGIN_FAILED = "Login failed: the username, the role or the password is not right"
+LOGIN_FAILED = "Login failed: Incorrect authentication credentials"
 """The message for a failed login. The wording is UNCONFIRMED: AWS documents no example."""
 
 

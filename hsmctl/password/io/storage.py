@@ -159,12 +159,18 @@ class PasswordFile:
         return self.copy(PENDING_SUFFIX)
 
     def replace(self, secret: Secret) -> None:
-        """Replace the file atomically."""
-        with file_errors(self._path, "written"):
-            write_atomically(self._path, secret.reveal().encode() + b"\n", 0o600)
+        """Replace the file atomically. A symbolic link stays, because others may read the file that it names."""
+        path = self._path
+        if not path.name.endswith(PENDING_SUFFIX):  # hsmctl made no link of that name
+            path = Path(os.path.realpath(path))
+        with file_errors(path, "written"):
+            write_atomically(path, secret.reveal().encode() + b"\n", 0o600)
 
     def replacement_warnings(self) -> tuple[str, ...]:
-        """Return no warnings, because a replaced file stays private."""
+        """Warn of hard links, which an atomic replacement cannot reach."""
+        with file_errors(self._path, "read"):
+            if self._path.exists() and self._path.stat().st_nlink > 1:
+                return (f"{self.says} has hard links, which will keep the old password",)
         return ()
 
     def discard(self) -> None:

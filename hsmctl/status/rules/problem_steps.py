@@ -36,6 +36,7 @@ from hsmctl.sync.rules.next_steps import (
 )
 from hsmctl.sync.rules.repair_list import Repair, checklist_of_steps, repair_of_finding, repair_of_hsm
 from hsmctl.sync.rules.situation import Situation
+from hsmctl.token.login import reset_command
 
 
 def add_steps(problems: Sequence[Problem], facts: Facts) -> list[Problem]:
@@ -79,6 +80,8 @@ def _with_password_step(problem: Problem, facts: Facts) -> Problem:
     if problem.cause is not Cause.LOGIN_REFUSED or finding is None or len(finding.steps) < 2:
         return problem
     first_step, *_, check = finding.steps
+    if first_step.command == reset_command(finding.listed_by):  # the password may be right
+        return problem
     stored_password = facts.refused_passwords.get(finding.listed_by)
     if stored_password and stored_password.fix.command:
         finding = replace(finding, steps=(replace(password_step(stored_password), title=first_step.title), check))

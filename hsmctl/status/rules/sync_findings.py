@@ -385,6 +385,8 @@ def judge_open_problems(facts: Facts) -> Iterator[Problem]:
             continue
         if stored.subject.topic is Topic.CLIENT and facts.is_host_gone(stored.name, problem.found_in.at):
             continue
+        if stored.subject.topic is Topic.LOGIN and stored.subject.name in facts.accepted_users:
+            continue  # no check needs this login any more, so none could close it
         finding = current_finding(problem, facts.cluster, value_or(facts.backups, ()))
         if finding and finding.troubles == (UserDefect.LOCKED,) and finding.name.lower() in facts.retired_users:
             continue

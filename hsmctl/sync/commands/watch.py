@@ -18,6 +18,7 @@ from hsmctl.base.clock import Clock
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import ExitCode, HsmctlError
 from hsmctl.base.marks import Mark
+from hsmctl.base.secret_rounds import new_round
 from hsmctl.base.text_format import instant
 from hsmctl.cli.output import Format
 from hsmctl.cli.parameters import CLUSTER_NAME, Completed, Rare, timeout_option
@@ -243,7 +244,8 @@ def repeat_check(
     while count is None or count > 0:
         began = clock.monotonic()
         try:
-            result = check()
+            with new_round():
+                result = check()
         except HsmctlError as error:
             if str(error) != last_error:
                 yield error, ()

@@ -30,7 +30,7 @@ from hsmctl.base.documents import json_document, reading_fault
 from hsmctl.base.errors import Conflict, Denied, LoginBlocked, PinRefused, Unreachable
 from hsmctl.base.private_files import private_folder, set_aside, write_private
 from hsmctl.base.text_format import instant
-from hsmctl.token.login import Login, RefusedLogin
+from hsmctl.token.login import Login, RefusedLogin, unknown_refusal
 from hsmctl.token.rules.replica import Replica
 
 VERSION = 1
@@ -95,9 +95,9 @@ class FileBreaker:
             self._raise_if_refused(attempt, login)
             try:
                 yield
-            except PinRefused:
+            except PinRefused as error:
                 login.password.was_refused = True
-                self._store_refusal(attempt, replica)
+                self._store_refusal(attempt, replica, error.unknown_message)
                 raise
             self._accepted[attempt] = self._clock.monotonic()
             self.outdate_others(cluster_or_token, login)
@@ -178,9 +178,11 @@ class FileBreaker:
 
     def _raise_if_refused(self, attempt: _LoginIdentity, login: Login) -> None:
         """Raise Denied if this PIN was refused before."""
-        for refusal in self.refused_logins():
-            if _LoginIdentity(refusal.cluster_or_token, refusal.user, refusal.fingerprint) == attempt:
+        for refusal in self._refusals_of_user(attempt.cluster_or_token, attempt.user):
+            if refusal.fingerprint == attempt.fingerprint:
                 login.password.was_refused = True
+                if message := refusal.unknown_message:
+                    raise LoginBlocked(*unknown_refusal(refusal.user, message), unknown_message=message)
                 raise LoginBlocked(
                     f"user {refusal.user}",
                     f"this PIN was rejected at {instant(refusal.at)} by {refusal.replica}; hsmctl does not retry it, "
@@ -188,7 +190,7 @@ class FileBreaker:
                     "correct the PIN, or allow a retry with " + Command("login reset", refusal.user, cluster=None),
                 )
 
-    def _store_refusal(self, attempt: _LoginIdentity, replica: Replica) -> None:
+    def _store_refusal(self, attempt: _LoginIdentity, replica: Replica, unknown_message: str) -> None:
         """Store a refusal. On a full disk it goes into the name of an empty marker file instead."""
         refusal = RefusedLogin(
             cluster_or_token=attempt.cluster_or_token,
@@ -196,6 +198,7 @@ class FileBreaker:
             fingerprint=attempt.fingerprint,
             replica=replica.name,
             at=self._clock.now(),
+            unknown_message=unknown_message,
         )
         with self._files_lock():
             try:
@@ -217,6 +220,8 @@ class FileBreaker:
         document = {"v": VERSION, "refused": rows}
         if outdated := [position for position, login in enumerate(logins) if login.is_outdated]:
             document["outdated"] = outdated  # beside the rows, in which earlier releases allow no other field
+        if any(login.unknown_message for login in logins):
+            document["messages"] = [login.unknown_message for login in logins]
         write_private(self._path, json.dumps(document, indent=1).encode())
         for marker in self._markers():
             marker.unlink()
@@ -289,12 +294,12 @@ def _parse_marker(marker: Path) -> RefusedLogin:
 def _encode_refusal(login: RefusedLogin) -> dict[str, str]:
     """Convert a refusal to its row in the file, where `cluster_or_token` is called `realm`."""
     row = {**asdict(login), "at": login.at.isoformat()}
-    del row["source"], row["is_outdated"]
+    del row["source"], row["is_outdated"], row["unknown_message"]
     return {"realm": row.pop("cluster_or_token"), **row}
 
 
-def _decode_refusal(stored: Mapping[str, Any], *, is_outdated: bool) -> RefusedLogin:
-    row = {**stored, "is_outdated": is_outdated}
+def _decode_refusal(stored: Mapping[str, Any], unknown_message: str, *, is_outdated: bool) -> RefusedLogin:
+    row = {**stored, "is_outdated": is_outdated, "unknown_message": unknown_message}
     return RefusedLogin(cluster_or_token=row.pop("realm"), at=datetime.fromisoformat(row.pop("at")), **row)
 
 
@@ -309,8 +314,10 @@ def _parse_refused(data: bytes, path: Path) -> tuple[RefusedLogin, ...]:
                 "update hsmctl",
             )
         outdated = document.get("outdated", ())
+        messages = dict(enumerate(map(str, document.get("messages", ()))))
         return tuple(
-            _decode_refusal(row, is_outdated=index in outdated) for index, row in enumerate(document["refused"])
+            _decode_refusal(row, messages.get(index, ""), is_outdated=index in outdated)
+            for index, row in enumerate(document["refused"])
         )
     except (KeyError, TypeError, ValueError) as error:
         raise Conflict(

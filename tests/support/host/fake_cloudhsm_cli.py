@@ -15,6 +15,7 @@ from itertools import pairwise
 from pathlib import Path
 
 HERE = Path(__file__).resolve().parent
+WRONG = "Login failed: Incorrect authentication credentials"
 STATE = Path(sys.argv[0]).parent / "state"
 
 
@@ -75,7 +76,7 @@ def obey(words: list[str]) -> None:
         if "unknown" in flags():
             asked("Enter signed token file path (press enter if same as the unsigned token file):", hidden=False)
         right = asked("Enter password:", hidden="echo" not in flags()) == names().get(value["--username"])
-        said({"username": value["--username"], "role": value["--role"]} if right else "Login failed", failed=not right)
+        said({"username": value["--username"], "role": value["--role"]} if right else WRONG, failed=not right)
     elif words[:2] == ["user", "create"]:
         first, second = asked("Enter password:", hidden=True), asked("Confirm password:", hidden=True)
         if "die" in flags():

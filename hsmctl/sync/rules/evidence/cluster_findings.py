@@ -47,6 +47,7 @@ from hsmctl.sync.rules.evidence.count_history import CountHistory
 from hsmctl.sync.rules.evidence.key_findings import key_findings
 from hsmctl.sync.rules.evidence.key_location import KeyLocator
 from hsmctl.sync.rules.evidence.user_findings import missed_clue, user_findings
+from hsmctl.token.login import reset_command
 
 _FEWEST_APPROVERS = 3
 """The approvers that a quorum needs: two for the smallest quorum, and one spare."""
@@ -117,7 +118,7 @@ def _login_findings(evidence: ClusterEvidence) -> Iterator[SyncFinding]:
             stored_password = evidence.stored_passwords.get(user, StoredPassword(user=user))
             repair = password_step(stored_password)
             if isinstance(error, SourceBlocked) and not (stored_password.moved_to or repair.command):
-                repair = replace(repair, says="Its source is blocked for the team: " + error.hint)
+                repair = replace(repair, says="It is blocked for the team: " + error.hint)
             elif stored_password.change is None:
                 repair = replace(repair, title="Ask the user's owner for the current password")
             steps = (
@@ -128,6 +129,11 @@ def _login_findings(evidence: ClusterEvidence) -> Iterator[SyncFinding]:
             effect = f"{finding.effect} {stored_password.history}"
             if not stored_password.moved_to:
                 effect += " If the configured one is current, it differs between HSMs; see hsmctl help troubleshooting."
+            if error.unknown_message:
+                headline = f'The login of {user} failed with "{error.unknown_message}"'
+                effect = f"{finding.effect} That may mean a wrong password, so hsmctl will not retry it."
+                retry = NextStep(StepAction.REPAIR, "If the password is right, allow a retry", "", reset_command(user))
+                steps = (retry, steps[-1])
             finding = replace(finding, headline=headline, effect=effect, steps=steps, listed_by=user)
         else:
             finding = replace(finding, steps=_hint_steps(error.hint))
