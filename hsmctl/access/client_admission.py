@@ -28,6 +28,7 @@ from hsmctl.base.settings.hints import config_unset
 from hsmctl.base.text_format import list_names
 from hsmctl.base.time_limit import end_of_limit, seconds_left
 from hsmctl.change.operations import Playbook, Runner
+from hsmctl.change.rules.impact import Impact
 from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.new_settings import NewSettings
 from hsmctl.change.rules.operation import OperationFailed, StepResults
@@ -76,9 +77,9 @@ class ClientAdmissions(Service):
         """Return the playbook that runs the steps of all client plans. The steps of admission can be repeated."""
         setup_playbook = self.use(ClientSteps).playbook()
         own_runners: dict[str, Runner] = {
-            AccessAction.ADMIT_HOST: Runner(self._admit, lambda _, __: None),
-            AccessAction.REVOKE_HOST: Runner(self._revoke, lambda _, __: None),
-            AccessAction.CONNECT_HOST: Runner(self._connect, uses=_host_uses),
+            AccessAction.ADMIT_HOST: Runner(self._admit, lambda _, __: None, impact=Impact.NONE),
+            AccessAction.REVOKE_HOST: Runner(self._revoke, lambda _, __: None, impact=Impact.REMOVES_ACCESS),
+            AccessAction.CONNECT_HOST: Runner(self._connect, uses=_host_uses, impact=Impact.NONE),
         }
         return replace(setup_playbook, runners={**setup_playbook.runners, **own_runners})
 

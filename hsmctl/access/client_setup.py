@@ -448,6 +448,7 @@ class ClientSetups(Service):
                 0, f"{state.host} serves {list_names(served_ids)} now; its applications may lose that cluster"
             )
             warnings += self._host_list_advice(state.host, cluster, served_ids)
+        steps = [replace(step, inputs={**step.inputs, "taken_from": " ".join(served_ids)}) for step in steps]
         return Plan(
             title=f"{title} for {cluster.cluster_id}",
             region=cluster.region,

@@ -12,26 +12,28 @@ run after it (user guide, configure-sdk-5; AWS does not document the order).
 from __future__ import annotations
 
 import json
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
-from itertools import pairwise
+from itertools import chain, pairwise
 
 from hsmctl.access.actions import AccessAction
 from hsmctl.access.ca_files import CaFiles
 from hsmctl.access.client_checks import FIXED_BY_ADDRESSES, ClientChecks, cluster_entries, configured_addresses
 from hsmctl.access.key_packages import KeyPackages
+from hsmctl.access.mtls_guard import MtlsGuard
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict, Partial, UsageError
 from hsmctl.base.key_recognition import holds_key
 from hsmctl.base.polling import Wait
 from hsmctl.base.text_format import list_names
 from hsmctl.change.operations import Playbook, Runner
+from hsmctl.change.rules.impact import Impact
 from hsmctl.change.rules.inputs import Inputs
-from hsmctl.change.rules.operation import StepResults
-from hsmctl.change.rules.plan import Effect, Plan, Step
+from hsmctl.change.rules.operation import Operation, StepResults
+from hsmctl.change.rules.plan import PLAN_AGAIN, Effect, Plan, Precondition, Step
 from hsmctl.change.rules.uses import Uses, absolute
 from hsmctl.connection import Service
-from hsmctl.host.rules.client_check import ClientFinding, ClientState, Component
+from hsmctl.host.rules.client_check import ClientFinding, ClientState, Component, expected_addresses
 from hsmctl.host.rules.probe import LOCAL
 from hsmctl.net.expected_clients import ExpectedClients
 
@@ -65,6 +67,8 @@ class ConfigureInputs(Inputs):
     host: str
     component: str
     options: tuple[str, ...]
+    taken_from: tuple[str, ...] | None = None
+    """The other clusters that the plan has named as losing the host; None in the plans of earlier versions."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -286,6 +290,13 @@ def writes_addresses(step: Step) -> bool:
     return step.action == AccessAction.EDIT_ADDRESSES or "-a" in NamedInputs.of(step.inputs).options
 
 
+def _with_cluster(step: Step, plan: Plan) -> Step:
+    """Add the input `follows`: the cluster whose present addresses the step uses instead of the planned ones."""
+    checks = (other for other in plan.steps if other.action == AccessAction.CHECK_CLIENT)
+    cluster_id = next((check.inputs.get("cluster", "") for check in checks), "")
+    return replace(step, inputs={**step.inputs, "follows": cluster_id})
+
+
 @dataclass(frozen=True, kw_only=True)
 class _UnreachableHostInputs(Inputs):
     """The hosts that a plan for all hosts of a cluster leaves out, because they did not answer."""
@@ -321,11 +332,30 @@ class ClientSteps(Service):
         """
         return Playbook(
             {
-                AccessAction.CONFIGURE_CLIENT: Runner(self._configure, lambda _, __: None, uses=client_uses),
-                AccessAction.EDIT_ADDRESSES: Runner(self._edit_addresses, lambda _, __: None, uses=client_uses),
-                AccessAction.INSTALL_CA: Runner(self._install_ca, lambda _, __: None, uses=client_uses),
-                AccessAction.CLOSE_FILE: Runner(self._restrict_file_mode, lambda _, __: None, uses=client_uses),
-                AccessAction.CHECK_CLIENT: Runner(self._check, uses=client_uses),
+                AccessAction.CONFIGURE_CLIENT: Runner(
+                    self._configure,
+                    lambda _, __: None,
+                    uses=client_uses,
+                    impact=Impact.REPLACES,
+                    upgrade=_with_cluster,
+                    checks=self._check_hosts_again,
+                ),
+                AccessAction.EDIT_ADDRESSES: Runner(
+                    self._edit_addresses,
+                    lambda _, __: None,
+                    uses=client_uses,
+                    impact=Impact.REPLACES,
+                    upgrade=_with_cluster,
+                ),
+                AccessAction.INSTALL_CA: Runner(
+                    self._install_ca, lambda _, __: None, uses=client_uses, impact=Impact.REPLACES
+                ),
+                AccessAction.CLOSE_FILE: Runner(
+                    self._restrict_file_mode, lambda _, __: None, uses=client_uses, impact=Impact.NONE
+                ),
+                AccessAction.CHECK_CLIENT: Runner(
+                    self._check, uses=client_uses, impact=Impact.NONE, upgrade=_with_cluster
+                ),
                 **self.use(KeyPackages).runners,
             },
             check_result=_check_no_host_left_out,
@@ -337,16 +367,70 @@ class ClientSteps(Service):
         for step in steps:
             list(runners[step.action].run(step, {}))
 
+    def _check_hosts_again(self, steps: Sequence[Step], _: Operation) -> Iterator[Precondition]:
+        """Check that the HSMs accept each new certificate, and that no host has gone to another cluster meanwhile."""
+        if not steps[0].inputs["follows"]:
+            return
+        cluster = self.account.cluster(steps[0].inputs["follows"])
+        runs = [ConfigureInputs.of(step.inputs) for step in steps]
+        for host in dict.fromkeys(run.host for run in runs):
+            host_runs = [run for run in runs if run.host == host]
+            state = self.connection.clients.inspect(host)
+            served_ids = {other.cluster_id for other in self.use(ClientChecks).other_served_clusters(cluster, state)}
+            known_ids = host_runs[0].taken_from
+            if known_ids is not None and not served_ids.issubset(known_ids):
+                why = "that is new since the plan was made, and its applications would lose that cluster"
+                raise Conflict(f"{host} serves {list_names(sorted(served_ids))}", why, PLAN_AGAIN)
+            options = dict(pair for run in host_runs for pair in pairwise(run.options))
+            certificate = options.get("--client-cert-hsm-tls-file", "")
+            if certificate or served_ids:
+                yield from self.use(MtlsGuard).check_host(cluster, state, certificate)
+
+    def _present_addresses(self, step: Step, planned: Sequence[str]) -> Sequence[str]:
+        """Return the addresses that the HSMs have now, in the IP version of the planned ones."""
+        cluster_id = step.inputs.get("follows")
+        if not cluster_id:
+            return planned
+        addresses = expected_addresses(self.account.cluster(cluster_id).hsms, planned)
+        if not addresses:
+            why = "there is no address to write"
+            raise Conflict(f"{cluster_id} has no HSM any more", why, Command("hsm add", cluster=cluster_id))
+        return addresses
+
+    def _catch_up(self, step: Step) -> CheckInputs:
+        """Return what a host must have now. If the HSMs have changed since the plan, write their addresses again."""
+        planned = CheckInputs.of(step.inputs)
+        if not planned.addresses or not planned.cluster:
+            return planned
+        present = self._present_addresses(step, planned.addresses)
+        if {*present} <= {*planned.addresses} and len(present) >= (planned.hsms or 0):
+            return planned
+        written: list[Sequence[str]] = []
+        for component in self.connection.clients.inspect(planned.host).components:
+            for entry in cluster_entries(component, planned.cluster) if component.own_tool else ():
+                written.append(self._present_addresses(step, entry.addresses))
+                if {*entry.addresses} == {*written[-1]}:
+                    continue
+                self.run(address_step(planned.host, component, planned.cluster, written[-1]))
+                if entry.client_certificate and len(cluster_entries(component)) == 1:
+                    pair = CertificatePaths(entry.client_certificate, entry.client_key)
+                    self.run(*certificate_steps(planned.host, component.name, pair))
+        return replace(planned, addresses=tuple(chain(*written)), hsms=min(map(len, written), default=None))
+
     def _configure(self, step: Step, _: StepResults) -> Wait[StepResults]:
         run = ConfigureInputs.of(step.inputs)
         yield f"running configure-{run.component} on {run.host}"
-        self.connection.clients.configure(run.host, run.component, list(run.options))
+        options = list(run.options)
+        if writes_addresses(step):
+            options[1:] = self._present_addresses(step, options[1:])
+        self.connection.clients.configure(run.host, run.component, options)
         return {}
 
     def _edit_addresses(self, step: Step, _: StepResults) -> Wait[StepResults]:
         edit = EntryInputs.of(step.inputs)
         yield f"writing {edit.path} on {edit.host}"
-        self.connection.clients.edit_addresses(edit.host, edit.path, edit.cluster, edit.addresses, edit.replaces)
+        addresses = self._present_addresses(step, edit.addresses)
+        self.connection.clients.edit_addresses(edit.host, edit.path, edit.cluster, addresses, edit.replaces)
         return {}
 
     def _restrict_file_mode(self, step: Step, _: StepResults) -> Wait[StepResults]:
@@ -375,7 +459,7 @@ class ClientSteps(Service):
         Raises Partial if a component lacks the expected addresses or certificate.
         """
         yield "checking the configuration"
-        expected = CheckInputs.of(step.inputs)
+        expected = self._catch_up(step)
         state = self.connection.clients.inspect(expected.host)
         self.use(ExpectedClients).remember(state)
         self.use(ClientChecks).remember_left_clusters(state)

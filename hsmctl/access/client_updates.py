@@ -29,9 +29,10 @@ from hsmctl.base.evidence import Failed
 from hsmctl.base.fanout import fan_out
 from hsmctl.base.polling import Wait
 from hsmctl.base.text_format import list_names
-from hsmctl.change.operation_run import Run
 from hsmctl.change.operations import Playbook, Runner
+from hsmctl.change.playbook import Run
 from hsmctl.change.rules.client_options import ALLOW_STALE
+from hsmctl.change.rules.impact import Impact
 from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.interlock import SafetyCheck
 from hsmctl.change.rules.operation import StepResults
@@ -207,7 +208,7 @@ class ClientUpdates(Service):
 
     def extend_playbook(self, playbook: Playbook) -> Playbook:
         """Return the cluster playbook, extended by the update step and by the final report on the hosts."""
-        update = Runner(self._update, lambda _, __: None, uses=_update_uses)
+        update = Runner(self._update, lambda _, __: None, uses=_update_uses, impact=Impact.REPLACES)
         runners = {**playbook.runners, AccessAction.UPDATE_CLIENTS: update}
         for action in _LAST_ACTIONS:
             runners[action] = replace(runners[action], run=partial(self._run_and_report, runners[action].run))

@@ -22,6 +22,7 @@ from hsmctl.base.fanout import fan_out
 from hsmctl.base.polling import Wait
 from hsmctl.base.text_format import list_names
 from hsmctl.change.operations import Runner
+from hsmctl.change.rules.impact import Impact
 from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.operation import StepResults
 from hsmctl.change.rules.plan import Plan, Step
@@ -70,7 +71,11 @@ class KeyPackages(Service):
     @property
     def runners(self) -> Mapping[str, Runner]:
         """The runner of the installation step, which can safely be repeated."""
-        return {AccessAction.INSTALL_PACKAGES: Runner(self._install, lambda _, __: None, uses=_install_uses)}
+        return {
+            AccessAction.INSTALL_PACKAGES: Runner(
+                self._install, lambda _, __: None, uses=_install_uses, impact=Impact.NONE
+            )
+        }
 
     def check(self, hosts: Sequence[str], seconds: float, cluster_id: str = "") -> tuple[KeyOperations, ...]:
         """Return for each host whether key operations are possible, asking all hosts in parallel.

@@ -13,7 +13,7 @@ source would be cut off.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from datetime import datetime
 from functools import partial
@@ -26,10 +26,11 @@ from hsmctl.aws.cluster import Cluster
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import Conflict, Denied, HsmctlError, Partial, Unreachable, UsageError, after_change
 from hsmctl.base.polling import Wait
-from hsmctl.change.operations import Playbook, Reader, Runner
+from hsmctl.change.operations import Playbook, Runner
+from hsmctl.change.rules.impact import Impact
 from hsmctl.change.rules.inputs import Inputs
-from hsmctl.change.rules.operation import StepResults
-from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step
+from hsmctl.change.rules.operation import Operation, StepResults
+from hsmctl.change.rules.plan import PLAN_AGAIN, Effect, Plan, Precondition, Step
 from hsmctl.change.rules.uses import Uses, absolute
 from hsmctl.cluster.certificate_notes import CertificateNotes
 from hsmctl.cluster.change_preconditions import ChangeEffects, admin_uses, host_uses
@@ -136,30 +137,54 @@ class MutualTls(AdminPlans):
         A `Runner` gets the function that performs a step. For a change it gets a second one, which tells a resumed
         operation whether the step has already happened. For enforcement that always says no, so the level is set again.
         `uses` names the hosts and files that the step needs, and `secrets` what it may prompt for.
-
-        A *reader* checks one precondition again, and is found by the precondition's `key`. `_preconditions` has the
-        readers that all changes by an admin share.
         """
         as_admin = partial(Runner, secrets=self.use(Admins).secrets)
         runners: dict[str, Runner] = {
             AccessAction.REGISTER_ANCHOR: as_admin(
-                self._register, self._find_registered, uses=_with_anchor_file(admin_uses)
+                self._register,
+                self._find_registered,
+                uses=_with_anchor_file(admin_uses),
+                impact=Impact.THROUGH_CLI | Impact.COMPLETABLE,
             ),
-            AccessAction.DEREGISTER_ANCHOR: as_admin(self._deregister, self._find_deregistered, uses=admin_uses),
-            AccessAction.CHECK_ANCHOR: Runner(self._check_coverage, uses=_with_anchor_file(host_uses)),
-            AccessAction.SET_ENFORCEMENT: as_admin(self._enforce, lambda _, __: None, uses=admin_uses),
+            AccessAction.DEREGISTER_ANCHOR: as_admin(
+                self._deregister,
+                self._find_deregistered,
+                uses=admin_uses,
+                impact=Impact.THROUGH_CLI | Impact.COMPLETABLE | Impact.REMOVES_ACCESS,
+                checks=self._check_removal_again,
+            ),
+            AccessAction.CHECK_ANCHOR: Runner(
+                self._check_coverage, uses=_with_anchor_file(host_uses), impact=Impact.NONE
+            ),
+            AccessAction.SET_ENFORCEMENT: as_admin(
+                self._enforce,
+                lambda _, __: None,
+                uses=admin_uses,
+                impact=Impact.THROUGH_CLI | Impact.REMOVES_ACCESS,
+                checks=self._check_enforcement_again,
+            ),
         }
-        return Playbook(runners, {**self._preconditions.readers, **self._enforcement_readers}, self._rechecking)
+        return Playbook(runners, dict.fromkeys(_ENFORCEMENT_CHECKS, self._recheck))
 
-    @property
-    def _enforcement_readers(self) -> Mapping[str, Reader]:
-        return dict.fromkeys(_ENFORCEMENT_CHECKS, self._recheck)
+    def _check_removal_again(self, steps: Sequence[Step], operation: Operation) -> tuple[Precondition, ...]:
+        """Check the hosts again, and that the reference still means the certificate that was confirmed."""
+        planned = ReferenceInputs.of(steps[0].inputs)
+        cluster = self.account.cluster(operation.target)
+        plan = self.plan_deregister(cluster, AdminAccess.of(steps[0].inputs), planned.reference)
+        if planned.certificate not in (None, ReferenceInputs.of(plan.steps[0].inputs).certificate):
+            why = "it was registered after the plan was made"
+            raise Conflict(f"{planned.reference} is another trust anchor now", why, PLAN_AGAIN)
+        return plan.checks
 
-    @contextmanager
-    def _rechecking(self) -> Iterator[Mapping[str, Reader]]:
-        """Provide the readers for one round of checking every precondition again."""
-        with self._preconditions.shared_readers() as readers:
-            yield {**readers, **self._enforcement_readers}
+    def _check_enforcement_again(self, steps: Sequence[Step], operation: Operation) -> Iterator[Precondition]:
+        if EnforcementInputs.of(steps[0].inputs).level is MtlsEnforcement.CLUSTER:
+            yield from self._check_nobody_cut_off(self.account.cluster(operation.target), steps[0].inputs["host"])
+
+    def _check_nobody_cut_off(self, cluster: Cluster, host: str) -> Iterator[Precondition]:
+        """Check every registered host and every other source before enforcement; `HOSTS` needs only two good hosts."""
+        if anchors := tuple(anchor.certificate for anchor in self._read_anchors(cluster, host)):
+            yield from self.use(MtlsGuard).check_policy(cluster, MtlsPolicy(anchors=anchors, is_enforced=True))
+        yield self.use(MtlsGuard).check_sources(cluster)
 
     def state(self, cluster: Cluster, host: str | None = None) -> MtlsState:
         """Read the trust anchors with coverage and expiry, and check the certificate of each client host; no login."""
@@ -206,8 +231,7 @@ class MutualTls(AdminPlans):
     def plan_deregister(self, cluster: Cluster, access: AdminAccess, reference: str) -> Plan:
         """Plan to remove a trust anchor.
 
-        If other anchors remain, `MtlsGuard` adds the preconditions that no client host's certificate depends on this
-        one. If it is the only one, `_check_last_anchor` decides.
+        No client host's certificate may depend on it. For the only anchor, such hosts are just named.
 
         Raises Conflict if there is no such anchor, or it is the only one and mTLS is enforced. Raises Unreachable if it
         is the only one, and reading whether mTLS is enforced has failed.
@@ -224,11 +248,12 @@ class MutualTls(AdminPlans):
         step = access.step(AccessAction.DEREGISTER_ANCHOR, says, Effect.DESTROY, inputs)
         step = replace(step, undone_by="mtls register")
         remaining = tuple(pem for other, pem in certificates.items() if other != reference)
-        if not remaining:
-            return self._plan(cluster, access, says, (step,), _EFFECTS, self._check_last_anchor(cluster))
-        plan = self._plan(cluster, access, says, (step,), _EFFECTS)
+        warnings = () if remaining else self._check_last_anchor(cluster)
+        plan = self._plan(cluster, access, says, (step,), _EFFECTS, warnings)
         before = MtlsPolicy(anchors=tuple(certificates.values()))
         host_checks = self.use(MtlsGuard).check_policy(cluster, MtlsPolicy(anchors=remaining), before)
+        if not remaining:
+            host_checks = tuple(map(_as_doubt, host_checks))
         return replace(plan, preconditions=(*plan.preconditions, *host_checks))
 
     def _check_last_anchor(self, cluster: Cluster) -> tuple[str, ...]:
@@ -256,17 +281,13 @@ class MutualTls(AdminPlans):
             "register another one and give the clients certificates of it, or run: " + release,
         )
 
-    def plan_enforce(
-        self, cluster: Cluster, access: AdminAccess, level: MtlsEnforcement, sources: Precondition
-    ) -> Plan:
+    def plan_enforce(self, cluster: Cluster, access: AdminAccess, level: MtlsEnforcement) -> Plan:
         """Plan to require client certificates, or to stop requiring them.
 
         Raises UsageError if the admin is not the user `admin`.
 
         Args:
             level: `CLUSTER` requires certificates, after the interlocks are checked. `NONE` stops requiring them.
-            sources: The precondition that the security group admits no source besides the registered client hosts. It
-                is used only for `CLUSTER`.
         """
         if access.admin != ADMIN_NAME:
             raise UsageError(
@@ -282,11 +303,8 @@ class MutualTls(AdminPlans):
         enforcement_checks = [self._enforcement_check(key, cluster, access) for key in _ENFORCEMENT_CHECKS]
         warnings = ("connections without a client certificate are dropped immediately",)
         plan = self._plan(cluster, access, "enforce mutual TLS", (step,), _EFFECTS, warnings)
-        host_checks: tuple[Precondition, ...] = ()
-        # `HOSTS` needs only two good hosts. `MtlsGuard` checks that no registered host at all would be cut off.
-        if anchors := tuple(anchor.certificate for anchor in self._read_anchors(cluster, access.host)):
-            host_checks = self.use(MtlsGuard).check_policy(cluster, MtlsPolicy(anchors=anchors, is_enforced=True))
-        return replace(plan, preconditions=(*plan.preconditions, *enforcement_checks, *host_checks, sources))
+        host_checks = self._check_nobody_cut_off(cluster, access.host)
+        return replace(plan, preconditions=(*plan.preconditions, *enforcement_checks, *host_checks))
 
     def _enforcement_check(self, key: str, cluster: Cluster, access: AdminAccess) -> Precondition:
         inputs = InterlockInputs(cluster_id=cluster.cluster_id, host=access.host).stored()
@@ -396,8 +414,11 @@ class MutualTls(AdminPlans):
         yield from self.use(Admins).act(
             step, QuorumTopic.CLUSTER, lambda session, approval: session.deregister_anchor(reference, approval)
         )
+        remaining: Sequence[Anchor] = ()
         with suppress(HsmctlError):  # the anchor is gone, even if the host no longer connects
-            self._read_and_note_anchors(step)
+            remaining = self._read_and_note_anchors(step)
+        if any(anchor.reference == reference for anchor in remaining):
+            raise Partial(step.says, "an HSM still has it", Command("mtls status", cluster=SAME_CLUSTER))
         return {}
 
     def _find_deregistered(self, step: Step, _: StepResults) -> StepResults | None:
@@ -434,6 +455,17 @@ class MutualTls(AdminPlans):
             anchors = console.anchors()
         self.use(CertificateNotes).note_anchors(AdminAccess.of(step.inputs).cluster_id, anchors)
         return anchors
+
+
+def _as_doubt(check: Precondition) -> Precondition:
+    """Let a check of hosts pass as unknown: AWS does not say whether they connect again when no anchor is left."""
+    if check.unknown:
+        return replace(check, holds=True)
+    why = (
+        "their open connections are dropped, and new ones may fail until the paths of the client certificate "
+        "and its key are deleted from their configuration files"
+    )
+    return replace(check, holds=True, unknown=True, why=why)
 
 
 def _certificate_checker() -> ClientCertificates:

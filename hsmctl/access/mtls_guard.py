@@ -17,7 +17,7 @@ from hsmctl.access.client_checks import BEFORE_TLS, ClientChecks
 from hsmctl.access.mtls_policy import MtlsPolicies
 from hsmctl.aws.cluster import Backup, Cluster
 from hsmctl.base.command import Blank, Command, waive
-from hsmctl.base.errors import Conflict, UsageError
+from hsmctl.base.errors import Conflict, HsmctlError, UsageError
 from hsmctl.base.evidence import Failed, Grade, Ok
 from hsmctl.base.fanout import fan_out
 from hsmctl.change.rules.plan import Plan, Precondition
@@ -25,6 +25,12 @@ from hsmctl.cluster.clusters import Clusters
 from hsmctl.connection import Service
 from hsmctl.host.rules.client_check import ClientState, certificate_command
 from hsmctl.host.rules.mtls import HostTrust, MtlsPolicy
+from hsmctl.host.rules.probe import PORTS
+from hsmctl.net.collect import NetCollector
+from hsmctl.net.endpoints import Endpoints, without_absent_hsms
+from hsmctl.net.expected_clients import ExpectedClients
+from hsmctl.net.rules.endpoint import parse_client_source
+from hsmctl.net.rules.exposure import Registered, find_exposure
 
 ALLOW_UNREACHABLE = "--allow-unreachable"
 
@@ -40,9 +46,9 @@ class MtlsGuard(Service):
         Each host is read, and its certificates are judged against the new anchors. A host that is configured only for
         other clusters passes, because the change cannot affect it.
 
-        Unless mTLS is known not to be enforced, a host in doubt, such as one that does not answer, refuses the change
-        too. `--allow-unreachable` can waive every refusal. A client in the settings on which hsmctl has no login at all
-        can never be read, so it is only named.
+        A host with a certificate uses it whether or not mTLS is enforced, and AWS drops the connections of a removed
+        anchor. A host that does not answer refuses the change too, unless mTLS is known not to be enforced; it is then
+        only named, like a client on which hsmctl has no login. `--allow-unreachable` can waive every refusal.
 
         Args:
             before: The policy before the change. If it is given, a certificate that it already rejects is no objection.
@@ -70,15 +76,51 @@ class MtlsGuard(Service):
             else:
                 trusts.append(outcome.value)
         without_login = [entry.name for entry in self.connection.context_of(cluster).clients if entry.name not in hosts]
-        # Reading the enforcement needs a login, so it is done only if the answer matters for some host.
-        if without_login or any(trust.problems or trust.unread for trust in trusts):
-            new_policy = policies.with_enforcement(cluster, new_policy)
-        checks = _connectivity_preconditions(trusts, new_policy)
-        if new_policy.is_enforced is not False:  # a host that is down now would be cut off when it returns
+        strict_policy = replace(new_policy, is_enforced=True)
+        checks = _connectivity_preconditions(trusts, strict_policy)
+        # Reading the enforcement needs a login, so it is done only if the answer matters.
+        if (
+            any(check.unknown for check in checks)
+            and policies.with_enforcement(cluster, new_policy).is_enforced is not False
+        ):
             fix = "find out why it cannot be read: " + Command("client check", cluster=cluster.cluster_id)
             checks = tuple(replace(check, holds=False, fix=fix) if check.unknown else check for check in checks)
         unreadable = [HostTrust(host=host, unread="hsmctl has no login there") for host in without_login]
-        return (*map(allow_unreachable_waiver, checks), *_connectivity_preconditions(unreadable, new_policy))
+        return (*map(allow_unreachable_waiver, checks), *_connectivity_preconditions(unreadable, strict_policy))
+
+    def check_sources(self, cluster: Cluster) -> Precondition:
+        """Check that the network lets only registered clients reach the HSMs; any other may lack a certificate."""
+        check = Precondition(
+            what="only registered clients can reach the HSMs",
+            problem="hosts other than the registered clients may reach the HSMs",
+            holds=False,
+            grade=Grade.INFERRED,
+            fix="list the sources ("
+            + Command("net exposure", cluster=cluster.cluster_id)
+            + ") and register them as clients, or "
+            + waive("--allow-sources", "add"),
+            waiver="--allow-sources",
+        )
+        try:
+            sources = self._other_sources(cluster)
+        except HsmctlError as error:
+            return replace(check, unknown=True, why=str(error))
+        return replace(check, holds=not sources, why=", ".join(sources))
+
+    def _other_sources(self, cluster: Cluster) -> list[str]:
+        """Return the unregistered sources that reach the HSMs, and what could not be checked."""
+        entries = self.use(ExpectedClients).entries(cluster)
+        clients = tuple(parse_client_source(entry.source, entry.name) for entry in entries if entry.source)
+        families = dict.fromkeys(family for client in clients for family in client.families or (4,))
+        ends = Endpoints(cluster=without_absent_hsms(cluster), clients=clients, families=tuple(families) or (4,))
+        snapshot = self.use(NetCollector).collect_exposure(ends).snapshot
+        exposure = find_exposure(
+            snapshot, Registered(clients=clients, hsms=ends.hsms), tuple(PORTS), members_known=True
+        )
+        gaps = [gap.sentence.removesuffix(".") for gap in exposure.gaps]
+        if len(gaps) > 1:
+            gaps = [gaps[0], f"and {len(gaps) - 1} more could not be checked"]
+        return [*(access.source.name for access in exposure.opened), *gaps]
 
     def check_host(self, cluster: Cluster, state: ClientState, new_path: str = "") -> tuple[Precondition, ...]:
         """Check a host that joins a cluster, or that gets the certificate at `new_path` on the host.

@@ -27,7 +27,7 @@ passwords, so that none is tried twice. A `Wait[T]` is a generator that yields p
 from __future__ import annotations
 
 import logging
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING
@@ -43,9 +43,10 @@ from hsmctl.base.secret import Secret, is_stored
 from hsmctl.base.settings.hints import PASSWORD_SOURCE
 from hsmctl.base.text_format import list_names
 from hsmctl.change.operations import Runner
+from hsmctl.change.rules.impact import REPAIR, Impact
 from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.operation import Operation, StepResults, StepState
-from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step
+from hsmctl.change.rules.plan import PLAN_AGAIN, Effect, Plan, Precondition, Step
 from hsmctl.change.rules.step_secret import StepSecret
 from hsmctl.change.rules.uses import Uses
 from hsmctl.cluster.change_preconditions import admin_uses
@@ -221,13 +222,19 @@ class PasswordChanges(Service):
         """
         return {
             AccessAction.CHECK_PASSWORD: Runner(
-                self._check_differs, uses=setting_uses, secrets=self.use(Admins).secrets
+                self._check_differs, uses=setting_uses, secrets=self.use(Admins).secrets, impact=Impact.NONE
             ),
-            AccessAction.KEEP_PASSWORD: Runner(self._copy_old_password, uses=setting_uses),
-            AccessAction.STAGE_PASSWORD: Runner(self._save_pending_password, uses=setting_uses),
+            AccessAction.KEEP_PASSWORD: Runner(self._copy_old_password, uses=setting_uses, impact=Impact.NONE),
+            AccessAction.STAGE_PASSWORD: Runner(self._save_pending_password, uses=setting_uses, impact=Impact.NONE),
             # Only a login shows whether the new password is set; setting it again is harmless.
             AccessAction.CHANGE_PASSWORD: Runner(
-                self._change, _always_repeat, retry=self._resume_change, uses=setting_uses, secrets=self.secrets
+                self._change,
+                _always_repeat,
+                retry=self._resume_change,
+                uses=setting_uses,
+                secrets=self.secrets,
+                impact=Impact.THROUGH_CLI | Impact.REPLACES,
+                checks=self.check_again,
             ),
             AccessAction.PROMOTE_PASSWORD: Runner(
                 self._promote,
@@ -235,8 +242,26 @@ class PasswordChanges(Service):
                 retry=self._resume_promotion,
                 uses=setting_uses,
                 upgrade=_with_copy_suffix,
+                impact=Impact.NONE,
             ),
         }
+
+    def check_again(self, steps: Sequence[Step], operation: Operation) -> Iterator[Precondition]:
+        """Check again that nobody else reads the password to be replaced, or that the one to be set again is current.
+
+        Once the HSMs may have the password, nothing must keep the change from being finished.
+        """
+        if operation.changed:
+            return
+        cluster = self.account.cluster(operation.target)
+        user = RoleInputs.of(steps[0].inputs)
+        if user.rotate:
+            yield self.use(PasswordPlaces).sole_use(cluster, user.name, user.sink)
+        elif any(REPAIR in check.inputs for check in operation.plan.preconditions):
+            plan = self.add_stored_password_check(operation.plan, cluster, user.name)
+            if plan.confirmed_by and not operation.plan.confirmed_by:
+                why = "it is no longer certain that it is the current one"
+                raise Conflict(f"the stored password of {user.name} was not set", why, PLAN_AGAIN)
 
     def secrets(self, step: Step, operation: Operation) -> Iterator[StepSecret]:
         """Yield the secrets that a password-setting step may prompt for: the admin's and the new password."""

@@ -23,9 +23,10 @@ from hsmctl.aws.cluster import Cluster
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.polling import Wait
 from hsmctl.change.operations import Playbook, Runner
+from hsmctl.change.rules.impact import Impact
 from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.operation import Operation, StepResults
-from hsmctl.change.rules.plan import Effect, Plan, Step
+from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step
 from hsmctl.change.rules.step_secret import StepSecret
 from hsmctl.cluster.approvals import registration_results
 from hsmctl.cluster.change_preconditions import ChangeEffects, admin_uses
@@ -90,7 +91,7 @@ class Quorums(AdminPlans):
     noun = "quorum"
 
     def playbook(self) -> Playbook:
-        """Return the runners for the steps of quorum plans, and the functions that recheck preconditions.
+        """Return the runners for the steps of quorum plans.
 
         A runner's first function performs the step. Its second is asked after an interruption: it returns the step's
         results if the step has happened, or None to run it again. `uses` and `secrets` name the files, hosts and
@@ -100,16 +101,29 @@ class Quorums(AdminPlans):
         admin_secrets = self.use(Admins).secrets
         runners: dict[str, Runner] = {
             AccessAction.REGISTER_APPROVER: Runner(
-                self._register, lambda _, __: None, uses=admin_uses, secrets=self._registration_secrets
+                self._register,
+                lambda _, __: None,
+                uses=admin_uses,
+                secrets=self._registration_secrets,
+                impact=Impact.THROUGH_CLI,
             ),
             AccessAction.SET_QUORUM: Runner(
-                self._set_value, self._find_value_set, uses=admin_uses, secrets=admin_secrets
+                self._set_value,
+                self._find_value_set,
+                uses=admin_uses,
+                secrets=admin_secrets,
+                impact=Impact.THROUGH_CLI | Impact.COMPLETABLE | Impact.REPLACES,
+                checks=self._check_value_again,
             ),
             AccessAction.DELETE_TOKENS: Runner(
-                self._delete_tokens, lambda _, __: None, uses=admin_uses, secrets=admin_secrets
+                self._delete_tokens,
+                lambda _, __: None,
+                uses=admin_uses,
+                secrets=admin_secrets,
+                impact=Impact.THROUGH_CLI,
             ),
         }
-        return Playbook(runners, self._preconditions.readers, self._preconditions.shared_readers)
+        return Playbook(runners)
 
     def state(self, cluster: Cluster, host: str | None = None) -> QuorumState:
         """Read quorum values, approvers and open tokens, without a login.
@@ -201,6 +215,11 @@ class Quorums(AdminPlans):
         approver = ApproverInputs.of(step.inputs)
         yield self.use(Admins).key_secret(approver.key)
         yield from self.use(Admins).secrets(step, operation, approver.role)
+
+    def _check_value_again(self, steps: Sequence[Step], operation: Operation) -> tuple[Precondition, ...]:
+        inputs = QuorumValueInputs.of(steps[0].inputs)
+        cluster = self.account.cluster(operation.target)
+        return self.plan_set(cluster, AdminAccess.of(steps[0].inputs), inputs.service, inputs.value).checks
 
     def _set_value(self, step: Step, _: StepResults) -> Wait[StepResults]:
         inputs = QuorumValueInputs.of(step.inputs)

@@ -33,8 +33,9 @@ from hsmctl.base.polling import Wait
 from hsmctl.base.secret import Prompt, PromptKind
 from hsmctl.base.text_format import shell_word
 from hsmctl.change.operations import Playbook, Runner
+from hsmctl.change.rules.impact import Impact
 from hsmctl.change.rules.operation import Operation, StepResults
-from hsmctl.change.rules.plan import Effect, Plan, Step
+from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step
 from hsmctl.change.rules.step_secret import StepSecret
 from hsmctl.cluster.change_preconditions import ChangeEffects, admin_uses, host_uses
 from hsmctl.host.approval import AdminAccess
@@ -107,22 +108,35 @@ class UserAccounts(AdminPlans):
         password_changes = self.use(PasswordChanges)
         runners: dict[str, Runner] = {
             AccessAction.CREATE_USER: Runner(
-                self._create, self._find_creation, uses=setting_uses, secrets=self._creation_secrets
+                self._create,
+                self._find_creation,
+                uses=setting_uses,
+                secrets=self._creation_secrets,
+                impact=Impact.THROUGH_CLI,
+                checks=self._check_creation_again,
             ),
             AccessAction.DELETE_USER: Runner(
-                self._delete, self._find_deletion, uses=admin_uses, secrets=self.use(Admins).secrets
+                self._delete,
+                self._find_deletion,
+                uses=admin_uses,
+                secrets=self.use(Admins).secrets,
+                impact=Impact.THROUGH_CLI | Impact.COMPLETABLE | Impact.FINAL | Impact.REMOVES_ACCESS,
+                checks=self._check_deletion_again,
             ),
             **password_changes.runners(),
             **self.use(UserSigningKeys).runners(),
             AccessAction.REMOVE_MFA: Runner(
-                self._remove_mfa, self._find_mfa_removal, uses=setting_uses, secrets=password_changes.secrets
+                self._remove_mfa,
+                self._find_mfa_removal,
+                uses=setting_uses,
+                secrets=password_changes.secrets,
+                impact=Impact.THROUGH_CLI,
+                checks=password_changes.check_again,
             ),
-            AccessAction.CHECK_USER: Runner(self._check_coverage, uses=host_uses),
+            AccessAction.CHECK_USER: Runner(self._check_coverage, uses=host_uses, impact=Impact.NONE),
         }
         return Playbook(
             runners,
-            self._preconditions.readers,
-            self._preconditions.shared_readers,
             starting=self._read_admin_password_first,
             risk=_deletion_risk,
             check_result=_check_deleted,
@@ -312,6 +326,21 @@ class UserAccounts(AdminPlans):
 
     def _require_user(self, cluster: Cluster, access: AdminAccess, name: str) -> HsmUser:
         return find(self.list(cluster, access.host).users, name)
+
+    def _check_creation_again(self, steps: Sequence[Step], operation: Operation) -> tuple[Precondition, ...]:
+        """Refuse a new user whom somebody else has created meanwhile."""
+        inputs = CreationInputs.of(steps[0].inputs)
+        if not inputs.current and not operation.changed and self._read_step_user(steps[0]):
+            why = "it was created after the plan was made"
+            raise Conflict(f"user {inputs.name} exists", why, Command("user list", cluster=SAME_CLUSTER))
+        return ()
+
+    def _check_deletion_again(self, steps: Sequence[Step], operation: Operation) -> tuple[Precondition, ...]:
+        """Check again that the user owns no keys. A repair deletes only the wrong role, so it may own some."""
+        if operation.changed or not CoverageInputs.of(operation.plan.steps[-1].inputs).gone:
+            return ()
+        name = DeletionInputs.of(steps[0].inputs).name
+        return self.plan_delete(self.account.cluster(operation.target), AdminAccess.of(steps[0].inputs), name).checks
 
     def _repair_plan(
         self, cluster: Cluster, access: AdminAccess, title: str, steps: tuple[Step, ...], effects: ChangeEffects

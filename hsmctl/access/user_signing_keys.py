@@ -32,6 +32,7 @@ from hsmctl.base.errors import Conflict, Denied, UsageError
 from hsmctl.base.polling import Wait
 from hsmctl.base.secret import Prompt, PromptKind, Secret
 from hsmctl.change.operations import Runner
+from hsmctl.change.rules.impact import Impact
 from hsmctl.change.rules.new_settings import NewSettings
 from hsmctl.change.rules.operation import Operation, StepResults
 from hsmctl.change.rules.plan import Effect, Step
@@ -63,10 +64,18 @@ class UserSigningKeys(Service):
         """
         return {
             AccessAction.ENROL_MFA: Runner(
-                self._enrol, self._find_enrolment, uses=setting_uses, secrets=self._enrolment_secrets
+                self._enrol,
+                self._find_enrolment,
+                uses=setting_uses,
+                secrets=self._enrolment_secrets,
+                impact=Impact.THROUGH_CLI,
             ),
             AccessAction.RENEW_REGISTRATION: Runner(
-                self._renew_registration, lambda _, __: None, uses=setting_uses, secrets=self._user_secrets
+                self._renew_registration,
+                lambda _, __: None,
+                uses=setting_uses,
+                secrets=self._user_secrets,
+                impact=Impact.THROUGH_CLI,
             ),
         }
 

@@ -27,7 +27,7 @@ from hsmctl.base.command import Command
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.fanout import run_within
 from hsmctl.base.time_limit import deadline_for_extras
-from hsmctl.change.operation_run import Playbook
+from hsmctl.change.playbook import Playbook
 from hsmctl.change.rules.interlock import SafetyCheck
 from hsmctl.change.rules.operation import Operation, StepRecord, StepResults, StepState
 from hsmctl.cluster.rules.actions import ClusterAction

@@ -130,19 +130,24 @@ def next_command(session: Session, plan: Plan, step_results: Mapping[str, str]) 
 def playbook_of(connection: Connection, noun: str) -> Playbook:
     """Return the playbook that runs the steps of a noun's plans; raise Conflict for an unknown noun.
 
-    Three things are added to every playbook: the step that saves settings; the `surroundings`, by which a resumed
-    operation notices that a host, token or setting has come to mean something else; and a new check of stored problems
-    afterwards.
+    Every playbook gains the step that saves settings, the readers of the guards, a new check of stored problems
+    afterwards, and the `surroundings`, by which a resumed operation notices that a name now means something else.
     """
     if noun not in _PLAYBOOKS:
         raise Conflict(f"an operation of {noun}", "this version of hsmctl cannot resume it", "use the newer hsmctl")
     module, name = _PLAYBOOKS[noun]
     from hsmctl.change.saving import saving_playbook
+    from hsmctl.cluster.guards import Guards
 
     playbook = saving_playbook(
         connection.use(getattr(import_module(module), name)).playbook(), connection.use_new_settings
     )
-    return replace(playbook, surroundings=connection.surroundings, afterwards=partial(_recheck, connection))
+    return replace(
+        playbook,
+        shared_readers=connection.use(Guards).open_readers,
+        surroundings=connection.surroundings,
+        afterwards=partial(_recheck, connection),
+    )
 
 
 def _recheck(connection: Connection, plan: Plan) -> None:

@@ -3,8 +3,7 @@
 `Operations` takes the lock and calls `OperationRun.events`. This module knows no concrete step: each area supplies a
 `Playbook`, with a `Runner` for each kind of step and a *reader* that checks each kind of precondition again.
 
-Preconditions are checked before every step, and the step is written to the journal before it starts. Steps that only
-wait change nothing, so the plan's own preconditions are not checked before them.
+`OperationChecks` says which checks are due before a step. The step is written to the journal before it starts.
 
 A finished step is never repeated. A step that was started but has no result is *uncertain*. For example, CreateHsm was
 sent and the connection broke: on resuming, the runner's `look` first searches for the new HSM, so that no second one is
@@ -15,9 +14,9 @@ attempt.
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Generator, Iterable, Iterator, Mapping
-from contextlib import AbstractContextManager, nullcontext
-from dataclasses import dataclass, field, replace
+from collections.abc import Callable, Generator, Iterator
+from contextlib import closing
+from dataclasses import dataclass, field
 from datetime import datetime, timedelta
 
 from hsmctl.aws.account import Account
@@ -26,22 +25,23 @@ from hsmctl.aws.errors import CloudHsmRefusal
 from hsmctl.base.clock import Clock
 from hsmctl.base.command import Blank, Command
 from hsmctl.base.errors import Conflict, Denied, DeviceError, HsmctlError, Unreachable, UsageError
-from hsmctl.change.rules.event import Event, OperationFinished, OperationStarted, StepDone, StepProgress, StepStarted
+from hsmctl.change.playbook import Playbook, Runner
+from hsmctl.change.rules.event import (
+    AfterPause,
+    Event,
+    OperationFinished,
+    OperationStarted,
+    StepDone,
+    StepProgress,
+    StepStarted,
+)
 from hsmctl.change.rules.operation import Operation, OperationFailed, StepRecord, StepResults, StepState
-from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step
+from hsmctl.change.rules.plan import Effect, Precondition, Step
 from hsmctl.change.rules.precondition import WAITS_FOR
-from hsmctl.change.rules.step_secret import StepSecret
-from hsmctl.change.rules.uses import Uses
+from hsmctl.change.safety import OperationChecks, with_resuming_advice
 from hsmctl.change.storage import Journal
-from hsmctl.change.surroundings import NameMeanings
 
 _logger = logging.getLogger(__name__)
-
-Run = Callable[[Step, StepResults], Generator[str, None, StepResults]]
-"""Runs one step: yields progress texts and returns results for later steps."""
-
-Reader = Callable[[Precondition, StepResults], Precondition]
-"""Checks a precondition again and returns it with the new result."""
 
 _PAUSE_SECONDS = 5.0
 _CHECKS_VALID = timedelta(minutes=5)
@@ -55,111 +55,6 @@ _CERTAIN_FAILURES = (Conflict, Denied, DeviceError, UsageError)
 """After these errors an attempt certainly changed nothing; after any other error that is unknown."""
 
 
-@dataclass(frozen=True, slots=True)
-class Runner:
-    """The functions that perform one kind of step, such as creating an HSM. Only `run` is required.
-
-    Most of them get the step and the results of the earlier steps.
-    """
-
-    run: Run
-    look: Callable[[Step, StepResults], StepResults | None] | None = None
-    """Finds out whether an uncertain step has happened: returns its results, or None if it has not. The results that it
-    gets include those of `before`. Without `look`, an uncertain change cannot be resumed."""
-    before: Callable[[Step, StepResults], StepResults] | None = None
-    """Returns values to store when the step starts, such as the existing ids, so that `look` can decide later."""
-    retry: Run | None = None
-    """Runs instead of `run` if an earlier attempt may have changed something."""
-    late: float = 0.0
-    """For how many seconds an unanswered request can still take effect; `look` is repeated for this long."""
-    fresh_checks: bool = False
-    """Whether the step is stopped if its checks have become too old, for example because the machine slept. The age is
-    tested at each progress text, so `run` must yield one right before its change, and none after."""
-    uses: Callable[[Step, StepResults], Uses] = lambda _, __: Uses()
-    """Names the files, client hosts, tokens and settings that the step still needs."""
-    secrets: Callable[[Step, Operation], Iterable[StepSecret]] = lambda _, __: ()
-    """Names what the step may prompt for, so that the terminal UI can ask before the operation starts."""
-    upgrade: Callable[[Step, Plan], Step] = lambda step, _: step
-    """Fills in, from the rest of the plan, what a step lacks because an earlier version stored it."""
-
-
-@dataclass(frozen=True, slots=True)
-class Playbook:
-    """All that is needed to run the plans of one command noun, such as `cluster` or `key`."""
-
-    runners: Mapping[str, Runner]
-    """The runners by `Step.action`."""
-    readers: Mapping[str, Reader] = field(default_factory=dict)
-    """The functions that check preconditions again, by `Precondition.key`."""
-    looking: Callable[[], AbstractContextManager[Mapping[str, Reader]]] | None = None
-    """Opens readers that share their connections for one round of checks; if None, `readers` are used."""
-    surroundings: NameMeanings = field(default_factory=NameMeanings)
-    """What the names of hosts, tokens and settings refer to in this process; `app/plans.py` sets it."""
-    starting: Callable[[Plan], Plan] = lambda plan: plan
-    """Gives the steps what was typed when the plan was confirmed, such as the reason for waiving a check.
-
-    It is called before anything is recorded, and raises an error to refuse the start.
-    """
-    resuming: Callable[[Operation], None] = lambda _: None
-    """Checks again what the plan found out once, before an operation is resumed; raises an error to refuse that."""
-    risk: Callable[[Operation], str] = lambda _: ""
-    """A sentence about a danger that lasts while the operation stays where it is; empty if there is none."""
-    afterwards: Callable[[Plan], None] = lambda _: None
-    """Called when an operation has finished, and raises nothing; `app/plans.py` sets it."""
-    check_result: Callable[[Plan, StepResults], None] = lambda _, __: None
-    """Raises Partial if a finished operation has not achieved all that was asked; there is nothing to resume then."""
-
-    def with_required_check(
-        self, action: str, key: str, reader: Reader, add_check: Callable[[Step, Plan], Step]
-    ) -> Playbook:
-        """Return a playbook in which no step of `action` runs without the check `key`, whoever planned it.
-
-        Args:
-            reader: Repeats that check before the step.
-            add_check: Returns the step with the check added; it is called for a step that lacks it.
-        """
-        runner = self.runners[action]
-
-        def upgrade(step: Step, plan: Plan) -> Step:
-            step = runner.upgrade(step, plan)
-            if any(precondition.key == key for precondition in step.preconditions):
-                return step
-            return add_check(step, plan)
-
-        runners = {**self.runners, action: replace(runner, upgrade=upgrade)}
-        return replace(self, runners=runners, readers={**self.readers, key: reader})
-
-    def uses(self, operation: Operation) -> list[Uses]:
-        """Return the files, hosts, tokens and settings that each unfinished step uses."""
-        steps = (record.step for record in operation.left if record.step.action in self.runners)
-        return [self.runners[step.action].uses(step, operation.found) for step in steps]
-
-    def prepare_resume(self, operation: Operation) -> Operation:
-        """Return the operation with its steps upgraded, after checking that it may be resumed in this process.
-
-        Raises Conflict if a remaining step would use other files, hosts or tokens than were planned.
-        """
-        upgraded = self.upgrade_steps(operation)
-        self.surroundings.check(upgraded, self.uses(upgraded))
-        return upgraded
-
-    def upgrade_steps(self, operation: Operation) -> Operation:
-        """Return the operation with each step completed by its runner's `upgrade`."""
-        records = []
-        for record in operation.steps:
-            runner = self.runners.get(record.step.action)
-            if runner is not None:
-                record = replace(record, step=runner.upgrade(record.step, operation.plan))
-            records.append(record)
-        return replace(operation, steps=tuple(records))
-
-    def open_readers(self) -> AbstractContextManager[Mapping[str, Reader]]:
-        """Return a context manager that yields the readers for one round of checks."""
-        if self.looking:
-            return self.looking()
-        return nullcontext(self.readers)
-
-
 @dataclass(frozen=True, slots=True, kw_only=True)
 class OperationRun:
     """One operation while it runs."""
@@ -171,6 +66,9 @@ class OperationRun:
     account: Account
     confirm_lock: Callable[[], None]
     """Raises an error unless this process still holds the lock on the target."""
+    checks: OperationChecks
+    _done: dict[int, StepResults] = field(default_factory=dict)
+    """The results of the steps that this run has finished, by their numbers."""
 
     def events(self) -> Iterator[Event]:
         """Run the unfinished steps, and yield events about their progress. Nothing runs unless they are consumed.
@@ -184,9 +82,14 @@ class OperationRun:
         for record in operation.left:
             step_results = yield from self._run_step(record, results)
             results.update(step_results)
+            self._done[record.number] = step_results
+            self.checks.read_back(record.number, results)
+            if record.step.effect is Effect.WAIT:
+                self.checks.note_pause()
         self._record("operation-finished", found=results)
         self.playbook.afterwards(operation.plan)
         self.playbook.check_result(operation.plan, results)
+        self.checks.check_complete()
         yield OperationFinished(operation.operation_id, results)
 
     def _run_step(self, record: StepRecord, results: StepResults) -> Generator[Event, None, StepResults]:
@@ -257,7 +160,8 @@ class OperationRun:
         if runner.retry and record.changed:
             run = runner.retry
         try:
-            return (yield from self._relay_progress(record.number, record.step, run(record.step, results), expires))
+            with closing(run(record.step, results)) as progress:
+                return (yield from self._relay_progress(record, results, progress, expires))
         except HsmctlError as error:
             is_cut_off = isinstance(error, DeviceError) and error.is_cut_off
             certain = isinstance(error, _CERTAIN_FAILURES) and not is_cut_off and not record.changed
@@ -315,10 +219,20 @@ class OperationRun:
     def _prepare(
         self, record: StepRecord, runner: Runner, results: StepResults, check_times: dict[int, datetime]
     ) -> StepResults:
-        """Check the preconditions again, refuse the step if one is not met, and return what to store at its start.
+        """Refuse the step if a check fails, and return what to store at its start."""
+        try:
+            self._check(record, results, check_times)
+            if runner.before:
+                return runner.before(record.step, results)
+        except HsmctlError as error:
+            # Unlike "step-failed", this record means that the step was refused before it started.
+            self._record("step-hindered", number=record.number, error=str(error))
+            self._close_if_unchanged()
+            raise
+        return {}
 
-        Only a precondition with a `key` has a reader and is checked again. A check that is younger than
-        `_CHECKS_REPEATED` is skipped.
+    def _check(self, record: StepRecord, results: StepResults, check_times: dict[int, datetime]) -> None:
+        """Make the checks that are due before a step, except those that are younger than `_CHECKS_REPEATED`.
 
         The readers of one round share what they read, so a check may rest on data from the start of the round, and its
         age counts from there. Its own duration does not count: listing thousands of keys takes longer than a check is
@@ -328,52 +242,28 @@ class OperationRun:
             check_times: The time from which each precondition's age counts, by its position in the list; it is updated
                 here.
         """
-        step = record.step
         began = self.clock.now()
-        preconditions = step.preconditions
-        if step.effect is not Effect.WAIT:
-            preconditions = (*self.operation.plan.preconditions, *preconditions)
-        try:
-            self._check_state(step, results.get("cluster_id"))
-            with self.playbook.open_readers() as readers:
-                for position, precondition in enumerate(preconditions):
-                    is_recent = position in check_times and began - check_times[position] < _CHECKS_REPEATED
-                    if precondition.key and not is_recent:
-                        started = self.clock.monotonic()  # it stands still while this machine sleeps
-                        self._enforce_repeated_check(precondition, readers[precondition.key](precondition, results))
-                        check_times[position] = began + timedelta(seconds=self.clock.monotonic() - started)
-            if runner.before:
-                return runner.before(step, results)
-        except HsmctlError as error:
-            # Unlike "step-failed", this record means that the step was refused before it started.
-            self._record("step-hindered", number=record.number, error=str(error))
-            self._close_if_unchanged()
-            raise
-        return {}
+        self._check_state(record.step, results.get("cluster_id"))
+        with self.playbook.open_readers() as readers:
+            for position, planned in enumerate(self.checks.due(record)):
+                if position in check_times and began - check_times[position] < _CHECKS_REPEATED:
+                    continue
+                started = self.clock.monotonic()  # it stands still while this machine sleeps
+                self._enforce(self.checks.read(planned, readers, results))
+                check_times[position] = began + timedelta(seconds=self.clock.monotonic() - started)
+        if self.checks.is_outdated(record.step):
+            for check in self.checks.plan_again(self.operation.with_done(self._done)):
+                self._enforce(check)
 
-    def _enforce_repeated_check(self, planned: Precondition, repeated: Precondition) -> None:
-        """Raise Conflict if a repeated check has failed. Warn if it is incomplete now, but was not when planned.
-
-        A precondition is `met` if it holds or was waived, and `unknown` if it could be checked only in part or not at
-        all.
-
-        Its `waiver` is the option that overrides it, such as --allow-outage, which its advice may name. `operation
-        resume` takes no such option. So if the operation has changed something and therefore stays open, the advice
-        also says how to end it. It does not say to repeat the command, which for a replacement would buy a second HSM.
-
-        Args:
-            planned: The precondition with its result when the plan was made.
-            repeated: The same precondition with its present result.
-        """
-        if not repeated.met and repeated.waiver and self._has_changed_something():
-            operation_id = self.operation.operation_id
-            abandon = Command("operation abandon", operation_id, cluster=None, options={"--reason": Blank("TEXT")})
-            scope = f"; {repeated.waiver} covers only what a plan has found, so to use it, "
-            fix = repeated.fix + scope + "end this operation and see what it has left: " + abandon
-            repeated = replace(repeated, fix=fix)
-        repeated.check()
-        if repeated.unknown and not planned.unknown:
-            _logger.warning("could not check again that %s: %s", planned.what, repeated.why)
+    def _enforce(self, check: Precondition) -> None:
+        """Raise Conflict if a repeated check has failed. Warn if it is incomplete now, but was not in the plan."""
+        if not check.met and self._has_changed_something():
+            check = with_resuming_advice(check, self.operation.operation_id)
+        check.check()
+        if check.unknown:
+            incomplete = {planned.key or planned.what for planned in self.operation.plan.checks if planned.unknown}
+            if (check.key or check.what) not in incomplete:
+                _logger.warning("could not check again that %s: %s", check.what, check.why)
 
     def _close_if_unchanged(self) -> None:
         """Close an operation that failed before it changed anything, because there is nothing to resume."""
@@ -385,19 +275,23 @@ class OperationRun:
         return operations_by_id[self.operation.operation_id].changed
 
     def _relay_progress(
-        self, number: int, step: Step, run: Generator[str, None, StepResults], expires: datetime | None
+        self, record: StepRecord, results: StepResults, run: Generator[str, None, StepResults], expires: datetime | None
     ) -> Generator[Event, None, StepResults]:
         """Yield the progress texts of a running step as events, and return its results.
 
         Raises Unreachable if the step reports progress after `expires`, when its checks are too old.
         """
+        step = record.step
         began = self.clock.now()
         while True:
             try:
                 text = next(run)
             except StopIteration as end:
                 return dict(end.value or {})
-            yield StepProgress(number, text, self.clock.now() - began, step.usual)
+            yield StepProgress(record.number, text, self.clock.now() - began, step.usual)
+            if isinstance(text, AfterPause):
+                self.checks.note_pause()
+                self._check(record, results, {})
             if expires and self.clock.now() > expires:
                 why = "the safety checks are out of date, for example because this machine slept"
                 raise Unreachable(

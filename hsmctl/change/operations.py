@@ -11,8 +11,9 @@ half-finished change.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
+from datetime import datetime, timedelta
 
 from hsmctl.aws.account import Account
 from hsmctl.aws.session import Caller
@@ -21,13 +22,17 @@ from hsmctl.base.command import Blank, Command
 from hsmctl.base.errors import Conflict, Denied, UsageError
 from hsmctl.base.text_format import list_numbers, shell_word
 from hsmctl.change.operation_run import OperationRun
-from hsmctl.change.operation_run import Playbook as Playbook
-from hsmctl.change.operation_run import Reader as Reader
-from hsmctl.change.operation_run import Runner as Runner
+from hsmctl.change.playbook import Playbook as Playbook
+from hsmctl.change.playbook import Reader as Reader
+from hsmctl.change.playbook import Runner as Runner
 from hsmctl.change.rules.event import Event
 from hsmctl.change.rules.operation import Operation, OperationState, new_operation, operations
 from hsmctl.change.rules.plan import CONFIRMATION_LIFE, Plan, Precondition
+from hsmctl.change.safety import OperationChecks, guarded_plan
 from hsmctl.change.storage import Journal, Locks, lock_account
+
+_PLAN_FRESH = timedelta(minutes=1)
+"""The age from which a plan's checks are repeated although nobody was asked, as after the machine slept."""
 
 
 def _new_id() -> str:
@@ -49,40 +54,63 @@ class Operations:
     guard: Callable[[], str | None]
     """Raises Denied if the context refuses changes; returns the --break-glass reason, for the journal."""
 
-    def apply(self, plan: Plan, playbook: Playbook) -> Iterator[Event]:
+    def apply(self, plan: Plan, playbook: Playbook, *, unattended_since: datetime | None = None) -> Iterator[Event]:
         """Start the plan as an operation and run it; yields events.
 
-        Nothing is recorded until all checks have passed. `playbook.starting` gives the steps what was typed when the
-        plan was confirmed, such as the reason for a waiver, and may refuse the start. Open operations are looked for
-        while the lock is held, so that no other process can start one in between. `upgrade_steps` fills in what a step
-        lacks if an earlier version planned it.
+        Nothing is recorded until all checks have passed. Open operations are looked for while the lock is held, so that
+        no other process can start one in between.
 
         Raises Conflict if the plan is too old, a precondition is not met, another operation on the same target is open,
         or another process is changing the target.
 
         Raises Denied if the context refuses changes, or the caller's account is not the plan's.
+
+        Args:
+            unattended_since: When the planning began, if nobody was asked since. The planner's checks are then not
+                repeated at the start, unless another operation has run meanwhile.
         """
         break_glass = self.guard()
         # A change must not rely on cached responses of AWS.
         self.account.forget_answers()
         self._check_plan_age(plan)
         check_preconditions(plan)
+        reasons = {check.waiver: check.waived for check in plan.preconditions if check.waived}
+        plan = replace(plan, steps=tuple(playbook.with_reasons(step, reasons) for step in plan.steps))
         plan = playbook.starting(plan)
         caller = self._verify_caller(plan)
         with self.locks.hold(plan.target, lock_account(plan)):
             self.check_free(plan)
+            has_paused = unattended_since is None or self._is_overtaken(plan, unattended_since)
             operation = new_operation(self.new_id(), plan)
             # Store what each host, token and setting that the steps name refers to now, to compare when resuming.
             plan = replace(plan, meanings=playbook.surroundings.meanings(plan, playbook.uses(operation)))
             self._record(operation, "operation-started", caller=caller.arn, break_glass=break_glass, plan=plan)
-            yield from self._new_run(playbook.upgrade_steps(operation), playbook).events()
+            yield from self._new_run(playbook.upgrade_steps(operation), playbook, has_paused=has_paused).events()
 
-    def resume(self, operation_id: str, playbook: Playbook, *, confirmed: bool) -> Iterator[Event]:
+    def review(self, operation: Operation, playbook: Playbook) -> Plan:
+        """Return the plan of an open operation with the results that its checks have now.
+
+        Raises Conflict or Denied if it cannot be resumed with this account, region, files, hosts or tokens.
+        """
+        self.account.forget_answers()
+        self._verify_caller(operation.plan)
+        self._check_region(operation.plan)
+        operation = playbook.prepare_resume(operation)
+        return OperationChecks(operation, playbook, has_paused=True).present_plan(operation)
+
+    def resume(
+        self,
+        operation_id: str,
+        playbook: Playbook,
+        *,
+        confirmed: bool,
+        reviewed: Sequence[Precondition] = (),
+        reasons: Mapping[str, str] | None = None,
+    ) -> Iterator[Event]:
         """Continue an open operation at its first unfinished step; yields events.
 
         The operation is read again once the lock is held, because another process may have finished it meanwhile.
         `prepare_resume` checks that the names in the remaining steps still mean the same files, hosts and tokens.
-        `playbook.resuming` checks again what was found out only once, during planning.
 
         Raises Conflict if it is not open, a precondition is not met, it is unknown whether a step happened, or a step
         would use other files, hosts or tokens than were planned.
@@ -93,6 +121,8 @@ class Operations:
 
         Args:
             confirmed: Whether the operator has confirmed the operation again.
+            reviewed: The checks that the operator was shown. Those that were waived stay so.
+            reasons: The operator's reasons by option, also for checks that only the steps can make.
         """
         break_glass = self.guard()
         self.account.forget_answers()
@@ -104,9 +134,18 @@ class Operations:
             if operation.destructive and not confirmed:
                 hint = f"--confirm {shell_word(operation.confirmation)}"
                 raise UsageError(operation_id, "an unfinished step is destructive and must be confirmed again", hint)
-            playbook.resuming(operation)
-            self._record(operation, "operation-resumed", caller=caller.arn, break_glass=break_glass)
-            yield from self._new_run(playbook.upgrade_steps(self.find_open(operation_id)), playbook).events()
+            overridden = [check for check in reviewed if check.waived]
+            reasons = {check.waiver: check.waived for check in overridden} | dict(reasons or {})
+            self._record(
+                operation,
+                "operation-resumed",
+                caller=caller.arn,
+                break_glass=break_glass,
+                overridden=overridden,
+                reasons=reasons,
+            )
+            operation = replace(operation, overridden=(*operation.overridden, *overridden))
+            yield from self._new_run(_with_reasons(operation, playbook, reasons), playbook, has_paused=True).events()
 
     def abandon(self, operation_id: str, reason: str) -> Operation:
         """Close an open operation without undoing anything.
@@ -183,12 +222,13 @@ class Operations:
             and (operation.target, operation.plan.account) == (plan.target, plan.account)
         )
 
-    def with_preconditions(self, plan: Plan) -> Plan:
-        """Return the plan with a failed precondition for each open operation on its target.
+    def with_preconditions(self, plan: Plan, playbook: Playbook) -> Plan:
+        """Return the plan with the guards of its steps, and a failed check for each open operation on its target.
 
         If the journal is damaged, a warning is added, because such an operation may be missing. `without_unsafe_advice`
         withholds any advice to make the change by hand while another check refuses the change.
         """
+        plan = guarded_plan(plan, playbook)
         preconditions = (*map(self._blocking_precondition, self.open_on(plan)), *plan.preconditions)
         warnings = (*plan.warnings, *self.damage_warnings())
         return replace(plan, preconditions=preconditions, warnings=warnings).without_unsafe_advice()
@@ -251,15 +291,22 @@ class Operations:
             fix=fix,
         )
 
-    def _new_run(self, operation: Operation, playbook: Playbook) -> OperationRun:
+    def _new_run(self, operation: Operation, playbook: Playbook, *, has_paused: bool) -> OperationRun:
         return OperationRun(
             operation=operation,
             playbook=playbook,
             clock=self.clock,
             journal=self.journal,
             account=self.account,
+            checks=OperationChecks(operation, playbook, has_paused=has_paused),
             confirm_lock=lambda: self.locks.confirm(operation.plan.target),
         )
+
+    def _is_overtaken(self, plan: Plan, since: datetime) -> bool:
+        """Return whether a plan has aged, or another operation has run since its planning began."""
+        if self.clock.now() - plan.made_at > _PLAN_FRESH:
+            return True
+        return any((operation.updated_at or since) > since for operation in self.current())
 
     def _check_plan_age(self, plan: Plan) -> None:
         if self.clock.now() - plan.made_at > CONFIRMATION_LIFE:
@@ -289,6 +336,14 @@ class Operations:
 
     def _record(self, operation: Operation, kind: str, **fields: object) -> None:
         self.journal.append(kind, {"operation": operation.operation_id, **fields})
+
+
+def _with_reasons(operation: Operation, playbook: Playbook, reasons: Mapping[str, str]) -> Operation:
+    """Return the operation with the operator's reasons in the steps and checks that ask for them."""
+    steps = tuple(playbook.with_reasons(record.step, reasons) for record in operation.steps)
+    steps = replace(operation.plan, steps=steps).with_waivers(reasons).steps
+    records = (replace(record, step=step) for record, step in zip(operation.steps, steps, strict=True))
+    return replace(operation, steps=tuple(records))
 
 
 def _resume_or_abandon(operation: Operation) -> str:

@@ -26,7 +26,8 @@ from hsmctl.base.settings.hints import ClusterSection
 from hsmctl.base.settings.keys import parse_key
 from hsmctl.base.settings.loader import LAB, config_path, config_text, context_from
 from hsmctl.base.settings.typed import typed_value
-from hsmctl.change.operation_run import Playbook, Runner
+from hsmctl.change.playbook import Playbook, Runner
+from hsmctl.change.rules.impact import Impact
 from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.new_settings import SAVE_SETTINGS, NewSettings
 from hsmctl.change.rules.operation import StepResults
@@ -136,7 +137,11 @@ def saving_playbook(playbook: Playbook, use: Callable[[NewSettings], None]) -> P
             what = f"the change is done, but hsmctl could not {plan.settings.action}"
             raise Partial(what, results[_NOT_SAVED], plan.settings.command)
 
-    return replace(playbook, runners={**playbook.runners, SAVE_SETTINGS: Runner(save)}, check_result=check_result)
+    return replace(
+        playbook,
+        runners={**playbook.runners, SAVE_SETTINGS: Runner(save, impact=Impact.NONE)},
+        check_result=check_result,
+    )
 
 
 def has_saved(step: Step, results: StepResults) -> bool:

@@ -26,7 +26,7 @@ from hsmctl.base.errors import Denied, ExitCode, HsmctlError, UsageError
 from hsmctl.base.text_format import clip_long_words, elapsed_text, shell_word
 from hsmctl.change.rules.client_options import ALLOW_STALE, ClientOptions
 from hsmctl.change.rules.event import Event, OperationFinished, OperationStarted, StepDone, StepProgress, StepStarted
-from hsmctl.change.rules.interlock import SafetyCheck
+from hsmctl.change.rules.interlock import DISCONNECTED_WAIVER, SafetyCheck
 from hsmctl.change.rules.operation import OperationState
 from hsmctl.change.rules.plan import Plan, confirmation_reason, confirms
 from hsmctl.change.rules.plan_rows import plan_rows
@@ -70,6 +70,8 @@ class ChangeOptions:
     """Whether to write the settings that the plan needs to the configuration file."""
     clients: ClientOptions | None = None
     """The options for updating client hosts; None unless the command adds or deletes HSMs."""
+    allow_disconnected: str = ""
+    """The reason for changing only the HSMs that the client host is connected to."""
 
 
 def changes(function: Callable[..., int]) -> Callable[..., int]:
@@ -131,6 +133,17 @@ def saves_settings(function: Callable[..., int]) -> Callable[..., int]:
     return call
 
 
+def completable(function: Callable[..., int]) -> Callable[..., int]:
+    """Add the override for an outage to a command that can be repeated to finish its work; use it below `@changes`."""
+
+    @functools.wraps(function)
+    def call(*values: object, options: ChangeOptions, allow_disconnected: str, **named: object) -> int:
+        return function(*values, options=replace(options, allow_disconnected=allow_disconnected), **named)
+
+    click.option(DISCONNECTED_WAIVER, metavar="REASON", default="", help=OVERRIDES[DISCONNECTED_WAIVER])(call)
+    return call
+
+
 def run_change(
     session: Session,
     options: ChangeOptions,
@@ -162,6 +175,7 @@ def run_change(
     """
     begin_change(session, options, reads_ahead=reads_ahead)
     connection = session.connection
+    began = connection.clock.now()
     plan = make()
     if session.hand_over is not None:
         session.hand_over(plan)
@@ -170,27 +184,42 @@ def run_change(
     plan = session.with_warnings(connection, plan)
     if options.clients is not None:
         plan = session.with_clients(connection, plan, options.clients)
-    plan = _add_settings_step_or_advice(session, options, connection.operations.with_preconditions(plan))
+    playbook = session.playbook(connection, plan.noun)
+    plan = connection.operations.with_preconditions(plan, playbook)
+    plan = plan.with_waivers({DISCONNECTED_WAIVER: options.allow_disconnected})
+    plan = _add_settings_step_or_advice(session, options, plan)
     if options.dry_run:
         code = ExitCode.CONFLICT if plan.unmet else ExitCode.OK
         return session.show(plan_view(plan, session.out.runnable), plan_document(plan), region=plan.region, code=code)
     displayed_plan = plan if session.out.format is Format.WIDE else summarize_plan(plan)
     _say_plan(session, displayed_plan)
     from hsmctl.change.operations import check_preconditions
+    from hsmctl.change.safety import one_way_steps
 
     check_preconditions(displayed_plan)
+    why = ""
     if plan.destructive:
         why = confirmation_reason(plan.steps)
-        confirm(clip_long_words(plan.title), plan.confirmation, options.confirm, why, plan.confirming_ids)
-    # A plan that can be undone is confirmed too if it sets `confirmed_by`, the name to type.
     elif plan.confirmed_by:
-        confirm(clip_long_words(plan.title), plan.confirmation, options.confirm, "it changes the cluster")
-    events = connection.operations.apply(plan, session.playbook(connection, plan.noun))
+        why = "it changes the cluster"
+    elif one_way_steps(plan.steps, playbook) and can_ask(options):
+        why = "it cannot be undone"
+    if why:
+        confirm(clip_long_words(plan.title), plan.confirmation, options.confirm, why, plan.confirming_ids)
+    was_asked = why and options.confirm is None
+    # A new playbook, because key counts must be newer than it.
+    playbook = session.playbook(connection, plan.noun)
+    events = connection.operations.apply(plan, playbook, unattended_since=None if was_asked else began)
     if finish is not None:
         return finish(plan, events)
     finished = run_with_progress(session, events)
     warnings = settle_settings(session, plan, save=False)
     return session.show(CHANGE, change_result(session, finished, plan), region=plan.region, warnings=warnings)
+
+
+def can_ask(options: ChangeOptions) -> bool:
+    """Return whether a person is there to answer, who has not confirmed the change already."""
+    return options.confirm is None and sys.stdin.isatty() and sys.stderr.isatty()
 
 
 def _say_plan(session: Session, plan: Plan) -> None:
@@ -452,7 +481,7 @@ OPTIONS: Mapping[str, tuple[SafetyCheck, ...]] = {
     "--allow-no-backup": (SafetyCheck.RESTORABLE,),
 }
 """The safety checks that each option overrides; each check has the same option as its `waiver`."""
-_OPTION_HELP: Mapping[str, str] = {
+OVERRIDES: Mapping[str, str] = {
     "--allow-outage": "Allow fewer than two HSMs.",
     "--allow-single-az": "Allow all HSMs in one Availability Zone.",
     "--allow-unequal": "Allow although the HSMs hold different or unknown numbers of keys.",
@@ -462,7 +491,15 @@ _OPTION_HELP: Mapping[str, str] = {
     "--allow-degraded": "Allow although an HSM is degraded or unhealthy.",
     "--allow-old-backup": "Allow without a recent READY backup.",
     "--allow-no-backup": "Allow although no READY backup remains.",
+    DISCONNECTED_WAIVER: "Change only the HSMs that the client host reaches; repeat the command later.",
+    "--allow-sources": "Allow although unregistered hosts may reach the HSMs.",
+    "--allow-failure": "Allow although KMS will probably fail to connect.",
+    "--allow-recent-use": "Allow although the KMS key was used recently.",
+    "--switch-client": "Take the client host from another cluster.",
+    "--allow-last-unwrapper": "Allow although no other key can unwrap.",
+    "--now": "Delete a key that has not been disabled for long enough.",
 }
+"""Every option that overrides a check of a plan, with its help text."""
 
 
 def override_options(*options: str) -> Callable[[Callable[..., int]], Callable[..., int]]:
@@ -478,7 +515,7 @@ def override_options(*options: str) -> Callable[[Callable[..., int]], Callable[.
             return function(*values, waivers=waivers, **named)
 
         for option in reversed(options):
-            click.option(option, metavar="REASON", help=_OPTION_HELP[option])(call)
+            click.option(option, metavar="REASON", help=OVERRIDES[option])(call)
         return call
 
     return declare

@@ -201,8 +201,16 @@ def short_plan_lines(plan: Plan, names: ClusterNames, left_out: Sequence[Precond
         left_out: Failed checks that the caller reports itself.
     """
     document = folded_document(plan)
-    checks = fold_checks(plan)
     yield from _title_lines(document, names)
+    yield from short_check_lines(plan, left_out)
+    if document.ready:
+        yield from map(_step_line, document.steps)
+    yield from _closing_lines(document)
+
+
+def short_check_lines(plan: Plan, left_out: Sequence[Precondition] = ()) -> Iterator[str]:
+    """Yield those lines of `short_plan_lines` that are about the checks."""
+    checks = fold_checks(plan)
     for check in checks.for_decision:
         if (check.what, check.why) not in [(other.what, other.why) for other in left_out]:
             yield from _precondition_lines(_precondition_row(check), wide=False)
@@ -214,9 +222,6 @@ def short_plan_lines(plan: Plan, names: ClusterNames, left_out: Sequence[Precond
     yield from (f"  {Mark.UNREADABLE.glyph} {limit}" for limit in checks.limits)
     for check in checks.partial:
         yield from _precondition_lines(_precondition_row(check), wide=False)
-    if document.ready:
-        yield from map(_step_line, document.steps)
-    yield from _closing_lines(document)
 
 
 def _title_lines(plan: PlanShown, names: ClusterNames) -> Iterator[str]:

@@ -25,6 +25,7 @@ from typing import TYPE_CHECKING
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command, OptionAdvice
 from hsmctl.base.errors import Conflict, Denied, HsmctlError, Unreachable
 from hsmctl.base.text_format import pluralize
+from hsmctl.change.rules.event import AfterPause
 from hsmctl.change.storage import Journal
 from hsmctl.cluster.io.approval_bundle import FileBundles
 from hsmctl.connection import Service
@@ -138,7 +139,9 @@ class Approvals(Service):
             yield f"{pluralize(needed, 'approver')} must sign: " + command
             signed = yield from self._wait_for_signatures(request.path, bundle)
             if len(signed.signers) >= needed:
-                return signed.token
+                yield AfterPause("approved; repeating the safety checks")
+                if self.clock.now() < bundle.expires_at:
+                    return signed.token
             yield f"the quorum token expired with {len(signed.signers)} of {needed} signatures; sign the new one"
             if request.key_reference:
                 self.clock.sleep(_MARGIN.total_seconds())  # a key's token cannot be deleted, so it must expire

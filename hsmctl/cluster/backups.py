@@ -18,7 +18,8 @@ from hsmctl.base.command import SAME_CLUSTER, AwsCommand, Blank, Command
 from hsmctl.base.errors import Conflict, HsmctlError, UsageError
 from hsmctl.base.polling import Wait, poll_until
 from hsmctl.change.operations import Playbook, Runner
-from hsmctl.change.rules.operation import StepResults
+from hsmctl.change.rules.impact import Impact
+from hsmctl.change.rules.operation import Operation, OperationFailed, StepResults
 from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step
 from hsmctl.cluster.io.backups import AwsBackups
 from hsmctl.cluster.parked import ParkedClusters
@@ -72,10 +73,14 @@ class _RetentionInputs(BackupInputs):
 
 @dataclass(frozen=True, kw_only=True)
 class _BackupSharingInputs(BackupInputs):
-    """The step inputs for sharing a backup; `accounts` replaces the previous list, and may be empty."""
+    """The step inputs for sharing a backup."""
 
     arn: str
     accounts: tuple[str, ...]
+    """The accounts that would have it afterwards, as the plan saw them. Earlier versions stored only these."""
+    add: tuple[str, ...] | None = None
+    remove: tuple[str, ...] | None = None
+    """The accounts that lose it; if empty, all do except `accounts`."""
 
 
 class Backups(Service):
@@ -234,7 +239,8 @@ class Backups(Service):
             warnings = tuple(self._sharing_warnings(backup))
         says = f"{verb} {backup.backup_id} {how_long}"
         step = _step(BackupAction.RETAIN_BACKUP, says, backup, "cloudhsm:ModifyBackupAttributes")
-        step = replace(step, inputs=_RetentionInputs(backup=backup.backup_id, for_ever=str(for_ever).lower()).stored())
+        retention = _RetentionInputs(backup=backup.backup_id, for_ever=str(for_ever).lower())
+        step = replace(step, inputs={**step.inputs, **retention.stored()})
         return self._plan(f"{verb} {backup.backup_id}", backup, (step,), warnings=warnings)
 
     def plan_share(self, backup: Backup, accounts: Sequence[str]) -> Plan:
@@ -255,7 +261,7 @@ class Backups(Service):
             "to make it appear in the other accounts' lists, run: "
             + AwsCommand("ram promote-resource-share-created-from-policy --resource-share-arn ARN"),
         )
-        return self._sharing_plan(f"share {backup.backup_id}", backup, all_accounts, warnings)
+        return self._sharing_plan(f"share {backup.backup_id}", backup, all_accounts, warnings, add=tuple(accounts))
 
     def plan_unshare(self, backup: Backup, accounts: Sequence[str]) -> Plan:
         """Stop sharing the backup with these accounts, or with all if none is given.
@@ -281,7 +287,7 @@ class Backups(Service):
         if remaining:
             check_can_be_rewritten(backup, policy)
         warnings = ("clusters already restored from it are not affected",)
-        return self._sharing_plan(f"unshare {backup.backup_id}", backup, remaining, warnings)
+        return self._sharing_plan(f"unshare {backup.backup_id}", backup, remaining, warnings, remove=tuple(accounts))
 
     def playbook(self) -> Playbook:
         """Return the runners for the steps of backup plans, and the function that rechecks a deletion.
@@ -292,14 +298,35 @@ class Backups(Service):
         """
         runners: dict[str, Runner] = {
             BackupAction.COPY_BACKUP: Runner(
-                self._copy, self._find_copy, self._record_existing_copies, late=self.connection.grace_time
+                self._copy,
+                self._find_copy,
+                self._record_existing_copies,
+                late=self.connection.grace_time,
+                impact=Impact.NONE,
+                checks=self._check_still_ready,
             ),
-            BackupAction.WAIT_COPY: Runner(self._wait_copy),
-            BackupAction.DELETE_BACKUP: Runner(self._delete, self._find_deletion),
-            BackupAction.RESTORE_BACKUP: Runner(self._restore, self._find_restoration),
-            # This step sets a value, so it can be repeated without checking whether it has happened.
-            BackupAction.RETAIN_BACKUP: Runner(self._retain, lambda *_: None),
-            BackupAction.SHARE_BACKUP: Runner(self._share, self._find_policy_deletion),
+            BackupAction.WAIT_COPY: Runner(self._wait_copy, impact=Impact.NONE),
+            BackupAction.DELETE_BACKUP: Runner(
+                self._delete,
+                self._find_deletion,
+                impact=Impact.FINAL | Impact.DELETES,
+                checks=self._check_still_ready,
+                upgrade=self._with_cluster,
+            ),
+            BackupAction.RESTORE_BACKUP: Runner(
+                self._restore, self._find_restoration, impact=Impact.NONE, checks=self._check_still_pending
+            ),
+            # These steps set a value, so they can be repeated without checking whether they have happened.
+            BackupAction.RETAIN_BACKUP: Runner(
+                self._retain, lambda *_: None, impact=_retention_impact, upgrade=self._with_cluster
+            ),
+            BackupAction.SHARE_BACKUP: Runner(
+                self._share,
+                lambda *_: None,
+                impact=Impact.REPLACES,
+                checks=self._check_still_ready,
+                upgrade=_with_request,
+            ),
         }
         return Playbook(runners, {CAN_BE_DELETED: self._recheck_deletable})
 
@@ -362,7 +389,7 @@ class Backups(Service):
     def _find_deletion(self, step: Step, _: StepResults) -> StepResults | None:
         """Return empty results if the backup is deleted or pending deletion, and None if it is not."""
         deleted_states = (BackupState.PENDING_DELETION, BackupState.DELETED)
-        backup = self.show(BackupInputs.of(step.inputs).backup)
+        backup = self._step_backup(step)
         if backup.state in deleted_states:
             return {}
         return None
@@ -374,7 +401,7 @@ class Backups(Service):
 
     def _find_restoration(self, step: Step, _: StepResults) -> StepResults | None:
         """Return empty results if the backup is READY again, and None if it is not."""
-        backup = self.show(BackupInputs.of(step.inputs).backup)
+        backup = self._step_backup(step)
         if backup.state is BackupState.READY:
             return {}
         return None
@@ -386,21 +413,33 @@ class Backups(Service):
         return {}
 
     def _share(self, step: Step, _: StepResults) -> Wait[StepResults]:
+        """Add or remove the step's accounts in the policy that the backup has now."""
         sharing = _BackupSharingInputs.of(step.inputs)
-        if sharing.accounts:
+        policy = self.use(AwsBackups).policy(sharing.arn)
+        accounts = sorted(_accounts_after(sharing, {*shared_with(policy)}))
+        if accounts:
+            check_can_be_rewritten(self.show(sharing.backup), policy)
             yield "calling PutResourcePolicy"
-            self.use(AwsBackups).share(sharing.arn, sharing_policy(sharing.arn, sharing.accounts))
-        else:
+            self.use(AwsBackups).share(sharing.arn, sharing_policy(sharing.arn, accounts))
+        elif shared_with(policy):
             yield "calling DeleteResourcePolicy"
             self.use(AwsBackups).share(sharing.arn, None)
         return {}
 
-    def _find_policy_deletion(self, step: Step, _: StepResults) -> StepResults | None:
-        """Report the step as done if the policy was to be deleted and is gone. Setting one can be repeated."""
-        sharing = _BackupSharingInputs.of(step.inputs)
-        if sharing.accounts or self.use(AwsBackups).policy(sharing.arn):
-            return None
-        return {}
+    def _step_backup(self, step: Step) -> Backup:
+        return self.show(BackupInputs.of(step.inputs).backup)
+
+    def _check_still_ready(self, steps: Sequence[Step], _: Operation) -> tuple[Precondition, ...]:
+        return (is_ready(self._step_backup(steps[0])),)
+
+    def _check_still_pending(self, steps: Sequence[Step], _: Operation) -> tuple[Precondition, ...]:
+        return self.plan_restore(self._step_backup(steps[0])).checks
+
+    def _with_cluster(self, step: Step, _: Plan) -> Step:
+        """Add the backup's cluster, whose hold protects it, to a step of an earlier version."""
+        if "cluster_id" in step.inputs:
+            return step
+        return replace(step, inputs={**step.inputs, **_backup_inputs(self._step_backup(step))})
 
     def _recheck_deletable(self, precondition: Precondition, _: StepResults) -> Precondition:
         return self._check_deletable(self.show(BackupInputs.of(precondition.inputs).backup))
@@ -420,14 +459,18 @@ class Backups(Service):
         backups = self.plane.backups(backup.cluster_id)
         return can_be_deleted(backup, backups, cluster, self.drills(), self.plane.region)
 
-    def _sharing_plan(self, title: str, backup: Backup, accounts: Sequence[str], warnings: tuple[str, ...]) -> Plan:
+    def _sharing_plan(
+        self, title: str, backup: Backup, accounts: Sequence[str], warnings: tuple[str, ...], **request: tuple[str, ...]
+    ) -> Plan:
         says = "stop sharing it"
         if accounts:
             says = f"share it with {', '.join(accounts)}"
         step = _step(BackupAction.SHARE_BACKUP, says, backup, "cloudhsm:PutResourcePolicy")
         step = replace(
             step,
-            inputs=_BackupSharingInputs(backup=backup.backup_id, arn=backup.arn, accounts=tuple(accounts)).stored(),
+            inputs=_BackupSharingInputs(
+                backup=backup.backup_id, arn=backup.arn, accounts=tuple(accounts), **request
+            ).stored(),
         )
         return self._plan(title, backup, (step,), is_ready(backup), warnings=warnings)
 
@@ -444,6 +487,43 @@ class Backups(Service):
         )
 
 
+def _backup_inputs(backup: Backup) -> dict[str, str]:
+    cluster_id = backup.cluster_id or backup.source_cluster or ""
+    return {**BackupInputs(backup=backup.backup_id).stored(), "cluster_id": cluster_id}
+
+
+def _retention_impact(step: Step) -> Impact:
+    if _RetentionInputs.of(step.inputs).for_ever == "true":
+        return Impact.NONE
+    return Impact.DELETES
+
+
+def _with_request(step: Step, plan: Plan) -> Step:
+    """Mark an earlier version's step that stops sharing; only its title tells it from one that shares."""
+    if plan.title.startswith("unshare"):
+        return replace(step, inputs={"remove": "", **step.inputs})
+    return step
+
+
+def _accounts_after(sharing: _BackupSharingInputs, current: set[str]) -> set[str]:
+    """Return the accounts that have a backup after a step.
+
+    Raises OperationFailed if an earlier version's step would add several, because one may have been removed since.
+    """
+    if sharing.add is not None:
+        return current | {*sharing.add}
+    if sharing.remove:
+        return current - {*sharing.remove}
+    if sharing.remove is not None:
+        return current & {*sharing.accounts}
+    added = {*sharing.accounts} - current
+    if len(added) > 1:
+        why = f"it was not recorded which of {', '.join(sorted(added))} you asked for"
+        again = Command("backup share", sharing.backup, cluster=None, options={"--with": Blank("ACCOUNT")})
+        raise OperationFailed(f"{sharing.backup} was not shared", why, again)
+    return current | added
+
+
 def _is_ready_copy(copy: Backup | None) -> bool:
     return copy is not None and copy.state is BackupState.READY
 
@@ -455,5 +535,5 @@ def _copy_progress(copy: Backup | None) -> str:
 
 
 def _step(action: str, says: str, backup: Backup, permission: str, effect: Effect = Effect.CHANGE) -> Step:
-    inputs = BackupInputs(backup=backup.backup_id).stored()
+    inputs = _backup_inputs(backup)
     return Step(action=action, says=says, effect=effect, inputs=inputs, permissions=(permission,))

@@ -4,8 +4,9 @@ The plans in `access/` describe their change in `ChangeEffects` and get the matc
 `ChangePreconditions`. Each precondition has a key, by which its *reader* is found: the function that checks it again
 before a step runs. The `…_uses` functions name the hosts, files and settings that such a step needs.
 
-A client host reads and changes only the HSMs that it is connected to. So it must be connected to every ACTIVE HSM, and
-its configuration must name exactly the HSMs that AWS lists. No HSM may be in the process of being added or removed: a
+A client host reads and changes only the HSMs that it is connected to. The engine adds the guard for that,
+which is read here. For users and policies the host's
+configuration must name exactly the HSMs that AWS lists. No HSM may be in the process of being added or removed: a
 new HSM gets its users from an earlier snapshot and would permanently miss the change (reported in
 RadiumGu/pix-proxy-samples).
 """
@@ -18,11 +19,13 @@ from dataclasses import asdict, dataclass, replace
 from typing import TYPE_CHECKING
 
 from hsmctl.aws.cluster import Cluster
-from hsmctl.base.command import SAME_CLUSTER, Blank, Command, OptionAdvice
-from hsmctl.base.errors import Conflict, Denied, HsmctlError
+from hsmctl.base.command import SAME_CLUSTER, Blank, Command, OptionAdvice, waive
+from hsmctl.base.errors import Conflict, Denied, HsmctlError, Unreachable
 from hsmctl.base.text_format import pluralize
 from hsmctl.change.operations import Reader
+from hsmctl.change.rules.impact import IF_READABLE
 from hsmctl.change.rules.inputs import Inputs
+from hsmctl.change.rules.interlock import SafetyCheck
 from hsmctl.change.rules.operation import StepResults
 from hsmctl.change.rules.plan import Precondition, Step
 from hsmctl.change.rules.precondition import ONLY_FOR_HSMCTL
@@ -46,7 +49,6 @@ from hsmctl.state.rules.observation import Subject, Topic
 if TYPE_CHECKING:
     from hsmctl.host.io.cli_console import CliConsole
 
-CONNECTED = "every-hsm-connected"
 CONFIGURED = "addresses-configured"
 NONE_MOVING = "nobody-moves"
 CHANGEABLE = "user-touchable"
@@ -143,16 +145,6 @@ class ChangePreconditions(Service):
         base = Precondition(what="", holds=False, inputs=inputs.stored())
         return tuple(self._evaluate(replace(base, key=key), console) for key in self._needed_keys(effects))
 
-    @property
-    def readers(self) -> Mapping[str, Reader]:
-        """The functions that check a precondition again, by its key; each call opens its own console."""
-
-        def read_alone(precondition: Precondition, results: StepResults) -> Precondition:
-            with self.shared_readers() as readers:
-                return readers[precondition.key](precondition, results)
-
-        return dict.fromkeys((*_READERS, CHANGEABLE), read_alone)
-
     @contextmanager
     def shared_readers(self) -> Iterator[Mapping[str, Reader]]:
         """Yield readers, by precondition key, that share one cloudhsm-cli console for each client host."""
@@ -162,15 +154,20 @@ class ChangePreconditions(Service):
             def recheck(precondition: Precondition, _: StepResults) -> Precondition:
                 inputs = _PreconditionInputs.of(precondition.inputs)
                 target = inputs.cluster_id, inputs.host
-                if target not in consoles:
-                    consoles[target] = stack.enter_context(self.connection.console.open(*target))
+                try:
+                    if target not in consoles:
+                        consoles[target] = stack.enter_context(self.connection.console.open(*target))
+                except (Conflict, Denied, Unreachable) as error:
+                    if IF_READABLE not in precondition.inputs:
+                        raise
+                    return replace(precondition, holds=True, unknown=True, why=str(error))
                 return self._evaluate(precondition, consoles[target])
 
             yield dict.fromkeys((*_READERS, CHANGEABLE), recheck)
 
     def _needed_keys(self, effects: ChangeEffects) -> Iterator[str]:
         """Yield the keys of the preconditions that a change needs."""
-        yield from (CONNECTED, CONFIGURED, NONE_MOVING)
+        yield from (CONFIGURED, NONE_MOVING)
         if effects.user:
             yield CHANGEABLE
         if effects.loses:
@@ -182,7 +179,7 @@ class ChangePreconditions(Service):
         """Evaluate the precondition that has this key, and return it with the result filled in."""
         if precondition.key == CHANGEABLE:
             return self._check_user_changeable(precondition)
-        cluster = self.account.cluster(_PreconditionInputs.of(precondition.inputs).cluster_id)
+        cluster = self.account.find_in_any_region(_PreconditionInputs.of(precondition.inputs).cluster_id)
         if precondition.key == CONFIGURED:
             self._store_address_problems(cluster, console)
         return _READERS[precondition.key](precondition, cluster, console)
@@ -288,20 +285,19 @@ def _check_connected(precondition: Precondition, cluster: Cluster, console: CliC
         members = cluster.member_count
         states = "ACTIVE or DEGRADED"
         fix += f"; or replace {', '.join(degraded_ids)} first"
-    try:
-        connected_count = len(console.hsms())
-        why = ""
-    except HsmctlError as error:
-        connected_count = -1  # fails the check also for a cluster without ACTIVE HSMs
-        why = str(error)
-    return replace(
+    if precondition.waiver:
+        fix += "; or change only the connected HSMs " + waive(precondition.waiver, "with")
+    check = replace(
         precondition,
         what=f"{console.host} is connected to all {members} {states} HSMs",
         problem=f"{console.host} is not connected to all {members} {states} HSMs",
-        holds=connected_count >= members,
-        why=why or f"connected to {connected_count}",
         fix=fix,
     )
+    try:
+        connected_count = len(console.hsms())
+    except HsmctlError as error:
+        return replace(check, holds=IF_READABLE in check.inputs, unknown=True, why=str(error))
+    return replace(check, holds=connected_count >= members, why=f"connected to {connected_count}")
 
 
 def _check_configured_addresses(precondition: Precondition, cluster: Cluster, console: CliConsole) -> Precondition:
@@ -339,7 +335,7 @@ def _check_no_hsm_changing(precondition: Precondition, cluster: Cluster, _: CliC
 
 
 _READERS: dict[str, Callable[[Precondition, Cluster, CliConsole], Precondition]] = {
-    CONNECTED: _check_connected,
+    SafetyCheck.CONNECTED: _check_connected,
     CONFIGURED: _check_configured_addresses,
     NONE_MOVING: _check_no_hsm_changing,
     APPROVERS: _check_approvers_remain,

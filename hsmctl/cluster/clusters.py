@@ -25,10 +25,11 @@ from hsmctl.base.fanout import fan_out
 from hsmctl.base.polling import Wait, poll_until
 from hsmctl.base.text_format import pluralize
 from hsmctl.change.operations import Runner
+from hsmctl.change.rules.impact import Impact
 from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.interlock import SafetyCheck
-from hsmctl.change.rules.operation import StepResults
-from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step
+from hsmctl.change.rules.operation import Operation, StepResults
+from hsmctl.change.rules.plan import PLAN_AGAIN, Effect, Plan, Precondition, Step
 from hsmctl.cluster.backups import Backups
 from hsmctl.cluster.io.cluster_edits import AwsClusterEdits
 from hsmctl.cluster.io.subnets import AwsClusterPlacement
@@ -171,7 +172,7 @@ class Clusters(Service):
     def plan_delete(self, cluster: Cluster, waivers: Waivers) -> Plan:
         """Plan to delete a cluster without HSMs.
 
-        The cluster must not be on hold (a mark that blocks deletions), no HSM may still be leaving it, and no KMS key
+        No HSM may still be leaving the cluster, and no KMS key
         store may use it. A cluster that was activated, and so can have keys, also needs a READY backup. The plan
         includes the removal of the cluster's own section from the settings.
 
@@ -182,7 +183,7 @@ class Clusters(Service):
             fix = Command("cluster scale", cluster=name, options={"--to": "0", "--allow-outage": Blank("REASON")})
             hsms = pluralize(len(existing_hsms(cluster)), "HSM")
             raise Conflict(f"{name} has {hsms}", "only a cluster without HSMs can be deleted", fix)
-        checks = [SafetyCheck.HOLD, SafetyCheck.SETTLED, SafetyCheck.KEY_STORE]
+        checks = [SafetyCheck.SETTLED, SafetyCheck.KEY_STORE]
         if has_keys(cluster):
             checks.append(SafetyCheck.RESTORABLE)
         preconditions = self.use(SafetyChecks).before_all(cluster, *checks, waivers=waivers)
@@ -236,9 +237,8 @@ class Clusters(Service):
     def plan_migrate(self, cluster: Cluster, hsm_type: str, waivers: Waivers) -> Plan:
         """Plan to migrate all HSMs to another type; a change to hsm1.medium is a rollback.
 
-        The cluster must not be on hold (a mark that blocks destructive changes), no HSM may be joining or leaving, and
-        the HSMs must be healthy and hold equal numbers of keys. Except for a rollback, the SDK on the client hosts must
-        also support the new type.
+        No HSM may be joining or leaving, and the HSMs must be healthy and hold equal numbers of keys. Except for a
+        rollback, the SDK on the client hosts must also support the new type.
 
         Raises Conflict if the cluster already has this type, or the time for a rollback is over.
         """
@@ -253,7 +253,7 @@ class Clusters(Service):
             if cluster.rollback_until:
                 why = f"the rollback period expired on {cluster.rollback_until}"
             raise Conflict(f"{name} cannot be rolled back to {hsm_type}", why, "restore a backup into a new cluster")
-        checks = (SafetyCheck.HOLD, SafetyCheck.SETTLED, SafetyCheck.COUNTS, SafetyCheck.HEALTHY)
+        checks = (SafetyCheck.SETTLED, SafetyCheck.COUNTS, SafetyCheck.HEALTHY)
         preconditions = self.use(SafetyChecks).before_all(cluster, *checks, waivers=waivers)
         size_limit = Precondition(
             what=f"the cluster has at most {MIGRATION_LIMIT} HSMs",
@@ -357,14 +357,23 @@ class Clusters(Service):
                 self._find_created_cluster,
                 self._record_existing_clusters,
                 late=self.connection.grace_time,
+                impact=Impact.NONE,
+                checks=self.check_creation_again,
             ),
-            ClusterAction.WAIT_CLUSTER: Runner(self._wait_cluster),
-            ClusterAction.DELETE_CLUSTER: Runner(self._delete, self._find_deletion, fresh_checks=True),
-            ClusterAction.WAIT_DELETED: Runner(self._wait_deleted),
-            ClusterAction.MODIFY_CLUSTER: Runner(self._modify, self._find_modification),
+            ClusterAction.WAIT_CLUSTER: Runner(self._wait_cluster, impact=Impact.NONE),
+            ClusterAction.DELETE_CLUSTER: Runner(
+                self._delete, self._find_deletion, fresh_checks=True, impact=Impact.FINAL | Impact.DELETES
+            ),
+            ClusterAction.WAIT_DELETED: Runner(self._wait_deleted, impact=Impact.NONE),
+            ClusterAction.MODIFY_CLUSTER: Runner(
+                self._modify,
+                self._find_modification,
+                impact=_modification_impact,
+                checks=self._check_modification_again,
+            ),
             # Setting and removing tags can be repeated without checking whether it has happened.
-            ClusterAction.TAG: Runner(self._tag, lambda *_: None),
-            ClusterAction.UNTAG: Runner(self._untag, lambda *_: None),
+            ClusterAction.TAG: Runner(self._tag, lambda *_: None, impact=Impact.NONE),
+            ClusterAction.UNTAG: Runner(self._untag, lambda *_: None, impact=Impact.NONE),
         }
 
     def backup(self, name: str) -> Backup:
@@ -381,6 +390,30 @@ class Clusters(Service):
         raise Conflict(
             f"{name} not found", f"no such backup in {self.plane.region}", Command("backup list", cluster=SAME_CLUSTER)
         )
+
+    def check_creation_again(self, steps: Sequence[Step], _: Operation) -> tuple[Precondition, ...]:
+        """Repeat the checks of `plan_create` for a step that creates a cluster."""
+        creation = ClusterCreation.of(steps[0].inputs)
+        wanted = NewCluster(
+            subnets=creation.subnets,
+            hsm_type=creation.hsm_type,
+            mode=creation.mode,
+            network_type=creation.network_type or "",
+            backup=creation.source_backup or "",
+        )
+        return self.plan_create(wanted, {SafetyCheck.ZONES: "a subnet cannot change its AZ"}).checks
+
+    def _check_modification_again(self, steps: Sequence[Step], operation: Operation) -> tuple[Precondition, ...]:
+        """Repeat the checks of a migration, or refuse a retention that has become a shortening without confirmation."""
+        cluster = self.account.cluster(operation.target)
+        change = _ModifyInputs.of(steps[0].inputs)
+        if change.days is None:
+            return self.plan_migrate(cluster, change.hsm_type or "", {}).checks
+        plan = self.plan_retention(cluster, change.days)
+        if plan.destructive and not operation.destructive:
+            why = f"it is now {cluster.backup_retention_days} days, so {change.days} days would delete backups"
+            raise Conflict("the backup retention has changed", why, PLAN_AGAIN)
+        return plan.checks
 
     def _create_cluster(self, step: Step, _: StepResults) -> Wait[StepResults]:
         yield "calling CreateCluster"
@@ -519,6 +552,13 @@ class Clusters(Service):
             why = cluster.message or "AWS gave no reason"
             raise Conflict(f"{cluster_id} is {cluster.state}", why, Command("cluster show", cluster=cluster_id))
         return cluster
+
+
+def _modification_impact(step: Step) -> Impact:
+    """Return the impact: a shorter retention lets backups expire, and a migration replaces every HSM."""
+    if step.effect is Effect.DESTROY:
+        return Impact.FINAL | Impact.DELETES
+    return Impact.NONE
 
 
 def _check_restorable(backup: Backup, wanted: NewCluster) -> None:

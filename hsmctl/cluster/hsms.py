@@ -32,8 +32,9 @@ from hsmctl.base.fanout import fan_out as in_parallel
 from hsmctl.base.polling import Wait, poll_until
 from hsmctl.base.text_format import pluralize
 from hsmctl.change.operations import Runner
-from hsmctl.change.rules.interlock import SafetyCheck
-from hsmctl.change.rules.operation import OperationFailed, StepResults
+from hsmctl.change.rules.impact import Impact
+from hsmctl.change.rules.interlock import UNCHECKED_WAIVER, SafetyCheck
+from hsmctl.change.rules.operation import Operation, OperationFailed, StepResults
 from hsmctl.change.rules.plan import Plan, Precondition, Step
 from hsmctl.cluster.hsm_quota import HsmQuota
 from hsmctl.cluster.rules.actions import ClusterAction
@@ -51,6 +52,7 @@ from hsmctl.cluster.rules.hsm_steps import (
     create_step,
     degraded_hsms,
     find_hsm,
+    hsm_deletions,
     remove_steps,
     unexpected_size,
     wait_backup_step,
@@ -185,16 +187,30 @@ class Hsms(Service):
         """
         return {
             ClusterAction.CREATE_HSM: Runner(
-                self._create, self._find_creation, self._record_existing_hsms, late=self.connection.grace_time
+                self._create,
+                self._find_creation,
+                self._record_existing_hsms,
+                late=self.connection.grace_time,
+                impact=Impact.NONE,
+                checks=self._check_quota_again,
             ),
-            ClusterAction.WAIT_HSM: Runner(self._wait_active),
+            ClusterAction.WAIT_HSM: Runner(self._wait_active, impact=Impact.NONE),
             ClusterAction.DELETE_HSM: Runner(
-                self._delete, self._find_deletion, self._record_existing_backups, fresh_checks=True
+                self._delete,
+                self._find_deletion,
+                self._record_existing_backups,
+                fresh_checks=True,
+                impact=Impact.FINAL | Impact.DELETES,
             ),
-            ClusterAction.WAIT_GONE: Runner(self._wait_gone),
-            ClusterAction.WAIT_COUNTS: Runner(self._wait_counts),
-            ClusterAction.WAIT_BACKUP: Runner(self._wait_backup),
-            ClusterAction.CHECK_ADDRESSES: Runner(self._check_clients),
+            ClusterAction.WAIT_GONE: Runner(self._wait_gone, impact=Impact.NONE),
+            ClusterAction.WAIT_COUNTS: Runner(
+                self._wait_counts,
+                impact=Impact.NONE,
+                upgrade=_with_leaving_hsms,
+                reasons={UNCHECKED_WAIVER: "allow_unequal"},
+            ),
+            ClusterAction.WAIT_BACKUP: Runner(self._wait_backup, impact=Impact.NONE),
+            ClusterAction.CHECK_ADDRESSES: Runner(self._check_clients, impact=Impact.NONE),
         }
 
     def _addition_steps(self, cluster: Cluster, zones: Sequence[str], waivers: Waivers) -> tuple[Step, ...]:
@@ -292,7 +308,7 @@ class Hsms(Service):
         warnings: Sequence[str] = (),
         deletes_first: bool = False,
     ) -> Plan:
-        """Build the plan from its steps, adding the hold and quota checks, the warnings and the cost.
+        """Build the plan from its steps, adding the quota check, the warnings and the cost.
 
         Args:
             joining: The number of HSMs that the plan creates.
@@ -300,8 +316,6 @@ class Hsms(Service):
             deletes_first: Whether the deletion precedes the creation, so that no spare quota is needed.
         """
         preconditions: tuple[Precondition, ...] = ()
-        if leaving:
-            preconditions = self.use(SafetyChecks).before_all(cluster, SafetyCheck.HOLD, waivers={})
         total = len(existing_hsms(cluster)) + joining
         warnings = list(warnings)
         if not deletes_first:
@@ -329,6 +343,13 @@ class Hsms(Service):
         if self.context.price_per_hour is None or not added_hsms:
             return ""
         return f"{added_hsms * self.context.price_per_hour:+.2f} USD per hour"
+
+    def _check_quota_again(self, steps: Sequence[Step], operation: Operation) -> tuple[Precondition, ...]:
+        cluster = self.account.cluster(operation.target)
+        creations = (HsmCreation.of(step.inputs) for step in steps)
+        missing = sum(len(existing_hsms(cluster, creation.zone)) < creation.wanted for creation in creations)
+        quota_checks, _warnings = self.use(HsmQuota).check(missing)
+        return quota_checks
 
     def _record_existing_hsms(self, step: Step, results: StepResults) -> StepResults:
         """Record the ids of the zone's HSMs, so that the new one can be recognized later."""
@@ -426,7 +447,7 @@ class Hsms(Service):
             )
 
     def _delete(self, step: Step, results: StepResults) -> Wait[StepResults]:
-        """Delete the step's HSM or its replacement, unless the zone would have fewer HSMs than planned."""
+        """Delete the step's HSM, unless the zone would have fewer HSMs than planned."""
         deletion = HsmDeletion.of(step.inputs)
         hsms = self._hsms_in_zone(deletion.zone, results)
         if len(hsms) <= deletion.keep:
@@ -438,13 +459,12 @@ class Hsms(Service):
                 )
             yield f"{deletion.zone} has {len(hsms)} HSMs already"
             return {}
-        # The ids among the results are those of the HSMs that this operation has created; they are never deleted.
-        hsm = _choose_hsm_to_delete(deletion, [hsm for hsm in hsms if hsm.hsm_id not in results.values()])
-        if hsm.hsm_id != deletion.hsm:
-            yield f"CloudHSM replaced {deletion.hsm} with {hsm.hsm_id}"
+        if all(hsm.hsm_id != deletion.hsm for hsm in hsms):
+            new_ids = [hsm.hsm_id for hsm in hsms if hsm.hsm_id not in (*deletion.known, *results.values())]
+            raise _other_hsm_error(deletion, new_ids)
         known_backups = self._record_existing_backups(step, results)
         yield "calling DeleteHsm"
-        self.plane.delete_hsm(results["cluster_id"], hsm.hsm_id)
+        self.plane.delete_hsm(results["cluster_id"], deletion.hsm)
         return known_backups
 
     def _record_existing_backups(self, step: Step, results: StepResults) -> StepResults:
@@ -468,7 +488,7 @@ class Hsms(Service):
         awaited = {deletion.hsm}
         hsms_by_id = {hsm.hsm_id: hsm for hsm in self.account.cluster(results["cluster_id"]).hsms if hsm.zone == zone}
         if not awaited & hsms_by_id.keys():
-            # CloudHSM had replaced it, so the HSM that was deleted has another id.
+            # An earlier version may have deleted CloudHSM's replacement, which has another id.
             awaited = {hsm_id for hsm_id, hsm in hsms_by_id.items() if hsm.state is HsmState.DELETE_IN_PROGRESS}
         cluster = yield from self._poll_until(
             lambda: self.account.cluster(results["cluster_id"]),
@@ -495,6 +515,9 @@ class Hsms(Service):
                     last_seen = self.clock.monotonic()
                 self._check_missing(cluster, "the new HSM", last_seen)
                 return self.use(SafetyChecks).caught_up(cluster, step.inputs["replaced"], remaining)
+            if step.inputs.get("allow_unequal"):
+                staying = tuple(hsm for hsm in cluster.hsms if hsm.hsm_id not in step.inputs["leaving"].split())
+                cluster = replace(cluster, hsms=staying)
             return self.use(SafetyChecks).counts(cluster)
 
         yield from self._poll_until(compare, lambda counts: counts.holds, lambda counts: counts.why)
@@ -602,31 +625,20 @@ def _degraded_warning(cluster: Cluster, hsm_id: str) -> str:
     return f"{hsm_id} is DEGRADED and stays; if CloudHSM does not replace it: " + replacement
 
 
-def _choose_hsm_to_delete(deletion: HsmDeletion, hsms: Sequence[Hsm]) -> Hsm:
-    """Return the HSM that a step deletes: the planned one, or the one that CloudHSM replaced it with.
-
-    `hsms` are the HSMs of its zone without those that the operation created itself.
-
-    Raises:
-        OperationFailed: it is unclear which HSM is the replacement.
-    """
-    for hsm in hsms:
-        if hsm.hsm_id == deletion.hsm:
-            return hsm
-    for hsm in hsms:
-        if hsm.address and hsm.address == deletion.address:
-            return hsm
-    new_hsms = [hsm for hsm in hsms if hsm.hsm_id not in deletion.known]
-    if len(new_hsms) == 1:
-        return new_hsms[0]
-    raise OperationFailed(
+def _other_hsm_error(deletion: HsmDeletion, new_ids: Sequence[str]) -> OperationFailed:
+    """Return the error for an HSM that is gone. A new one may be CloudHSM's replacement, or a colleague's."""
+    hsm_id = new_ids[0] if len(new_ids) == 1 else Blank("ID")
+    return OperationFailed(
         f"{deletion.hsm} no longer exists",
-        f"{deletion.zone} has {len(new_hsms)} new HSMs, and it is unclear which one replaced it",
-        "choose an HSM: "
-        + Command("hsm list", cluster=SAME_CLUSTER)
-        + ", then "
-        + Command("hsm remove", Blank("ID"), cluster=SAME_CLUSTER),
+        f"{deletion.zone} now has {', '.join(new_ids) or 'other HSMs'}, whose deletion was not confirmed",
+        "if the cluster has an HSM too many: " + Command("hsm remove", hsm_id, cluster=SAME_CLUSTER),
     )
+
+
+def _with_leaving_hsms(step: Step, plan: Plan) -> Step:
+    """Tell the wait for equal key counts which HSMs the plan deletes, in case it is resumed with --allow-unequal."""
+    leaving = " ".join(deletion.hsm for deletion in hsm_deletions(plan.steps))
+    return replace(step, inputs={**step.inputs, "leaving": leaving})
 
 
 def _awaited_ids(cluster: Cluster, zone: str, hsm_id: str) -> set[str]:

@@ -52,7 +52,13 @@ _NEW_COUNTS_WITHIN = timedelta(minutes=10)
 _ALWAYS = (SafetyCheck.SETTLED, SafetyCheck.KEY_STORE, SafetyCheck.SIZE, SafetyCheck.ZONES)
 _WITH_KEYS = (SafetyCheck.COUNTS, SafetyCheck.MOST_KEYS)
 _BEFORE_LAST_HSM = (SafetyCheck.CUSTOMER_CA, SafetyCheck.BACKUP)
-_CHECKED_ELSEWHERE = (SafetyCheck.LAST_COPY, SafetyCheck.REACH, SafetyCheck.CLIENT_VERSIONS)
+_CHECKED_ELSEWHERE = (
+    SafetyCheck.HOLD,
+    SafetyCheck.CONNECTED,
+    SafetyCheck.LAST_COPY,
+    SafetyCheck.REACH,
+    SafetyCheck.CLIENT_VERSIONS,
+)
 
 
 class SafetyChecks(Service):
@@ -187,9 +193,6 @@ class SafetyChecks(Service):
         active_ids = [hsm.hsm_id for hsm in cluster.active_hsms]
         checks: Mapping[SafetyCheck, Callable[[], Precondition]] = {
             SafetyCheck.SETTLED: lambda: safety_checks.settled(cluster),
-            SafetyCheck.HOLD: lambda: safety_checks.no_hold(
-                cluster.cluster_id, _outcome(lambda: self.connection.holds.of(cluster.cluster_id))
-            ),
             SafetyCheck.KEY_STORE: lambda: safety_checks.no_key_store(
                 cluster, removal, _outcome(self.connection.key_stores.all)
             ),

@@ -25,6 +25,7 @@ from hsmctl.base.polling import Wait
 from hsmctl.base.secret import Secret
 from hsmctl.base.settings.hints import FILE
 from hsmctl.change.operations import Runner
+from hsmctl.change.rules.impact import Impact
 from hsmctl.change.rules.operation import StepResults
 from hsmctl.change.rules.plan import Plan, Precondition, Step
 from hsmctl.change.rules.uses import Uses
@@ -115,11 +116,11 @@ class Activations(Service):
         """
         runners: dict[str, Runner] = {
             ClusterAction.WRITE_SECRET: Runner(
-                self._save_password, self._find_written_password, self._generate_password
+                self._save_password, self._find_written_password, self._generate_password, impact=Impact.NONE
             ),
-            ClusterAction.ACTIVATE: Runner(self._activate, self._find_activation),
-            ClusterAction.PROVE_LOGIN: Runner(self._test_login),
-            ClusterAction.CREATE_ADMIN: Runner(self._create_second_admin, self._find_created_admin),
+            ClusterAction.ACTIVATE: Runner(self._activate, self._find_activation, impact=Impact.FINAL),
+            ClusterAction.PROVE_LOGIN: Runner(self._test_login, impact=Impact.NONE),
+            ClusterAction.CREATE_ADMIN: Runner(self._create_second_admin, self._find_created_admin, impact=Impact.NONE),
         }
         return {
             action: replace(runner, uses=_step_uses, upgrade=_make_sink_paths_absolute)

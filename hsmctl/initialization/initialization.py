@@ -16,7 +16,7 @@ preconditions and warnings.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from datetime import timedelta
 from pathlib import Path
@@ -28,6 +28,7 @@ from hsmctl.base.output_files import check_outputs
 from hsmctl.base.polling import Wait, poll_until
 from hsmctl.base.settings.hints import SET_HARDWARE_ROOTS
 from hsmctl.change.operations import Runner
+from hsmctl.change.rules.impact import Impact
 from hsmctl.change.rules.operation import Operation, StepResults
 from hsmctl.change.rules.plan import Plan, Precondition, Step
 from hsmctl.change.rules.step_secret import StepSecret
@@ -320,12 +321,27 @@ class Initializations(Service):
                 self._run_check_ca,
                 uses=lambda step, _: sign_uses(step),
                 secrets=lambda step, _: self.use(NamedAuthorities).secrets(step.inputs),
+                impact=Impact.NONE,
             ),
-            ClusterAction.WAIT_CSR: Runner(self._run_fetch),
-            ClusterAction.VERIFY_IDENTITY: Runner(self._run_verify, uses=lambda step, _: verify_uses(step)),
-            ClusterAction.SIGN_CSR: Runner(self._run_sign, uses=self._sign_uses, secrets=self._sign_secrets),
-            ClusterAction.INITIALIZE: Runner(self._run_submit, self._find_submission),
+            ClusterAction.WAIT_CSR: Runner(self._run_fetch, impact=Impact.NONE),
+            ClusterAction.VERIFY_IDENTITY: Runner(
+                self._run_verify, uses=lambda step, _: verify_uses(step), impact=Impact.NONE
+            ),
+            ClusterAction.SIGN_CSR: Runner(
+                self._run_sign, uses=self._sign_uses, secrets=self._sign_secrets, impact=Impact.NONE
+            ),
+            ClusterAction.INITIALIZE: Runner(
+                self._run_submit,
+                self._find_submission,
+                impact=Impact.FINAL,
+                checks=self._check_host_again,
+                reasons={ALLOW_UNREACHABLE: "waived"},
+            ),
         }
+
+    def _check_host_again(self, steps: Sequence[Step], operation: Operation) -> tuple[Precondition, ...]:
+        cluster = self.account.cluster(operation.target)
+        return self._build_plan(cluster, tuple(steps), Proofs(), Submission.of(steps[0].inputs).waived or "").checks
 
     @property
     def _store(self) -> InitializationStore:

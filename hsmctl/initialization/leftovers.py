@@ -20,7 +20,7 @@ from hsmctl.base.evidence import Failed
 from hsmctl.base.fanout import fan_out
 from hsmctl.base.polling import Wait
 from hsmctl.base.text_format import list_names, pluralize
-from hsmctl.change.operation_run import Run
+from hsmctl.change.playbook import Run
 from hsmctl.change.rules.operation import StepResults
 from hsmctl.change.rules.plan import Step
 from hsmctl.cluster.rules.backup import aws_delete_command

@@ -25,14 +25,16 @@ from hsmctl.base.command import SAME_CLUSTER, Blank, Command, join_text
 from hsmctl.base.errors import Conflict, Denied, ExitCode, LoginBlocked, Partial, PinRefused, Unreachable
 from hsmctl.base.output_files import write_output
 from hsmctl.base.polling import Wait
-from hsmctl.change.operation_run import Run
 from hsmctl.change.operations import Playbook, Runner, check_preconditions
+from hsmctl.change.playbook import Run
+from hsmctl.change.rules.impact import Impact
 from hsmctl.change.rules.new_settings import NewSettings
 from hsmctl.change.rules.operation import Operation, OperationFailed, StepResults
 from hsmctl.change.rules.plan import Plan, Step
 from hsmctl.change.rules.step_secret import StepSecret
 from hsmctl.change.rules.uses import Uses
 from hsmctl.cluster.clusters import Clusters
+from hsmctl.cluster.guards import Guards
 from hsmctl.cluster.io.security_groups import AwsClusterGroups
 from hsmctl.cluster.output_kinds import CA_FILE, CSR_FILE
 from hsmctl.cluster.rules.actions import ClusterAction
@@ -44,6 +46,7 @@ from hsmctl.host.rules.client_check import ClientState
 from hsmctl.host.rules.user import ADMIN_NAME, FULL
 from hsmctl.initialization.absent_users import absent_users, absent_users_warning, further_users
 from hsmctl.initialization.cluster_up import ClusterUp
+from hsmctl.initialization.host_proofs import ALLOW_UNREACHABLE
 from hsmctl.initialization.playbook import AllClusterSteps
 from hsmctl.initialization.rules.activation_steps import NewAdmin
 from hsmctl.initialization.rules.up_steps import Admission, ClientInputs, Ending, PlannedUser, UpAction, has_addresses
@@ -82,33 +85,50 @@ class UpSteps(Service):
         create = cluster_playbook.runners[ClusterAction.CREATE_HSM]
         create_cluster = cluster_playbook.runners[ClusterAction.CREATE_CLUSTER]
         submit = cluster_playbook.runners[ClusterAction.INITIALIZE]
+        with_host_checks = self.use(UpResumption).with_host_checks
         repeatable = partial(Runner, look=lambda _, __: None)
         own_runners: dict[str, Runner] = {
             ClusterAction.CREATE_CLUSTER: replace(
-                create_cluster, run=partial(self._create_cluster, create_cluster.run)
+                create_cluster,
+                run=partial(self._create_cluster, create_cluster.run),
+                checks=with_host_checks(create_cluster.checks),
             ),
-            ClusterAction.INITIALIZE: replace(submit, upgrade=_upgrade_add_host),
-            ClusterAction.CREATE_HSM: replace(create, run=partial(self._create_hsm, create.run)),
+            ClusterAction.INITIALIZE: replace(submit, upgrade=_upgrade_add_host, checks=with_host_checks(None)),
+            ClusterAction.CREATE_HSM: replace(
+                create, run=partial(self._create_hsm, create.run), checks=with_host_checks(create.checks)
+            ),
             UpAction.PROVIDE_PASSWORD: repeatable(
-                self._provide_password, uses=_step_uses, secrets=self._new_password_secrets
+                self._provide_password, uses=_step_uses, secrets=self._new_password_secrets, impact=Impact.NONE
             ),
-            UpAction.ADMIT_CLIENT: repeatable(self._admit_clients),
-            UpAction.EXPORT_CSR: repeatable(self._export_csr, uses=_step_uses),
+            UpAction.ADMIT_CLIENT: repeatable(self._admit_clients, impact=Impact.NONE),
+            UpAction.EXPORT_CSR: repeatable(
+                self._export_csr, uses=_step_uses, impact=Impact.NONE, reasons={ALLOW_UNREACHABLE: "allow_unreachable"}
+            ),
             UpAction.SET_UP_CLIENT: repeatable(
-                self._set_up_client, uses=_step_uses, upgrade=_upgrade_add_switch_reason
+                self._set_up_client,
+                uses=_step_uses,
+                upgrade=_upgrade_add_switch_reason,
+                impact=Impact.REPLACES,
+                reasons={SWITCH_CLIENT: "switch"},
             ),
-            UpAction.SET_UP_OTHER_CLIENT: repeatable(self._set_up_other_client, uses=_step_uses),
-            UpAction.CHECK_RESTORED_CA: Runner(self._check_restored_ca),
-            UpAction.ADD_USER: repeatable(self._add_user, uses=_step_uses, secrets=self._user_secrets),
+            UpAction.SET_UP_OTHER_CLIENT: repeatable(
+                self._set_up_other_client, uses=_step_uses, impact=Impact.REPLACES
+            ),
+            UpAction.CHECK_RESTORED_CA: Runner(self._check_restored_ca, impact=Impact.NONE),
+            UpAction.ADD_USER: repeatable(
+                self._add_user, uses=_step_uses, secrets=self._user_secrets, impact=Impact.NONE
+            ),
             UpAction.CHECK_SYNC: Runner(
                 self._check_sync_with_new_settings,
                 uses=_step_uses,
                 secrets=self._sync_check_secrets,
                 upgrade=_upgrade_add_settings,
+                impact=Impact.NONE,
+                reasons={ALLOW_UNREACHABLE: "allow_unreachable"},
             ),
         }
         runners = {**cluster_playbook.runners, **own_runners}
-        return replace(cluster_playbook, runners=runners, resuming=self.use(UpResumption).check_again)
+        return replace(cluster_playbook, runners=runners)
 
     def _create_cluster(self, create: Run, step: Step, results: StepResults) -> Wait[StepResults]:
         """Create the cluster unless its name is taken: AWS would accept a second one with the same name."""
@@ -268,6 +288,7 @@ class UpSteps(Service):
                 admin_key=self.connection.context_of(cluster).admin_keys.get(ADMIN_NAME, ""),
             )
             plan = accounts.plan_create(cluster, access, user.name, user.role)
+            self.use(Guards).check_connected(cluster.cluster_id, user.host).check()
             check_preconditions(plan)
             # Missing credentials of the admin must stop the step before a new password is saved.
             if user.sink:

@@ -4,8 +4,7 @@
 activates the cluster from a client host. With an offline CA, its plan ends with the export of the CSR.
 
 When the command is run again, it calls `find_interrupted`. If that operation `is_overtaken`, it is abandoned. Otherwise
-it is resumed if it `has_same_options`, and else abandoned if `may_replace` allows that. `check_again` runs before an
-operation is resumed.
+it is resumed if it `has_same_options`, and else abandoned if `may_replace` allows that.
 
 An operation is a plan that was started. The journal has a record for each of its steps, and `operation.left` are those
 not finished. In a record, `changed` says that the step may have changed something, and `found` holds its results. An
@@ -14,12 +13,13 @@ UNCERTAIN step was started and its result is unknown; a FAILED one was refused a
 
 from __future__ import annotations
 
+from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
 from hsmctl.aws.cluster import Cluster, ClusterState
-from hsmctl.change.operations import check_preconditions
+from hsmctl.change.playbook import Checks
 from hsmctl.change.rules.operation import Operation, OperationState, StepRecord, StepState
-from hsmctl.change.rules.plan import Plan
+from hsmctl.change.rules.plan import Plan, Precondition, Step
 from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.cluster.rules.cluster_steps import ClusterCreation, NewCluster, step_tags
 from hsmctl.cluster.rules.hsm_steps import HsmCreation
@@ -101,7 +101,17 @@ class UpResumption(Service):
         listed_ids |= {hsm.hsm_id for cluster in clusters for hsm in cluster.hsms}
         return all(_created_id(record) in (None, *listed_ids) for record in creations)
 
-    def check_again(self, operation: Operation) -> None:
+    def with_host_checks(self, own_checks: Checks | None) -> Checks:
+        """Return the `checks` of a step that buys or initializes: its own, and those of the client host."""
+
+        def checks(steps: Sequence[Step], operation: Operation) -> Iterator[Precondition]:
+            yield from self._host_checks(operation)
+            if own_checks:
+                yield from own_checks(steps, operation)
+
+        return checks
+
+    def _host_checks(self, operation: Operation) -> tuple[Precondition, ...]:
         """Before the operation buys or initializes anything more, check its client host and the network again.
 
         Nothing is checked if the cluster may already be initialized and not activated: anyone who reaches its HSM can
@@ -115,16 +125,13 @@ class UpResumption(Service):
 
         These checks are put into a plan without steps, so that the operator's reasons for `--switch-client` and
         `--allow-unreachable` waive them as they did at first.
-
-        Raises Conflict if a check that passed for the plan fails now.
         """
         steps = [record.step for record in operation.left]
-        creates_or_initializes = any(step.action in (*_CREATIONS, ClusterAction.INITIALIZE) for step in steps)
-        if not creates_or_initializes or leaves_open_to_takeover(operation):
-            return
+        if leaves_open_to_takeover(operation):
+            return ()
         cluster = self._current_or_planned_cluster(operation)
         if cluster is None:
-            return
+            return ()
         ending = Ending.of(steps[-1].inputs)
         admissions = [Admission.of(step.inputs) for step in steps if step.action == UpAction.ADMIT_CLIENT]
         # The security groups and prefixes that the remaining steps will allow in the cluster's security group.
@@ -143,7 +150,7 @@ class UpResumption(Service):
             SWITCH_CLIENT: switch_reason(operation.plan),
             ALLOW_UNREACHABLE: ending.allow_unreachable or "",
         }
-        check_preconditions(plan.with_waivers(waiver_reasons))
+        return plan.with_waivers(waiver_reasons).preconditions
 
     def _is_signed_anew(self, operation: Operation, cluster: Cluster) -> bool:
         """Return whether the signing step's offline CA has issued another certificate than the stored one."""

@@ -16,8 +16,9 @@ from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.base.findings import FindingLevel
 from hsmctl.base.polling import Wait
 from hsmctl.change.operations import Playbook, Runner
+from hsmctl.change.rules.impact import Impact
 from hsmctl.change.rules.operation import OperationFailed, StepResults
-from hsmctl.change.rules.plan import Plan, Precondition, Step
+from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step
 from hsmctl.change.rules.uses import Uses
 from hsmctl.connection import Service
 from hsmctl.integration.host_fit import add_library_settings, add_product_settings
@@ -290,9 +291,8 @@ class IntegrationPlans(Service):
     def playbook(self) -> Playbook:
         """Return the runner of each kind of step. An interrupted step is simply run again."""
         # The lambda answers "has an interrupted step already happened?" with None, which means no.
-        on_hsm, on_host = (
-            Runner(run, lambda _, __: None, uses=_step_resources) for run in (self._run_key_step, self._run_host_step)
-        )
+        on_hsm = Runner(self._run_key_step, lambda _, __: None, uses=_step_resources, impact=Impact.NONE)
+        on_host = replace(on_hsm, run=self._run_host_step, impact=_host_step_impact)
         return Playbook({**dict.fromkeys(KEY_STEPS, on_hsm), **dict.fromkeys(HOST_STEPS, on_host)})
 
     def _run_key_step(self, step: Step, earlier_results: StepResults) -> Wait[StepResults]:
@@ -335,6 +335,13 @@ def _step_resources(step: Step, earlier_results: StepResults) -> Uses:
         clients=(integration.host,) if step.action in HOST_STEPS else (),
         tokens=(token, ca_token),
     )
+
+
+def _host_step_impact(step: Step) -> Impact:
+    impact = Impact.FINAL if step.effect is Effect.DESTROY else Impact.NONE
+    if step.action == IntegrationAction.WRITE_FILES:
+        impact |= Impact.REPLACES
+    return impact
 
 
 def _merge_options(options: IntegrationOptions, before: Integration | None) -> Integration:

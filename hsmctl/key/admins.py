@@ -22,6 +22,7 @@ from hsmctl.base.command import change_commands
 from hsmctl.base.errors import Conflict, Denied, MfaRequired, UsageError
 from hsmctl.base.secret import Prompt, PromptKind, Secret, is_stored
 from hsmctl.base.settings.hints import FILE
+from hsmctl.change.rules.event import AfterPause
 from hsmctl.change.rules.new_settings import NewSettings
 from hsmctl.change.rules.operation import Operation
 from hsmctl.change.rules.plan import Precondition, Step
@@ -39,6 +40,9 @@ from hsmctl.token.rules.pkcs11_uri import SCHEME
 if TYPE_CHECKING:
     from hsmctl.host.io.cli_console import CliConsole
     from hsmctl.host.io.cli_session import CliSession
+
+_PROMPT_SECONDS = 2.0
+"""If getting a password takes longer, somebody was asked for it."""
 
 AdminAction = Callable[["CliSession", Approval | None], None]
 """The work to do in an admin's session. It gets the session, and the quorum approval if there is one."""
@@ -67,7 +71,10 @@ class Admins(Service):
             password: A password to log in with instead of the admin's stored one.
         """
         access = AdminAccess.of(step.inputs)
+        began = self.clock.monotonic()
         login = Login(access.admin, password or self.password(access))
+        if self.clock.monotonic() - began > _PROMPT_SECONDS:
+            yield AfterPause("repeating the safety checks")
         with self.connection.console.open(access.cluster_id, access.host) as console:
             yield f"logging in as {login.user} on {console.host}"
             with self._open_session(console, access, login, role) as session:

@@ -36,5 +36,5 @@ class KeyPlaybook(Service):
         )
         return Playbook(
             {action: runner for service in services for action, runner in service.runners.items()},
-            {**use(KeyChange).readers, **use(KeyRotation).readers},
+            use(KeyRotation).readers,
         )

@@ -18,6 +18,7 @@ from hsmctl.base.errors import Conflict, Partial
 from hsmctl.base.polling import Wait
 from hsmctl.base.time_limit import seconds_left
 from hsmctl.change.operations import Runner
+from hsmctl.change.rules.impact import Impact
 from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.operation import StepResults
 from hsmctl.change.rules.plan import Effect, Step
@@ -81,7 +82,7 @@ class ReplicationCheck(Service):
     @property
     def runners(self) -> Mapping[str, Runner]:
         """The function that runs the step, by its action."""
-        return {KeyAction.WAIT_KEYS: Runner(run=self._run, uses=token_uses)}
+        return {KeyAction.WAIT_KEYS: Runner(run=self._run, uses=token_uses, impact=Impact.NONE)}
 
     def _run(self, step: Step, _: StepResults) -> Wait[StepResults]:
         """Wait until every HSM lists the keys, and return where they were seen.

@@ -21,6 +21,7 @@ from hsmctl.base.polling import Wait
 from hsmctl.base.text_format import instant
 from hsmctl.base.time_limit import seconds_left
 from hsmctl.change.operations import Runner
+from hsmctl.change.rules.impact import Impact
 from hsmctl.change.rules.operation import OperationFailed, StepResults
 from hsmctl.change.rules.plan import Effect, Plan, Step
 from hsmctl.connection import Service
@@ -149,8 +150,8 @@ class KmsImport(Service):
     def runners(self) -> Mapping[str, Runner]:
         """Return the runner of each action. An interrupted import is repeated, as KMS accepts the same material."""
         return {
-            KmsAction.IMPORT_KMS_KEY: Runner(self._run_import, repeat, uses=token_uses),
-            KmsAction.CHECK_KMS_KEY: Runner(self._verify_public_key),
+            KmsAction.IMPORT_KMS_KEY: Runner(self._run_import, repeat, uses=token_uses, impact=Impact.NONE),
+            KmsAction.CHECK_KMS_KEY: Runner(self._verify_public_key, impact=Impact.NONE),
         }
 
     @property

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import json
 import uuid
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import asdict, dataclass, replace
 from datetime import timedelta
 from functools import partial
@@ -21,17 +21,15 @@ from hsmctl.aws.errors import KmsStateRefusal
 from hsmctl.aws.iam_policy import REQUEST_TAG
 from hsmctl.aws.key_store import KeyStore
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command, waive
-from hsmctl.base.errors import Conflict, HsmctlError, Unreachable
-from hsmctl.base.evidence import Failed, Ok, Outcome
+from hsmctl.base.errors import Conflict, Unreachable
+from hsmctl.base.evidence import Ok
 from hsmctl.base.polling import Wait, poll_until
 from hsmctl.base.text_format import instant
 from hsmctl.change.operations import Reader, Runner
+from hsmctl.change.rules.impact import Impact
 from hsmctl.change.rules.inputs import Inputs
-from hsmctl.change.rules.interlock import SafetyCheck
-from hsmctl.change.rules.operation import StepResults
+from hsmctl.change.rules.operation import Operation, StepResults
 from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step
-from hsmctl.change.storage import Hold
-from hsmctl.cluster.rules.safety_checks import no_hold
 from hsmctl.connection import Service
 from hsmctl.kms.io.keys import AwsKmsKeys
 from hsmctl.kms.key_reading import KmsKeyReader
@@ -89,13 +87,8 @@ class KeyDeletionInputs(Inputs):
     """The stored input of the step that schedules a deletion: the waiting period."""
 
     days: int
-
-
-@dataclass(frozen=True, kw_only=True)
-class HoldInputs(Inputs):
-    """The stored input of the check that a cluster has no hold, a mark that blocks the deletion of its keys."""
-
-    cluster_id: str
+    cluster_id: str | None = None
+    """The cluster that has the key material, if the key is in a key store."""
 
 
 def check_state(key: KmsKey, verb: str, *allowed: KmsKeyState) -> None:
@@ -129,8 +122,7 @@ class KmsKeys(Service):
 
     def create(self, store: KeyStore, new: NewKmsKey) -> Plan:
         """Plan to create a key whose material is generated in the cluster of a key store."""
-        cluster = self.use(StoreChecks).cluster(store)
-        zone_checks = (hsms_in_zones(cluster, 2),) if cluster else ()
+        zone_checks = self._zone_checks(store)
         create_step, *later_steps = self.creation_steps(replace(new, store_id=store.store_id))
         steps = (replace(create_step, preconditions=(has_state(store, CONNECTED), *zone_checks)), *later_steps)
         title = f"create {new.alias or 'a KMS key'} in key store {store.name}"
@@ -177,9 +169,7 @@ class KmsKeys(Service):
     def delete(self, key: KmsKey, days: int) -> Plan:
         """Plan to schedule the deletion of a disabled, unused key after a waiting period of this many days."""
         check_state(key, "delete", *(state for state in KmsKeyState if state is not KmsKeyState.PENDING_DELETION))
-        hold_checks = (self._check_no_hold(key.cluster_id),) if key.cluster_id else ()
         preconditions = (
-            *hold_checks,
             _check_unusable(key),
             check_not_recently_used(key, self.use(KmsKeyReader).last_use(key), self.clock.now()),
         )
@@ -187,7 +177,7 @@ class KmsKeys(Service):
             KmsAction.DELETE_KMS_KEY,
             f"delete {key.name} in {days} days",
             "ScheduleKeyDeletion",
-            inputs=KeyDeletionInputs(days=days),
+            inputs=KeyDeletionInputs(days=days, cluster_id=key.cluster_id or None),
         )
         return self._single_step_plan(
             key,
@@ -215,21 +205,31 @@ class KmsKeys(Service):
         an unanswered CreateKey can still take effect; the search for the key is repeated for that long.
         """
         return {
-            KmsAction.CREATE_KMS_KEY: Runner(self._create, self._find_creation, late=self.connection.grace_time),
-            KmsAction.WAIT_KMS_KEY: Runner(self._wait_for_state),
-            KmsAction.NAME_KMS_KEY: Runner(self._create_alias, self._find_alias),
-            KmsAction.ENABLE_KMS_KEY: Runner(partial(self._run_change, self._kms.enable), repeat),
-            KmsAction.DISABLE_KMS_KEY: Runner(partial(self._run_change, self._kms.disable), repeat),
-            KmsAction.DELETE_KMS_KEY: Runner(self._schedule_deletion, self._find_deletion),
+            KmsAction.CREATE_KMS_KEY: Runner(
+                self._create,
+                self._find_creation,
+                late=self.connection.grace_time,
+                impact=Impact.NONE,
+                checks=self._check_creation_again,
+            ),
+            KmsAction.WAIT_KMS_KEY: Runner(self._wait_for_state, impact=Impact.NONE),
+            KmsAction.NAME_KMS_KEY: Runner(self._create_alias, self._find_alias, impact=Impact.NONE),
+            KmsAction.ENABLE_KMS_KEY: Runner(partial(self._run_change, self._kms.enable), repeat, impact=Impact.NONE),
+            KmsAction.DISABLE_KMS_KEY: Runner(partial(self._run_change, self._kms.disable), repeat, impact=Impact.NONE),
+            KmsAction.DELETE_KMS_KEY: Runner(
+                self._schedule_deletion,
+                self._find_deletion,
+                impact=Impact.FINAL | Impact.DELETES,
+                checks=self._check_deletion_again,
+            ),
             KmsAction.UNDELETE_KMS_KEY: Runner(
-                partial(self._run_change, self._kms.cancel_deletion), self._find_cancellation
+                partial(self._run_change, self._kms.cancel_deletion), self._find_cancellation, impact=Impact.NONE
             ),
         }
 
     def readers(self) -> Mapping[str, Reader]:
         """Return the functions that check the preconditions of a deletion again, just before its step."""
         return {
-            SafetyCheck.HOLD: lambda before, _: self._check_no_hold(HoldInputs.of(before.inputs).cluster_id),
             _UNUSABLE_CHECK: self._recheck_unusable,
         }
 
@@ -270,14 +270,19 @@ class KmsKeys(Service):
         key = self.use(KmsKeyReader).find(KmsKeyInputs.of(before.inputs).kms_key_id or "")
         return _check_unusable(key).waived_by(before.waived)
 
-    def _check_no_hold(self, cluster_id: str) -> Precondition:
-        inputs = HoldInputs(cluster_id=cluster_id).stored()
-        hold: Outcome[Hold | None]
-        try:
-            hold = Ok(self.connection.holds.of(cluster_id))
-        except HsmctlError as error:
-            hold = Failed(error)
-        return replace(no_hold(cluster_id, hold), inputs=inputs)
+    def _check_creation_again(self, steps: Sequence[Step], _: Operation) -> tuple[Precondition, ...]:
+        store_id = _new_key(steps[0]).store_id
+        if not store_id:
+            return ()
+        return self._zone_checks(self.use(StoreChecks).find(store_id))
+
+    def _zone_checks(self, store: KeyStore) -> tuple[Precondition, ...]:
+        cluster = self.use(StoreChecks).cluster(store)
+        return (hsms_in_zones(cluster, 2),) if cluster else ()
+
+    def _check_deletion_again(self, steps: Sequence[Step], _: Operation) -> tuple[Precondition, ...]:
+        key = self.use(KmsKeyReader).find(KmsKeyInputs.of(steps[0].inputs).kms_key_id or "")
+        return self.delete(key, KeyDeletionInputs.of(steps[0].inputs).days).checks
 
     def _create(self, step: Step, _: StepResults) -> Wait[StepResults]:
         yield from ()

@@ -8,11 +8,7 @@ store or a KMS key.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
-from contextlib import contextmanager
-
-from hsmctl.change.operations import Playbook, Reader
-from hsmctl.cluster.change_preconditions import ChangePreconditions
+from hsmctl.change.operations import Playbook
 from hsmctl.connection import Service
 from hsmctl.kms.key_import import KmsImport
 from hsmctl.kms.keys import KmsKeys
@@ -28,14 +24,7 @@ class KmsSteps(Service):
         stores = self.use(KeyStores)
         keys = self.use(KmsKeys)
 
-        @contextmanager
-        def open_readers() -> Iterator[Mapping[str, Reader]]:
-            """Yield the readers for one round of checks, by the id of their precondition.
-
-            They check the cluster, the KMS keys and the key store's state. Those that need cloudhsm-cli share one
-            process on each client host until the round ends.
-            """
-            with self.use(ChangePreconditions).shared_readers() as readers:
-                yield {**readers, **keys.readers(), STATE_CHECK: stores.read_state}
-
-        return Playbook({**stores.runners(), **keys.runners(), **self.use(KmsImport).runners()}, looking=open_readers)
+        return Playbook(
+            {**stores.runners(), **keys.runners(), **self.use(KmsImport).runners()},
+            {**keys.readers(), STATE_CHECK: stores.read_state},
+        )

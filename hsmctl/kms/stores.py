@@ -29,6 +29,7 @@ from hsmctl.base.polling import Wait, poll_until
 from hsmctl.base.secret import Prompt, PromptKind, Secret
 from hsmctl.base.text_format import instant
 from hsmctl.change.operations import Runner
+from hsmctl.change.rules.impact import Impact
 from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.operation import Operation, OperationFailed, StepResults
 from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step
@@ -36,6 +37,7 @@ from hsmctl.change.rules.step_secret import StepSecret
 from hsmctl.change.rules.uses import Uses
 from hsmctl.change.storage import Journal
 from hsmctl.cluster.change_preconditions import ChangeEffects, ChangePreconditions, admin_uses
+from hsmctl.cluster.guards import Guards
 from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.connection import Service
 from hsmctl.host.approval import AdminAccess
@@ -248,9 +250,14 @@ class KeyStores(Service):
         passwords: NewPasswords = {}
         admin_secrets = self.use(Admins).secrets
         return {
-            ClusterAction.PROVE_LOGIN: Runner(self._log_in, uses=admin_uses, secrets=admin_secrets),
+            ClusterAction.PROVE_LOGIN: Runner(self._log_in, uses=admin_uses, secrets=admin_secrets, impact=Impact.NONE),
             KmsAction.SET_KMS_USER: Runner(
-                partial(self._set_password, passwords), repeat, uses=admin_uses, secrets=admin_secrets
+                partial(self._set_password, passwords),
+                repeat,
+                uses=admin_uses,
+                secrets=admin_secrets,
+                impact=Impact.THROUGH_CLI | Impact.REPLACES,
+                checks=self._check_password_place_again,
             ),
             KmsAction.CREATE_STORE: Runner(
                 partial(self._create, passwords),
@@ -258,25 +265,65 @@ class KeyStores(Service):
                 late=self.connection.grace_time,
                 uses=_password_uses,
                 secrets=self._password_secrets,
+                impact=Impact.NONE,
+                checks=self._check_creation_again,
             ),
             KmsAction.GIVE_PASSWORD: Runner(
-                partial(self._give_password, passwords), repeat, uses=_password_uses, secrets=self._password_secrets
+                partial(self._give_password, passwords),
+                repeat,
+                uses=_password_uses,
+                secrets=self._password_secrets,
+                impact=Impact.NONE,
             ),
-            KmsAction.MOVE_STORE: Runner(self._move, repeat),
+            KmsAction.MOVE_STORE: Runner(
+                self._move, repeat, impact=Impact.REMOVES_ACCESS, checks=self._check_move_again
+            ),
             KmsAction.CONNECT_STORE: Runner(
-                self._connect, lambda step, _: self._done_if_in_state(step, CONNECTING, CONNECTED, FAILED)
+                self._connect,
+                lambda step, _: self._done_if_in_state(step, CONNECTING, CONNECTED, FAILED),
+                impact=Impact.NONE,
+                checks=self._check_connection_again,
             ),
             KmsAction.DISCONNECT_STORE: Runner(
-                self._disconnect, lambda step, _: self._done_if_in_state(step, DISCONNECTING, DISCONNECTED)
+                self._disconnect,
+                lambda step, _: self._done_if_in_state(step, DISCONNECTING, DISCONNECTED),
+                impact=Impact.REMOVES_ACCESS,
+                checks=self._check_outage_again,
             ),
-            KmsAction.WAIT_STORE: Runner(self._wait_for_state),
-            KmsAction.DELETE_STORE: Runner(self._delete, self._find_deletion),
+            KmsAction.WAIT_STORE: Runner(self._wait_for_state, impact=Impact.NONE),
+            KmsAction.DELETE_STORE: Runner(
+                self._delete, self._find_deletion, impact=Impact.FINAL, checks=self._check_deletion_again
+            ),
         }
 
     def read_state(self, before: Precondition, _: StepResults) -> Precondition:
         """Check a precondition on the state of a key store again, just before its step."""
         inputs = StateInputs.of(before.inputs)
         return has_state(self._checks.find(inputs.store_id), *inputs.states)
+
+    def _check_password_place_again(self, steps: Sequence[Step], operation: Operation) -> Iterator[Precondition]:
+        if KmsUserInputs.of(steps[0].inputs).renew and (storage := self._replaceable_storage(operation.target)):
+            yield self.use(PasswordPlaces).sole_use(self.account.cluster(operation.target), KMS_USER, storage.word)
+
+    def _check_creation_again(self, steps: Sequence[Step], _: Operation) -> list[Precondition]:
+        access = AdminAccess.of(steps[0].inputs)
+        facts = self._checks.facts(self.account.cluster(access.cluster_id), access.host)
+        required = _make_waivable(preflight.cluster_requirements(facts, 2))
+        return _passed_if_unknown((*self._checks.check_account_and_user(facts), *required))
+
+    def _check_connection_again(self, steps: Sequence[Step], _: Operation) -> list[Precondition]:
+        required = self._checks.check_existing_store(self._read_store(steps[0]), None, zones=1)
+        return _passed_if_unknown(_make_waivable(required))
+
+    def _check_move_again(self, steps: Sequence[Step], _: Operation) -> Iterator[Precondition]:
+        new_cluster = self.account.cluster(MoveInputs.of(steps[0].inputs).to)
+        return self._move_preconditions(self._read_store(steps[0]), new_cluster)
+
+    def _check_outage_again(self, steps: Sequence[Step], _: Operation) -> tuple[Precondition, ...]:
+        return self._outage_preconditions(self._read_store(steps[0]))
+
+    def _check_deletion_again(self, steps: Sequence[Step], _: Operation) -> tuple[Precondition, ...]:
+        return self.delete(self._read_store(steps[0])).checks
 
     @property
     def _checks(self) -> StoreChecks:
@@ -475,6 +522,7 @@ class KeyStores(Service):
         access = AdminAccess(cluster_id=cluster_id, host=host)
         for precondition in self.use(ChangePreconditions).preconditions(access, ChangeEffects(user=KMS_USER)):
             precondition.check()
+        self.use(Guards).check_connected(cluster_id, host).check()
         with self.connection.console.open(cluster_id, host) as console:
             user = next((user for user in console.users() if user.name == KMS_USER), None)
         storage_to_renew = self._replaceable_storage(cluster_id) if KmsUserInputs.of(step.inputs).renew else None
@@ -615,6 +663,11 @@ class KeyStores(Service):
 def _make_waivable(required: Sequence[Precondition]) -> tuple[Precondition, ...]:
     """Let `--allow-failure` override these requirements, which leaves the decision to KMS."""
     return tuple(replace(requirement, waiver="--allow-failure") for requirement in required)
+
+
+def _passed_if_unknown(required: Sequence[Precondition]) -> list[Precondition]:
+    """Let KMS's own requirements pass if they cannot be checked, because KMS checks them too."""
+    return [replace(check, holds=check.holds or check.unknown) for check in required]
 
 
 def _repair_warnings(error_code: str, new_cluster: Cluster | None) -> Iterator[str]:

@@ -24,6 +24,7 @@ from hsmctl.base.polling import Wait
 from hsmctl.base.text_format import pluralize
 from hsmctl.change.operations import Runner
 from hsmctl.change.rules.event import Event, OperationFinished, OperationStarted, StepDone, StepProgress, StepStarted
+from hsmctl.change.rules.impact import Impact
 from hsmctl.change.rules.operation import StepResults
 from hsmctl.change.rules.plan import Plan, Step
 from hsmctl.cluster.io.security_groups import AwsClusterGroups
@@ -239,10 +240,10 @@ class LabRunner(Service):
         previous_text = ""
         next_check = _SLOW_STEP_TIME
         standard_playbook = connection.use(UpSteps).playbook()
-        playbook = replace(
-            standard_playbook, runners={**standard_playbook.runners, ClusterAction.ACTIVATE: Runner(self._activate)}
-        )
-        for event in connection.operations.apply(plan, playbook):
+        # The lab also makes clusters that the checks refuse, such as those of a type that AWS no longer offers.
+        runners = {action: replace(runner, checks=None) for action, runner in standard_playbook.runners.items()}
+        runners[ClusterAction.ACTIVATE] = Runner(self._activate, impact=Impact.FINAL)
+        for event in connection.operations.apply(plan, replace(standard_playbook, runners=runners)):
             if (
                 isinstance(event, StepStarted)
                 and _adds_second_hsm(event.step)

@@ -21,14 +21,14 @@ from hsmctl.base.command import Blank, Command
 from hsmctl.base.errors import Conflict, Unreachable, after_change
 from hsmctl.base.polling import Wait, poll_until
 from hsmctl.change.operations import Runner
-from hsmctl.change.rules.interlock import SafetyCheck
+from hsmctl.change.rules.impact import Impact
 from hsmctl.change.rules.operation import StepResults
 from hsmctl.change.rules.plan import Step
+from hsmctl.cluster.guards import Guards
 from hsmctl.cluster.io.backups import AwsBackups
 from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.cluster.rules.backup import BackupAction
 from hsmctl.cluster.rules.safety_checks import existing_hsms
-from hsmctl.cluster.safety_checks import SafetyChecks
 from hsmctl.connection import Service
 from hsmctl.recovery.rules.drill import ready_backups
 from hsmctl.recovery.rules.drill_steps import DrillInputs
@@ -53,7 +53,10 @@ class DrillRemoval(Service):
             ClusterAction.DELETE_CLUSTER: self._try_delete_cluster,
             BackupAction.DELETE_BACKUP: self._try_delete_backups,
         }
-        return {action: Runner(partial(self._repeat_until_done, attempt)) for action, attempt in attempts.items()}
+        return {
+            action: Runner(partial(self._repeat_until_done, attempt), impact=Impact.FINAL)
+            for action, attempt in attempts.items()
+        }
 
     def _repeat_until_done(self, attempt: Attempt, step: Step, earlier_results: StepResults) -> Wait[StepResults]:
         """Repeat an attempt until nothing is left, for up to an hour; yield what is left as progress text.
@@ -147,8 +150,7 @@ class DrillRemoval(Service):
                 "it has several subnets, so it was not created by a restore test",
                 _KEEP_HINT,
             )
-        for precondition in self.use(SafetyChecks).before_all(cluster, SafetyCheck.HOLD, waivers={}):
-            precondition.check()
+        self.use(Guards).check_hold(cluster_id).check()
         return cluster
 
 

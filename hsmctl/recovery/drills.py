@@ -29,6 +29,7 @@ from hsmctl.base.polling import Wait, poll_until
 from hsmctl.base.settings.hints import SET_PRICE
 from hsmctl.base.text_format import elapsed_text, instant, pluralize
 from hsmctl.change.operations import Playbook, Runner
+from hsmctl.change.rules.impact import Impact
 from hsmctl.change.rules.interlock import SafetyCheck
 from hsmctl.change.rules.operation import Operation, OperationFailed, StepResults
 from hsmctl.change.rules.plan import Plan, Precondition, Step
@@ -299,21 +300,31 @@ class Drills(Service):
         cluster_runners = self.use(ClusterSteps).playbook().runners
         runners: Mapping[str, Runner] = {
             ClusterAction.CREATE_CLUSTER: replace(
-                cluster_runners[ClusterAction.CREATE_CLUSTER], look=self._find_by_tag
+                cluster_runners[ClusterAction.CREATE_CLUSTER], look=self._find_by_tag, checks=self._check_again
             ),
             # Continue only after a Conflict: without a response, an unlisted cluster would count as deleted.
             ClusterAction.WAIT_CLUSTER: _continue_on_error(cluster_runners[ClusterAction.WAIT_CLUSTER], Conflict),
-            DrillAction.ADMIT_CLIENT: _continue_on_error(Runner(self._admit_client)),
+            DrillAction.ADMIT_CLIENT: _continue_on_error(Runner(self._admit_client, impact=Impact.NONE)),
             ClusterAction.CREATE_HSM: _continue_on_error(cluster_runners[ClusterAction.CREATE_HSM]),
             ClusterAction.WAIT_HSM: _continue_on_error(cluster_runners[ClusterAction.WAIT_HSM]),
             DrillAction.COMPARE_MANIFEST: Runner(
-                self._compare, self._find_recorded_result, uses=crypto_user_uses, secrets=self._passwords_to_ask
+                self._compare,
+                self._find_recorded_result,
+                uses=crypto_user_uses,
+                secrets=self._passwords_to_ask,
+                impact=Impact.NONE,
             ),
             **self.use(DrillRemoval).runners(),
-            DrillAction.UNCONFIGURE_CLIENT: Runner(self._unconfigure, uses=host_uses),
-            DrillAction.REPORT_DRILL: Runner(self._report),
+            DrillAction.UNCONFIGURE_CLIENT: Runner(self._unconfigure, uses=host_uses, impact=Impact.NONE),
+            DrillAction.REPORT_DRILL: Runner(self._report, impact=Impact.NONE),
         }
         return Playbook({action: _target_temporary_cluster(runner) for action, runner in runners.items()})
+
+    def _check_again(self, steps: Sequence[Step], operation: Operation) -> Iterator[Precondition]:
+        """Check the backup, the subnet and the quotas again, before anything is bought."""
+        yield from self.use(Clusters).check_creation_again(steps, operation)
+        new_hsms = sum(step.action == ClusterAction.CREATE_HSM for step in operation.plan.steps)
+        yield self._check_hsm_quota(self.plane.clusters(), new_hsms)
 
     def result(self, step: Step) -> DrillResult:
         """Return the result that the journal has for the drill to which this step belongs."""
@@ -476,7 +487,15 @@ def _target_temporary_cluster(runner: Runner) -> Runner:
             return runner.look(step, add_cluster_id(step, earlier_results))
         return None
 
-    return Runner(run, look, late=runner.late, uses=runner.uses, secrets=runner.secrets)
+    return Runner(
+        run,
+        look,
+        late=runner.late,
+        uses=runner.uses,
+        secrets=runner.secrets,
+        impact=runner.impact,
+        checks=runner.checks,
+    )
 
 
 def _continue_on_error(runner: Runner, error_type: type[HsmctlError] = HsmctlError) -> Runner:
@@ -501,7 +520,7 @@ def _continue_on_error(runner: Runner, error_type: type[HsmctlError] = HsmctlErr
         yield f"failed: {step_results['problem']}"
         return step_results
 
-    return replace(runner, run=run)
+    return replace(runner, run=run, checks=None)  # a refusal would keep the temporary cluster from being deleted
 
 
 def _initial_result(step: Step, temporary_cluster: str, now: datetime) -> DrillResult:

@@ -11,7 +11,7 @@ releases it by hand.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from enum import StrEnum
@@ -23,9 +23,10 @@ from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import Conflict, Denied, Partial, UsageError
 from hsmctl.base.polling import Wait
 from hsmctl.change.operations import Playbook, Runner
+from hsmctl.change.rules.impact import Impact
 from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.operation import Operation, StepResults
-from hsmctl.change.rules.plan import Effect, Plan, Step
+from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step
 from hsmctl.change.rules.step_secret import StepSecret
 from hsmctl.cluster.change_preconditions import ChangeEffects, ChangePreconditions, crypto_user_uses
 from hsmctl.connection import Service
@@ -100,16 +101,25 @@ class KeyRepair(Service):
         """Return the runner of each kind of step. Every step can safely be repeated after a crash."""
         # A runner's second function tells after a crash whether the step happened; None runs it again.
         runners: dict[str, Runner] = {
-            RepairAction.HOLD: Runner(self._set_hold, self._existing_hold),
-            RepairAction.SET_ATTRIBUTE: Runner(self._set_attribute, lambda _, __: None),
-            RepairAction.SHARE_KEY: Runner(self._set_sharing, lambda _, __: None),
-            RepairAction.CHECK_KEY: Runner(self._verify_repair),
+            RepairAction.HOLD: Runner(self._set_hold, self._existing_hold, impact=Impact.NONE),
+            RepairAction.SET_ATTRIBUTE: Runner(
+                self._set_attribute, lambda _, __: None, impact=_attribute_impact, checks=self._check_key_again
+            ),
+            RepairAction.SHARE_KEY: Runner(
+                self._set_sharing, lambda _, __: None, impact=Impact.THROUGH_CLI, checks=self._check_key_again
+            ),
+            RepairAction.CHECK_KEY: Runner(self._verify_repair, impact=Impact.NONE),
         }
         runners = {
             action: replace(runner, uses=crypto_user_uses, secrets=self._secrets) for action, runner in runners.items()
         }
-        preconditions = self.use(ChangePreconditions)
-        return Playbook(runners, preconditions.readers, preconditions.shared_readers, check_result=_report_differences)
+        return Playbook(runners, check_result=_report_differences)
+
+    def _check_key_again(self, steps: Sequence[Step], _: Operation) -> tuple[Precondition, ...]:
+        inputs = _KeyInputs.of(steps[0].inputs)
+        access = AdminAccess(cluster_id=inputs.cluster_id, host=inputs.host)
+        self._repairable_key(self.account.cluster(inputs.cluster_id), access, inputs.reference, inputs.crypto_user)
+        return ()
 
     def plan_attribute(
         self, cluster: Cluster, access: AdminAccess, key: str, name: str, value: str, *, owner: str | None = None
@@ -327,6 +337,13 @@ class KeyRepair(Service):
             preconditions=self.use(ChangePreconditions).preconditions(access, ChangeEffects()),
             noun="sync",
         )
+
+
+def _attribute_impact(step: Step) -> Impact:
+    """Return the impact of a repair. An attribute with only one possible value can never get the other back."""
+    if len(REPAIRABLE[_AttributeInputs.of(step.inputs).name]) == 1:
+        return Impact.THROUGH_CLI | Impact.FINAL
+    return Impact.THROUGH_CLI
 
 
 def _report_differences(plan: Plan, results: StepResults) -> None:

@@ -30,7 +30,7 @@ from hsmctl.screens.state.shared_forms import APPROVE
 from textual.worker import WorkerError
 
 from hsmctl.app.plan_secrets import PlanSecrets, RefusedAnswer, SecretQuestion
-from hsmctl.app.plans import client_choice, with_warnings
+from hsmctl.app.plans import client_choice, playbook_of, with_warnings
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.settings import ContextKind
 from hsmctl.base.text_format import clip_long_words
@@ -199,7 +199,9 @@ async def _confirm_and_resume(screen: BaseScreen, window: WaitWindow, operation:
     finished_steps = {step.number for step in operation.steps if step.state is StepState.DONE}
     confirmed_plan = None
     if offer := await window.wait(review.offer_to_resume(operation)):
-        actions = PlanActions(accept=review.accept, run_fix=review.run_fix)
+        actions = PlanActions(
+            accept=review.accept, run_fix=review.run_fix, check_again=partial(review.offer_to_resume, operation)
+        )
         confirmed_plan = await window.ask(
             ConfirmWindow(offer, operation.target, finished_steps, where=context_name(session), actions=actions)
         )
@@ -207,7 +209,7 @@ async def _confirm_and_resume(screen: BaseScreen, window: WaitWindow, operation:
         screen.notify(CANCELLED)
     else:
         _show_bring_up(screen, window, operation.plan, operation.target)
-        _start_in_background(screen.hsmctl_app, session.resume(operation, review.secrets.playbook))
+        _start_in_background(screen.hsmctl_app, session.resume(operation, review.secrets.playbook, confirmed_plan))
 
 
 def _show_bring_up(screen: BaseScreen, window: WaitWindow, plan: Plan, cluster_id: str) -> None:
@@ -261,7 +263,8 @@ class _Review:
             variants = [choice.updating]
             if choice.updating != choice.leaving_alone:
                 variants.append(choice.leaving_alone)
-        plans = [connection.operations.with_preconditions(variant) for variant in variants]
+        playbook = playbook_of(connection, variants[0].noun)
+        plans = [connection.operations.with_preconditions(variant, playbook) for variant in variants]
         cluster = None
         if plans[0].cluster_id and any(step.action in _HSM_ACTIONS for step in plans[0].steps):
             cluster = connection.account.cluster(plans[0].cluster_id)
@@ -314,12 +317,18 @@ class _Review:
         return name
 
     async def offer_to_resume(self, operation: Operation) -> PlanOffer:
-        """Return the offer for an interrupted operation, with the secrets that its remaining steps need."""
-        self.secrets = await call(partial(PlanSecrets, self._session.connection, operation))
-        questions = await call(self.secrets.questions)
-        name = self._cluster_name(operation.plan)
+        """Return the offer for an interrupted operation: today's checks, and the secrets that its steps still need."""
+        from hsmctl.screens.frame.plan_fixes import plan_fixes
+
+        connection = self._session.connection
+        self.secrets = await call(partial(PlanSecrets, connection, operation))
+        plan = await call(partial(connection.operations.review, operation, self.secrets.playbook))
         return PlanOffer(
-            operation.plan, questions=questions, cluster_name=name, context=self._session.connection.context
+            plan,
+            questions=await call(self.secrets.questions),
+            fixes=await call(partial(plan_fixes, [plan], self._screen, self._verb)),
+            cluster_name=self._cluster_name(plan),
+            context=connection.context,
         )
 
     async def accept(self, answers: Mapping[SecretQuestion, Secret]) -> RefusedAnswer | None:

@@ -618,8 +618,8 @@ class ContextSession:
         connection = self.connection
         return await self._run_operation(plan, lambda: connection.operations.apply(plan, playbook))
 
-    async def resume(self, operation: Operation, playbook: Playbook) -> RunningChange:
-        """Resume an interrupted operation that was confirmed again, and return the result."""
+    async def resume(self, operation: Operation, playbook: Playbook, reviewed: Plan) -> RunningChange:
+        """Resume an interrupted operation that was confirmed again as `reviewed`, and return the result."""
         from hsmctl.change.rules.operation import StepState
 
         connection = self.connection
@@ -627,7 +627,9 @@ class ContextSession:
         done = sum(record.state is StepState.DONE for record in operation.steps)
         return await self._run_operation(
             plan,
-            lambda: connection.operations.resume(operation.operation_id, playbook, confirmed=True),
+            lambda: connection.operations.resume(
+                operation.operation_id, playbook, confirmed=True, reviewed=reviewed.checks
+            ),
             done,
         )
 

@@ -114,11 +114,11 @@ def test_an_anchor_that_a_host_needs_is_not_removed(world, has_password):
     assert world.run(*DEREGISTER, "--allow-unreachable", "it is retired").code == ExitCode.OK
 
 
-def test_without_enforcement_the_host_that_needs_an_anchor_is_only_named(world):
+def test_without_enforcement_the_host_that_needs_an_anchor_keeps_it(world):
     world.move_to_new_ca("app1", "app3")
     world.cluster.enforced = "none"
     ran = world.run(*DEREGISTER)
-    assert ran.code == ExitCode.OK
+    assert ran.code == ExitCode.CONFLICT
     assert "app2: no trust anchor vouches" in ran.out
 
 
@@ -280,10 +280,11 @@ def test_the_certificate_of_a_host_that_stays_trusted_is_read_once(world):
     assert sorted(hosts_read) == list(HOSTS)
 
 
-def test_without_enforcement_a_host_without_a_login_is_not_in_doubt(world):
+def test_without_enforcement_a_host_without_a_login_is_named(world):
     world.cluster.enforced = "none"
     world.context = replace(world.context, clients=(ClientEntry(name="web1", source="10.0.0.9"),))
-    assert check_removal_of_new_ca(world) == ()
+    (check,) = check_removal_of_new_ca(world)
+    assert check.is_partial
 
 
 def restored_cluster(world):

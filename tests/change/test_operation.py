@@ -212,7 +212,7 @@ def test_an_open_operation_blocks_new_plans_until_it_is_abandoned(estate: Estate
         list(estate.operations("OP2").apply(plan(), estate.playbook))
     assert "operation resume OP1" in refused.value.hint
     assert "operation abandon OP1 --reason TEXT" in refused.value.hint
-    with_preconditions = estate.operations().with_preconditions(plan()).preconditions[0]
+    with_preconditions = estate.operations().with_preconditions(plan(), estate.playbook).preconditions[0]
     assert (with_preconditions.met, with_preconditions.waiver, with_preconditions.why) == (
         False,
         "",
@@ -230,7 +230,7 @@ def test_a_running_operation_can_be_neither_resumed_nor_abandoned(estate: Estate
     next(running)
     operations = estate.operations()
     assert operations.holder(operations.find("OP1")) == 4711
-    assert "running in process 4711" in operations.with_preconditions(plan()).preconditions[0].why
+    assert "running in process 4711" in operations.with_preconditions(plan(), estate.playbook).preconditions[0].why
     with pytest.raises(Conflict, match="being changed"):
         operations.abandon("OP1", "in a hurry")
     with pytest.raises(Conflict, match="being changed"):
@@ -249,12 +249,12 @@ def test_a_plans_preconditions_are_checked_before_every_change(estate: Estate) -
     assert estate.operations().find("OP1").state is OperationState.OPEN
 
 
-def test_an_override_of_a_repeated_check_needs_the_operation_to_be_abandoned(estate: Estate) -> None:
+def test_an_override_of_a_repeated_check_is_given_to_the_resume(estate: Estate) -> None:
     estate.true["b"] = False
-    check = replace(truth("b"), waiver="--allow-it")
+    check = replace(truth("b"), waiver="--allow-outage")
     with pytest.raises(Conflict) as refused:
         list(estate.operations().apply(plan(own=(check,)), estate.playbook))
-    assert "end this operation and see what it has left: hsmctl operation abandon OP1" in refused.value.hint
+    assert "hsmctl operation resume OP1 --allow-outage REASON" in refused.value.hint
 
 
 def test_an_operation_that_changed_nothing_need_not_be_abandoned(estate: Estate) -> None:

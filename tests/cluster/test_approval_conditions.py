@@ -11,6 +11,7 @@ import pytest
 from support import world
 
 from hsmctl.base.errors import Conflict, Denied, Unreachable
+from hsmctl.change.rules.event import AfterPause
 from hsmctl.cluster.approvals import (
     MAX_TOKENS,
     ApprovalRequest,
@@ -132,6 +133,7 @@ def test_the_token_is_returned_with_the_last_signature_that_is_needed(change: Ap
     sign(change, "ann")
     assert next(progress) == "1 of 2 signed (ann); 9 min left"
     sign(change, "eve")
+    assert isinstance(next(progress), AfterPause)
     with pytest.raises(StopIteration) as end:
         next(progress)
     assert [signature["username"] for signature in end.value.value["signatures"]] == ["ann", "eve"]

@@ -163,10 +163,8 @@ def test_sharing_adds_accounts_and_unsharing_removes_them(tmp_path: Path) -> Non
     with pytest.raises(Conflict, match="not shared with 111122223333"):
         connection.use(Backups).plan_unshare(connection.use(Backups).show(OLDER), ["111122223333"])
     last = connection.use(Backups).plan_unshare(connection.use(Backups).show(OLDER), [])
-    happened = connection.use(Backups).playbook().runners[last.steps[0].action].look
-    assert happened(last.steps[0], {}) is None
     run(connection, last)
-    assert happened(last.steps[0], {}) == {}
+    run(connection, last)
     assert backups.policies == {}
     with pytest.raises(UsageError, match="12 digits"):
         connection.use(Backups).plan_share(connection.use(Backups).show(OLDER), ["0815"])

@@ -59,16 +59,17 @@ def losing_the_answer(call):
 def test_no_hsm_is_deleted_if_it_is_unclear_which_one_replaced_the_planned_one(tmp_path, address):
     world, connection, plan = planned_removal(tmp_path, replace(LEAVING, address=address))
     world.plane.held[CLUSTER] = three_and(hsm("hsm-new1", ZONES[0], None), hsm("hsm-new2", ZONES[0], "127.16.1.13"))
-    with pytest.raises(OperationFailed, match="unclear which one replaced it"):
+    with pytest.raises(OperationFailed, match="whose deletion was not confirmed"):
         run(connection, plan)
     assert hsm_ids(world) == [*HSMS, "hsm-new1", "hsm-new2"]
 
 
-def test_the_replacement_is_known_by_its_address(tmp_path):
+def test_a_new_hsm_at_the_same_address_needs_a_new_confirmation(tmp_path):
     world, connection, plan = planned_removal(tmp_path)
     world.plane.held[CLUSTER] = three_and(hsm("hsm-new1", ZONES[0], "127.16.1.12"), replace(LEAVING, hsm_id="hsm-new2"))
-    run(connection, plan)
-    assert hsm_ids(world) == [*HSMS, "hsm-new1"]
+    with pytest.raises(OperationFailed):
+        run(connection, plan)
+    assert hsm_ids(world) == [*HSMS, "hsm-new1", "hsm-new2"]
 
 
 def test_no_other_hsm_is_deleted_if_the_planned_one_is_already_gone(tmp_path):
@@ -81,12 +82,13 @@ def test_no_other_hsm_is_deleted_if_the_planned_one_is_already_gone(tmp_path):
 def test_the_hsm_that_the_operation_added_is_never_taken_for_a_replacement(tmp_path):
     world, connection = opened(three_hsms(), tmp_path)
     plan = connection.use(Hsms).plan_replace(three_hsms(), HSMS[0], {}, keep_ip=False)
-    for event in connection.operations.apply(plan, playbook_of(connection, "cluster")):
-        if isinstance(event, StepDone) and event.number == 3:
-            cluster = world.plane.held[CLUSTER]
-            replacement = hsm("hsm-from-aws", ZONES[0], "127.16.1.99")
-            world.plane.held[CLUSTER] = replace(cluster, hsms=(*cluster.hsms[1:], replacement))
-    assert hsm_ids(world) == [*HSMS[1:], "hsm-new00000003"]
+    events = connection.operations.apply(plan, playbook_of(connection, "cluster"))
+    next(event for event in events if isinstance(event, StepDone) and event.number == 3)
+    cluster = world.plane.held[CLUSTER]
+    world.plane.held[CLUSTER] = replace(cluster, hsms=(*cluster.hsms[1:], hsm("hsm-from-aws", ZONES[0], "127.16.1.99")))
+    with pytest.raises(OperationFailed) as stopped:
+        list(events)
+    assert "hsm remove hsm-from-aws" in stopped.value.hint
 
 
 def test_a_deletion_whose_answer_was_lost_is_not_checked_or_sent_again(tmp_path):

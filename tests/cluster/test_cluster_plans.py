@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 from support import world
-from support.cluster.plan_world import STORE, opened, run
+from support.cluster.plan_world import STORE, guarded, opened, run
 from support.cluster.safety_check_data import FakeGrounds
 from support.world import CLUSTER, NOW, World
 
@@ -115,6 +115,7 @@ def test_a_restore_uses_the_backups_mode_and_warns(tmp_path: Path) -> None:
         connection.use(Clusters).plan_create(restored, {})
     with pytest.raises(Conflict, match="not found"):
         connection.use(Clusters).plan_create(replace(restored, backup="backup-aaaaaaaaaaa"), {})
+    outside.plane.backup_list = (replace(outside.plane.backup_list[0], state=BackupState.READY),)
     run(connection, plan)
     assert list(outside.plane.held.values())[-1].source_backup_id == BACKUP
 
@@ -153,7 +154,7 @@ def test_a_deletion_needs_its_safety_checks(bend: Callable[[World], None], key: 
     outside, connection = opened(bare(), tmp_path)
     bend(outside)
     plan = connection.use(Clusters).plan_delete(bare(), {})
-    assert [each.key for each in plan.unmet] == [key]
+    assert [each.key for each in guarded(connection, plan).unmet] == [key]
     with pytest.raises(Conflict):
         run(connection, plan)
     assert CLUSTER in outside.plane.held

@@ -66,7 +66,9 @@ class Region:
         return self.connection.use(Hsms).plan_add(self.account.cluster_or_only(None), world.ZONES[:number], {})
 
     def apply(self, plan: Plan) -> Iterator[Event]:
-        return self.connection.operations.apply(plan, self.connection.use(ClusterSteps).playbook())
+        return self.connection.operations.apply(
+            plan, self.connection.use(ClusterSteps).playbook(), unattended_since=plan.made_at
+        )
 
     def guard(self) -> str | None:
         if self.refusal:

@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 from support import world
 from support.aws.memory_aws import CREATION_FAILED
-from support.cluster.plan_world import STORE, opened, run
+from support.cluster.plan_world import STORE, guarded, opened, run
 from support.world import CLUSTER, HSMS, NOW, ZONES, World
 
 from hsmctl.app.left_behind import left_behind
@@ -21,6 +21,7 @@ from hsmctl.aws.cluster import Backup, BackupState, Cluster, ClusterState, Hsm, 
 from hsmctl.base.errors import Conflict, Denied, Partial, Unreachable
 from hsmctl.change.rules.event import StepDone
 from hsmctl.change.rules.interlock import SafetyCheck
+from hsmctl.change.rules.operation import OperationFailed
 from hsmctl.change.rules.plan import Plan
 from hsmctl.change.storage import Hold
 from hsmctl.cluster.clusters import Clusters
@@ -132,7 +133,7 @@ def test_each_safety_check_fails_alone_with_its_reason_and_fix(trip: Trip, tmp_p
     outside = world.World(plane=world.FakePlane(trip.cluster()))
     connection = outside.hsmctl(world.aws_context(), folder=tmp_path)
     trip.bend(outside)
-    plan = removal(connection, *trip.leaves, waivers=trip.waivers)
+    plan = guarded(connection, removal(connection, *trip.leaves, waivers=trip.waivers))
 
     assert {each.key for each in plan.unmet} == {trip.key}
     unmet = plan.unmet[0]
@@ -450,6 +451,10 @@ def test_an_hsm_that_cloudhsm_replaces_while_scaling_is_counted_once(
     plan = connection.use(Hsms).plan_scale(four(), wanted_counts(four(), total, None), {})
     assert plan.unmet == ()
     with replacing(outside, victim, same_address=same_address):
+        if any(step.inputs.get("hsm") == victim for step in plan.steps):
+            with pytest.raises(OperationFailed, match="hsm-replaced000, whose deletion was not confirmed"):
+                run(connection, plan)
+            plan = connection.use(Hsms).plan_scale(outside.plane.held[CLUSTER], balanced_counts(four(), total), {})
         run(connection, plan)
     after = outside.plane.held[CLUSTER]
     assert {zone: len(hsms) for zone, hsms in after.hsms_by_zone().items()} == balanced_counts(four(), total)

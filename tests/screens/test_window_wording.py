@@ -22,7 +22,7 @@ from support.world import CLUSTER, World, aws_context
 
 from hsmctl.app import forms
 from hsmctl.app.form_fields import FormAnswer, prepare_initial_form
-from hsmctl.app.plans import with_warnings
+from hsmctl.app.plans import playbook_of, with_warnings
 from hsmctl.base.command import Blank, Command
 from hsmctl.base.errors import Conflict, HsmctlError
 from hsmctl.base.settings.hints import ADD_CLIENT, FILE, NUMBER, config_set, set_client
@@ -63,7 +63,9 @@ def shown_lines(scene, world):
         plan = forms.fill(connection, form, typed_values(form, shlex.join(words[len(form.path) :]))).plan
         if plan is None:
             return []
-        plan = connection.operations.with_preconditions(with_warnings(connection, plan))
+        plan = connection.operations.with_preconditions(
+            with_warnings(connection, plan), playbook_of(connection, plan.noun)
+        )
     except HsmctlError as error:
         return [WindowWording(verb=verb, options=form.fields, context=connection.context).error_text(error)]
     wording = PlanWording(verb=verb, options=form.fields, context=connection.context)

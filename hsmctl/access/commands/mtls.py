@@ -11,7 +11,7 @@ adds the options that choose the cluster, the client host and the admin; they ar
 from __future__ import annotations
 
 from collections.abc import Iterator
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from datetime import datetime
 
 import click
@@ -19,14 +19,13 @@ import click
 from hsmctl.access.commands.quorum import client_option
 from hsmctl.access.mtls import MutualTls
 from hsmctl.access.mtls_guard import ALLOW_UNREACHABLE
-from hsmctl.base.command import SAME_CLUSTER, Blank, Command, waive
-from hsmctl.base.errors import ExitCode, HsmctlError
-from hsmctl.base.evidence import Grade
+from hsmctl.base.command import SAME_CLUSTER, Blank, Command
+from hsmctl.base.errors import ExitCode
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import instant
-from hsmctl.change.rules.plan import Plan, Precondition
+from hsmctl.change.rules.plan import Plan
 from hsmctl.cli.admin_options import AdminOptions, admin_options
-from hsmctl.cli.change import ChangeOptions, changes, run_change
+from hsmctl.cli.change import ChangeOptions, changes, completable, run_change
 from hsmctl.cli.parameters import CLUSTER_NAME
 from hsmctl.cli.session import Session
 from hsmctl.cli.table import Column, table
@@ -36,7 +35,6 @@ from hsmctl.cli.view import Page, View
 from hsmctl.host.rules.mtls import MtlsEnforcement, MtlsState
 from hsmctl.host.rules.reported import connected_hsms
 from hsmctl.host.rules.user import FULL
-from hsmctl.net.commands.exposure import list_exposed_sources
 
 _allow_unreachable_option = click.option(
     ALLOW_UNREACHABLE, metavar="REASON", default="", help="Allow although a client host could no longer connect."
@@ -96,6 +94,7 @@ def status(session: Session, cluster: str | None, client: str | None) -> int:
 @click.argument("file")
 @admin_options()
 @changes
+@completable
 def register(session: Session, file: str, reach: AdminOptions, options: ChangeOptions) -> int:
     """Register the CA of client certificates as a trust anchor on every HSM.
 
@@ -114,6 +113,7 @@ def register(session: Session, file: str, reach: AdminOptions, options: ChangeOp
 @_allow_unreachable_option
 @admin_options()
 @changes
+@completable
 def deregister(
     session: Session, reference: str, allow_unreachable: str, reach: AdminOptions, options: ChangeOptions
 ) -> int:
@@ -146,9 +146,8 @@ def enforce(
 
     def plan() -> Plan:
         cluster, access = reach.resolve(session)
-        sources = _check_only_clients_reach(session, cluster.cluster_id).waived_by(allow_sources)
-        enforcement = session.connection.use(MutualTls).plan_enforce(cluster, access, MtlsEnforcement.CLUSTER, sources)
-        return enforcement.with_waivers({ALLOW_UNREACHABLE: allow_unreachable})
+        enforcement = session.connection.use(MutualTls).plan_enforce(cluster, access, MtlsEnforcement.CLUSTER)
+        return enforcement.with_waivers({"--allow-sources": allow_sources, ALLOW_UNREACHABLE: allow_unreachable})
 
     return run_change(session, options, plan)
 
@@ -164,37 +163,12 @@ def release(session: Session, reach: AdminOptions, options: ChangeOptions) -> in
 
     def plan() -> Plan:
         cluster, access = reach.resolve(session)
-        return session.connection.use(MutualTls).plan_enforce(
-            cluster, access, MtlsEnforcement.NONE, Precondition(what="", holds=True)
-        )
+        return session.connection.use(MutualTls).plan_enforce(cluster, access, MtlsEnforcement.NONE)
 
     return run_change(session, options, plan)
 
 
 noun = Noun("mtls", "Manage mutual TLS (client certificates).", status, register, deregister, enforce, release)
-
-
-def _check_only_clients_reach(session: Session, cluster_id: str) -> Precondition:
-    """Return the precondition that only registered clients can reach the HSMs.
-
-    It is inferred from the network's configuration. If that cannot be read, the precondition is not met.
-    """
-    precondition = Precondition(
-        what="only registered clients can reach the HSMs",
-        problem="hosts other than the registered clients may reach the HSMs",
-        holds=False,
-        grade=Grade.INFERRED,
-        fix="list the sources ("
-        + Command("net exposure", cluster=SAME_CLUSTER)
-        + ") and register them as clients, or "
-        + waive("--allow-sources", "add"),
-        waiver="--allow-sources",
-    )
-    try:
-        sources = list_exposed_sources(session, cluster_id)
-    except HsmctlError as error:
-        return replace(precondition, unknown=True, why=str(error))
-    return replace(precondition, holds=not sources, why=", ".join(sources))
 
 
 def _status_document(state: MtlsState) -> MtlsStatus:

@@ -27,7 +27,7 @@ from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import instant
 from hsmctl.change.rules.plan import Plan
 from hsmctl.cli.admin_options import AdminOptions, admin_options
-from hsmctl.cli.change import ChangeOptions, changes, run_change, saves_settings
+from hsmctl.cli.change import ChangeOptions, changes, completable, run_change, saves_settings
 from hsmctl.cli.parameters import CLUSTER_NAME, Completed, Rare
 from hsmctl.cli.session import Session
 from hsmctl.cli.table import Column, table
@@ -149,6 +149,7 @@ def register(session: Session, name: str, key: str, reach: AdminOptions, options
 @click.argument("value", type=int)
 @admin_options()
 @changes
+@completable
 def set_value(session: Session, service: str, value: int, reach: AdminOptions, options: ChangeOptions) -> int:
     """Set how many approvals a service needs: 2 to 8, or 1 to switch its quorum off.
 

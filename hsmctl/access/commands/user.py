@@ -21,7 +21,7 @@ from hsmctl.access.commands.quorum import KEY, client_option
 from hsmctl.access.user import UserAccounts, Users
 from hsmctl.base.command import Command
 from hsmctl.cli.admin_options import AdminOptions, admin_options
-from hsmctl.cli.change import ChangeOptions, changes, run_change, saves_settings
+from hsmctl.cli.change import ChangeOptions, changes, completable, run_change, saves_settings
 from hsmctl.cli.parameters import CLUSTER_NAME
 from hsmctl.cli.problem_text import with_next_steps
 from hsmctl.cli.session import Session
@@ -124,6 +124,7 @@ def create_user(session: Session, name: str, role: str, sink: str, reach: AdminO
 @click.argument("name")
 @admin_options()
 @changes
+@completable
 @saves_settings
 def delete_user(session: Session, name: str, reach: AdminOptions, options: ChangeOptions) -> int:
     """Delete a user from every HSM. A user who owns keys cannot be deleted."""

@@ -11,7 +11,7 @@ danger that the operation leaves, which is printed before the answer.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, replace
 from datetime import datetime
 
@@ -20,20 +20,26 @@ import click
 from hsmctl.app.left_behind import LeftBehind, left_behind_lines
 from hsmctl.app.plans import leaves_behind, playbook_of
 from hsmctl.base.command import Command
+from hsmctl.base.errors import ExitCode
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import age, clip_long_words, instant
+from hsmctl.change.operations import check_preconditions
 from hsmctl.change.rules.operation import Operation, OperationState, StepRecord, StepState
 from hsmctl.change.rules.plan import confirmation_reason
+from hsmctl.change.rules.plan_summary import summarize_plan
+from hsmctl.change.safety import one_way_steps, with_resuming_advice
 from hsmctl.cli.change import (
+    OVERRIDES,
     ChangeOptions,
     begin_change,
+    can_ask,
     change_result,
     changes,
     confirm,
     run_with_progress,
     settle_settings,
 )
-from hsmctl.cli.change_view import CHANGE, PLAN, StepRow, plan_document, step_document
+from hsmctl.cli.change_view import CHANGE, PLAN, StepRow, plan_document, short_check_lines, step_document
 from hsmctl.cli.parameters import Completed, only_cluster_option
 from hsmctl.cli.session import Session
 from hsmctl.cli.table import Column, details, table
@@ -127,10 +133,18 @@ def show_operation(session: Session, operation: str) -> int:
     return session.show(SHOW, document, region=stored_operation.plan.region)
 
 
+def _all_overrides(function: Callable[..., int]) -> Callable[..., int]:
+    """Add every option that overrides a check, because any plan can be resumed."""
+    for option, says in reversed(list(OVERRIDES.items())):
+        click.option(option, metavar="REASON", default="", help=says)(function)
+    return function
+
+
 @verb("resume", "hsmctl operation resume 01KAT3", "hsmctl operation resume 01KAT3 --confirm r5t6y2")
 @click.argument("operation", type=Completed("operation"))
 @changes
-def resume(session: Session, operation: str, options: ChangeOptions) -> int:
+@_all_overrides
+def resume(session: Session, operation: str, options: ChangeOptions, **overrides: str) -> int:
     """Resume an interrupted operation; completed steps are not repeated, uncertain steps are checked first."""
     begin_change(session, options)
     connection = session.connection
@@ -139,13 +153,23 @@ def resume(session: Session, operation: str, options: ChangeOptions) -> int:
     connection.use(PlannedTokens).use_planned_host(open_operation.plan)
     playbook = playbook_of(connection, open_operation.plan.noun)
     session.out.risk = playbook.risk(open_operation)
-    # This refuses if a remaining step would now use other files, hosts or tokens than were planned.
-    open_operation = playbook.prepare_resume(open_operation)
+    reasons = {f"--{name.replace('_', '-')}": reason for name, reason in overrides.items() if reason}
+    plan = connection.operations.review(open_operation, playbook).with_waivers(reasons)
+    checks = tuple(with_resuming_advice(check, open_operation.operation_id) for check in plan.preconditions)
+    plan = replace(plan, preconditions=checks)
+    session.out.cluster = open_operation.found.get("cluster_id") or session.out.cluster
     if options.dry_run:
-        return session.show(PLAN, plan_document(open_operation.plan), region=open_operation.plan.region)
+        code = ExitCode.CONFLICT if plan.unmet else ExitCode.OK
+        return session.show(PLAN, plan_document(plan), region=plan.region, code=code)
+    records = (replace(record, step=step) for record, step in zip(open_operation.steps, plan.steps, strict=True))
+    open_operation = replace(open_operation, steps=tuple(records))
     # `runnable` adds the cluster and context to suggested commands.
     for line in _step_lines(session.out.runnable(_operation_document(open_operation, None))):
         session.out.say(line)
+    summary = session.out.runnable(summarize_plan(plan))
+    for line in short_check_lines(summary, left_out=summary.unmet[:1]):
+        session.out.say(clip_long_words(line))
+    check_preconditions(summarize_plan(plan))
     # The operator types `confirmation`, usually the end of the target's id, or gives it with --confirm.
     if open_operation.destructive:
         why = confirmation_reason(record.step for record in open_operation.left)
@@ -156,9 +180,13 @@ def resume(session: Session, operation: str, options: ChangeOptions) -> int:
             why,
             open_operation.plan.confirming_ids,
         )
+    elif one_way_steps((record.step for record in open_operation.left), playbook) and can_ask(options):
+        confirm(plan.title, open_operation.confirmation, None)
     # The list above numbers every step, unlike a plan.
     step_lines = {record.number: f"{record.number} {record.step.says}" for record in open_operation.left}
-    events = connection.operations.resume(open_operation.operation_id, playbook, confirmed=True)
+    events = connection.operations.resume(
+        open_operation.operation_id, playbook, confirmed=True, reviewed=checks, reasons=reasons
+    )
     finished = run_with_progress(session, events, step_lines)
     # Settings that the plan needs are not saved here; a warning has the command that saves them.
     warnings = settle_settings(session, open_operation.plan, save=False)

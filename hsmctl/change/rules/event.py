@@ -57,3 +57,12 @@ class OperationFinished:
 
 
 Event = OperationStarted | StepStarted | StepProgress | StepDone | OperationFinished
+
+
+class AfterPause(str):
+    """The progress text of a step that has waited for a person, and has not made its change yet.
+
+    The step goes on only if its safety checks still pass.
+    """
+
+    __slots__ = ()

@@ -1,4 +1,4 @@
-"""The names of the safety checks on a cluster's changes, and of the options that override two of them.
+"""The names of the safety checks on a cluster's changes, and of the options that override some of them.
 
 A safety check is a precondition of a plan, such as "no last copy of a key is lost". It is repeated before the steps
 that depend on it, from the named strings that it has stored, its *inputs*. The checks are implemented in several areas
@@ -14,6 +14,8 @@ LAST_COPY_WAIVER = "--allow-last-copy"
 """The option that allows deleting an HSM although it may have the only copy of a key or user."""
 UNCHECKED_WAIVER = "--allow-unequal"
 """The option that allows a change although the HSMs hold different or unknown numbers of keys."""
+DISCONNECTED_WAIVER = "--allow-disconnected"
+"""The option that allows a change on only those HSMs that the client host is connected to."""
 
 AWAITS_COUNTS = "awaits_counts"
 """The name of an input that marks a check as waiting for new key counts. Its value is the operator's reason for going
@@ -29,6 +31,8 @@ class SafetyCheck(StrEnum):
     """No HSM is being added or removed."""
     HOLD = "hold"
     """The cluster has no hold, the mark with which an operator blocks deletions."""
+    CONNECTED = "every-hsm-connected"
+    """The client host is connected to every HSM."""
     KEY_STORE = "key-store"
     """No KMS key store depends on the HSMs."""
     COUNTS = "counts"

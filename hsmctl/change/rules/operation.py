@@ -20,7 +20,15 @@ from hsmctl.base.errors import Conflict
 from hsmctl.base.marks import Mark
 from hsmctl.base.scale import Scale
 from hsmctl.base.stored_commands import restore_advice
-from hsmctl.change.rules.plan import CONFIRMED_BY, Effect, Plan, Step, plan_from_record
+from hsmctl.change.rules.plan import (
+    CONFIRMED_BY,
+    Effect,
+    Plan,
+    Precondition,
+    Step,
+    plan_from_record,
+    precondition_from_record,
+)
 
 StepResults = Mapping[str, str]
 """Values by name that steps have returned for later steps, such as the id of a new HSM."""
@@ -90,6 +98,15 @@ class Operation:
     """Why it was abandoned."""
     machine: str = ""
     """The machine that started or last resumed it; empty without a shared state."""
+    overridden: tuple[Precondition, ...] = ()
+    """The failed checks that an operator has waived when resuming it."""
+
+    def with_done(self, results_by_number: Mapping[int, StepResults]) -> Operation:
+        """Return the operation with these steps done."""
+        steps = list(self.steps)
+        for number, results in results_by_number.items():
+            steps[number - 1] = replace(steps[number - 1], state=StepState.DONE, found=results)
+        return replace(self, steps=tuple(steps))
 
     @property
     def found(self) -> dict[str, str]:
@@ -194,7 +211,8 @@ def _apply_to_operation(operation: Operation, record: Mapping[str, Any]) -> Oper
     kind = record["kind"]
     machine = str(record.get("machine", ""))
     if kind == "operation-resumed":
-        return replace(operation, machine=machine)
+        overridden = map(precondition_from_record, record.get("overridden", ()))
+        return replace(operation, machine=machine, overridden=(*operation.overridden, *overridden))
     if machine != operation.machine and kind != "operation-abandoned":
         return operation  # a late record of a machine from which another one has taken the operation over
     if kind in _FINAL_STATES:

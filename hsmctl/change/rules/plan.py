@@ -39,6 +39,9 @@ from hsmctl.change.rules.precondition import Precondition as Precondition
 CONFIRMATION_LIFE = timedelta(minutes=15)
 """Maximum age of a plan when it is started."""
 
+PLAN_AGAIN = "run the command again; first abandon the operation if it is open"
+"""The advice if a step would now do something else than was confirmed."""
+
 CONFIRMED_BY = 6
 """How many last characters of the id confirm a change that cannot be undone."""
 
@@ -120,12 +123,14 @@ class Plan:
         return any(step.effect is Effect.DESTROY for step in self.steps)
 
     @property
+    def checks(self) -> tuple[Precondition, ...]:
+        """Return the preconditions of the plan and of its steps."""
+        return (*self.preconditions, *(check for step in self.steps for check in step.preconditions))
+
+    @property
     def unmet(self) -> tuple[Precondition, ...]:
         """Return the preconditions that were not met when the plan was made."""
-        step_preconditions = (precondition for step in self.steps for precondition in step.preconditions)
-        return tuple(
-            precondition for precondition in (*self.preconditions, *step_preconditions) if not precondition.met
-        )
+        return tuple(check for check in self.checks if not check.met)
 
     def without_unsafe_advice(self) -> Plan:
         """Return the plan without advice to make the change by hand, as long as another check refuses it.
@@ -238,7 +243,7 @@ def plan_from_record(record: Mapping[str, Any]) -> Plan:
         **later_fields,
         made_at=datetime.fromisoformat(record["made_at"]),
         steps=tuple(map(_parse_step, record["steps"])),
-        preconditions=tuple(map(_parse_precondition, record["preconditions"])),
+        preconditions=tuple(map(precondition_from_record, record["preconditions"])),
         warnings=tuple(record.get("warnings", ())),
         meanings={name: str(meaning) for name, meaning in dict(record.get("meanings", {})).items()},
         settings=NewSettings.from_record(record.get("settings")),
@@ -257,7 +262,7 @@ def _parse_step(record: Mapping[str, Any]) -> Step:
         states=frozenset(map(ClusterState, record["states"])),
         permissions=tuple(record["permissions"]),
         usual=usual,
-        preconditions=tuple(map(_parse_precondition, record.get("preconditions", ()))),
+        preconditions=tuple(map(precondition_from_record, record.get("preconditions", ()))),
         group=str(record.get("group", "")),
         key_label=str(record.get("key_label", "")),
         undo_days=int(record.get("undo_days", 0)),
@@ -265,7 +270,8 @@ def _parse_step(record: Mapping[str, Any]) -> Step:
     )
 
 
-def _parse_precondition(record: Mapping[str, Any]) -> Precondition:
+def precondition_from_record(record: Mapping[str, Any]) -> Precondition:
+    """Return the precondition stored in a journal record."""
     fields = dict(record)
     if "way_out" in fields:  # the stored name of `fix`
         fields["fix"] = fields.pop("way_out")

@@ -3,7 +3,8 @@
 A `Precondition` is data, with the result of checking it, and is stored with the plan in the journal. It is first
 evaluated when the plan is made. To have it evaluated again before each step, the planner sets `key` to the name of a
 *reader*, a function that takes the precondition and returns it with a new result. The readers are registered in the
-*playbook*, beside the functions that run the steps.
+*playbook*, beside the functions that run the steps. A check without a key is repeated by the `checks` of its step's
+runner; `change/safety.py` says when.
 
 `inputs` is a dictionary of strings for the reader. It also carries flags: each of the four constants below is a name in
 it, whose presence marks a special kind of check. For example, `inputs={BY_HAND: "yes"}` marks a check whose fix
@@ -49,7 +50,7 @@ class Precondition:
     fix: str = field(default="", metadata={"stored as": "way_out"})
     """How to fix it if it does not hold."""
     key: str = ""
-    """Name of the reader that checks it again before each step; without one it is checked only when planning."""
+    """Name of the reader that checks it again before each step, if it has one."""
     inputs: Mapping[str, str] = field(default_factory=dict)
     """Values that the reader needs."""
     waiver: str = ""
@@ -103,6 +104,17 @@ class Precondition:
         """
         if not self.met:
             raise Conflict(self.refusal, self.why, self.fix)
+
+    def covers(self, later: Precondition) -> bool:
+        """Return whether the reason that waived this failure also waives a later one.
+
+        It must be the same check with the same option, and must not have found further `keys` at risk.
+        """
+        if (self.key, self.waiver) != (later.key, later.waiver):
+            return False
+        if not self.key:
+            return (self.key_label or self.what) == (later.key_label or later.what)
+        return {*later.inputs.get("keys", "").split()} <= {*self.inputs.get("keys", "").split()}
 
     def with_unchecked_keys_reason(self, reason: str) -> Precondition:
         """Return the precondition with a reason that lets a later deletion go on if keys cannot be checked then.

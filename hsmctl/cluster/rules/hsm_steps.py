@@ -61,11 +61,7 @@ class HsmCreation(Inputs):
 
 @dataclass(frozen=True, kw_only=True)
 class HsmDeletion(Inputs):
-    """The inputs of the steps that delete an HSM and wait until it is gone.
-
-    CloudHSM may replace the HSM before the step runs. The step then deletes the replacement: the HSM of that zone with
-    the same `address`, or else the only one that is not `known`.
-    """
+    """The inputs of the steps that delete an HSM and wait until it is gone."""
 
     hsm: str
     zone: str

@@ -185,7 +185,7 @@ def up(
     plan = service.plan(request)
     # No step is missing, so nothing is confirmed; only the checks run, and new settings are saved or suggested.
     if runs_here and not plan.steps:
-        check_preconditions(operations.with_preconditions(plan))
+        check_preconditions(operations.with_preconditions(plan, session.playbook(connection, NOUN)))
         warnings = (*plan.warnings, *settle_settings(session, plan, save=options.save))
         return _show_result(session, name, plan.target, None, {}, warnings)
     # The plan has listed the steps, so the progress names only their stages.

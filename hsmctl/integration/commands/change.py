@@ -45,7 +45,8 @@ def plan(session: Session, wanted: IntegrationOptions) -> int:
     """Show what `integration apply` would do, with every line that it would write."""
     session.check_account()
     planned = _plan_service(session).apply(wanted)
-    checked_plan = session.connection.operations.with_preconditions(planned.plan)
+    playbook = session.playbook(session.connection, planned.plan.noun)
+    checked_plan = session.connection.operations.with_preconditions(planned.plan, playbook)
     document = IntegrationPlanShown(plan=plan_document(checked_plan), files=planned.differences)
     return session.show(
         _plan_view(session.out.runnable(checked_plan)),

@@ -23,6 +23,11 @@ def opened(cluster: Cluster, folder: Path) -> tuple[World, Connection]:
     return outside, outside.hsmctl(folder=folder)
 
 
+def guarded(connection: Connection, plan: Plan) -> Plan:
+    """The plan as the operator sees it, with the guards that the engine adds."""
+    return connection.operations.with_preconditions(plan, playbook_of(connection, plan.noun))
+
+
 def run(connection: Connection, plan: Plan) -> list[str]:
     """Run a plan; returns the finished actions in order."""
     started: dict[int, str] = {}

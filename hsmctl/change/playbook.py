@@ -1,0 +1,147 @@
+"""What an area declares so that its plans can be checked, run and resumed: a `Runner` for each kind of step."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
+from contextlib import AbstractContextManager, contextmanager, nullcontext
+from dataclasses import dataclass, field, replace
+
+from hsmctl.change.rules.impact import Impact
+from hsmctl.change.rules.operation import Operation, StepResults
+from hsmctl.change.rules.plan import Plan, Precondition, Step
+from hsmctl.change.rules.step_secret import StepSecret
+from hsmctl.change.rules.uses import Uses
+from hsmctl.change.surroundings import NameMeanings
+
+Run = Callable[[Step, StepResults], Generator[str, None, StepResults]]
+"""Runs one step: yields progress texts and returns results for later steps."""
+
+Reader = Callable[[Precondition, StepResults], Precondition]
+"""Checks a precondition again and returns it with the new result."""
+
+Checks = Callable[[Sequence[Step], Operation], Iterable[Precondition]]
+"""Makes a planner's checks again. It gets the unfinished steps of one kind, of which the first is about to start."""
+
+
+@dataclass(frozen=True, slots=True)
+class Runner:
+    """The functions that perform one kind of step, such as creating an HSM. `run` and `impact` are required.
+
+    Most of them get the step and the results of the earlier steps.
+    """
+
+    run: Run
+    look: Callable[[Step, StepResults], StepResults | None] | None = None
+    """Finds out whether an uncertain step has happened: returns its results, or None if it has not. The results that it
+    gets include those of `before`. Without `look`, an uncertain change cannot be resumed."""
+    before: Callable[[Step, StepResults], StepResults] | None = None
+    """Returns values to store when the step starts, such as the existing ids, so that `look` can decide later."""
+    retry: Run | None = None
+    """Runs instead of `run` if an earlier attempt may have changed something."""
+    late: float = 0.0
+    """For how many seconds an unanswered request can still take effect; `look` is repeated for this long."""
+    fresh_checks: bool = False
+    """Whether the step is stopped if its checks have become too old, for example because the machine slept. The age is
+    tested at each progress text, so `run` must yield one right before its change, and none after."""
+    uses: Callable[[Step, StepResults], Uses] = lambda _, __: Uses()
+    """Names the files, client hosts, tokens and settings that the step still needs."""
+    secrets: Callable[[Step, Operation], Iterable[StepSecret]] = lambda _, __: ()
+    """Names what the step may prompt for, so that the terminal UI can ask before the operation starts."""
+    upgrade: Callable[[Step, Plan], Step] = lambda step, _: step
+    """Fills in, from the rest of the plan, what a step lacks because an earlier version stored it."""
+    impact: Impact | Callable[[Step], Impact] | None = None
+    """What the step does, from which its guards follow."""
+    checks: Checks | None = None
+    """Called after a prompt, an approval, a wait or an interruption. It calls the function that made the planner's
+    checks, and may raise Conflict as that does. Checks with a `key` are ignored, because their readers repeat them."""
+    reasons: Mapping[str, str] = field(default_factory=dict)
+    """For a step that makes a check itself: by the option that overrides the check, the input that gets its reason."""
+
+
+@dataclass(frozen=True, slots=True)
+class Playbook:
+    """All that is needed to run the plans of one command noun, such as `cluster` or `key`."""
+
+    runners: Mapping[str, Runner]
+    """The runners by `Step.action`."""
+    readers: Mapping[str, Reader] = field(default_factory=dict)
+    """The functions that check preconditions again, by `Precondition.key`."""
+    shared_readers: Callable[[], AbstractContextManager[Mapping[str, Reader]]] = lambda: nullcontext({})
+    """Opens the readers that all playbooks have, for one round of checks; `app/plans.py` sets it."""
+    surroundings: NameMeanings = field(default_factory=NameMeanings)
+    """What the names of hosts, tokens and settings refer to in this process; `app/plans.py` sets it."""
+    starting: Callable[[Plan], Plan] = lambda plan: plan
+    """Called before anything is recorded; raises an error to refuse the start."""
+    risk: Callable[[Operation], str] = lambda _: ""
+    """A sentence about a danger that lasts while the operation stays where it is; empty if there is none."""
+    afterwards: Callable[[Plan], None] = lambda _: None
+    """Called when an operation has finished, and raises nothing; `app/plans.py` sets it."""
+    check_result: Callable[[Plan, StepResults], None] = lambda _, __: None
+    """Raises Partial if a finished operation has not achieved all that was asked; there is nothing to resume then."""
+
+    def with_required_check(
+        self, action: str, key: str, reader: Reader, add_check: Callable[[Step, Plan], Step]
+    ) -> Playbook:
+        """Return a playbook in which no step of `action` runs without the check `key`, whoever planned it.
+
+        Args:
+            reader: Repeats that check before the step.
+            add_check: Returns the step with the check added; it is called for a step that lacks it.
+        """
+        runner = self.runners[action]
+
+        def upgrade(step: Step, plan: Plan) -> Step:
+            step = runner.upgrade(step, plan)
+            if any(precondition.key == key for precondition in step.preconditions):
+                return step
+            return add_check(step, plan)
+
+        runners = {**self.runners, action: replace(runner, upgrade=upgrade)}
+        return replace(self, runners=runners, readers={**self.readers, key: reader})
+
+    def uses(self, operation: Operation) -> list[Uses]:
+        """Return the files, hosts, tokens and settings that each unfinished step uses."""
+        steps = (record.step for record in operation.left if record.step.action in self.runners)
+        return [self.runners[step.action].uses(step, operation.found) for step in steps]
+
+    def prepare_resume(self, operation: Operation) -> Operation:
+        """Return the operation with its steps upgraded, after checking that it may be resumed in this process.
+
+        Raises Conflict if a remaining step would use other files, hosts or tokens than were planned.
+        """
+        upgraded = self.upgrade_steps(operation)
+        self.surroundings.check(upgraded, self.uses(upgraded))
+        return upgraded
+
+    def upgrade_steps(self, operation: Operation) -> Operation:
+        """Return the operation with each step completed by its runner's `upgrade`."""
+        records = []
+        for record in operation.steps:
+            runner = self.runners.get(record.step.action)
+            if runner is not None:
+                record = replace(record, step=runner.upgrade(record.step, operation.plan))
+            records.append(record)
+        return replace(operation, steps=tuple(records))
+
+    def impact(self, step: Step) -> Impact:
+        """Return what a step does. A step that this version does not know never runs, so it does nothing."""
+        runner = self.runners.get(step.action)
+        if runner is None or runner.impact is None:
+            return Impact.NONE
+        if isinstance(runner.impact, Impact):
+            return runner.impact
+        return runner.impact(step)
+
+    def with_reasons(self, step: Step, reasons: Mapping[str, str]) -> Step:
+        """Return the step with those of the operator's reasons, by option, that its runner asks for."""
+        runner = self.runners.get(step.action)
+        if runner is None:
+            return step
+        inputs = {name: reasons[option] for option, name in runner.reasons.items() if option in reasons}
+        return replace(step, inputs={**step.inputs, **inputs})
+
+    @contextmanager
+    def open_readers(self) -> Iterator[Mapping[str, Reader]]:
+        """Yield the readers for one round of checks."""
+        with self.shared_readers() as shared:
+            yield {**self.readers, **shared}

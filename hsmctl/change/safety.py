@@ -1,0 +1,206 @@
+"""Decides which safety checks a plan needs, and makes them with the facts of the present.
+
+There are three kinds. *Guards* follow from the `impact` of the steps, whoever planned them. They are made before every
+step that changes something, and so are the planner's preconditions that have a `key`. The planner's other checks are
+made again by the runner's `checks`, after each *pause*: a prompt, an approval, a wait or an interruption.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import replace
+
+from hsmctl.base.command import Blank, Command
+from hsmctl.base.errors import Conflict, Denied, HsmctlError, Interrupted, Partial
+from hsmctl.change.playbook import Playbook, Reader
+from hsmctl.change.rules.impact import Impact, guards_of
+from hsmctl.change.rules.interlock import AWAITS_COUNTS, SafetyCheck
+from hsmctl.change.rules.operation import Operation, StepRecord, StepResults
+from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step
+
+_logger = logging.getLogger(__name__)
+
+
+def guarded_plan(plan: Plan, playbook: Playbook) -> Plan:
+    """Return a new plan with the results of its guards, and a warning about final steps that it does not mark."""
+    guards = []
+    steps = list(plan.steps)
+    try:
+        with playbook.open_readers() as readers:
+            for guard, number in _guards_with_last_step(plan, playbook):
+                result = readers[guard.key](guard, {})
+                step = steps[number - 1]
+                if guard.key == SafetyCheck.CONNECTED and step.preconditions:  # beside the other checks of its host
+                    steps[number - 1] = replace(step, preconditions=(result, *step.preconditions))
+                else:
+                    guards.append(result)
+    except HsmctlError as error:
+        # If a host cannot be read, the planner's own refusal has the better advice.
+        if isinstance(error, Interrupted) or all(check.waiver for check in plan.unmet):
+            raise
+    warnings = plan.warnings
+    if final_steps := one_way_steps(plan.steps, playbook):
+        warnings += ("this cannot be undone: " + "; ".join(step.says for step in final_steps),)
+    return replace(plan, steps=tuple(steps), preconditions=(*guards, *plan.preconditions), warnings=warnings)
+
+
+def one_way_steps(steps: Iterable[Step], playbook: Playbook) -> list[Step]:
+    """Return the steps that cannot be undone although they destroy nothing. A person is asked, but not a script."""
+    return [step for step in steps if step.effect is Effect.CHANGE and Impact.FINAL in playbook.impact(step)]
+
+
+def with_resuming_advice(check: Precondition, operation_id: str) -> Precondition:
+    """Say that the override of a failed check belongs to `operation resume`; repeating the command could buy twice."""
+    if check.met or not check.waiver:
+        return check
+    resume = Command("operation resume", operation_id, cluster=None, options={check.waiver: Blank("REASON")})
+    return replace(check, fix=check.fix + "; to override it: " + resume)
+
+
+def _guards_with_last_step(plan: Plan, playbook: Playbook) -> list[tuple[Precondition, int]]:
+    """Return each guard of a plan once, with the number of the last step that needs it.
+
+    A guard can be overridden only if the same command can complete every change of the plan.
+    """
+    impacts = [playbook.impact(step) for step in plan.steps]
+    is_completable = all(
+        Impact.COMPLETABLE in impact
+        for step, impact in zip(plan.steps, impacts, strict=True)
+        if step.effect is not Effect.WAIT
+    )
+    guards = {}
+    for number, (step, impact) in enumerate(zip(plan.steps, impacts, strict=True), 1):
+        for guard in guards_of(step, impact if is_completable else impact & ~Impact.COMPLETABLE, plan):
+            guards[guard.key, *guard.inputs.values()] = guard, number
+    return list(guards.values())
+
+
+class OperationChecks:
+    """The safety checks of one operation, whose steps the playbook has upgraded."""
+
+    def __init__(self, operation: Operation, playbook: Playbook, *, has_paused: bool) -> None:
+        """Prepare the checks; `has_paused` says whether the planner's results may be out of date already."""
+        self._playbook = playbook
+        self._plan = replace(operation.plan, steps=tuple(record.step for record in operation.steps))
+        self._guards = _guards_with_last_step(self._plan, playbook)
+        self._plan_checks = self._with_reader(self._plan.preconditions)
+        self._overridden = [check for check in (*self._plan.checks, *operation.overridden) if check.waived]
+        self._lost_connection = next((check for check in self._overridden if check.key == SafetyCheck.CONNECTED), None)
+        self._checked_actions = set() if has_paused else {step.action for step in self._plan.steps}
+
+    def note_pause(self) -> None:
+        """Take the results of the planner's checks as out of date."""
+        self._checked_actions.clear()
+
+    def is_outdated(self, step: Step) -> bool:
+        """Return whether there was a pause since the planner's checks of this kind of step."""
+        return step.action not in self._checked_actions
+
+    def due(self, record: StepRecord) -> list[Precondition]:
+        """Return the checks to `read` before a step. A step that only waits has only its own."""
+        own_checks = self._with_reader(record.step.preconditions)
+        if record.step.effect is Effect.WAIT:
+            return own_checks
+        guards = (guard for guard, last_step in self._guards if record.number <= last_step)
+        return [*guards, *self._plan_checks, *own_checks]
+
+    def read(self, check: Precondition, readers: Mapping[str, Reader], results: StepResults) -> Precondition:
+        """Return the present result of a check, waived if the operator has accepted this failure."""
+        return self._with_override(readers[check.key](check, results))
+
+    def plan_again(self, operation: Operation) -> list[Precondition]:
+        """Repeat the planner's checks for the next step, and for the later steps of its kind."""
+        action = operation.left[0].step.action
+        self._checked_actions.add(action)
+        runner = self._playbook.runners.get(action)
+        if runner is None or runner.checks is None:
+            return []
+        steps = [record.step for record in operation.left if record.step.action == action]
+        return [self._with_override(check) for check in runner.checks(steps, operation) if not check.key]
+
+    def read_back(self, number: int, results: StepResults) -> None:
+        """After the last step through a host, find out whether the host has lost an HSM meanwhile."""
+        for guard, last_step in self._guards:
+            if guard.key != SafetyCheck.CONNECTED or number != last_step:
+                continue
+            try:
+                with self._playbook.open_readers() as readers:
+                    check = readers[guard.key](guard, results)
+            except HsmctlError as error:
+                check = replace(guard, unknown=True, why=str(error))
+            if check.unknown:
+                _logger.warning("could not check that the change has reached every HSM: %s", check.why)
+            elif not check.holds:
+                self._lost_connection = check
+
+    def check_complete(self) -> None:
+        """Raise Partial if the finished operation may have missed an HSM."""
+        if check := self._lost_connection:
+            fix: str = "when the host reaches every HSM, run the same command again"
+            if not check.waiver:
+                fix = "when the host reaches every HSM: " + Command("sync check", cluster=check.inputs["cluster_id"])
+            raise Partial("the change is known to be only on the connected HSMs", f"{check.refusal}: {check.why}", fix)
+
+    def present_plan(self, operation: Operation) -> Plan:
+        """Return the plan of an open operation, with today's checks in place of the stored results.
+
+        These are the checks of the next change. An uncertain step can fail its checks just because it has happened,
+        and is then passed over.
+        """
+        checks = list(self._present_checks(operation))
+        if not all(check.met for check in checks):
+            record = operation.left[0]
+            runner = self._playbook.runners.get(record.step.action)
+            if record.changed and runner and runner.look:
+                step_results = runner.look(record.step, {**operation.found, **record.before})
+                if step_results is not None:
+                    return self.present_plan(operation.with_done({record.number: step_results}))
+        to_compare = (check for check in self._plan.checks if check.fingerprint)
+        steps = tuple(replace(step, preconditions=()) for step in self._plan.steps)
+        return replace(self._plan, steps=steps, preconditions=(*checks, *to_compare))
+
+    def _present_checks(self, operation: Operation) -> Iterator[Precondition]:
+        """Yield the results for the next change, and say which steps cannot be checked before earlier ones are done."""
+        changes = [record for record in operation.left if record.step.effect is not Effect.WAIT]
+        if not changes:
+            return
+        record = changes[0]
+        is_next = record is operation.left[0]
+        if not is_next:
+            record = replace(record, step=replace(record.step, preconditions=()))
+        try:
+            with self._playbook.open_readers() as readers:
+                for check in self.due(record):
+                    yield self._read_at_once(check, readers, operation.found)
+            if is_next:
+                yield from self.plan_again(operation)
+        except (Denied, Interrupted):
+            raise
+        except Conflict as error:
+            what = f"step {record.number} can run"
+            yield Precondition(what=what, problem=error.what, holds=False, why=error.why, fix=error.hint)
+        except HsmctlError as error:
+            what = f"step {record.number} is checked when it starts"
+            yield Precondition(what=what, holds=True, unknown=True, why=f"could not check it now: {error}")
+        if any(later.step.preconditions for later in changes if later is not operation.left[0]):
+            yield Precondition(what="later steps are checked when they start", holds=True, unknown=True)
+
+    def _read_at_once(self, check: Precondition, readers: Mapping[str, Reader], results: StepResults) -> Precondition:
+        """Read a check without waiting for new key counts."""
+        inputs = dict(check.inputs)
+        unchecked_reason = inputs.pop(AWAITS_COUNTS, "")
+        result = self.read(replace(check, inputs=inputs), readers, results)
+        if result.unknown and not result.met:
+            return result.waived_by(unchecked_reason)
+        return result
+
+    def _with_reader(self, checks: Iterable[Precondition]) -> list[Precondition]:
+        """Return the checks that have a reader, without the stored results of guards."""
+        left_out = {"", *(guard.key for guard, _ in self._guards)}
+        return [check for check in checks if check.key not in left_out]
+
+    def _with_override(self, check: Precondition) -> Precondition:
+        if check.met:
+            return check
+        return check.waived_by(next((earlier.waived for earlier in self._overridden if earlier.covers(check)), ""))
