@@ -17,7 +17,7 @@ from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import clip_long_words, elapsed_text
 from hsmctl.change.rules.event import OperationFinished
 from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step, finality
-from hsmctl.change.rules.plan_checks import fold_checks
+from hsmctl.change.rules.plan_checks import fold_checks, loss_checks
 from hsmctl.change.rules.plan_rows import plan_rows
 from hsmctl.change.rules.plan_summary import is_summarized, summarize_plan
 from hsmctl.cli.view import Page, View
@@ -128,7 +128,12 @@ def plan_document(plan: Plan) -> PlanShown:
 
 def folded_document(plan: Plan) -> PlanShown:
     """Return the document for the text of a plan, in which a request and its wait are one step."""
-    return plan_document(replace(plan, steps=tuple(row.step for row in plan_rows(plan.steps))))
+    document = plan_document(replace(plan, steps=tuple(row.step for row in plan_rows(plan.steps))))
+    return _with_losses_first(document, plan)
+
+
+def _with_losses_first(document: PlanShown, plan: Plan) -> PlanShown:
+    return replace(document, preconditions=(*map(_precondition_row, loss_checks(plan)), *document.preconditions))
 
 
 def change_document(finished: OperationFinished, plan: Plan, next_command: str = "") -> CompletedChange:
@@ -271,7 +276,7 @@ def plan_view(plan: Plan, runnable: Callable[[Plan], Plan]) -> View[PlanShown]:
 
     def lines(document: PlanShown, page: Page) -> Iterator[str]:
         if page.wide:
-            yield from _dry_run_lines(document, page)
+            yield from _dry_run_lines(_with_losses_first(document, runnable(plan)), page)
             return
         yield from map(clip_long_words, short_plan_lines(runnable(summarize_plan(plan)), page.clusters))
         yield _how_to_apply(document)

@@ -18,7 +18,6 @@ from typing import TYPE_CHECKING
 
 from hsmctl.aws.cluster import Cluster
 from hsmctl.aws.cluster_section import section_if_needed
-from hsmctl.base.command import change_commands
 from hsmctl.base.errors import Conflict, Denied, MfaRequired, UsageError
 from hsmctl.base.secret import Prompt, PromptKind, Secret, is_stored
 from hsmctl.base.settings.hints import FILE
@@ -31,7 +30,7 @@ from hsmctl.change.rules.step_secret import StepSecret
 from hsmctl.cluster.approvals import ApprovalRequest, Approvals, fingerprint, registered_keys
 from hsmctl.connection import Service
 from hsmctl.host.approval import AdminAccess, Approval, SigningKey
-from hsmctl.host.rules.quorum import QuorumTopic, approvers
+from hsmctl.host.rules.quorum import QuorumTopic, approvers, with_repair_options
 from hsmctl.host.rules.user import ADMIN_NAME, HsmUser, Role, check_may_log_in, find
 from hsmctl.password.passwords import Passwords
 from hsmctl.token.login import Login
@@ -180,9 +179,10 @@ class Admins(Service):
             check_may_log_in(user, role)
         except (Conflict, Denied) as error:
             fix = error.hint
-            other_admins = [other.name for other in users if other.role == Role.ADMIN and other.healthy]
-            if isinstance(error, Denied) and other_admins:  # the fix is an unlock or a repair, by somebody else
-                fix = change_commands(fix, lambda command: command.with_changes(options={"--admin": other_admins[0]}))
+            if isinstance(error, Denied):  # the fix is an unlock or a repair, by somebody else
+                with self.connection.console.open(access.cluster_id, access.host) as console:
+                    quorum_values, _tokens = console.quorum()
+                fix = with_repair_options(fix, users, quorum_values)
             return (replace(obstacle, why=f"{error.what}: {error.why}", fix=fix),)
         if not user.mfa:
             return ()

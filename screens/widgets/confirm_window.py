@@ -52,7 +52,7 @@ from hsmctl.base.secret import Secret
 from hsmctl.base.text_format import pluralize
 from hsmctl.change.rules.new_settings import SAVE_SETTINGS
 from hsmctl.change.rules.plan import CONFIRMED_BY, Effect, Plan, Precondition, confirms
-from hsmctl.change.rules.plan_checks import fold_checks
+from hsmctl.change.rules.plan_checks import fold_checks, loss_checks
 from hsmctl.change.rules.plan_summary import summarize_plan
 
 if TYPE_CHECKING:
@@ -287,14 +287,15 @@ class ConfirmWindow(Window[Plan | None]):
             plan = summarize_plan(plan)
         plan = self._wording.plan(plan)
         final_steps = [row for row in numbered_rows(plan) if plan_text.is_final(row, self._done)]
+        has_checks_first = bool(self._plan.unmet or loss_checks(self._plan))
         with self._frame:
-            if self._plan.unmet:
+            if has_checks_first:
                 yield VerticalGroup(*self._failed, classes="apart")
             if has_phases(plan):
                 yield from self._compose_phases(plan)
             else:
                 yield from self._compose_steps(plan, summed_up=len(final_steps) > _MAX_PINNED_STEPS)
-            if self._failed and not self._plan.unmet:  # they came with their waivers
+            if self._failed and not has_checks_first:  # they came with their waivers
                 yield VerticalGroup(*self._failed, classes="effects")
             yield from self._compose_effects(plan)
             yield VerticalGroup(*self._compose_collapsibles(plan), classes="folds")
@@ -732,7 +733,7 @@ def _verb_of(title: str) -> str:
 
 
 def _failed_checks(plan: Plan) -> Sequence[Precondition]:
-    return [check for check in plan_text.checks_of(summarize_plan(plan)) if not check.holds]
+    return [check for check in fold_checks(summarize_plan(plan)).for_decision if not check.holds]
 
 
 def _text_pane(lines: Callable[[int], Iterable[Spans]], classes: str = "") -> Detail:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from dataclasses import replace
 from pathlib import Path
 
@@ -110,3 +111,13 @@ def test_a_clusters_section_can_name_another_key_for_an_admin():
     context = contexts_in(text, Path("/etc/config.toml"))["prod"]
     admin_keys = for_cluster(context, CLUSTER, "orders").admin_keys
     assert admin_keys == {"alice": "/etc/alice.pem", "bob": "pkcs11:token=card;object=bob"}
+
+
+@pytest.mark.parametrize("line", ["sync check", "posture check --rule US-05", "user unlock admin --dry-run"])
+def test_the_first_admin_is_unlocked_by_another_with_approvals(world, line):
+    set_admins(world, "admin", "alice", "bob", quorum=True)
+    set_admins(world, "admin", failures=5)
+    world.consoles.cluster.values["user"] = 2
+    advice = re.search(r"hsmctl (user unlock admin .*)", run(world, line).out)[1]
+    assert "--admin alice --bundle" in advice
+    assert run(world, f"{advice} --dry-run").code == ExitCode.OK

@@ -128,7 +128,14 @@ def test_a_host_that_is_cut_off_already_does_not_keep_an_anchor(world):
     assert world.run(*DEREGISTER).code == ExitCode.OK
 
 
-def test_a_certificate_of_an_unregistered_ca_is_not_configured(world):
+def test_a_certificate_for_a_cluster_without_trust_anchors_is_doubted(world):
+    world.cluster.anchors.clear()
+    assert "has no trust anchor" in world.run(*CONFIGURE).out
+
+
+@pytest.mark.parametrize("enforced", ["cluster", "none"])
+def test_a_certificate_of_an_unregistered_ca_is_not_configured(world, enforced):
+    world.cluster.enforced = enforced
     refused = world.run(*CONFIGURE)
     assert refused.code == ExitCode.CONFLICT
     assert "hsmctl mtls register FILE" in refused.out

@@ -22,7 +22,7 @@ from hsmctl.base.errors import Conflict, ExitCode, Unreachable, UsageError
 from hsmctl.cli.change_view import plan_document, plan_lines
 from hsmctl.cluster.backups import Backups
 from hsmctl.cluster.io.backups import AwsBackups
-from hsmctl.cluster.rules.backup import BackupAction, Freshness, shared_with
+from hsmctl.cluster.rules.backup import BackupAction, Freshness, shared_with, sharing_policy
 from hsmctl.cluster.rules.past_drills import DRILL_RECORD_KIND
 from hsmctl.connection import Connection
 from hsmctl.status.status import StatusChecks, StatusOptions
@@ -300,3 +300,14 @@ def test_a_policy_that_cannot_be_read_is_not_rewritten(tmp_path):
     outside = with_policy(tmp_path, "{")
     ran = hsmctl(outside, "backup", "share", OLDER, "--with", "111122223333", "--dry-run", folder=tmp_path)
     assert ran.code == ExitCode.CONFLICT
+
+
+def test_a_deletion_says_that_the_backup_is_kept_and_who_else_loses_it(tmp_path: Path) -> None:
+    _, connection, backups = two(world.three_hsms(), tmp_path)
+    backups.retain(OLDER, for_ever=True)
+    backups.share("arn:older", sharing_policy("arn:older", ["444455556666"]))
+    service = connection.use(Backups)
+    kept, shared, _ = service.plan_delete(service.show(OLDER)).warnings
+    assert "kept forever" in kept
+    assert "shared with 444455556666" in shared
+    assert shared in service.plan_retain(service.show(OLDER), for_ever=False).warnings

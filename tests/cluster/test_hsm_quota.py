@@ -71,3 +71,17 @@ def test_the_documented_default_is_not_mentioned_while_it_has_room():
     region.is_quota_readable = False
     ran = region.plan("hsm add")
     assert "AWS may refuse" not in ran.out + ran.err
+
+
+@pytest.mark.parametrize("line", ["cluster scale --to 330", "cluster scale --per-az 11", "hsm add --count 30"])
+def test_a_size_that_no_cluster_can_have_is_refused_whatever_the_quota(line):
+    region = Region()
+    region.is_quota_readable = False
+    ran = region.plan(line)
+    assert ran.code == ExitCode.CONFLICT
+    assert "at most 28" in ran.err
+
+
+def test_an_hsm_that_is_named_by_id_and_address_counts_once():
+    hsm = three_hsms().hsms[0]
+    assert Region().plan(f"hsm remove {hsm.hsm_id} {hsm.address}").out == Region().plan(f"hsm remove {hsm.hsm_id}").out

@@ -66,6 +66,15 @@ def test_a_recent_backup_is_at_most_26_hours_old(created, recent):
     assert recent_backup(three_hsms(), Ok([replace(BACKUP, created=created)]), NOW).holds is recent
 
 
+@pytest.mark.parametrize("state", NOT_READY)
+def test_an_older_backup_does_not_stand_in_for_the_last(state):
+    last = replace(BACKUP, backup_id="backup-last", state=state, created=BACKUP.created + timedelta(hours=1))
+    check = restorable(three_hsms(), Ok([BACKUP, last]))
+    assert not check.holds
+    assert ("backup undelete backup-last" in check.fix) is (state is BackupState.PENDING_DELETION)
+    assert restorable(three_hsms(), Ok([BACKUP, replace(last, cluster_id="cluster-other")])).holds
+
+
 def test_backups_that_cannot_be_listed_refuse():
     for check in (recent_backup(three_hsms(), UNREADABLE, NOW), restorable(three_hsms(), UNREADABLE)):
         assert (check.holds, check.unknown) == (False, True)

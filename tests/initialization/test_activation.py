@@ -15,7 +15,7 @@ from support.world import CLUSTER
 from hsmctl.app.plans import playbook_of
 from hsmctl.aws.cluster import Cluster, ClusterState
 from hsmctl.base.errors import Conflict, Denied, Unreachable, UsageError
-from hsmctl.base.secret import Secret
+from hsmctl.base.secret import Secret, Source, SourceKind
 from hsmctl.change.rules.operation import OperationState
 from hsmctl.change.rules.plan import Plan
 from hsmctl.connection import Connection
@@ -282,3 +282,17 @@ def test_an_empty_file_stays_until_the_password_is_saved(tmp_path: Path) -> None
     assert (tmp_path / "admin").exists()
     run(connection, tmp_path)
     assert (tmp_path / "admin").read_text().strip() == hsm.passwords["admin"]
+
+
+def test_a_context_with_one_admin_activates_without_options(tmp_path: Path) -> None:
+    outside, _, hsm = prepared(tmp_path)
+    passwords = {"admin": Source(SourceKind.FILE, (f"{tmp_path}/admin",))}
+    connection = outside.hsmctl(replace(world.aws_context(), passwords=passwords), folder=tmp_path)
+    connection.outside[CliActivation] = hsm
+    cluster = connection.account.cluster_or_only(None)
+    with pytest.raises(UsageError):
+        connection.use(Activations).plan(cluster, "", "", "anna")
+    plan = connection.use(Activations).plan(cluster, "", "", "admin2")
+    assert "only one admin" in plan.warnings[0]
+    list(connection.operations.apply(plan, playbook_of(connection, "cluster")))
+    assert hsm.logins == ["admin"]

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 import pytest
-from support.initialization.initialization_world import Estate, with_hsm
+from support.initialization.initialization_world import AWS, HARDWARE, MANUFACTURER, SHOWN, Estate, with_hsm
 from support.world import CLUSTER, three_hsms
 
 from hsmctl.aws.cluster import ClusterState
@@ -41,3 +41,20 @@ def test_hardware_is_not_called_verified_without_root_certificates(tmp_path):
     with pytest.raises(UsageError, match="no root certificates"):
         estate.service().verify(estate.cluster(), {})
     assert estate.remembered.load(CLUSTER).verified_sha256 == ""
+
+
+@pytest.mark.parametrize(
+    "anchor",
+    [HARDWARE.pem, HARDWARE.pem + AWS.pem, SHOWN.manufacturer_hardware + MANUFACTURER.pem, AWS.pem, SHOWN.hsm],
+    ids=["hardware", "AWS's chain", "manufacturer's chain", "root", "HSM"],
+)
+def test_the_hardware_chain_is_not_taken_as_the_customers_ca(tmp_path, anchor):
+    estate = Estate(tmp_path, with_hsm())
+    (tmp_path / "anchor.pem").write_text(anchor)
+    (tmp_path / "signed.pem").write_text(SHOWN.hsm)
+    choice = {"ca": "offline", "anchor": f"{tmp_path}/anchor.pem", "signed": f"{tmp_path}/signed.pem"}
+    with pytest.raises(Conflict, match="hardware chain"):
+        estate.service().plan(estate.cluster(), choice, {})
+    estate.service().verify(estate.cluster(), {})
+    with pytest.raises(Conflict, match="hardware chain"):
+        estate.service().sign(estate.cluster(), choice)

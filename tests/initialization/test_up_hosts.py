@@ -11,6 +11,7 @@ import pytest
 from hsmctl.screens.frame.command_form import typed_values
 from support import world
 from support.host.memory_clients import MemoryConsoles
+from support.initialization.certificates import root
 from support.initialization.empty_region import CONTEXT, UP, EmptyRegion
 
 from hsmctl.app import forms
@@ -300,6 +301,16 @@ def test_a_restore_buys_no_hsm_with_the_ca_of_another_cluster(original: Region) 
     addresses = original.addresses()
     assert "--trust-anchor FILE" in original.run(*RESTORE, "--confirm", "copy").err
     assert (len(original.plane.held), original.addresses()) == (2, addresses)
+
+
+@pytest.mark.parametrize(("is_ca_known", "code"), [(True, 0), (False, 5)])
+def test_a_wrong_trust_anchor_is_called_wrong(original: Region, is_ca_known: bool, code: int) -> None:
+    wrong = original.folder / "wrong.pem"
+    wrong.write_text(root("wrong", world.NOW).pem)
+    original.outside[CustomerCas] = SimpleNamespace(expires_at=lambda pem, _: is_ca_known and pem != wrong.read_text())
+    ran = original.run(*UP, "--trust-anchor", str(wrong), "--dry-run")
+    assert f"{wrong} is the wrong CA" in ran.out + ran.err
+    assert ran.code == code
 
 
 def test_the_plan_of_a_restore_says_restore(original: Region) -> None:

@@ -5,6 +5,7 @@ import re
 import time
 from itertools import pairwise
 
+import boto3
 import pytest
 from support.advice.truth import group_rules, keys_of_hsm
 from support.screens.real_terminal import real_terminal
@@ -47,6 +48,34 @@ def test_the_demo_goes_from_red_to_green():
             assert _missing_key(files, node["hsm_id"]) == key
             assert f'"{node["address"]}"' in configuration
         assert not list(terminal.home.rglob("holds/cluster-*"))
+
+
+def test_a_missing_key_is_repaired_beside_a_key_store():
+    with real_terminal() as terminal:
+        terminal.run("lab", "up", "--demo", "--workload", "--key-changes", "1", "--seed-keys", "1", "--delay", "0")
+        _, before = _lab(terminal)
+        for name, options in (("HSMCTL_CONFIG", ()), ("AWS_CONFIG_FILE", ("--aws-profile",))):
+            (terminal.home / name).write_text(terminal.run("lab", "context", "prod", *options))
+            terminal.environment[name] = str(terminal.home / name)
+        terminal.environment.update(HSMCTL_CONTEXT="prod", AWS_ENDPOINT_URL=before["endpoint_url"])
+        terminal.run("kms", "store", "create", "orders")
+        terminal.run("kms", "store", "connect", "orders")
+        arn = re.search(r"arn:aws:kms:\S+", terminal.run("kms", "key", "create", "orders"))[0]
+        kms = boto3.Session("lab", "lab", region_name="us-east-1").client("kms", endpoint_url=before["endpoint_url"])
+        sealed = kms.encrypt(KeyId=arn, Plaintext=b"an invoice")["CiphertextBlob"]
+        faulty = before["nodes"][1]["hsm_id"]
+        terminal.run(
+            "lab", "fault", "inject", "key-missing", "--hsm", faulty, "--key", "db-kek-000", "--seconds", "1200"
+        )
+        terminal.open("ui")
+        terminal.sees("NOT IN SYNC", "db-kek-000", "f +Block deletions", seconds=300)
+
+        screens = _follow(terminal, until="✓ no problems")
+
+        assert any("counts no extra key of kmsuser" in screen for screen in screens)
+        _, after = _lab(terminal)
+        assert len({node["hsm_id"] for node in after["nodes"]} - {faulty}) == len(after["nodes"]) == 3
+        assert kms.decrypt(CiphertextBlob=sealed)["Plaintext"] == b"an invoice"
 
 
 def test_a_blocked_client_goes_to_green():

@@ -9,6 +9,7 @@ from support.state.remembered import found, memory_of, said
 from support.world import CLUSTER, HSMS, NOW, World, three_hsms
 
 from hsmctl.aws.cluster import HsmState
+from hsmctl.aws.metrics import Sample
 from hsmctl.base.evidence import Ok
 from hsmctl.base.settings.hints import config_set
 from hsmctl.change.storage import Hold
@@ -137,6 +138,43 @@ def test_nor_for_a_failed_hsm_that_has_missed_a_key(owners, lacking, verb):
     looks = (missing((lacking,), holders, read=True), replace(CHECKED, details={UNLISTED_OWNERS: owners}))
     situation = Situation(cluster=replace(three_hsms(), hsms=(GOOD, FAILED, NEW)), now=NOW, observations=looks)
     assert [step.command.verb for step in failed_hsm_steps(FAILED, situation) if step.due] == [verb]
+
+
+def due_beside_key_store(extra_keys, purchase=BOUGHT):
+    """The step after the replacement is verified, given the faulty HSM's extra keys of KMS in each minute."""
+    beside = replace(CHECKED, at=NOW - 2 * MINUTE, scope=Scope(), details={UNLISTED_OWNERS: ["kmsuser"]})
+    minutes = [NOW - ago * MINUTE for ago in range(len(extra_keys), 0, -1)]
+    counts = {hsm.hsm_id: [Sample(minute, 40) for minute in minutes] for hsm in (GOOD, NEW)}
+    counts[FAULTY.hsm_id] = [Sample(minute, 39 + extra) for minute, extra in zip(minutes, extra_keys, strict=True)]
+    situation = Situation(
+        cluster=replace(three_hsms(), hsms=(GOOD, FAULTY, NEW)),
+        now=NOW,
+        hold=HOLD,
+        observations=(beside, missing(holders=(GOOD, NEW), read=True)),
+        key_counts=counts,
+        actions=EarlierActions(purchases=(purchase,)),
+    )
+    (advised,) = with_next_steps([current_finding(situation.problems[0], situation.cluster)], situation)
+    return next(step for step in advised.steps if not step.done and step.command.verb != "sync hold release")
+
+
+@pytest.mark.parametrize(
+    ("extra_keys", "advice"),
+    [
+        ([0] * 30, "--allow-last-copy 'it counts no extra key of kmsuser'"),
+        ([0, 3, -2, 1, -3] * 6, "--allow-last-copy REASON"),
+        ([1] * 30, f"Do not remove {FAULTY.hsm_id}"),
+        ([], "no recent key counts"),
+    ],
+    ids=["equal", "busy", "one more", "not counted"],
+)
+def test_beside_a_key_store_the_counts_decide_on_the_removal(extra_keys, advice):
+    step = due_beside_key_store(extra_keys)
+    assert advice in f"{step.says} {step.command}"
+
+
+def test_beside_a_key_store_the_counts_get_time_after_a_purchase():
+    assert due_beside_key_store([], replace(BOUGHT, ended=NOW)).title.startswith("Check again at")
 
 
 def test_the_done_addition_names_the_az_in_which_an_hsm_has_joined():

@@ -46,6 +46,14 @@ def test_only_allow_last_copy_deletes_it(tmp_path, fault, verb):
     assert world.run("hsm", verb, SECOND, *UNEQUAL, "--allow-last-copy", "test").code == ExitCode.OK
 
 
+@pytest.mark.parametrize("output", ["table", "wide"])
+def test_a_surplus_of_unlisted_keys_comes_first_even_with_the_override(tmp_path, output):
+    world = world_after(tmp_path, lambda world: change_count(world, SECOND, 1))
+    ran = world.run("hsm", "remove", SECOND, "--allow-last-copy", "test", "--dry-run", "-o", output)
+    assert "would destroy 1 key" in ran.out.splitlines()[1]
+    assert ran.out.count("would destroy") == 1
+
+
 def test_another_hsm_is_not_suspected(tmp_path):
     assert world_after(tmp_path, miss_counted_key).run("hsm", "remove", FIRST, *UNEQUAL).code == ExitCode.OK
 

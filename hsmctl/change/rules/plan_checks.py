@@ -60,5 +60,10 @@ def fold_checks(plan: Plan) -> FoldedChecks:
     )
 
 
+def loss_checks(plan: Plan) -> tuple[Precondition, ...]:
+    """Return the checks which have found that the plan destroys keys."""
+    return tuple(check for step in plan.steps for check in step.preconditions if SHOWS_LOSS in check.inputs)
+
+
 def _urgency(check: Precondition) -> tuple[bool, bool]:
     return SHOWS_LOSS not in check.inputs, check.met

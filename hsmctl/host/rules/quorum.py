@@ -19,12 +19,12 @@ from datetime import UTC, datetime, timedelta
 from enum import StrEnum
 from typing import Any
 
-from hsmctl.base.command import SAME_CLUSTER, Blank, Command
+from hsmctl.base.command import SAME_CLUSTER, Blank, Command, change_commands
 from hsmctl.base.documents import json_document, reading_fault
 from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.base.findings import FindingLevel
 from hsmctl.base.text_format import pluralize
-from hsmctl.host.rules.user import HsmUser, Role
+from hsmctl.host.rules.user import ADMIN_NAME, HsmUser, Role
 
 OFF = 1
 """The quorum value of a service that needs no approvals. Every new cluster has it for all services."""
@@ -275,6 +275,30 @@ def check_enough_left(users: Sequence[HsmUser], values: QuorumValues, without: s
             f"without {without}, only these could approve: {', '.join(remaining) or 'nobody'}",
             "first get one more approver: " + next_approver_step(users),
         )
+
+
+def acting_admin(users: Sequence[HsmUser]) -> str:
+    """Return the admin for a suggested command: the default one, unless only others can log in."""
+    admins = [user for user in users if user.role == Role.ADMIN and user.healthy]
+    admin = min(admins, key=lambda user: (user.name != ADMIN_NAME, bool(user.mfa)), default=None)
+    return admin.name if admin else ADMIN_NAME
+
+
+def with_repair_options(advice: str, users: Sequence[HsmUser], values: QuorumValues | None) -> str:
+    """Give each `user unlock` and `user repair` in the advice an admin who can log in, and a bundle under a quorum."""
+    admin = acting_admin(users)
+
+    def complete(command: Command) -> Command:
+        if command.verb not in ("user unlock", "user repair"):
+            return command
+        options = {}
+        if admin != ADMIN_NAME:
+            options["--admin"] = admin
+        if values and values.get(QuorumTopic.USER):
+            options["--bundle"] = f"approve-{command.arguments[0]}.json"
+        return command.with_changes(options=options)
+
+    return change_commands(advice, complete)
 
 
 def next_approver_step(users: Sequence[HsmUser]) -> Command:

@@ -26,6 +26,7 @@ from hsmctl.host.rules.client_check import certificate_command
 from hsmctl.host.rules.mtls import MtlsEnforcement
 from hsmctl.host.rules.quorum import (
     QuorumTopic,
+    acting_admin,
     approvers,
     inconsistent_services,
     largest_quorum_value,
@@ -83,8 +84,13 @@ def _with_admin_options(command: Command, report: CoverageReport, facts: Cluster
     """
     evidence = report.evidence
     options = {"--bundle": bundle}
-    has_mfa = any(user.name == ADMIN_NAME and user.mfa for user in evidence.users or ())
-    if has_mfa and ADMIN_NAME not in facts.admins_with_key:
+    admin = ADMIN_NAME
+    if command.verb in ("user unlock", "user create"):
+        admin = acting_admin(evidence.users or ())
+    if admin != ADMIN_NAME:
+        options = {"--admin": admin, **options}
+    has_mfa = any(user.name == admin and user.mfa for user in evidence.users or ())
+    if has_mfa and admin not in facts.admins_with_key:
         options = {"--admin-key": Blank("MFA_KEY"), **options}
     return command.with_changes(cluster=evidence.cluster_id, options=options)
 

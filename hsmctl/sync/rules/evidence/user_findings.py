@@ -15,6 +15,7 @@ from datetime import datetime
 from hsmctl.base.command import Blank, Command
 from hsmctl.cluster.rules.audit_log import SUCCESS, AuditEntry, MissedChange, find_missed_changes
 from hsmctl.cluster.rules.count_gaps import FRESH, describe_counts
+from hsmctl.host.rules.quorum import with_repair_options
 from hsmctl.host.rules.user import KMS_USER, HsmUser, Role, UserDefect
 from hsmctl.sync.rules.evidence.cluster_evidence import (
     USER_METRIC,
@@ -110,7 +111,10 @@ def _user_finding(user: HsmUser, evidence: ClusterEvidence, changes: Sequence[Mi
     )
     if troubles == (UserDefect.UNKNOWN,):
         return finding
-    steps = tuple(_repair_steps(user, evidence))
+    steps = tuple(
+        replace(step, command=with_repair_options(step.command, evidence.users or (), evidence.values))
+        for step in _repair_steps(user, evidence)
+    )
     return replace(
         finding, severity=SyncSeverity.DRIFT, repair=steps[0].command, effect=_effect(user, evidence), steps=steps
     )

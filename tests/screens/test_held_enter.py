@@ -1,0 +1,58 @@
+"""No window changes anything on an Enter that is held down or was typed ahead."""
+
+from time import monotonic
+
+import pytest
+from hsmctl.screens.widgets.allow_window import AllowWindow
+from hsmctl.screens.widgets.form_window import FormWindow
+from hsmctl.screens.widgets.password_window import PasswordWindow
+from hsmctl.screens.widgets.quit_window import QuitWindow
+from hsmctl.screens.widgets.reason_window import ReasonWindow
+from hsmctl.screens.widgets.window import ReadingWindow, Window
+from support.screens.stage import opened
+from textual.events import Key
+
+from hsmctl.app.form_fields import Form, FormAnswer
+from hsmctl.base.secret import Prompt, PromptKind
+
+FORM = Form(path=("key", "generate"), title="Generate key", help="", fields=(), changes=True, plans=False)
+WINDOWS = {
+    "AllowWindow": lambda app: AllowWindow(app.session.arming, "lab"),
+    "FormWindow": lambda _: FormWindow(FORM, {}, lambda _: FormAnswer()),
+    "PasswordWindow": lambda _: PasswordWindow(Prompt(PromptKind.PASSWORD, "admin")),
+    "QuitWindow": lambda _: QuitWindow((), ("key generate",)),
+    "ReasonWindow": lambda _: ReasonWindow("Release the hold", (), "Release", "it is replaced"),
+}
+
+
+async def press_at(stage, key, *times):
+    for time in times:
+        event = Key(key, None)
+        event.time = time
+        stage.app.post_message(event)
+    await stage.settle()
+
+
+def test_every_window_that_returns_a_decision_is_covered():
+    names = {window.__name__ for window in Window.__subclasses__() if window is not ReadingWindow}
+    assert names - {"ConfirmWindow"} == WINDOWS.keys()  # test_target.py has the plan
+
+
+@pytest.mark.parametrize("name", WINDOWS)
+async def test_only_a_new_key_press_answers_a_window(name):
+    key = "ctrl+j" if name == "QuitWindow" else "enter"
+    async with opened() as stage:
+        stage.app.key_queue.reaction_seconds = 0.4
+        typed_ahead = monotonic()
+        window = WINDOWS[name](stage.app)
+        await stage.app.push_screen(window)
+        await press_at(stage, key, typed_ahead)
+        assert stage.app.screen is window
+        # The key goes down in a window above, and begins to repeat after the reaction time.
+        await stage.app.push_screen(WINDOWS["ReasonWindow"](stage.app))
+        later = monotonic() + 1000
+        await press_at(stage, key, later)
+        await press_at(stage, key, later + 0.66, later + 0.70, later + 0.74)
+        assert stage.app.screen is window
+        await press_at(stage, "ctrl+j", later + 5)
+        await stage.until(lambda: stage.app.screen is not window, "the screen below")
