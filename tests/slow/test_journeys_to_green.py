@@ -50,7 +50,7 @@ def test_the_demo_goes_from_red_to_green():
         assert not list(terminal.home.rglob("holds/cluster-*"))
 
 
-def test_a_missing_key_is_repaired_beside_a_key_store():
+def test_a_missing_key_is_repaired_beside_a_key_store(monkeypatch):
     with real_terminal() as terminal:
         terminal.run("lab", "up", "--demo", "--workload", "--key-changes", "1", "--seed-keys", "1", "--delay", "0")
         _, before = _lab(terminal)
@@ -61,7 +61,8 @@ def test_a_missing_key_is_repaired_beside_a_key_store():
         terminal.run("kms", "store", "create", "orders")
         terminal.run("kms", "store", "connect", "orders")
         arn = re.search(r"arn:aws:kms:\S+", terminal.run("kms", "key", "create", "orders"))[0]
-        kms = boto3.Session("lab", "lab", region_name="us-east-1").client("kms", endpoint_url=before["endpoint_url"])
+        monkeypatch.setenv("AWS_CONFIG_FILE", terminal.environment["AWS_CONFIG_FILE"])
+        kms = boto3.Session(profile_name="prod").client("kms", endpoint_url=before["endpoint_url"])
         sealed = kms.encrypt(KeyId=arn, Plaintext=b"an invoice")["CiphertextBlob"]
         faulty = before["nodes"][1]["hsm_id"]
         terminal.run(
