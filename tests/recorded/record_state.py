@@ -265,7 +265,8 @@ def interrupt(command: list[str], env: Mapping[str, str], journal: Callable[[], 
 
 def keep(target: Path, *ours: str) -> None:
     """Copy what was written, with neutral paths of the program; each lab as an archive, which keeps modes."""
-    left = shutil.ignore_patterns("*.lock", "lock", "*.log", "known_hosts", "signer.pem", "ui-last-*", "network-*")
+    caches = ("ui-last-*", "network-*", "key-labels", "key-names")
+    left = shutil.ignore_patterns("*.lock", "lock", "*.log", "known_hosts", "signer.pem", *caches)
     shutil.rmtree(target, ignore_errors=True)
     shutil.copytree(HOME, target, ignore=left)
     for path in (path for path in target.rglob("*") if path.is_file()):

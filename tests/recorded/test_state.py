@@ -28,6 +28,7 @@ from support.world import World
 from hsmctl.integration.io.shell_host import ServiceHosts
 from hsmctl.state.io.history_file import SqliteHistory
 from hsmctl.state.recall import recall
+from hsmctl.state.rules.certificates import CertificateKind, certificate_readings
 from hsmctl.state.rules.open_problems import unclosed_problems
 from hsmctl.sync.rules.evidence.stored_findings import from_details, to_details
 
@@ -65,6 +66,16 @@ def test_the_intended_sizes_are_read(stored: Player) -> None:
     sections = answer(stored, "-c prod config show")["cluster"]
     sizes = {section["cluster"]: (section.get("min_hsms"), section.get("min_azs")) for section in sections}
     assert sizes == {"orders": (3, 3), "dev": (0, None)}
+
+
+@pytest.mark.parametrize("stored", stored_since("40a4322c"), indirect=True, ids=lambda path: path.name)
+def test_the_known_certificates_are_read_whole(stored: Player) -> None:
+    (hold,) = answer(stored, "sync hold list")
+    history = SqliteHistory(stored.folder / "state" / "history.sqlite")
+    observations = recall(history, hold["cluster"], datetime.now(UTC)).observations
+    reading = certificate_readings(observations)[CertificateKind.INTEGRATION, "app1"]
+    assert [certificate.subject for certificate in reading.certificates] == ["CN=www.example.com"]
+    assert reading.as_observation().details in [observation.details for observation in observations]
 
 
 def test_checks_holds_and_refused_pins_are_read(stored: Player) -> None:
