@@ -20,7 +20,7 @@ from hsmctl.base.settings.hints import ADD_CLIENT
 from hsmctl.base.settings.tokens import has_only_tokens
 from hsmctl.connection import Service
 from hsmctl.host.rules.reported import ReportedKey
-from hsmctl.key.cluster_keys import matching_reports, token_fingerprint
+from hsmctl.key.cluster_keys import matching_reports, token_fingerprint, with_references
 from hsmctl.key.keys import Keys, ReplicaListing
 from hsmctl.key.rules.all_keys import AllKeys
 from hsmctl.key.rules.lint_rules import Doubt
@@ -240,7 +240,7 @@ def _join_listings(own_keys: Sequence[Key], user: str, reported: ClusterKeyListi
         elif report.token:
             other_keys.append(key_from_report(report, reported.lister[report.reference]))
     reports = reports_of(seen_reports)
-    return (*(_with_owner(key, reports) for key in own_keys), *other_keys)
+    return (*(_with_owner(key, reports) for key in with_references(own_keys, reports)), *other_keys)
 
 
 def _with_owner(key: Key, reports: Reports) -> Key:
@@ -263,6 +263,7 @@ def key_from_report(report: ReportedKey, lister: str) -> Key:
     return replace(
         key,
         owner=report.owner or lister,
+        reference=report.reference,
         material=token_fingerprint(report) or key.material,
         unknown=frozenset(name.replace("-", "_") for name in report.differing),
     )

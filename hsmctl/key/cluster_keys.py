@@ -13,6 +13,7 @@ from __future__ import annotations
 import hashlib
 from collections.abc import Collection, Iterator, Sequence
 from contextlib import contextmanager
+from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from hsmctl.agent.object_reader import usual_encoding
@@ -179,6 +180,24 @@ def matching_reports(key: Key, reports: Reports) -> Sequence[ReportedKey]:
     if len(candidates) == 1 and (candidates[0].label or key.identity.key_id):
         return candidates
     return [report for report in candidates if has_fingerprint(report, key.material)]
+
+
+def with_references(keys: Sequence[Key], reports: Reports) -> list[Key]:
+    """Return the keys with their key-references, where reports show them. Equal keys get one each, in any order."""
+    references = {}
+    for key in dict.fromkeys(keys):
+        candidates = matching_reports(key, reports)
+        if len(candidates) > 1:
+            candidates = [report for report in candidates if _is_alike(report, key)]
+        references[key] = iter([report.reference for report in candidates])
+    return [replace(key, reference=next(references[key], "")) for key in keys]
+
+
+def _is_alike(report: ReportedKey, key: Key) -> bool:
+    """Return whether a report has the key's type, size and flags, as far as both have them."""
+    reported = as_key(report)
+    flags = {name.replace("-", "_") for name in report.attributes} - key.unknown
+    return reported.algorithm == key.algorithm and reported.attributes & flags == key.attributes & flags
 
 
 def only_match(key: Key, reports: Reports) -> ReportedKey | None:

@@ -15,7 +15,7 @@ from hsmctl.base.errors import Conflict, HsmctlError
 from hsmctl.connection import Service
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import INCONSISTENT
-from hsmctl.key.cluster_keys import ClusterKeys, has_fingerprint, matching_reports, reports_for
+from hsmctl.key.cluster_keys import ClusterKeys, has_fingerprint, reports_for, with_references
 from hsmctl.key.keys import Keys
 from hsmctl.key.rules.sharing import referenced_key, reported_identity
 from hsmctl.token.key_search import KeySearch
@@ -46,11 +46,9 @@ class KeyReferences(Service):
         return self.use(Keys).search(replicas, partial(self._resolve, name, seconds), seconds=seconds)
 
     def add_to(self, replica: Replica, keys: Sequence[Key], seconds: float) -> list[Key]:
-        """Return the keys with their key-references. Equal keys get one each, in any order."""
+        """Return the keys with their key-references."""
         with self.use(ClusterKeys).session(replica, seconds) as (_, session):
-            reports = reports_for(session, keys)
-        references = {key: (report.reference for report in matching_reports(key, reports)) for key in keys}
-        return [replace(key, reference=next(references[key], "")) for key in keys]
+            return with_references(keys, reports_for(session, keys))
 
     def _resolve(self, name: KeyName, seconds: float, replica: Replica, search: KeySearch) -> KeyName:
         """Ask cloudhsm-cli for the key with the reference, and find the same key on the token `replica`."""

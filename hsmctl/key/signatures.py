@@ -7,6 +7,7 @@ key is used only when the operator names it in a request.
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from itertools import chain
@@ -29,6 +30,7 @@ from hsmctl.token.rules.replica import Replica
 from hsmctl.token.rules.rsa_padding import SignatureForm, hash_size, signature_forms
 from hsmctl.token.token_opener import find_one
 
+_logger = logging.getLogger(__name__)
 _VERIFYING_CLASSES = (ObjectClass.PUBLIC, ObjectClass.SECRET, ObjectClass.PRIVATE)
 _MAX_EDDSA_BYTES = 4_000_000
 """Maximum bytes for EdDSA, which needs all data in one request."""
@@ -82,7 +84,7 @@ class KeySignatures(Service):
         with self.connection.token_opener.open_first(replicas, seconds) as (replica, token):
             # `options.signers` are the object classes to search, by default private and secret keys.
             key = find_one(token, name, options.signers, replica.name)
-            signing = options.method(key)
+            signing = _signing_method(options, key)
             token_input = _token_input(token, signing, parts, options)
             with explain_weak_hash(key, signing.hash), explain_refused_use(token, "sign", key, signing.mechanism):
                 if isinstance(token_input, bytes):
@@ -119,7 +121,7 @@ class KeySignatures(Service):
         signature = binary_of(signature)
         with self.connection.token_opener.open_first(replicas, seconds) as (replica, token):
             key = find_one(token, name, _VERIFYING_CLASSES, replica.name)
-            signing = options.method(key)
+            signing = _signing_method(options, key)
             token_input = _token_input(token, signing, parts, options)
             raw_signature = _raw_signature(key, signing, signature, der=options.der)
             size = _signature_size(key, signing)
@@ -145,6 +147,13 @@ class KeySignatures(Service):
         """Refuse a PSS mask hash (MGF1) that CloudHSM does not support, before the login."""
         pss = Mechanism(name="RSA_PKCS_PSS", hash=options.digest, mgf=options.mgf)
         self.use(CloudHsmLimits).check(replicas, what, lambda hsm: hsm.mechanism_limit(pss))
+
+
+def _signing_method(options: SignatureOptions, key: Key) -> Signing:
+    signing = options.method(key)
+    if options.is_digest_typed and signing.hash != options.digest:
+        _logger.warning("--hash has no effect with %s", f"{signing.algorithm} {signing.hash}".strip())
+    return signing
 
 
 def _is_valid(token: Token, key: Key, signing: Signing, token_input: bytes | Iterator[bytes], signature: bytes) -> bool:

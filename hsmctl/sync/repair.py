@@ -31,13 +31,17 @@ from hsmctl.change.rules.step_secret import StepSecret
 from hsmctl.cluster.change_preconditions import ChangeEffects, ChangePreconditions, crypto_user_uses
 from hsmctl.connection import Service
 from hsmctl.host.approval import AdminAccess
+from hsmctl.host.rules.cli_word import cli_label
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import FULL, Role, check_name
 from hsmctl.password.places import PasswordPlaces
 from hsmctl.sync.evidence_check import EvidenceChecks
 from hsmctl.sync.holds import ClusterHolds
 from hsmctl.sync.rules.evidence.cluster_evidence import REPAIRABLE, EvidenceLevel, NextStep
+from hsmctl.sync.rules.replicas.hsm_listings import as_key
 from hsmctl.token.login import Login
+from hsmctl.token.rules.key_name import name_with_reference
+from hsmctl.token.rules.key_pairs import may_share_label
 
 if TYPE_CHECKING:  # it loads paramiko
     from hsmctl.host.io.cli_session import CliSession
@@ -127,7 +131,7 @@ class KeyRepair(Service):
         """Plan to set the attribute `name` to `value` on every HSM.
 
         The attribute must be one that cloudhsm-cli reports as `differing` between the HSMs, and `REPAIRABLE` must list
-        the value for it.
+        the value for it. A label can be any that no unrelated key has.
 
         Raises UsageError if the attribute cannot be repaired, or not to this value. Raises Conflict if the key does not
         exist, is not on every HSM or needs approvals, or if the HSMs do not differ.
@@ -137,9 +141,13 @@ class KeyRepair(Service):
             key: The key's label, or its key reference if it begins with `0x`.
             owner: The crypto user who owns the key; None for the one in hsmctl's settings (the context).
         """
-        if value not in REPAIRABLE.get(name, ()):
+        if name == "label":
+            cli_label(value.encode(errors="surrogateescape"))
+        elif value not in REPAIRABLE.get(name, ()):
             choices = "; ".join(f"{attribute}={'|'.join(values)}" for attribute, values in REPAIRABLE.items())
-            raise UsageError(f"{name}={value}", "this attribute cannot be repaired", f"possible values: {choices}")
+            raise UsageError(
+                f"{name}={value}", "this attribute cannot be repaired", f"possible values: label=LABEL; {choices}"
+            )
         reported_key = self._repairable_key(cluster, access, key, owner)
         if name not in reported_key.differing:
             current_value = reported_key.attributes.get(name, "no value")
@@ -157,6 +165,9 @@ class KeyRepair(Service):
             name=name,
             value=value,
         )
+        if name == "label":
+            with self._session(inputs) as session:
+                _check_label(session, inputs)
         step = Step(action=RepairAction.SET_ATTRIBUTE, says=says, effect=Effect.CHANGE, inputs=inputs.stored())
         return self._build_plan(cluster, access, reported_key, step, owner)
 
@@ -250,6 +261,8 @@ class KeyRepair(Service):
         inputs = _AttributeInputs.of(step.inputs)
         yield f"logging in as {self._login(inputs).user}"
         with self._session(inputs) as session:
+            if inputs.name == "label":
+                _check_label(session, inputs)
             session.set_attribute(inputs.reference, inputs.name, inputs.value)
         return {}
 
@@ -356,5 +369,15 @@ def _report_differences(plan: Plan, results: StepResults) -> None:
         )
 
 
+def _check_label(session: CliSession, inputs: _AttributeInputs) -> None:
+    """Raise Conflict if an unrelated key has the label that a repair gives."""
+    holders = [key for key in session.keys({"label": inputs.value})[0] if key.token]
+    for key in session.keys({"key-reference": inputs.reference})[0]:
+        for holder in holders:
+            if holder.reference != key.reference and not may_share_label(as_key(key), as_key(holder)):
+                why = f"the {holder.object_class} {holder.reference} has it"
+                raise Conflict(f"label {inputs.value} is already in use", why, "choose another label")
+
+
 def _key_title(key: ReportedKey) -> str:
-    return f"{key.label or 'a key without a label'} ({key.reference})"
+    return name_with_reference(key.label, key.reference)

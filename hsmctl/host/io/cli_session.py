@@ -16,6 +16,7 @@ import base64
 import json
 import re
 from collections.abc import Callable, Mapping, Sequence
+from dataclasses import replace
 from typing import Any
 
 from hsmctl.base.clock import SystemClock
@@ -35,7 +36,7 @@ from hsmctl.host.rules.cli_word import cli_word
 from hsmctl.host.rules.mtls import MtlsEnforcement
 from hsmctl.host.rules.quorum import OFF, QuorumToken, QuorumTopic, token_digest
 from hsmctl.host.rules.reported import ReportedKey
-from hsmctl.host.rules.user import HsmInfo, Role
+from hsmctl.host.rules.user import INCONSISTENT, HsmInfo, Role
 from hsmctl.token.login import Login
 from hsmctl.token.rules.key_availability import NEEDED_HSMS, one_hsm_fix, waiting_for, with_likely_cause
 
@@ -229,10 +230,31 @@ class CliSession:
                 new_entries = list(pages.entries.values())[len(tally.items) :]
                 tally.add(map(read.reported_key, new_entries), pages.total)
                 answer = self._channel.ask(f"{line} --starting-token {next_page}")
-        keys = tuple(map(read.reported_key, pages.entries.values()))
+        keys = self._with_true_labels(tuple(map(read.reported_key, pages.entries.values())), only or {})
         if pages.total is None and not pages.missed:
             return keys, None
         return keys, len(keys) + pages.missed
+
+    def _with_true_labels(self, keys: tuple[ReportedKey, ...], only: Mapping[str, str]) -> tuple[ReportedKey, ...]:
+        """Tell a label that differs between HSMs from the label `inconsistent`; cloudhsm-cli prints both alike.
+
+        The HSMs do the searching, so a search for that word finds only the keys that have it. Any other such key gets
+        the label by which it was found, or none.
+        """
+        unclear = {key.reference for key in keys if "label" in key.differing}
+        if not unclear:
+            return keys
+        if "label" in only:
+            labelled_so = unclear if only["label"] == INCONSISTENT else set()
+        else:
+            labelled_so = {key.reference for key in self.keys({"label": INCONSISTENT}, verbose=False)[0]}
+
+        def with_true_label(key: ReportedKey) -> ReportedKey:
+            if key.reference in labelled_so:
+                return replace(key, differing=tuple(name for name in key.differing if name != "label"))
+            return replace(key, label=only.get("label", ""))
+
+        return tuple(with_true_label(key) if key.reference in unclear else key for key in keys)
 
     def count_keys(self) -> int:
         """Count the keys that the user can see, from one short page if that reports the total."""

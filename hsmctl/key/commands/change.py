@@ -40,6 +40,7 @@ from hsmctl.host.rules.user import ADMIN_NAME, check_name
 from hsmctl.key.change import ChangeScope, ChooseKeys, KeyChange
 from hsmctl.key.commands.key_filter import KeyFilter
 from hsmctl.key.commands.token_options import TokenChoice, allow_duplicate_option, token_name, with_token_options
+from hsmctl.key.commands.unused_options import warn_if_typed
 from hsmctl.key.copy import KeyCopy
 from hsmctl.key.replication import KeyLeftOut, KeyReplication, Replication
 from hsmctl.key.rotation import KeyRotation
@@ -245,6 +246,8 @@ def set_attributes(
     wanted: dict[str, bool | bytes] = {attribute.rpartition(".")[2]: value for attribute, value in settings.items()}
     if id_words:
         wanted["id"] = _new_id(id_words[-1])
+    if TRUSTED not in wanted:
+        warn_if_typed(("admin", "admin_key"), "unless trusted is set")
 
     def plan() -> Plan:
         """Plan the change as the key's owner or, for `trusted` on a cluster, as an admin.

@@ -7,18 +7,22 @@ file. Other key commands reuse its options for OAEP and AES-GCM.
 from __future__ import annotations
 
 import functools
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
 import click
 
+from hsmctl.base.marks import Mark
 from hsmctl.cli.parameters import Completed, Rare
 from hsmctl.cli.session import Session
 from hsmctl.cli.verb import verb
+from hsmctl.cli.view import Page
 from hsmctl.key.commands.file_input import read_parts, streaming_time_limit
-from hsmctl.key.commands.file_output import NEW_PATH, SECRET_PATH, data_view, parse_hex, write_pieces
+from hsmctl.key.commands.file_output import NEW_PATH, SECRET_PATH, DataMade, data_view, parse_hex, write_pieces
 from hsmctl.key.commands.token_options import TokenChoice, with_token_options
+from hsmctl.key.commands.unused_options import warn_if_typed
 from hsmctl.key.encryption import KeyEncryption
 from hsmctl.key.rules.algorithm_options import LONGEST_IV, CipherOptions
 from hsmctl.token.rules.algorithms import ENCRYPTION, GCM_IV_BYTES, HASHES
@@ -55,6 +59,8 @@ def _cipher_options(function: Callable[..., int]) -> Callable[..., int]:
             label=parse_hex("--oaep-label", typed.pop("oaep_label")),
             **{name: typed.pop(name) for name in ("algorithm", "digest", "local_padding")},
         )
+        if options.algorithm != "rsa-oaep":
+            warn_if_typed(("digest",), f"with {options.algorithm}")
         return function(session, options=options, **typed)
 
     for option in _OPTIONS:
@@ -100,7 +106,7 @@ _OPTIONS = (
 
 @verb(
     "encrypt",
-    "hsmctl key encrypt backup-key dump.sql --algorithm aes-ctr --out dump.sql.enc",
+    "hsmctl key encrypt data-2027 secrets.env --algorithm aes-gcm --out secrets.enc",
     "hsmctl key encrypt pin-key block.bin --algorithm aes-gcm --aad 01 --out block.enc",
     rare=True,
 )
@@ -131,7 +137,7 @@ def encrypt_file(session: Session, choice: TokenChoice, key: str, file: str, out
     return session.show(ENCRYPTED, written, warnings=tuple(warnings))
 
 
-@verb("decrypt", "hsmctl key decrypt backup-key dump.sql.enc --algorithm aes-ctr --out dump.sql", rare=True)
+@verb("decrypt", "hsmctl key decrypt data-2027 secrets.enc --algorithm aes-gcm --out secrets.env", rare=True)
 @click.argument("key", type=Completed("key"))
 @click.argument("file", type=_FILE, default="-")
 @click.option("--out", type=SECRET_PATH, required=True, help="New output file, or - for standard output.")
@@ -151,7 +157,16 @@ def decrypt_file(session: Session, choice: TokenChoice, key: str, file: str, out
     return session.show(DECRYPTED, write_pieces(key, options.algorithm, out, plaintext, secret=True))
 
 
+def _decrypted_lines(written: DataMade, page: Page) -> Iterable[str]:
+    if written.algorithm != "aes-ctr":
+        return ENCRYPTED.lines(written, page)
+    return [
+        f"{Mark.UNPROVEN.glyph} {written.written_to}: {written.bytes:,} bytes, aes-ctr with {written.key}",
+        "  AES-CTR cannot tell whether this was the right key. Check the content.",
+    ]
+
+
 ENCRYPTED = data_view("key.encrypt@1")
-DECRYPTED = data_view("key.decrypt@1")
+DECRYPTED = replace(data_view("key.decrypt@1"), lines=_decrypted_lines)
 
 verbs = (encrypt_file, decrypt_file)

@@ -39,6 +39,7 @@ from hsmctl.key.commands.generate import (
 )
 from hsmctl.key.commands.key_table import KeyRow, KeySharing, key_row, key_table
 from hsmctl.key.commands.token_options import TokenChoice, break_glass_option, with_token_options
+from hsmctl.key.commands.unused_options import warn_if_typed
 from hsmctl.key.exporting import KeyExport
 from hsmctl.key.import_export import KeyImportExport
 from hsmctl.key.io.certificates import validity_warnings
@@ -50,7 +51,13 @@ from hsmctl.sync.key_coverage import KeyPresence
 from hsmctl.token.rules.key import Key, ObjectClass
 from hsmctl.token.rules.key_data import Imported
 from hsmctl.token.rules.key_name import KeyName
-from hsmctl.token.rules.key_purpose import PURPOSE_WORDS, attribute_warnings, parse_attributes, with_secret_defaults
+from hsmctl.token.rules.key_purpose import (
+    PURPOSE_WORDS,
+    USES,
+    attribute_warnings,
+    parse_attributes,
+    with_secret_defaults,
+)
 from hsmctl.token.rules.pkcs11_uri import uri_of
 
 _FILE = click.Path(dir_okay=False, allow_dash=True)
@@ -184,9 +191,16 @@ def import_key(
 
     For a wrapped key use `key unwrap`, for the certificate of an existing key `key cert import`.
     """
-    passphrase = passphrase_reader(session, file, passphrase_file)
+    passphrase = functools.cache(passphrase_reader(session, file, passphrase_file))
     imported = KeyFormats().parse(read_all(file, "key", choice.seconds), kind, passphrase, encoding=encoding, kid=kid)
-    if imported.purpose and not wanted.purpose and not wanted.attributes:
+    if not passphrase.cache_info().misses:
+        warn_if_typed(("passphrase_file",), "with a file that is not encrypted")
+    grants_use = any(value and name.rpartition(".")[2] in USES for name, value in (wanted.attributes or {}).items())
+    if imported.purpose and not wanted.purpose and grants_use:
+        session.out.say(
+            f"warning: the file says that the key is for {imported.purpose}; it gets only the uses of --attr"
+        )
+    elif imported.purpose and not wanted.purpose:
         wanted = replace(wanted, purpose=imported.purpose)
     check_change_allowed(session, choice, break_glass)
     check_access(choice, wanted.access, wanted.label, allow_duplicate=wanted.allow_duplicate)

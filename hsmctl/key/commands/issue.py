@@ -146,6 +146,11 @@ def issue_certificate(
             f"the chain does not include the issuer {issued.missing_issuer}; unless it is a root that clients "
             "trust, add it to the --ca-cert file"
         )
+    elif issued.missing_issuer:
+        session.out.say(f"note: not checked against the issuer {issued.missing_issuer}; add it to the --ca-cert file")
+    if written.text is not None:  # the answer is then only PEM
+        names = ", ".join(filter(None, (issued.facts.subject, *issued.names)))
+        session.out.say(f"note: issued for {text(names.encode())}")
     return session.show(ISSUED, document, warnings=tuple(warnings))
 
 

@@ -39,6 +39,7 @@ from hsmctl.key.rules.lint_rules import RULES, Violation
 from hsmctl.key.rules.sharing import FEW
 from hsmctl.sync.rules.key_scope import KeyScope
 from hsmctl.token.rules.key import Key
+from hsmctl.token.rules.key_name import name_with_reference
 from hsmctl.token.rules.pkcs11_uri import exact_uris
 
 _MAX_NAMED_KEYS = 12
@@ -65,6 +66,8 @@ class LintRow:
     """The rule as a sentence."""
     fix: str
     """The command or advice that fixes the violation."""
+    reference: str | None = None
+    """The key-reference, if it is known and the label does not identify the key."""
     fix_stops: str | None = None
     """What no longer works after the fix."""
     basis: str
@@ -188,6 +191,7 @@ def _lint_row(finding: Violation, on: str, listing: AllKeys) -> LintRow:
         key=row.uri,
         label=row.label,
         owner=row.owner,
+        reference=finding.reference or None,
         saw=finding.saw,
         why=rule.why,
         rule_says=rule.says,
@@ -299,9 +303,10 @@ def _violation_lines(
 
 def _violation_words(violation: str, owner: str, rows: Sequence[LintRow], page: Page) -> list[str]:
     """Return the keys with one violation, as words between which a line may break."""
-    names = [row.label or row.key for row in rows]
-    if not page.wide:
-        names = [short_label(name) for name in names[:_MAX_NAMED_KEYS]]
+    names = []
+    for row in rows if page.wide else rows[:_MAX_NAMED_KEYS]:
+        name = row.label if row.label or row.reference else row.key
+        names.append(name_with_reference(name if page.wide else short_label(name), row.reference or ""))
     of_owner = f" of {owner}" if owner else ""
     if len(rows) == 1:
         return [names[0] + of_owner, *violation.split()]

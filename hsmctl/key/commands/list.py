@@ -55,6 +55,8 @@ from hsmctl.token.rules.replica import Inventory, Replica
 if TYPE_CHECKING:
     from hsmctl.key.commands.key_filter import KeyFilter
 
+_MOST_LISTED_TWICE = 500
+"""The most keys that cloudhsm-cli lists unasked, for their key-references."""
 _SORTS: Mapping[str, Callable[[Key], tuple[object, ...]]] = {
     "label": lambda key: (key.identity.label, key.identity),
     "type": lambda key: (key.key_type, key.bits or 0, key.curve or "", key.identity.label),
@@ -457,7 +459,14 @@ def _build_list(
     needs_reports = sharing or (key_filter is not None and key_filter.needs_reports)
     with choice.session.connection.use(Keys).share_cli_process(choice.replicas()):
         listed = _keys_of_all_users(choice, key_filter) if all_users else _keys_of_one_user(choice)
-        if needs_reports and listed.replica.cluster_id and listed.reports is None:
+        if _needs_references(choice, listed):
+            if listed.reports is not None or len(listed.inventory.keys) <= _MOST_LISTED_TWICE:
+                sharing = True
+            elif not sharing:
+                choice.session.out.say(
+                    "note: some keys have no name of their own; --sharing shows their key-references"
+                )
+        if (needs_reports or sharing) and listed.replica.cluster_id and listed.reports is None:
             listed = _add_cli_reports(choice, listed)
     replica = listed.replica
     inventory = listed.inventory
@@ -487,6 +496,16 @@ def _build_list(
     )
     list_result = _ListResult(document, warnings, listed.has_failed)
     return _add_sync_and_sharing(list_result, listed, tuple(zip(keys, rows, strict=True)), sharing=sharing)
+
+
+def _needs_references(choice: TokenChoice, listed: _UnfilteredListing) -> bool:
+    """Return whether the table of a cluster would have keys that neither their label nor their id identifies."""
+    cluster_id = listed.replica.cluster_id
+    session = choice.session
+    if session.out.format is not Format.TABLE or not (cluster_id and session.connection.host_names(cluster_id)):
+        return False
+    names = [(key.identity, key.owner) for key in listed.inventory.keys if key.key_type]
+    return len(set(names)) < len(names) or not all(identity.label or identity.key_id for identity, _ in names)
 
 
 def _add_cli_reports(choice: TokenChoice, listed: _UnfilteredListing) -> _UnfilteredListing:

@@ -22,7 +22,7 @@ from hsmctl.base.text_format import clip_long_words
 from hsmctl.cli.change import wait_with_progress
 from hsmctl.cli.parameters import Completed, Rare
 from hsmctl.cli.session import Session
-from hsmctl.cli.verb import verb
+from hsmctl.cli.verb import verb, was_typed
 from hsmctl.cli.view import Page, View
 from hsmctl.host.bundle_file import BUNDLE
 from hsmctl.key.commands.encrypt import mgf_option
@@ -73,7 +73,9 @@ def _signing_options(function: Callable[..., int]) -> Callable[..., int]:
     @functools.wraps(function)
     def call(session: Session, *, mgf: str | None, **typed: Any) -> int:  # noqa: ANN401 - click's values
         settings = {name: typed.pop(name) for name in ("algorithm", "digest", "prehashed", "der", "salt")}
-        return function(session, options=SignatureOptions(mgf=mgf or "", **settings), **typed)
+        return function(
+            session, options=SignatureOptions(mgf=mgf or "", is_digest_typed=was_typed("digest"), **settings), **typed
+        )
 
     for option in (
         mgf_option,
@@ -142,7 +144,9 @@ def mac_file(
     session: Session, choice: TokenChoice, key: str, file: str, out: Path | None, algorithm: str | None, digest: str
 ) -> int:
     """Compute the MAC of a file with a secret key. The whole file is sent to the cluster or token."""
-    options = SignatureOptions(algorithm=algorithm, digest=digest, signers=(ObjectClass.SECRET,))
+    options = SignatureOptions(
+        algorithm=algorithm, digest=digest, is_digest_typed=was_typed("digest"), signers=(ObjectClass.SECRET,)
+    )
     return _sign(session, choice, key, file, out, options)
 
 

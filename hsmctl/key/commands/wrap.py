@@ -40,6 +40,7 @@ from hsmctl.key.commands.import_export import (
     with_import_options,
 )
 from hsmctl.key.commands.token_options import TokenChoice, break_glass_option, with_token_options
+from hsmctl.key.commands.unused_options import warn_if_typed
 from hsmctl.key.io.key_files import KeyFormats
 from hsmctl.key.rules.import_templates import ImportOptions
 from hsmctl.key.rules.wrap_options import RSA_WRAPS, WRAPS, WrapOptions
@@ -137,6 +138,8 @@ def wrap_key(
         if os.access(by, os.R_OK):
             error.hint += f"; for the public key in a file, use --to {shell_word(by)} instead of --by"
         raise
+    if wrapped.algorithm not in RSA_WRAPS:
+        warn_if_typed(("digest",), f"with {wrapped.algorithm}")
     return session.show(WRAPPED, write_file(key, wrapped.algorithm, out, wrapped.data, secret=True))
 
 
@@ -213,6 +216,8 @@ def unwrap_key(
     unwrapped = session.connection.use(KeyWrapping).unwrap(
         choice.single_token(), data, unwrapping, options, KeyKind(kind), wanted, seconds=choice.seconds
     )
+    if unwrapped.algorithm not in RSA_WRAPS:
+        warn_if_typed(("digest",), f"with {unwrapped.algorithm}")
     source = f"{kind} under {unwrapped.algorithm}"
     # `measured` is the key with its size and check value, for a token that does not list those.
     return show_imported(

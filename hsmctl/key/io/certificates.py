@@ -134,6 +134,8 @@ def signing_request(public: bytes, subject: CertificateSubject, sign: Sign, hash
     builder = x509.CertificateSigningRequestBuilder().subject_name(parse_subject(subject.name))
     if names := alternative_names(subject.hosts, subject.uris, subject.emails):
         builder = builder.add_extension(names, critical=False)
+    elif not subject.name:
+        raise UsageError("the subject is empty", "the request would have no name at all", "--subject CN=NAME")
     request = builder.sign(key, own_signature_hash(key, hash_name))
     return request.public_bytes(serialization.Encoding.PEM)
 
@@ -144,6 +146,8 @@ def self_signed_certificate(
     """Create a self-signed certificate that is valid for `days`, and return it as PEM."""
     key = key_on_token(public, sign)
     name = parse_subject(subject.name)
+    if not name:
+        raise UsageError("the subject is empty", "it is also the issuer, which needs a name", "--subject CN=NAME")
     builder = (
         new_certificate(name, key.public_key(), now, now + timedelta(days=days))
         .issuer_name(name)

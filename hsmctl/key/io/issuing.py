@@ -22,6 +22,7 @@ from hsmctl.base.text_format import printable
 from hsmctl.key.io.alternative_names import alternative_names, name_text
 from hsmctl.key.io.certificates import certificate_facts, certified_key, extension, key_usage, new_certificate
 from hsmctl.key.io.chains import CertificateChain, is_root
+from hsmctl.key.io.constraints import constraint_violations
 from hsmctl.key.io.file_formats import Content, file_parts, wrong_content
 from hsmctl.key.io.public_keys import RSA_PSS_OID
 from hsmctl.key.io.requested_extensions import PURPOSE_OIDS, omission_warnings, purpose_options, requested_purposes
@@ -61,7 +62,7 @@ class CheckedRequest:
 
         The CA's chain is checked twice. Before signing, it has only the operator's certificates, and a fault raises
         Conflict. Afterwards it also has `stored_issuers`, and a fault is only a warning. Conflict is also raised if the
-        CA's own certificate does not permit the new one.
+        CA's own certificate does not permit the new one, or any CA forbids one of its names or purposes.
 
         The returned chain is the one that a TLS server sends: the new certificate and its issuers, without the root.
 
@@ -84,6 +85,11 @@ class CheckedRequest:
             authorities = CertificateChain.of(
                 issuer, [*others, *map(x509.load_der_x509_certificate, stored_issuers)], now
             )
+        for violation in constraint_violations(
+            authorities.path, self._subject, self._names or (), self._order.purposes
+        ):
+            fix = "change that with --host, --subject or --for, or use another CA"
+            raise Conflict("clients would reject the certificate", violation, fix)
         ca_signing_key = key_on_token(certified_key(chain[0]), sign)
         expiry = self._order.expiry(now, issuer.not_valid_after_utc)
         builder = new_certificate(self._subject, self._request.public_key(), now, expiry).issuer_name(issuer.subject)
@@ -162,8 +168,6 @@ def _issuer_warnings(authorities: CertificateChain, end: datetime) -> Iterator[s
                 f"the issuer {printable(authority.subject.rfc4514_string())} expires earlier, on "
                 f"{authority.not_valid_after_utc:%Y-%m-%d}; clients then refuse the certificate unless that is renewed"
             )
-    if extension(issuer, x509.NameConstraints):
-        yield "the CA has name constraints, which were not checked: test the certificate with openssl verify"
 
 
 def _read_request(data: bytes) -> x509.CertificateSigningRequest:

@@ -56,8 +56,7 @@ def _detect_and_decode(data: bytes, text: str, lengths: Sequence[int]) -> bytes:
     2. Neither the decoded bytes nor the text have an allowed length: refused.
 
     3. The text could be the key, but could also encode one: refused. 32 letters, for example, are also base64 for 24
-    bytes. A decoded value of any length from 16 bytes on counts too, if the text is clearly encoded or the file has
-    something around it, such as a final newline.
+    bytes. A decoded value of any length from 16 bytes on counts too, with or without padding.
 
     4. The file has white space or a byte-order mark around the text, which may or may not belong to the key: refused.
 
@@ -83,8 +82,7 @@ def _detect_and_decode(data: bytes, text: str, lengths: Sequence[int]) -> bytes:
         else:
             why = "the file is text, but not hex or base64"
         raise UsageError("cannot read the key", why, f"such a key has {' or '.join(map(str, lengths))} bytes")
-    looks_encoded = len(decoded) >= _MIN_ENCODED_KEY_BYTES and (is_clearly_encoded or not nothing_stripped)
-    if len(decoded) in lengths or looks_encoded:
+    if len(decoded) in lengths or len(decoded) >= _MIN_ENCODED_KEY_BYTES:
         why = f"the file could be {encoding} for {len(decoded)} bytes, or a key of {len(text)} characters"
         raise UsageError("which encoding?", why, f"--encoding {encoding}, or --encoding text")
     if not nothing_stripped:

@@ -26,6 +26,7 @@ class SignatureOptions:
     algorithm: str | None = None
     """None for the default of the key's type."""
     digest: str = "sha256"
+    is_digest_typed: bool = False
     prehashed: bool = False
     """Whether the input is already the digest."""
     der: bool = False

@@ -18,6 +18,7 @@ from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.key.rules.lint_rules import Broken, Doubt
 from hsmctl.key.rules.lost_uses import what_stops
 from hsmctl.token.rules.key import Key, ObjectClass, text
+from hsmctl.token.rules.key_pairs import may_share_label
 from hsmctl.token.rules.key_purpose import PURPOSE_WORDS, Purpose, possible_uses
 from hsmctl.token.rules.transport_name import PREFIX
 
@@ -54,7 +55,7 @@ def is_named_like_ca(key: Key) -> bool:
 
 
 def label_check(keys: Sequence[Key], users_of: Callable[[Key], Collection[str]]) -> RuleCheck:
-    """Return the check for KY-08: a key needs a label that no other key of its class has for the same user.
+    """Return the check for KY-08: a key needs a label that no unrelated key has for the same user.
 
     Args:
         users_of: Returns the crypto users who see a key.
@@ -62,6 +63,10 @@ def label_check(keys: Sequence[Key], users_of: Callable[[Key], Collection[str]])
     label_counts = Counter(
         (key.identity.object_class, key.identity.label, user) for key in keys for user in users_of(key)
     )
+    namesakes: dict[bytes, list[Key]] = {}
+    for key in keys:
+        if key.identity.object_class in _ANY_KEY:
+            namesakes.setdefault(key.identity.label, []).append(key)
 
     def result_of(key: Key) -> RuleCheckResult:
         object_class = key.identity.object_class
@@ -72,6 +77,11 @@ def label_check(keys: Sequence[Key], users_of: Callable[[Key], Collection[str]])
         if others:
             plural = "s" if others > 1 else ""
             return Broken(f"has the same label as {others} other {object_class}{plural}")
+        for other in namesakes[label]:
+            other_class = other.identity.object_class
+            is_seen = other_class is ObjectClass.PUBLIC or not set(users_of(key)).isdisjoint(users_of(other))
+            if other_class is not object_class and is_seen and not may_share_label(key, other):
+                return Broken(f"has the same label as a {other_class} that is not known to belong to it")
         return None
 
     return RuleCheck(classes=_ANY_KEY, result_of=result_of)

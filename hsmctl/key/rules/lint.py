@@ -23,6 +23,7 @@ from hsmctl.key.rules.lint_rules import RULES, Broken, Doubt, Rule, Violation
 from hsmctl.key.rules.sharing import FEW, Reports, sharing_check, users_of, with_reported_attributes
 from hsmctl.sync.rules.key_scope import KeyScope
 from hsmctl.token.rules.key import Identity, Key, ObjectClass, text
+from hsmctl.token.rules.key_name import ambiguous_labels
 from hsmctl.token.rules.pkcs11_uri import fingerprints_for_uris
 
 _EXTRACTION_RULES = ("KY-01", "KY-03")
@@ -204,6 +205,7 @@ def _violations(keys: Sequence[Key], outcomes: Sequence[_Outcome]) -> tuple[Viol
     broken = [(rule, key, outcome) for rule, key, outcome in outcomes if isinstance(outcome, Broken)]
     violated = {(rule.rule_id, key.identity, key.owner) for rule, key, _ in broken}
     fingerprints = fingerprints_for_uris(keys)
+    ambiguous = ambiguous_labels(keys)
     violations = (
         Violation(
             rule=rule,
@@ -214,6 +216,7 @@ def _violations(keys: Sequence[Key], outcomes: Sequence[_Outcome]) -> tuple[Viol
             surplus_use=outcome.surplus_use,
             is_overshared=outcome.is_overshared,
             fingerprint=fingerprints.get((key.identity, key.material), ""),
+            reference=key.reference if key.identity.label in ambiguous else "",
         )
         for rule, key, outcome in broken
         if (rule.rule_id, _private_identity(key), key.owner) not in violated

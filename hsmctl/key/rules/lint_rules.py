@@ -48,6 +48,8 @@ class Violation:
     """What no longer works after the fix."""
     fingerprint: str = ""
     """The `x-fingerprint` that makes the key's URI unique; empty if none is needed."""
+    reference: str = ""
+    """The key-reference, if it is known and the label does not identify the key."""
     surplus_use: str = ""
     """The use to turn off, if the key combines two that conflict."""
     is_overshared: bool = False
@@ -56,7 +58,9 @@ class Violation:
     @property
     def fix(self) -> str:
         """The next step, as a command for this key."""
-        return fill_blank(self.step or self.rule.fix, "KEY", uri_to_type(self.key.identity, self.fingerprint))
+        return fill_blank(
+            self.step or self.rule.fix, "KEY", self.reference or uri_to_type(self.key.identity, self.fingerprint)
+        )
 
 
 class Doubt(NamedTuple):
@@ -164,7 +168,7 @@ RULES = {
         Rule(
             rule_id="KY-08",
             severity=RuleSeverity.LOW,
-            says="every key should have a label that is unique in its class",
+            says="every key should have a label that only its other half shares",
             why="it is unclear which key a program uses",
             fix=Command("key rename", Blank("KEY"), Blank("NEW"), cluster=SAME_CLUSTER),
             basis="NIST SP 800-53 CM-8",

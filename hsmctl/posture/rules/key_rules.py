@@ -21,6 +21,7 @@ from hsmctl.key.rules.lint_waivers import key_name
 from hsmctl.posture.rules.facts import ClusterFacts
 from hsmctl.posture.rules.observation import PostureFinding, PostureOutcome, broken, kept, not_applicable, unknown
 from hsmctl.posture.rules.rule import PostureRule
+from hsmctl.token.rules.key_name import name_with_reference
 
 _MAX_NAMED_KEYS = 5
 """The most keys that one finding names."""
@@ -48,13 +49,13 @@ def _key_findings(rule_id: str, lint: LintResult, _: ClusterFacts) -> Iterator[P
         if violation.rule.rule_id == rule_id:
             violations_by_kind[violation.saw, violation.key.owner if has_several_users else ""].append(violation)
     for (saw, owner), violations in violations_by_kind.items():
-        labels = sorted(key_name(violation.key) for violation in violations)
+        labels = sorted(name_with_reference(key_name(violation.key), violation.reference) for violation in violations)
         names = ", ".join(labels[:_MAX_NAMED_KEYS])
         if len(labels) > _MAX_NAMED_KEYS:
             names += f" and {len(labels) - _MAX_NAMED_KEYS} more"
         if owner:
             names += f" of {owner}"
-        yield broken(f"{names}: {saw}", about=labels[0] if len(labels) == 1 else "")
+        yield broken(f"{names}: {saw}", about=key_name(violations[0].key) if len(labels) == 1 else "")
     for group in lint.unjudged:
         if group.rule.rule_id == rule_id:
             yield unknown(

@@ -19,7 +19,7 @@ from typing import Any
 from hsmctl.agent.frame import Malformed
 from hsmctl.agent.object_reader import BITS
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command
-from hsmctl.base.errors import Conflict
+from hsmctl.base.errors import Conflict, DeviceError
 from hsmctl.token.rules.benchmarks import Bench
 from hsmctl.token.rules.key import (
     CLASS_NUMBERS,
@@ -109,7 +109,7 @@ class TokenUses:
     def use(self, how: str, key: Key, mechanism: Mechanism, data: bytes) -> KeyOutput:
         """Process data with a key; `how` is sign, encrypt or decrypt. The result has the output and any IV."""
         arguments = {"key": key_reference(key), "mechanism": _encode_mechanism(mechanism)}
-        return _parse_output(self._ask("use", {**arguments, "how": how, "data": data.hex()}))
+        return _parse_output(self._ask("use", {**arguments, "how": how, "data": data.hex()}), mechanism)
 
     def verify(self, key: Key, mechanism: Mechanism, data: bytes, signature: bytes) -> bool:
         """Return whether the key made this signature of the data."""
@@ -129,7 +129,7 @@ class TokenUses:
     def wrap(self, by: Key, key: Key, mechanism: Mechanism) -> KeyOutput:
         """Wrap `key` with the key `by`."""
         references = {"by": key_reference(by), "key": key_reference(key)}
-        return _parse_output(self._ask("wrap", {**references, "mechanism": _encode_mechanism(mechanism)}))
+        return _parse_output(self._ask("wrap", {**references, "mechanism": _encode_mechanism(mechanism)}), mechanism)
 
     def unwrap(self, by: Key, data: bytes, mechanism: Mechanism, template: Template) -> Key:
         """Create a token key from wrapped data; the template needs class and key_type."""
@@ -249,8 +249,13 @@ def _standard_mechanisms() -> Mapping[int, str]:
     return {int(mechanism): mechanism.name.lstrip("_") for mechanism in pkcs11.Mechanism}
 
 
-def _parse_output(answer: Mapping[str, Any]) -> KeyOutput:
-    return KeyOutput(bytes.fromhex(answer["data"]), bytes.fromhex(answer.get("iv", "")))
+def _parse_output(answer: Mapping[str, Any], mechanism: Mechanism) -> KeyOutput:
+    """Return the output of an operation. Raises DeviceError if the library should have chosen an IV and did not."""
+    output = KeyOutput(bytes.fromhex(answer["data"]), bytes.fromhex(answer.get("iv", "")))
+    if mechanism.name == "AES_GCM" and output.iv not in (b"", mechanism.iv) and not any(output.iv):
+        why = "the PKCS#11 library returned an IV of zeros, so the result is unsafe or cannot be decrypted"
+        raise DeviceError("cannot use AES-GCM", why, "choose another --algorithm, or update the library")
+    return output
 
 
 def parse_keys(reply: Mapping[str, Any], vendor: str) -> tuple[Key, ...]:

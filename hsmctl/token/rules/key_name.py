@@ -9,7 +9,7 @@ stands for the other, if a command needs that.
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command
@@ -210,6 +210,19 @@ def unique_label(key: Key, keys: Sequence[Key]) -> str:
     if len(set(namesakes)) == len(namesakes) and allowed.issuperset(namesakes):
         return label
     return ""
+
+
+def ambiguous_labels(keys: Iterable[Key]) -> set[bytes]:
+    """Return the labels that identify no key: the empty one, and those that unrelated keys share."""
+    namesakes: dict[bytes, list[Key]] = {}
+    for key in keys:
+        namesakes.setdefault(key.identity.label, []).append(key)
+    return {b"", *(label for label, group in namesakes.items() if group[1:] and distinct_keys(group)[1:])}
+
+
+def name_with_reference(label: str, reference: str) -> str:
+    """Return `label (reference)`, or whichever of the two there is."""
+    return f"{label} ({reference})" if label and reference else label or reference
 
 
 def name_in_result(name: str) -> str:

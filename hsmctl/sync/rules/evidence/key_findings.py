@@ -23,7 +23,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
-from hsmctl.base.command import Command
+from hsmctl.base.command import Blank, Command
 from hsmctl.base.text_format import short_label
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import FULL, INCONSISTENT, UNKNOWN
@@ -45,6 +45,8 @@ from hsmctl.sync.rules.evidence.cluster_evidence import (
     some_hsms,
 )
 from hsmctl.sync.rules.evidence.key_location import HALF_DELETED, MISSING, KeyLocation, KeyLocator
+from hsmctl.sync.rules.replicas.hsm_listings import as_key
+from hsmctl.token.rules.key_name import ambiguous_labels
 
 NO_SUSPECT = "the evidence does not show which one lacks it"
 """The words for a missing key whose HSM is unknown. They are replaced if an earlier check named one."""
@@ -76,12 +78,22 @@ def key_findings(evidence: ClusterEvidence, locator: KeyLocator) -> Iterator[Syn
             finding = _present_key_finding(key, evidence)
         if finding:
             groups.setdefault((finding.name, finding.headline), []).append((key, finding))
-    for group in groups.values():
+    names = {name for name, _ in groups}
+    ambiguous = ambiguous_labels(as_key(key) for key in evidence.known_keys if key.token and key.label in names)
+    for (name, _), group in groups.items():
         findings = [finding for _, finding in group]
-        if len(group) == 2 and {key.object_class for key, _ in group} == _PAIR_CLASSES:
+        if name.encode(errors="replace") in ambiguous:
+            yield from (_with_reference(finding, key) for key, finding in group)
+        elif len(group) == 2 and {key.object_class for key, _ in group} == _PAIR_CLASSES:
             yield _merge_pair(*findings)
         else:
             yield from findings
+
+
+def _with_reference(finding: SyncFinding, key: ReportedKey) -> SyncFinding:
+    """Add the key-reference to the finding about a key whose label other keys have too."""
+    says = f"({key.reference}) {finding.says}"
+    return replace(finding, says=says, headline=f"Key {short_label(finding.name)} {says}")
 
 
 def _merge_pair(first: SyncFinding, second: SyncFinding) -> SyncFinding:
@@ -327,6 +339,8 @@ def _repair_choices(key: ReportedKey, users: Sequence[str]) -> Iterator[tuple[st
     `key.differing` names the attributes that are `inconsistent`. `REPAIRABLE` has, for those that can be set, the
     values that every HSM still accepts. An owner's access cannot be changed by sharing.
     """
+    if "label" in key.differing:
+        yield "Set the label", {"--set": Blank("label=LABEL")}
     for name in key.differing:
         for value in REPAIRABLE.get(name, ()):
             yield f"Set {name} to {value}", {"--set": f"{name}={value}"}
