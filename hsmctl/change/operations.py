@@ -85,7 +85,9 @@ class Operations:
             # Store what each host, token and setting that the steps name refers to now, to compare when resuming.
             plan = replace(plan, meanings=playbook.surroundings.meanings(plan, playbook.uses(operation)))
             self._record(operation, "operation-started", caller=caller.arn, break_glass=break_glass, plan=plan)
-            yield from self._new_run(playbook.upgrade_steps(operation), playbook, has_paused=has_paused).events()
+            operation = playbook.upgrade_steps(operation)
+            checks = OperationChecks(operation, playbook, has_paused=has_paused, reasons={})
+            yield from self._new_run(operation, playbook, checks).events()
 
     def review(self, operation: Operation, playbook: Playbook) -> Plan:
         """Return the plan of an open operation with the results that its checks have now.
@@ -96,7 +98,7 @@ class Operations:
         self._verify_caller(operation.plan)
         self._check_region(operation.plan)
         operation = playbook.prepare_resume(operation)
-        return OperationChecks(operation, playbook, has_paused=True).present_plan(operation)
+        return OperationChecks(operation, playbook, has_paused=True, reasons={}).present_plan(operation)
 
     def resume(
         self,
@@ -135,17 +137,19 @@ class Operations:
                 hint = f"--confirm {shell_word(operation.confirmation)}"
                 raise UsageError(operation_id, "an unfinished step is destructive and must be confirmed again", hint)
             overridden = [check for check in reviewed if check.waived]
-            reasons = {check.waiver: check.waived for check in overridden} | dict(reasons or {})
+            all_reasons = {check.waiver: check.waived for check in overridden} | dict(reasons or {})
             self._record(
                 operation,
                 "operation-resumed",
                 caller=caller.arn,
                 break_glass=break_glass,
                 overridden=overridden,
-                reasons=reasons,
+                reasons=all_reasons,
             )
             operation = replace(operation, overridden=(*operation.overridden, *overridden))
-            yield from self._new_run(_with_reasons(operation, playbook, reasons), playbook, has_paused=True).events()
+            operation = _with_reasons(operation, playbook, all_reasons)
+            checks = OperationChecks(operation, playbook, has_paused=True, reasons=reasons or {})
+            yield from self._new_run(operation, playbook, checks).events()
 
     def abandon(self, operation_id: str, reason: str) -> Operation:
         """Close an open operation without undoing anything.
@@ -291,14 +295,14 @@ class Operations:
             fix=fix,
         )
 
-    def _new_run(self, operation: Operation, playbook: Playbook, *, has_paused: bool) -> OperationRun:
+    def _new_run(self, operation: Operation, playbook: Playbook, checks: OperationChecks) -> OperationRun:
         return OperationRun(
             operation=operation,
             playbook=playbook,
             clock=self.clock,
             journal=self.journal,
             account=self.account,
-            checks=OperationChecks(operation, playbook, has_paused=has_paused),
+            checks=checks,
             confirm_lock=lambda: self.locks.confirm(operation.plan.target),
         )
 

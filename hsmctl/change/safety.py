@@ -15,7 +15,7 @@ from hsmctl.base.command import Blank, Command
 from hsmctl.base.errors import Conflict, Denied, HsmctlError, Interrupted, Partial
 from hsmctl.change.playbook import Playbook, Reader
 from hsmctl.change.rules.impact import Impact, guards_of
-from hsmctl.change.rules.interlock import AWAITS_COUNTS, SafetyCheck
+from hsmctl.change.rules.interlock import AWAITS_COUNTS, LAST_COPY_WAIVER, SafetyCheck
 from hsmctl.change.rules.operation import Operation, StepRecord, StepResults
 from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step
 
@@ -79,8 +79,17 @@ def _guards_with_last_step(plan: Plan, playbook: Playbook) -> list[tuple[Precond
 class OperationChecks:
     """The safety checks of one operation, whose steps the playbook has upgraded."""
 
-    def __init__(self, operation: Operation, playbook: Playbook, *, has_paused: bool) -> None:
-        """Prepare the checks; `has_paused` says whether the planner's results may be out of date already."""
+    def __init__(
+        self, operation: Operation, playbook: Playbook, *, has_paused: bool, reasons: Mapping[str, str]
+    ) -> None:
+        """Prepare the checks.
+
+        Args:
+            has_paused: Whether the planner's results may be out of date already.
+            reasons: The operator's reasons by option, for failures that are still to be found. The loss of a last copy
+                is never accepted unseen.
+        """
+        self._reasons = {**reasons, LAST_COPY_WAIVER: ""}
         self._playbook = playbook
         self._plan = replace(operation.plan, steps=tuple(record.step for record in operation.steps))
         self._guards = _guards_with_last_step(self._plan, playbook)
@@ -107,7 +116,10 @@ class OperationChecks:
 
     def read(self, check: Precondition, readers: Mapping[str, Reader], results: StepResults) -> Precondition:
         """Return the present result of a check, waived if the operator has accepted this failure."""
-        return self._with_override(readers[check.key](check, results))
+        result = self._with_override(readers[check.key](check, results))
+        if result.key == SafetyCheck.CONNECTED and result.waived:
+            self._lost_connection = result
+        return result
 
     def plan_again(self, operation: Operation) -> list[Precondition]:
         """Repeat the planner's checks for the next step, and for the later steps of its kind."""
@@ -203,4 +215,5 @@ class OperationChecks:
     def _with_override(self, check: Precondition) -> Precondition:
         if check.met:
             return check
-        return check.waived_by(next((earlier.waived for earlier in self._overridden if earlier.covers(check)), ""))
+        earlier_reasons = (earlier.waived for earlier in self._overridden if earlier.covers(check))
+        return check.waived_by(next(earlier_reasons, self._reasons.get(check.waiver, "")))

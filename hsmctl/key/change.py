@@ -15,7 +15,8 @@ names the boolean attributes that are true, and `key.unknown` those that the tok
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Mapping, Sequence
+from collections import Counter
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 from typing import NamedTuple
@@ -23,18 +24,15 @@ from typing import NamedTuple
 from hsmctl.aws.cluster import Backup
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command, waive
 from hsmctl.base.errors import Conflict, HsmctlError, Interrupted, UsageError, after_change
-from hsmctl.base.evidence import Failed, Grade, Ok, Outcome
+from hsmctl.base.evidence import Grade
 from hsmctl.base.polling import Wait
 from hsmctl.base.text_format import list_names, pluralize, printable
-from hsmctl.change.operations import Reader, Runner
-from hsmctl.change.rules.inputs import Inputs
-from hsmctl.change.rules.interlock import SafetyCheck
-from hsmctl.change.rules.operation import StepResults
-from hsmctl.change.rules.plan import Plan, Precondition, Step
+from hsmctl.change.operations import Runner
+from hsmctl.change.rules.impact import Impact
+from hsmctl.change.rules.operation import Operation, StepResults
+from hsmctl.change.rules.plan import PLAN_AGAIN, Plan, Precondition, Step
 from hsmctl.change.rules.uses import Uses
-from hsmctl.change.storage import Hold
 from hsmctl.cluster.certificate_notes import CertificateNotes
-from hsmctl.cluster.rules.safety_checks import no_hold
 from hsmctl.connection import Service
 from hsmctl.host.rules.cli_word import cli_label
 from hsmctl.host.rules.reported import ReportedKey
@@ -60,7 +58,6 @@ from hsmctl.key.rules.change_steps import (
     delete_step,
     disabled_keys,
     identity_after,
-    is_only_unwrapper,
     key_inputs,
     key_of_inputs,
     plan_names,
@@ -92,6 +89,8 @@ from hsmctl.token.token_opener import permanent_identity
 
 _logger = logging.getLogger(__name__)
 
+LAST_UNWRAPPER_WAIVER = "--allow-last-unwrapper"
+
 ChooseKeys = Callable[[Sequence[Key]], Sequence[Key]]
 """A function that selects the keys to change from the objects that were found on a token."""
 
@@ -116,13 +115,6 @@ class ChangeScope:
     """Whether a key may get a label that an unrelated key has."""
 
 
-@dataclass(frozen=True, kw_only=True)
-class _HoldInputs(Inputs):
-    """Names the cluster whose hold, a stored block on deletions, is checked again before a step."""
-
-    cluster_id: str
-
-
 class ChosenKeys(NamedTuple):
     """The objects that were found on a token when a change was planned, and the selected ones."""
 
@@ -141,9 +133,7 @@ class KeyChange(Service):
     def plan_delete(self, scope: ChangeScope, choose: ChooseKeys, *, waiver_reason: str, seconds: float) -> Plan:
         """Plan to delete objects, with one step for each.
 
-        The only key that can unwrap is refused at once, because all that it wrapped would be lost. Otherwise the plan
-        gets three kinds of preconditions: no other crypto user owns a key, the cluster has no hold (an operator's block
-        on deletions), and each private or secret key has been disabled for a week.
+        No other crypto user may own a key, and `_deletion_checks` must pass.
 
         Warnings do not stop the plan. They say whether a backup has the keys, which KMS keys were imported from them,
         which halves and certificates stay behind, and which users lose a shared key.
@@ -153,17 +143,8 @@ class KeyChange(Service):
         Args:
             waiver_reason: The operator's reason for deleting keys without that week; it may be empty.
         """
-        replica, token, keys, selected = self.select_keys(scope, choose, seconds, _find_other_unwrapper)
-        to_delete = set(selected)
-        # One remaining key that can unwrap is enough to allow the deletion.
-        other_unwrappers = [key for key in keys if key not in to_delete and "unwrap" in key.attributes][:1]
-        for key in selected:
-            if is_only_unwrapper(key, [key, *other_unwrappers]):
-                raise Conflict(
-                    f"{key.identity} cannot be deleted",
-                    "it is the only key here that can unwrap, so every key that it wrapped would be lost",
-                    "first wrap those keys again with another key",
-                )
+        replica, token, keys, selected = self.select_keys(scope, choose, seconds, self._find_other_unwrapper)
+        deletion_checks = list(self._deletion_checks(selected, keys, token.identity, waiver_reason))
         uri_for = exact_uris(keys)
         name_for = plan_names(keys)
         sole_copies = self._sole_copies(scope, replica, selected, seconds)
@@ -171,20 +152,11 @@ class KeyChange(Service):
             delete_step(key, token, name_for(key), replica.name if key in sole_copies else "") for key in selected
         )
         reports = self._reports(replica, selected, seconds)
+        if reports and replica.is_implied:
+            steps = tuple(replace(step, inputs={**step.inputs, "through_host": "yes"}) for step in steps)
         preconditions = list(owner_checks(reports, self.connection.logins.get(replica).user.lower()))
-        if scope.cluster_id:
-            preconditions.append(self._hold_precondition(scope.cluster_id))
+        preconditions += deletion_checks
         summary = self.journal.summary()
-        disabling_record = disabled_keys(summary.records_of(*DISABLING_RECORDS), token.identity)
-        for key in selected:
-            disable_hint: str = DISABLE_INSTEAD
-            if len(selected) == 1:
-                disable_hint = Command(
-                    "key disable", unique_label(key, keys) or key.reference or uri_for(key), cluster=SAME_CLUSTER
-                )
-            preconditions.append(
-                self._quarantine_precondition(key, name_for(key), disabling_record(key), disable_hint, waiver_reason)
-            )
         warnings = (
             *self._backup_warnings(scope, keys, selected),
             *import_warnings(summary.records_of(IMPORT_RECORD), selected),
@@ -200,6 +172,35 @@ class KeyChange(Service):
             f"delete {_count_or_name(selected)}", scope, replica, steps, tuple(preconditions), warnings
         )
 
+    def _deletion_checks(
+        self, selected: Sequence[Key], keys: Sequence[Key], token_identity: str, waiver_reason: str
+    ) -> Iterator[Precondition]:
+        """Check that a key which can unwrap remains, and that each private or secret key was disabled for a week.
+
+        Raises Conflict if the only key that can unwrap is still enabled. Once it is disabled, that can be overridden.
+        """
+        uri_for = exact_uris(keys)
+        name_for = plan_names(keys)
+        disabling_record = disabled_keys(self.journal.summary().records_of(*DISABLING_RECORDS), token_identity)
+        keeps_unwrapper = any("unwrap" in key.attributes for key in {*keys} - {*selected})
+        for key in selected:
+            disabled = disabling_record(key)
+            if not keeps_unwrapper:
+                yield from _last_unwrapper_checks(key, disabled)
+            disable_hint: str = DISABLE_INSTEAD
+            if len(selected) == 1:
+                disable_hint = Command(
+                    "key disable", unique_label(key, keys) or key.reference or uri_for(key), cluster=SAME_CLUSTER
+                )
+            yield self._quarantine_precondition(key, name_for(key), disabled, disable_hint, waiver_reason)
+
+    def _find_other_unwrapper(self, search: KeySearch) -> None:
+        """Extend a search that has found a key which can or could unwrap, to learn whether it is the only such key."""
+        records = self.journal.summary().records_of("key-disabled")
+        has_disabled_one = any("unwrap" in record["uses"].split() for record in records)
+        if has_disabled_one or any("unwrap" in key.attributes for key in search.keys):
+            search.find_one_more("unwrap")
+
     def plan_disable(self, scope: ChangeScope, choose: ChooseKeys, *, seconds: float) -> Plan:
         """Plan to remove all uses from keys, so that applications which need them fail. The journal keeps the uses.
 
@@ -208,7 +209,9 @@ class KeyChange(Service):
         """
         self._check_changeable(scope)
         replica, token, keys, selected = self.select_keys(scope, choose, seconds)
-        usable = [key for key in selected if key.attributes & {*USES}]
+        uses_left = self._differing_uses(replica, [key for key in selected if not key.attributes & {*USES}], seconds)
+        usable = [replace(key, attributes=key.attributes.union(uses_left.get(key, ()))) for key in selected]
+        usable = [key for key in usable if key.attributes & {*USES}]
         if not usable:
             raise Conflict(
                 f"cannot disable {_count_or_name(selected)}",
@@ -247,7 +250,8 @@ class KeyChange(Service):
         steps = []
         uri_for = exact_uris(keys)
         name_for = plan_names(keys)
-        disabling_record = self._records_for_enabling(token)
+        uses_left = self._differing_uses(replica, [key for key in selected if key.attributes & {*USES}], seconds)
+        disabling_record = self._records_for_enabling(token, uses_left)
         was_disabled = [key for key in selected if disabling_record(key)]
         halves_to_skip = set(other_halves(was_disabled, keys))
         for key in selected:
@@ -270,18 +274,20 @@ class KeyChange(Service):
         )
         return self._attribute_plan(f"enable {_count_or_name(was_disabled)}", scope, replica, tuple(steps), warning)
 
-    def _records_for_enabling(self, token: ChangedToken) -> Callable[[Key], Disabled | None]:
+    def _records_for_enabling(
+        self, token: ChangedToken, differing_uses: Mapping[Key, frozenset[str]]
+    ) -> Callable[[Key], Disabled | None]:
         """Return a function that finds the record with the uses to give back to a key.
 
         `key-enabled` is written before the change, which the token may then refuse. It is therefore ignored for a key
-        that still has no uses.
+        that still has no uses, or has them on only some HSMs.
         """
         summary = self.journal.summary()
         current_record = disabled_keys(summary.records_of(*DISABLING_RECORDS), token.identity)
         latest_record = disabled_keys(summary.records_of("key-disabled", "key-renamed"), token.identity)
 
         def find_record(key: Key) -> Disabled | None:
-            if key.attributes & {*USES}:
+            if key.attributes & {*USES} and not differing_uses.get(key):
                 return current_record(key)
             return latest_record(key)
 
@@ -346,7 +352,6 @@ class KeyChange(Service):
         unchanged_halves = [half for half in other_halves(selected, keys) if attributes_of_half(half, wanted)]
         warnings = (
             _lost_uses_warning(values_by_key),
-            _irreversible_warning(wanted),
             _trusted_key_advice(wanted) if replica.cluster_id else "",
             _old_id_warning(wanted, selected, keys),
             _unchanged_halves_warning(unchanged_halves, "not changed"),
@@ -432,14 +437,68 @@ class KeyChange(Service):
     def runners(self) -> Mapping[str, Runner]:
         """For each kind of step: the functions that run it and that tell, on resume, whether it has happened."""
         return {
-            KeyAction.DELETE_KEY: Runner(run=self._delete, look=self._results_if_deleted, uses=token_uses),
-            KeyAction.CHANGE_KEY: Runner(run=self._change, look=self._results_if_changed, uses=change_uses),
+            KeyAction.DELETE_KEY: Runner(
+                run=self._delete,
+                look=self._results_if_deleted,
+                uses=token_uses,
+                impact=_deletion_impact,
+                checks=self._check_deletion_again,
+            ),
+            KeyAction.CHANGE_KEY: Runner(
+                run=self._change,
+                look=self._results_if_changed,
+                uses=change_uses,
+                impact=_change_impact,
+                checks=self._check_change_again,
+            ),
         }
 
-    @property
-    def readers(self) -> Mapping[str, Reader]:
-        """The function that checks again, before a deletion starts, whether the cluster is on hold."""
-        return {SafetyCheck.HOLD: lambda before, _: self._hold_precondition(_HoldInputs.of(before.inputs).cluster_id)}
+    def _check_deletion_again(self, steps: Sequence[Step], operation: Operation) -> Iterator[Precondition]:
+        planned = {(key.identity, key.material) for key in (key_of_inputs(step.inputs) for step in steps)}
+        with self.use(PlannedTokens).open_step_token(steps[0], operation.found) as (replica, token):
+            search = KeySearch.for_token(token)
+            namesakes = search.find_identities(identity for identity, _ in planned)
+            self._find_other_unwrapper(search)
+            token_identity = permanent_identity(replica, token)
+        selected = [key for key in namesakes if (key.identity, key.material) in planned]
+        reason = next((check.waived for check in operation.plan.checks if check.waiver == "--now"), "")
+        return self._deletion_checks(selected, search.keys, token_identity, reason)
+
+    def _check_change_again(self, steps: Sequence[Step], operation: Operation) -> tuple[Precondition, ...]:
+        """Check the owners, copies and quorums of a cluster's keys again, and that disabling leaves a key no use."""
+        disabling = [step for step in steps if ChangeInputs.of(step.inputs).why == "disable"]
+        if disabling:
+            self._check_no_new_uses(disabling, operation.found)
+        cli_steps = tuple(step for step in steps if ChangeInputs.of(step.inputs).reference is not None)
+        if not cli_steps:
+            return ()
+        replica = self.use(PlannedTokens).replica(steps[0].inputs, operation.plan.cluster_id)
+        bundle = ChangeInputs.of(cli_steps[0].inputs).bundle or ""
+        _steps, checks = self.use(ClusterAttributes).add_references(replica, cli_steps, bundle)
+        return checks
+
+    def _check_no_new_uses(self, steps: Sequence[Step], results: StepResults) -> None:
+        """Refuse to disable a key that has gained a use, which the step would neither remove nor record."""
+        planned_uses = {}
+        for step in steps:
+            key = key_of_inputs(step.inputs)
+            planned_uses[key.identity, key.material] = ChangeInputs.of(step.inputs).uses
+        with self.use(PlannedTokens).open_step_token(steps[0], results) as (_, token):
+            keys = KeySearch.for_token(token).find_identities(identity for identity, _ in planned_uses)
+        namesakes = Counter((key.identity, key.material) for key in keys)
+        for key in keys:
+            new_uses = key.attributes.intersection(USES).difference(
+                planned_uses.get((key.identity, key.material), USES)
+            )
+            if new_uses and namesakes[key.identity, key.material] == 1:
+                why = f"since the plan was made, it has gained: {', '.join(sorted(new_uses))}"
+                raise Conflict(f"{key.identity} was not disabled", why, PLAN_AGAIN)
+
+    def _differing_uses(self, replica: Replica, keys: Sequence[Key], seconds: float) -> dict[Key, frozenset[str]]:
+        """Return the uses that keys have on only some HSMs, as after a change in an outage. PKCS#11 shows one HSM."""
+        keys = [key for key in keys if key.identity.object_class in HALVES]
+        reports = zip(keys, self._reports(replica, keys, seconds), strict=False)
+        return {key: frozenset(USES).intersection(report.differing) for key, report in reports if report}
 
     def select_keys(
         self,
@@ -550,15 +609,6 @@ class KeyChange(Service):
             ambiguous = {identity for identity, _ in fingerprints_for_uris(keys)}
             origins = {identity: origin for identity, origin in recorded.items() if identity not in ambiguous}
         return tuple(backup_warnings(scope.backups, scope.retention_days, selected, origins))
-
-    def _hold_precondition(self, cluster_id: str) -> Precondition:
-        """Check whether the cluster is on hold, which forbids deletions."""
-        hold: Outcome[Hold | None]
-        try:
-            hold = Ok(self.connection.holds.of(cluster_id))
-        except Conflict as error:
-            hold = Failed(error)
-        return replace(no_hold(cluster_id, hold), inputs=_HoldInputs(cluster_id=cluster_id).stored())
 
     def _quarantine_precondition(
         self, key: Key, name: str, disabled: Disabled | None, disable: str, waiver_reason: str
@@ -756,12 +806,6 @@ def check_can_rename_to(replica: Replica, label: bytes) -> None:
         cli_label(label)
 
 
-def _find_other_unwrapper(search: KeySearch) -> None:
-    """Extend a search that has found a key which can unwrap, to learn whether it is the only such key."""
-    if any("unwrap" in key.attributes for key in search.keys):
-        search.find_one_more("unwrap")
-
-
 def _find_same_object(token: Token, key: Key) -> Key | None:
     """Return the token's object with the class, id, label and fingerprint of this key, or None."""
     identity = key.identity
@@ -844,12 +888,40 @@ _IRREVERSIBLE_VALUES = {
 """The attribute values that PKCS#11 does not allow to be changed back."""
 
 
-def _irreversible_warning(wanted: Mapping[str, bool | bytes]) -> str:
-    """Return a warning about the changes that cannot be undone."""
-    final = {name: value for name, value in wanted.items() if _IRREVERSIBLE_VALUES.get(name) is value}
-    if final:
-        return f"setting {_as_text(final)} cannot be undone"
-    return ""
+def _deletion_impact(step: Step) -> Impact:
+    impact = Impact.FINAL | Impact.DELETES
+    if step.inputs.get("through_host"):
+        impact |= Impact.THROUGH_LIBRARY
+    return impact
+
+
+def _change_impact(step: Step) -> Impact:
+    wanted = attributes_of_inputs(step.inputs)
+    impact = Impact.NONE
+    if ChangeInputs.of(step.inputs).reference is not None:
+        impact |= Impact.THROUGH_CLI
+    if wanted.keys().isdisjoint({"label", "id"}):  # under a new name, the same command would not find the key
+        impact |= Impact.COMPLETABLE
+    if any(_IRREVERSIBLE_VALUES.get(name) is value for name, value in wanted.items()):
+        impact |= Impact.FINAL
+    return impact
+
+
+def _last_unwrapper_checks(key: Key, disabled: Disabled | None) -> Iterator[Precondition]:
+    """Refuse to delete a key that can or could unwrap, given that no other key can."""
+    fix = "first wrap those keys again with another key"
+    if "unwrap" in key.attributes:
+        why = "it is the only key here that can unwrap, so every key that it wrapped would be lost"
+        raise Conflict(f"{key.identity} cannot be deleted", why, fix)
+    if disabled and "unwrap" in disabled.uses:
+        yield Precondition(
+            what="another key can unwrap",
+            problem=f"{key.identity} could unwrap until it was disabled, and no other key here can",
+            holds=False,
+            why="every key that it wrapped would be lost",
+            fix=f"{fix}, or " + waive(LAST_UNWRAPPER_WAIVER, "add"),
+            waiver=LAST_UNWRAPPER_WAIVER,
+        )
 
 
 def _trusted_key_advice(wanted: Mapping[str, bool | bytes]) -> str:

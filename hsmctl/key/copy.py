@@ -24,8 +24,9 @@ from hsmctl.base.evidence import Ok
 from hsmctl.base.polling import Wait
 from hsmctl.base.time_limit import seconds_left
 from hsmctl.change.operations import Runner
+from hsmctl.change.rules.impact import Impact
 from hsmctl.change.rules.operation import StepResults
-from hsmctl.change.rules.plan import Plan, Precondition, Step
+from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step
 from hsmctl.cluster.certificate_notes import CertificateNotes
 from hsmctl.connection import Service
 from hsmctl.key.cloudhsm_limits import CloudHsmLimits
@@ -200,7 +201,11 @@ class KeyCopy(Service):
         """The functions that run a copy step, and that tell on resume whether it has happened."""
         return {
             KeyAction.COPY_KEY: Runner(
-                run=self._copy_object, look=self._results_if_copied, uses=token_uses, upgrade=with_serials
+                run=self._copy_object,
+                look=self._results_if_copied,
+                uses=token_uses,
+                upgrade=with_serials,
+                impact=_copy_impact,
             )
         }
 
@@ -411,6 +416,10 @@ class KeyCopy(Service):
         return self.use(PlannedTokens).open_token(
             step.inputs, TokenInputs.at(step.inputs, end).cluster, seconds_left(), end
         )
+
+
+def _copy_impact(step: Step) -> Impact:
+    return Impact.FINAL if step.effect is Effect.DESTROY else Impact.NONE
 
 
 def _identities_for_proof(token: Token, key: Key) -> set[Identity]:

@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import Conflict, HsmctlError, Partial, Unreachable, UsageError
 from hsmctl.base.time_limit import answer_timeout, seconds_left
+from hsmctl.cluster.guards import Guards
 from hsmctl.connection import Service
 from hsmctl.host.rules.quorum import approvals
 from hsmctl.host.rules.reported import ReportedKey
@@ -27,7 +28,7 @@ from hsmctl.key.rules.cli_key_words import generate_words, unwrap_words
 from hsmctl.key.rules.key_access import KeyAccess
 from hsmctl.key.rules.lost_uses import QUORUM_STOPS
 from hsmctl.key.rules.share_checks import is_as_wanted, user_check
-from hsmctl.key.share import KeyShare, only_report
+from hsmctl.key.share import only_report
 from hsmctl.key.shared_labels import SharedLabels
 from hsmctl.token.io.agent_tokens import Token
 from hsmctl.token.rules.key import CLASSES, Identity, Key, KeySpec, text
@@ -64,10 +65,9 @@ class NewKeyAccess(Service):
         owner = self.connection.logins.get(replica).user.lower()
         with self.use(ClusterKeys).session(replica, seconds_left()) as (console, _session):
             users = console.users()
-            connected = len(console.hsms())
         for name in access.users:
             user_check(find(users, name), owner, shared=True).check()
-        self.use(KeyShare).reaches_all(replica.cluster_id, console.host, connected).check()
+        self.use(Guards).check_connected(replica.cluster_id, console.host).check()
         labels = {name: [text(label)] for name in access.users}
         clashes = self.use(SharedLabels).clashes(replica.cluster_id, labels, "choose another label")
         for failure in clashes.failures:

@@ -28,6 +28,7 @@ from hsmctl.base.secret import Prompt, PromptKind
 from hsmctl.base.settings.hints import ADD_CRYPTO_USER
 from hsmctl.base.text_format import list_names, pluralize
 from hsmctl.change.operations import Runner
+from hsmctl.change.rules.impact import Impact
 from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.operation import Operation, StepResults
 from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step
@@ -196,7 +197,14 @@ class KeyReplication(Service):
             CloneAction.COMPARE_CLONE: self._compare,
         }
         return {
-            action: Runner(run=run, look=lambda _, __: None, uses=self._uses, secrets=self._secrets)
+            action: Runner(
+                run=run,
+                look=lambda _, __: None,
+                uses=self._uses,
+                secrets=self._secrets,
+                impact=_impact,
+                checks=self._check_again,
+            )
             for action, run in runs.items()
         }
 
@@ -219,6 +227,23 @@ class KeyReplication(Service):
         identities = tuple(reports_of(keys))
         conflicts = self.use(KeyProblems).label_conflicts(route.clone, identities, {key.reference for key in keys})
         return conflicts or missing_key_label_conflicts(route.clone, identities, on_clone, source.keys)
+
+    def _check_again(self, steps: Sequence[Step], _: Operation) -> Iterator[Precondition]:
+        """Check both clusters again for the keys that are still to be replicated."""
+        if steps[0].action != CloneAction.REPLICATE_KEYS:
+            return
+        routes = [Replication.of(step.inputs) for step in steps]
+        route = routes[0]
+        references = [reference for batch in routes for reference in batch.items]
+        labels = {bytes.fromhex(label) for batch in routes for label in batch.labels or ()}
+        read_keys = partial(_read_by_reference_or_label, references, labels)
+        source = self._read_cluster(route, route.source, read_keys)
+        clone = self._read_cluster(route, route.clone, read_keys)
+        keys = (source.keys[reference] for reference in references if reference in source.keys)
+        lacking = [key for key in keys if not rules.is_replicated(key, clone)]
+        yield from rules.check_clusters(source, clone)
+        yield from self._label_failures(route, lacking, source, tuple(clone.keys.values()))
+        yield from rules.obstacles(lacking, source, clone).values()
 
     def _uses(self, step: Step, _: StepResults) -> Uses:
         """Return the settings that a step depends on, which must not change before it is resumed."""
@@ -432,6 +457,10 @@ class KeyReplication(Service):
         """Return whether the cluster's settings name `user`, and not the source's password."""
         context = self.connection.context_of(cluster_id)
         return context.user == user and context.password != self.connection.context_of(route.source).password
+
+
+def _impact(step: Step) -> Impact:
+    return Impact.NONE if step.effect is Effect.WAIT else Impact.THROUGH_CLI
 
 
 def _left_out_warnings(blocked: Mapping[str, Precondition], source: ClusterContent, user: str) -> list[str]:

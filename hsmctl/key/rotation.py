@@ -29,6 +29,7 @@ from hsmctl.base.polling import Wait
 from hsmctl.base.settings.hints import ADD_CLIENT, set_token_cluster
 from hsmctl.base.time_limit import seconds_left
 from hsmctl.change.operations import Reader, Runner, check_preconditions
+from hsmctl.change.rules.impact import Impact
 from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.operation import StepResults
 from hsmctl.change.rules.plan import Plan, Precondition, Step
@@ -71,7 +72,7 @@ from hsmctl.key.rules.rotation_checks import (
     unmet_for_rotation,
 )
 from hsmctl.key.rules.share_checks import ShareInputs, user_check
-from hsmctl.key.share import KeyShare, only_report
+from hsmctl.key.share import only_report
 from hsmctl.key.shared_labels import SharedLabels
 from hsmctl.token.io.agent_tokens import Token
 from hsmctl.token.key_search import KeySearch, pair_of
@@ -347,8 +348,7 @@ class KeyRotation(Service):
         precondition.
 
         Otherwise the logged-in user will own the new key, and the old key's other users, including its owner, get it
-        shared. The HSMs must agree on the old key's quorum and users (`unmet_for_rotation`). To share, the client host
-        must be connected to every HSM, because nothing repairs one that cloudhsm-cli misses, and each user must be a
+        shared. The HSMs must agree on the old key's quorum and users (`unmet_for_rotation`). Each user must be a
         crypto user on all HSMs.
 
         Args:
@@ -364,7 +364,6 @@ class KeyRotation(Service):
             with self.use(ClusterKeys).session(replica, seconds) as (console, session):
                 report = only_report(session, old)
                 hsm_users = console.users()
-                connected = len(console.hsms())
         except HsmctlError as error:
             what = f"the new key gets the sharing and quorum of {old.identity}"
             unread = Precondition(what=what, holds=False, unknown=True, why=str(error), fix=error.hint)
@@ -372,9 +371,7 @@ class KeyRotation(Service):
         owner = self.connection.logins.get(replica).user.lower()
         wanted = access_like(report, owner)
         preconditions = list(unmet_for_rotation(report))
-        if wanted.users:
-            preconditions.append(self.use(KeyShare).reaches_all(replica.cluster_id, console.host, connected))
-            preconditions += (user_check(find(hsm_users, user), owner, shared=True) for user in wanted.users)
+        preconditions += (user_check(find(hsm_users, user), owner, shared=True) for user in wanted.users)
         labels = {user: [added_label] for user in wanted.users}
         clashes = self.use(SharedLabels).clashes(replica.cluster_id, labels, "choose another label")
         preconditions += clashes.failures
@@ -392,12 +389,24 @@ class KeyRotation(Service):
         `before` is called when the step starts, and `run` makes the change. On resume, `look` returns the results of an
         interrupted step, or None if it has not happened. `uses` names the tokens and settings that the step needs.
         """
-        making = Runner(run=self._create_key, look=self._results_if_created, before=self._check_claim, uses=token_uses)
-        renaming = Runner(run=self._rename, look=self._results_if_renamed, before=self._check_claim, uses=change_uses)
+        making = Runner(
+            run=self._create_key,
+            look=self._results_if_created,
+            before=self._check_claim,
+            uses=token_uses,
+            impact=Impact.NONE,
+        )
+        renaming = Runner(
+            run=self._rename,
+            look=self._results_if_renamed,
+            before=self._check_claim,
+            uses=change_uses,
+            impact=Impact.THROUGH_CLI,
+        )
         changing = replace(self.use(KeyChange).runners[KeyAction.CHANGE_KEY], before=self._check_claim)
         return {
             KeyAction.MAKE_KEY: making,
-            KeyAction.MAKE_QUORUM_KEY: making,
+            KeyAction.MAKE_QUORUM_KEY: replace(making, impact=Impact.THROUGH_CLI),
             KeyAction.RENAME_NEW_KEY: renaming,
             KeyAction.CHANGE_KEY: changing,
         }

@@ -7,7 +7,7 @@ cloudhsm-cli's description of it.
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
@@ -17,7 +17,8 @@ from hsmctl.base.polling import Wait
 from hsmctl.base.text_format import pluralize, printable
 from hsmctl.base.time_limit import seconds_left
 from hsmctl.change.operations import Runner
-from hsmctl.change.rules.operation import StepResults
+from hsmctl.change.rules.impact import Impact
+from hsmctl.change.rules.operation import Operation, StepResults
 from hsmctl.change.rules.plan import Plan, Precondition, Step
 from hsmctl.change.rules.uses import Uses
 from hsmctl.cluster.approvals import ApprovalRequest, Approvals
@@ -25,7 +26,7 @@ from hsmctl.connection import Service
 from hsmctl.host.rules.cli_session_commands import sharing_line
 from hsmctl.host.rules.quorum import KEY_MANAGEMENT, approvals
 from hsmctl.host.rules.reported import ReportedKey
-from hsmctl.host.rules.user import Role, find
+from hsmctl.host.rules.user import HsmUser, Role, find
 from hsmctl.host.session_check import key_change_obstacles
 from hsmctl.key.change import ChangeScope, ChooseKeys, KeyChange
 from hsmctl.key.cluster_keys import ClusterKeys, matching_reports, report_by_reference, reports_for
@@ -41,6 +42,7 @@ from hsmctl.key.rules.share_checks import (
 )
 from hsmctl.key.rules.sharing import Reports
 from hsmctl.key.shared_labels import LabelClashes, SharedLabels
+from hsmctl.token.key_search import MOST_SEARCHES
 from hsmctl.token.rules.key import Key, ObjectClass
 
 if TYPE_CHECKING:
@@ -57,7 +59,7 @@ class KeyShare(Service):
     def plan(self, scope: ChangeScope, choose: ChooseKeys, wanted: SharingWanted, *, seconds: float) -> Plan:
         """Return the plan to share or unshare keys. Public keys are left out, because every crypto user can use them.
 
-        The preconditions concern the client host's connections, each user and each key. Before sharing, the users' own
+        The preconditions concern each user and each key. Before sharing, the users' own
         keys are searched for the same labels, but only if all other preconditions are met. If only public keys were
         chosen, the plan is refused; if another user owns one of them, the error says that instead.
 
@@ -87,7 +89,6 @@ class KeyShare(Service):
             )
         with self.use(ClusterKeys).session(replica, seconds) as (console, session):
             users = console.users()
-            connected = len(console.hsms())
             listed = reports_for(session, shareable)
             reports = [_single_report(key, listed) for key in shareable]
             changes = (
@@ -97,11 +98,7 @@ class KeyShare(Service):
                 if not is_as_wanted(key, user, shared=wanted.shared)
             )
             host_obstacles = key_change_obstacles(console, owner, changes)
-        preconditions = (
-            self.reaches_all(scope.cluster_id, console.host, connected),
-            *(user_check(find(users, name), owner, shared=wanted.shared) for name in wanted.users),
-            *(check for key in reports for check in key_checks(key, owner, wanted, users)),
-        )
+        preconditions = tuple(_sharing_checks(reports, owner, wanted, users))
         clashes = LabelClashes()
         if wanted.shared and all(check.met for check in preconditions):
             clashes = self._label_clashes(scope.cluster_id, reports, wanted.users)
@@ -123,27 +120,32 @@ class KeyShare(Service):
     @property
     def runners(self) -> Mapping[str, Runner]:
         """For each kind of step: the functions that run it and that tell, on resume, whether it has happened."""
-        runner = Runner(run=self._change_sharing, look=self._results_if_done, uses=_step_uses)
+        runner = Runner(
+            run=self._change_sharing,
+            look=self._results_if_done,
+            uses=_step_uses,
+            impact=Impact.THROUGH_CLI | Impact.COMPLETABLE,
+            checks=self._check_again,
+        )
         return {KeyAction.SHARE_KEY: runner, KeyAction.UNSHARE_KEY: runner}
 
-    def reaches_all(self, cluster_id: str, host: str, connected: int) -> Precondition:
-        """Return the precondition that the client host is connected to every HSM of the cluster.
-
-        cloudhsm-cli changes each HSM itself, and nothing repairs an HSM that it has missed.
-
-        Args:
-            connected: The number of HSMs to which `host` is connected.
-        """
-        cluster = self.account.cluster(cluster_id)
-        members = cluster.member_count
-        states = "ACTIVE or DEGRADED" if members > len(cluster.active_hsms) else "ACTIVE"
-        return Precondition(
-            what=f"{host} is connected to all {members} {states} HSMs",
-            problem=f"{host} is not connected to all {members} {states} HSMs",
-            holds=connected >= members,
-            why=f"connected to {connected}",
-            fix=Command("client check", host, cluster=SAME_CLUSTER),
-        )
+    def _check_again(self, steps: Sequence[Step], operation: Operation) -> Iterator[Precondition]:
+        """Check the users, the keys and their labels again. A key that the plan has created is the owner's alone."""
+        changes = [ShareInputs.of(step.inputs) for step in steps]
+        names = tuple(dict.fromkeys(change.with_user for change in changes))
+        wanted = SharingWanted(users=names, shared=steps[0].action == KeyAction.SHARE_KEY, bundle=changes[0].bundle)
+        references = {change.reference for change in changes if change.reference}
+        replica = self.use(PlannedTokens).replica(steps[0].inputs, operation.plan.cluster_id)
+        owner = self.connection.logins.get(replica).user.lower()
+        with self.use(ClusterKeys).session(replica, seconds_left()) as (console, session):
+            users = console.users()
+            if len(references) > MOST_SEARCHES:
+                reports = [report for report in session.keys()[0] if report.reference in references]
+            else:
+                reports = [report_by_reference(session, reference) for reference in sorted(references)]
+        yield from _sharing_checks(reports, owner, wanted, users)
+        if wanted.shared:
+            yield from self._label_clashes(replica.cluster_id, reports, names).failures
 
     def _change_sharing(self, step: Step, results: StepResults) -> Wait[StepResults]:
         """Share or unshare one key with one user, after collecting any approvals.
@@ -197,6 +199,15 @@ class KeyShare(Service):
         if is_as_wanted(key, inputs.with_user, shared=step.action == KeyAction.SHARE_KEY):
             return {}
         return None
+
+
+def _sharing_checks(
+    keys: Sequence[ReportedKey], owner: str, wanted: SharingWanted, users: Sequence[HsmUser]
+) -> Iterator[Precondition]:
+    for name in wanted.users:
+        yield user_check(find(users, name), owner, shared=wanted.shared)
+    for key in keys:
+        yield from key_checks(key, owner, wanted, users)
 
 
 def _sharing_step(key: ReportedKey, user: str, wanted: SharingWanted, token: Mapping[str, str]) -> Step:

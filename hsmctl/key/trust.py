@@ -10,7 +10,7 @@ A *report* is what cloudhsm-cli lists about a key: its reference, its attributes
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command
@@ -19,8 +19,9 @@ from hsmctl.base.polling import Wait
 from hsmctl.base.text_format import printable
 from hsmctl.base.time_limit import seconds_left
 from hsmctl.change.operations import Runner
+from hsmctl.change.rules.impact import Impact
 from hsmctl.change.rules.inputs import Inputs
-from hsmctl.change.rules.operation import StepResults
+from hsmctl.change.rules.operation import Operation, StepResults
 from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step
 from hsmctl.change.rules.uses import Uses
 from hsmctl.cluster.change_preconditions import admin_uses
@@ -35,7 +36,7 @@ from hsmctl.key.change import ChangeScope, ChooseKeys, KeyChange
 from hsmctl.key.cluster_keys import ClusterKeys, report_by_reference
 from hsmctl.key.planned_tokens import PlannedTokens, token_uses
 from hsmctl.key.rules.change_steps import KeyAction
-from hsmctl.key.share import KeyShare
+from hsmctl.sync.rules.replicas.hsm_listings import as_key
 from hsmctl.token.rules.key import Key
 
 TRUSTED = "trusted"
@@ -62,7 +63,12 @@ class KeyTrust(Service):
         """The function that runs the step; an interrupted step is simply run again."""
         return {
             KeyAction.TRUST_KEY: Runner(
-                self._set_trusted, lambda _, __: None, uses=_step_uses, secrets=self.use(Admins).secrets
+                self._set_trusted,
+                lambda _, __: None,
+                uses=_step_uses,
+                secrets=self.use(Admins).secrets,
+                impact=Impact.THROUGH_CLI | Impact.COMPLETABLE,
+                checks=self._check_key_again,
             )
         }
 
@@ -72,7 +78,6 @@ class KeyTrust(Service):
         """Plan to set `trusted` of one key as the admin of `access`.
 
         The plan has one step, whose inputs name the admin, the key and the token on which to read the result. It
-        requires that the client host is connected to every HSM, because cloudhsm-cli changes each HSM itself. It also
         requires that the key is suitable, and that the admin can log in. If hsmctl cannot run an admin's session on
         that host, the refusal shows the command to type by hand.
 
@@ -93,15 +98,21 @@ class KeyTrust(Service):
             f"key set-attribute --filter key-reference={inputs.reference} --name {TRUSTED} --value {inputs.value}"
         )
         with self.connection.console.open(access.cluster_id, access.host) as console:
-            reaches_all = self.use(KeyShare).reaches_all(access.cluster_id, console.host, len(console.hsms()))
             login_obstacles = change_obstacles(console, access.admin, Role.ADMIN, [manual_command])
             login_obstacles += self.use(Admins).login_obstacles(access, console.users())
         says = f"set trusted {inputs.value} of {key.identity.object_class} {key.title}, as {access.admin}"
         step = access.step(KeyAction.TRUST_KEY, says, Effect.CHANGE, inputs)
         step = replace(step, inputs={**token.inputs, **step.inputs})
-        preconditions = (reaches_all, *_key_obstacles(key, report, is_trusted=is_trusted), *login_obstacles)
+        preconditions = (*_key_obstacles(key, report, is_trusted=is_trusted), *login_obstacles)
         warnings = tuple(_trust_warnings(key, is_trusted=is_trusted))
         return changes.make_plan(f"change {key.title}", scope, replica, (step,), preconditions, warnings)
+
+    def _check_key_again(self, steps: Sequence[Step], operation: Operation) -> Iterator[Precondition]:
+        inputs = TrustInputs.of(steps[0].inputs)
+        replica = self.use(PlannedTokens).replica(steps[0].inputs, operation.plan.cluster_id)
+        with self.use(ClusterKeys).session(replica, seconds_left()) as (_console, session):
+            report = report_by_reference(session, inputs.reference)
+        return _key_obstacles(as_key(report), report, is_trusted=inputs.value == "true")
 
     def _set_trusted(self, step: Step, results: StepResults) -> Wait[StepResults]:
         """Set the attribute, and read it back as the crypto user.

@@ -124,7 +124,7 @@ def test_a_label_can_be_changed_and_a_one_way_attribute_cannot(world: TokenWorld
 def test_a_plan_says_which_attribute_cannot_be_set_back(world: TokenWorld, change: str, final: bool) -> None:
     world.ok("key", "generate", "aes", "--label", change[:-6], "--extractable")
     ran = world.ok("key", "set", change[:-6], change, "--dry-run")
-    assert ("setting extractable false cannot be undone" in ran.out + ran.err) == final
+    assert ("this cannot be undone: set extractable false" in ran.out + ran.err) == final
 
 
 def test_a_plan_says_what_stops_when_a_key_loses_a_use(world: TokenWorld) -> None:

@@ -68,7 +68,7 @@ def test_a_key_that_cannot_be_replicated_is_refused_or_left_out(
     assert says in everything.err
 
 
-@pytest.mark.parametrize("says", ["different cluster certificates", "2 of 3 ACTIVE HSMs", "quorum approval"])
+@pytest.mark.parametrize("says", ["different cluster certificates", "all 3 ACTIVE HSMs", "quorum approval"])
 def test_nothing_is_sent_if_the_clusters_do_not_allow_it(clones: Clones, says: str) -> None:
     clones.cluster.keys = (key(1, "a", shared="alice"),)
     if "certificates" in says:

@@ -14,6 +14,7 @@ from hsmctl.key.rules.replication import (
     ClusterContent,
     check_admin,
     check_clusters,
+    check_reached,
     check_users,
     chosen_keys,
     is_replicated,
@@ -58,12 +59,11 @@ def met(preconditions):
         (SOURCE, with_cluster(CLONE, certificates=Certificates(cluster="another certificate"))),
         (with_cluster(SOURCE, certificates=Certificates()), with_cluster(CLONE, certificates=Certificates())),
         (SOURCE, with_cluster(CLONE, state=ClusterState.DEGRADED)),
-        (SOURCE, replace(CLONE, connected=2)),
         (replace(SOURCE, connected=2), CLONE),
     ],
-    ids=["a stranger", "no certificates", "not active", "clone not reached", "source not reached"],
+    ids=["a stranger", "no certificates", "not active", "source not reached"],
 )
-def test_both_clusters_are_active_clones_whose_hsms_are_all_reached(source, clone):
+def test_both_clusters_are_active_clones_and_the_source_is_reached(source, clone):
     assert met(check_clusters(SOURCE, CLONE))
     assert not met(check_clusters(source, clone))
 
@@ -157,6 +157,6 @@ def test_the_admin_must_be_able_to_log_in_with_a_password_alone(difference):
 
 def test_a_degraded_hsm_of_the_clone_does_not_stand_in_for_an_active_one():
     hsms = (*three_hsms().hsms, Hsm(hsm_id="hsm-d", state=HsmState.DEGRADED, address="10.0.0.4"))
-    assert not met(check_clusters(SOURCE, with_cluster(CLONE, hsms=hsms)))
-    assert met(check_clusters(SOURCE, replace(with_cluster(CLONE, hsms=hsms), connected=4)))
+    assert not check_reached(with_cluster(CLONE, hsms=hsms)).holds
+    assert check_reached(replace(with_cluster(CLONE, hsms=hsms), connected=4)).holds
     assert met(check_clusters(with_cluster(SOURCE, hsms=hsms), CLONE))

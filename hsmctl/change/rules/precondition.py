@@ -113,7 +113,7 @@ class Precondition:
         if (self.key, self.waiver) != (later.key, later.waiver):
             return False
         if not self.key:
-            return (self.key_label or self.what) == (later.key_label or later.what)
+            return self.what == later.what
         return {*later.inputs.get("keys", "").split()} <= {*self.inputs.get("keys", "").split()}
 
     def with_unchecked_keys_reason(self, reason: str) -> Precondition:

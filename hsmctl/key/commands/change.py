@@ -26,7 +26,15 @@ from hsmctl.change.rules.event import Event
 from hsmctl.change.rules.plan import Plan
 from hsmctl.change.rules.uses import absolute
 from hsmctl.cli.admin_options import AdminOptions, admin_key_option
-from hsmctl.cli.change import ChangeOptions, change_result, changes, run_change, run_with_progress
+from hsmctl.cli.change import (
+    OVERRIDES,
+    ChangeOptions,
+    change_result,
+    changes,
+    completable,
+    run_change,
+    run_with_progress,
+)
 from hsmctl.cli.change_view import CHANGE
 from hsmctl.cli.key_tokens import token_or_cluster, use_only_host
 from hsmctl.cli.parameters import CLUSTER_NAME, Completed, Rare, crypto_user_option
@@ -37,7 +45,7 @@ from hsmctl.host.bundle_file import BUNDLE
 from hsmctl.host.rules.key_place import normalize_key_place
 from hsmctl.host.rules.serving import NotServed
 from hsmctl.host.rules.user import ADMIN_NAME, check_name
-from hsmctl.key.change import ChangeScope, ChooseKeys, KeyChange
+from hsmctl.key.change import LAST_UNWRAPPER_WAIVER, ChangeScope, ChooseKeys, KeyChange
 from hsmctl.key.commands.key_filter import KeyFilter
 from hsmctl.key.commands.token_options import TokenChoice, allow_duplicate_option, token_name, with_token_options
 from hsmctl.key.commands.unused_options import warn_if_typed
@@ -103,6 +111,7 @@ def _add_key_selection(function: Callable[..., int]) -> Callable[..., int]:
 @click.option(
     "--now", metavar="REASON", default="", help="Delete keys that were not disabled for 7 days; the reason is logged."
 )
+@click.option(LAST_UNWRAPPER_WAIVER, metavar="REASON", default="", help=OVERRIDES[LAST_UNWRAPPER_WAIVER])
 @changes
 @with_token_options
 def delete_keys(
@@ -112,6 +121,7 @@ def delete_keys(
     keys: tuple[str, ...],
     terms: str,
     now: str,
+    allow_last_unwrapper: str,
     *,
     pair: bool,
 ) -> int:
@@ -124,7 +134,7 @@ def delete_keys(
             session.connection.use(KeyChange).plan_delete(
                 _change_scope(choice, selection.names), selection.pick, waiver_reason=now, seconds=choice.seconds
             )
-        ),
+        ).with_waivers({LAST_UNWRAPPER_WAIVER: allow_last_unwrapper}),
     )
 
 
@@ -133,6 +143,7 @@ def delete_keys(
 @_pair_option
 @_bundle_option
 @changes
+@completable
 @with_token_options
 def disable_keys(
     session: Session,
@@ -165,6 +176,7 @@ def disable_keys(
 @_pair_option
 @_bundle_option
 @changes
+@completable
 @with_token_options
 def enable_keys(
     session: Session,
@@ -205,6 +217,7 @@ def enable_keys(
 )
 @admin_key_option
 @changes
+@completable
 @with_token_options
 def set_attributes(
     session: Session,
@@ -491,6 +504,7 @@ def _add_sharing_options(function: Callable[..., int]) -> Callable[..., int]:
 @verb("share", "hsmctl key share tls-2027 --with web_cu", "hsmctl key share root-ca --with carol --bundle approve.json")
 @_add_sharing_options
 @changes
+@completable
 @with_token_options
 def share_keys(
     session: Session,
@@ -518,6 +532,7 @@ def share_keys(
 )
 @_add_sharing_options
 @changes
+@completable
 @with_token_options
 def unshare_keys(
     session: Session,

@@ -351,12 +351,6 @@ def _mark_of(disabled: Mapping[tuple[Any, ...], Disabled], name: tuple[Any, ...]
     return mark
 
 
-def is_only_unwrapper(key: Key, keys: Sequence[Key]) -> bool:
-    """Return whether this is the only key that can unwrap; without it, everything that it wrapped is lost."""
-    unwrappers = [candidate for candidate in keys if "unwrap" in candidate.attributes]
-    return key in unwrappers and len(unwrappers) == 1
-
-
 def create_step(spec: KeySpec, old: Key, token: Mapping[str, str], access: KeyAccess) -> Step:
     """Return a step that creates the replacement of a key; `token` are the inputs that identify its token."""
     labels = text(spec.label)

@@ -185,7 +185,8 @@ def check_clusters(source: ClusterContent, clone: ClusterContent) -> Iterator[Pr
         fix="between unrelated clusters, copy extractable keys without --replicate",
     )
     yield check_reached(source, is_source=True)
-    yield check_reached(clone)
+    if clone.cluster.state is not ClusterState.ACTIVE:
+        yield check_reached(clone)
 
 
 def check_reached(content: ClusterContent, *, is_source: bool = False) -> Precondition:

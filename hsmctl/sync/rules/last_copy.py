@@ -22,7 +22,7 @@ from dataclasses import dataclass, replace
 from datetime import datetime
 from urllib.parse import quote
 
-from hsmctl.base.command import SAME_CLUSTER, Command, join_text, waive
+from hsmctl.base.command import Command, join_text, waive
 from hsmctl.base.evidence import Grade
 from hsmctl.base.text_format import instant, list_names, pluralize, printable
 from hsmctl.change.rules.inputs import Inputs
@@ -442,13 +442,7 @@ def with_earlier_waiver(repeated: Precondition, planned: Precondition) -> Precon
     accepted_keys = {*LastCopyInputs.of(planned.inputs).keys}
     if planned.waived and {*LastCopyInputs.of(repeated.inputs).keys} <= accepted_keys:
         return repeated.waived_by(planned.waived)
-    fix = (
-        "resume when "
-        + Command("sync check", cluster=SAME_CLUSTER)
-        + " passes, or abandon the operation and start again "
-        + waive(repeated.waiver, "with")
-    )
-    return replace(repeated, fix=fix)
+    return repeated
 
 
 def _stored_name(copy: CopyAtRisk) -> str:

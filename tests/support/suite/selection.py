@@ -13,7 +13,7 @@ LEFT_OUT = {
     "the lab itself, and other tests on a live lab": ("lab/*", "*_live.py"),
     "random walks, and sweeps over every change, fault and shape of a cluster": (
         "model/*",
-        "change/test_every_change.py",
+        "change/test_every_*.py",
         "status/test_every_fault_at_every_door.py",
         "status/test_healthy_shapes.py",
         "sync/test_laws_of_checks.py",

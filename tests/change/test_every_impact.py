@@ -1,0 +1,98 @@
+"""An effect brings its guards: every kind of step declares what it does, and every command that does it is guarded.
+
+What a command does is taken from the requests that it sends, not from the declarations.
+"""
+
+import re
+
+import pytest
+from support.changes.failing_reads import Requests
+from support.changes.meanwhile import connect, happen
+from support.changes.scenes import HOLD, SCENES, RealTokens, run
+from support.changes.world_state import state_of
+from support.kms.kms_world import KmsWorld
+
+from hsmctl.app.plans import _PLAYBOOKS, playbook_of
+from hsmctl.base.errors import ExitCode
+from hsmctl.change.rules.impact import Impact
+from hsmctl.change.rules.plan import Effect
+
+DELETIONS = r"(delete_hsm|delete_cluster|AwsBackups\.delete|objects\.destroy|schedule_key_deletion|change_type)$"
+LET_BACKUPS_EXPIRE = ("backup release", "cluster modify --retention")
+NEED_NO_HOLD = {
+    r"^(backup drill|recovery clean)": "it deletes a temporary cluster, and its steps read the hold of that",
+    r"^(sync canary|key bench)": "it deletes only the key that it has just made",
+    r"\[real(_with_kms)?\]": "the token belongs to no cluster",
+}
+NEED_NO_CONNECTIONS = {r"^cluster (up|activate)": "the cluster has one HSM until its first users exist"}
+READ_OTHERS_THEMSELVES = {
+    "edit-client-addresses": "it edits only the entry of its cluster, as the file is then",
+    "install-ca": "it reads which clusters need the file",
+    "revoke-host": "it reads which hosts need the rule",
+    "set-up-client": "it reads whether another cluster has the host",
+    "set-up-other-client": "it reads whether another cluster has the host",
+    "update-clients": "it writes only the entries that are the cluster's then",
+    "write-files": "it reads whose files and sites they are",
+}
+"""The steps that replace something or remove access, and need no `checks`."""
+
+
+@pytest.fixture(scope="module", autouse=True)
+def _tokens(tmp_path_factory):
+    with RealTokens.opened(tmp_path_factory.mktemp("tokens")):
+        yield
+
+
+def lose_an_hsm(world) -> None:
+    cluster = getattr(world.consoles, "clone", world.consoles.cluster)
+    cluster.connected = set(cluster.hsms[:-1])
+
+
+def is_excepted(scene, exceptions) -> bool:
+    return any(re.search(pattern, str(scene)) for pattern in exceptions)
+
+
+def assert_refused(scene, folder, cause, refusal: str) -> None:
+    with scene.set_up(folder) as world:
+        happen(world, cause)
+        before = state_of(world)
+        ran = run(world, scene.line)
+        assert ran.code == ExitCode.CONFLICT, ran.err
+        assert re.search(refusal, ran.err)
+        assert state_of(world) == before
+
+
+def assert_declared(step, playbook) -> None:
+    impact = playbook.impact(step)
+    if step.effect is Effect.DESTROY and not step.undone_by:
+        assert Impact.FINAL in impact, step.action
+    if impact & (Impact.REPLACES | Impact.REMOVES_ACCESS) and step.action not in READ_OTHERS_THEMSELVES:
+        assert playbook.runners[step.action].checks, step.action
+
+
+def test_every_action_declares_its_impact(tmp_path):
+    connection = KmsWorld(tmp_path).hsmctl()
+    runners = [entry for noun in _PLAYBOOKS for entry in playbook_of(connection, noun).runners.items()]
+    actions = {action for action, _ in runners}
+    assert [action for action, runner in runners if runner.impact is None] == []
+    assert READ_OTHERS_THEMSELVES.keys() - actions == set()
+
+
+@pytest.mark.parametrize("scene", [scene for scene in SCENES if not scene.refusal], ids=str)
+def test_a_command_has_the_guards_of_what_it_does(scene, tmp_path):
+    requests = Requests()
+    with scene.set_up(tmp_path / "usual") as world:
+        assert run(world, scene.line, requests).code == ExitCode.OK
+        connection = connect(world)
+        for operation in connection.operations.all()[-1:]:
+            playbook = playbook_of(connection, operation.plan.noun)
+            for step in operation.plan.steps:
+                assert_declared(step, playbook)
+    writes = [request.name for request in requests.answered if request.is_write]
+    deletes = scene.line.startswith(LET_BACKUPS_EXPIRE) or any(re.search(DELETIONS, name) for name in writes)
+    if deletes and not is_excepted(scene, NEED_NO_HOLD):
+        assert_refused(scene, tmp_path / "hold", HOLD, "on hold")
+    deletes_through_host = scene.line.startswith("key delete") and scene.world.__name__ == "ordinary"
+    uses_cli = any(name.startswith("consoles.") for name in writes)
+    if (uses_cli or deletes_through_host) and not is_excepted(scene, NEED_NO_CONNECTIONS):
+        assert_refused(scene, tmp_path / "outage", lose_an_hsm, "not connected to all|does not reach every")

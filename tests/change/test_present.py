@@ -1,0 +1,253 @@
+"""Single changes whose world changes under them: outages, prompts, approvals, and resuming with today's facts."""
+
+import io
+import sys
+from dataclasses import replace
+
+import pytest
+from change.test_every_impact import lose_an_hsm
+from support.changes import scenes
+from support.changes.meanwhile import connect, happen, interrupt
+from support.changes.scenes import BACKUP, END, HOLD, REMOVE, REPLACE, Scene, run
+from support.command_run import hsmctl
+from support.world import CLUSTER, HSMS
+
+from hsmctl.base.errors import ExitCode
+from hsmctl.change.rules.plan import Precondition
+from hsmctl.cluster.backups import Backups
+from hsmctl.cluster.io.approval_bundle import FileBundles
+from hsmctl.cluster.rules.backup import sharing_policy
+
+FIRST, SECOND, THIRD = "111111111111", "222222222222", "333333333333"
+
+
+@pytest.fixture
+def world(tmp_path):
+    with Scene("").set_up(tmp_path / "world") as world:
+        yield world
+
+
+class Typist(io.StringIO):
+    """A terminal on which the answer is typed after something else has happened."""
+
+    def __init__(self, answer, meanwhile=lambda: None):
+        super().__init__(answer + "\n")
+        self._meanwhile = meanwhile
+
+    def isatty(self):
+        return True
+
+    def readline(self):
+        self._meanwhile()
+        return super().readline()
+
+
+def on_terminal(world, line, typist):
+    stdin = sys.stdin
+    sys.stdin = typist
+    try:
+        return hsmctl(world, *line.split(), context=world.context, folder=world.folder, terminal=True)
+    finally:
+        sys.stdin = stdin
+
+
+def attributes(world):
+    return world.tokens.held[CLUSTER][0].attributes
+
+
+def hsm_ids(world):
+    return [hsm.hsm_id for hsm in world.plane.held[CLUSTER].hsms]
+
+
+def test_a_person_is_asked_before_a_one_way_change(world):
+    ran = on_terminal(world, "key set data extractable=false", Typist("no"))
+    assert "this cannot be undone: set extractable false" in ran.err
+    assert "extractable" in attributes(world)
+
+
+def test_a_script_is_not_asked_before_a_one_way_change(world):
+    assert run(world, "key set data extractable=false").code == ExitCode.OK
+
+
+def test_nobody_is_asked_before_a_change_that_can_be_undone(world):
+    assert on_terminal(world, "key set data derive=true", Typist("no")).code == ExitCode.OK
+
+
+def test_the_checks_are_repeated_after_a_prompt_however_short(world):
+    typist = Typist(CLUSTER[-6:], lambda: scenes._report(owners={"ann": "full"})(world))
+    assert "ann owns keys" in on_terminal(world, "user delete ann", typist).err
+
+
+def test_the_checks_are_repeated_after_the_approvals(world):
+    scenes.quorum_of_two(world)
+
+    def approve(_seconds):
+        bundle = FileBundles().read("approve.json")
+        for name in "bc":
+            bundle = bundle.with_signature(name, "admin", b"signature")
+        FileBundles().write("approve.json", bundle)
+        lose_an_hsm(world)
+
+    world.clock.sleep = approve
+    ran = run(world, f"user delete ann --bundle approve.json {END}")
+    assert ran.code == ExitCode.CONFLICT, ran.err
+    assert "ann" in world.consoles.cluster.users[HSMS[0]]
+
+
+def test_a_change_in_an_outage_ends_as_partial_and_is_completed_by_the_same_command(world):
+    lose_an_hsm(world)
+    ran = run(world, f"user delete ann --allow-disconnected outage {END}")
+    assert ran.code == ExitCode.PARTIAL, ran.err
+    world.consoles.cluster.connected = set(HSMS)
+    happen(world, f"user delete ann {END}")
+    assert "ann" not in world.consoles.cluster.users[HSMS[-1]]
+
+
+@pytest.mark.parametrize("lines", [["key disable data"], ["key disable data", "key enable data"]])
+def test_uses_that_an_hsm_has_missed_are_changed_by_the_same_command(world, lines):
+    for line in lines:
+        happen(world, line)
+    scenes._report(differing=("encrypt",))(world)
+    happen(world, lines[-1])
+    assert not world.consoles.cluster.keys[0].differing
+
+
+@pytest.mark.parametrize("line", ["key rename data new", "key rotate data --label new --disable-old"])
+def test_a_change_that_cannot_be_completed_later_has_no_override(world, line):
+    lose_an_hsm(world)
+    ran = run(world, line)
+    assert "not connected" in ran.err
+    assert "--allow-disconnected" not in ran.err
+
+
+def test_an_hsm_that_is_lost_during_the_change_makes_it_partial(world):
+    append = world.journal.append
+
+    def lose_at_the_start(kind, fields):
+        append(kind, fields)
+        if kind == "step-started":
+            lose_an_hsm(world)
+
+    world.journal.append = lose_at_the_start
+    assert run(world, "key disable data").code == ExitCode.PARTIAL
+
+
+def test_the_last_key_that_could_unwrap_is_deleted_only_with_a_reason(world):
+    happen(world, "key disable kek")
+    scenes.eight_days(world)
+    assert run(world, f"key delete kek {END}").code == ExitCode.CONFLICT
+    happen(world, f"key delete kek --allow-last-unwrapper unused {END}")
+
+
+def test_a_disabled_unwrapping_key_is_deleted_if_another_can_unwrap(world):
+    happen(world, "key disable kek")
+    world.tokens.held[CLUSTER].append(scenes.usable("kek2", "unwrap"))
+    happen(world, f"key delete kek --now retired {END}")
+
+
+@pytest.mark.parametrize("line", [f"backup retain {BACKUP}", "cluster modify --retention 200", "key disable data"])
+def test_a_hold_does_not_block_what_deletes_nothing(world, line):
+    happen(world, HOLD)
+    happen(world, line)
+
+
+def test_the_dry_run_of_a_resume_shows_the_hold_of_today(world):
+    resume = interrupt(world, REMOVE)
+    happen(world, HOLD)
+    ran = run(world, f"{resume} --dry-run")
+    assert ran.code == ExitCode.CONFLICT
+    assert "× the cluster is on hold" in ran.out
+
+
+def test_a_resume_takes_the_override_of_a_check_that_fails_now(world):
+    scenes.hosts_follow(world)
+    resume = interrupt(world, REPLACE, number=4)
+    scenes.LAST_COPY(world)
+    assert f"{resume.partition(' --')[0]} --allow-last-copy REASON" in run(world, resume).err
+    happen(world, f"{resume} --allow-last-copy unused")
+    assert HSMS[0] not in hsm_ids(world)
+
+
+def test_an_override_lasts_through_another_interruption(world):
+    scenes.hosts_follow(world)
+    resume = interrupt(world, "hsm add")
+    scenes.unhealthy(world)
+    interrupt(world, f"{resume} --allow-degraded known")
+    happen(world, resume)
+
+
+def test_a_resume_that_begins_with_a_wait_keeps_the_override_for_a_later_step(world):
+    scenes.hosts_follow(world)
+    resume = interrupt(world, "hsm add --count 2", number=2)
+    scenes.unhealthy(world)
+    happen(world, f"{resume} --allow-degraded known")
+
+
+def test_a_replacement_stops_waiting_for_the_count_of_the_old_hsm_with_the_override(world):
+    scenes.hosts_follow(world)
+    resume = interrupt(world, REPLACE, number=3)
+    world.estate.keys[HSMS[0]] = ()
+    happen(world, f"{resume} --allow-unequal failed")
+
+
+def test_a_step_that_has_happened_is_not_refused_by_its_own_result(world):
+    scenes.second_backup(world)
+    happen(world, interrupt(world, f"backup delete {BACKUP} --confirm {BACKUP[-6:]}", "step-done"))
+
+
+@pytest.mark.parametrize(
+    ("changes", "is_covered"),
+    [
+        ({"what": "in other words"}, True),
+        ({"inputs": {"keys": "a"}}, True),
+        ({"inputs": {"keys": "a c"}}, False),
+        ({"waiver": "--allow-unequal"}, False),
+        ({"key": "richest"}, False),
+    ],
+)
+def test_an_override_covers_only_the_risk_that_was_shown(changes, is_covered):
+    shown = Precondition(what="safe", holds=False, key="last-copy", waiver="--allow-last-copy", inputs={"keys": "a b"})
+    assert shown.covers(replace(shown, **changes)) is is_covered
+
+
+def test_the_override_for_one_host_does_not_cover_another():
+    shown = Precondition(what="app1 can connect afterwards", holds=False, waiver="--allow-unreachable")
+    assert not shown.covers(replace(shown, what="app1, app2 can connect afterwards"))
+
+
+def forget_request(world):
+    """Make the open operation one of a release that stored only the resulting accounts."""
+    inputs = world.journal.written[-1]["plan"].steps[0].inputs
+    inputs.pop("add", None)
+    inputs.pop("remove", None)
+
+
+@pytest.mark.parametrize(
+    ("line", "is_old", "accounts"),
+    [
+        (f"share {BACKUP} --with {THIRD}", False, (SECOND, THIRD)),
+        (f"share {BACKUP} --with {THIRD}", True, (SECOND,)),
+        (f"unshare {BACKUP} --with {SECOND}", False, ()),
+        (f"unshare {BACKUP} --with {SECOND}", True, ()),
+    ],
+)
+def test_a_resumed_sharing_does_not_grant_a_revoked_account_again(world, line, is_old, accounts):
+    happen(world, f"backup share {BACKUP} --with {FIRST} --with {SECOND}")
+    resume = interrupt(world, f"backup {line}")
+    if is_old:
+        forget_request(world)
+    (arn,) = world.backups.policies
+    world.backups.policies[arn] = sharing_policy(arn, [SECOND])
+    run(world, resume)
+    assert connect(world).use(Backups).inspect(BACKUP).shared_with == accounts
+
+
+@pytest.mark.parametrize("number", [1, 2])
+def test_a_resumed_configuration_writes_the_addresses_of_today(world, number):
+    scenes.stale_host(world)
+    resume = interrupt(world, "client configure app1", number=number)
+    first, *others = world.plane.held[CLUSTER].hsms
+    hsms = (replace(first, address="127.16.1.99"), *others)
+    scenes._change_cluster(world, hsms=hsms)
+    happen(world, resume)
+    assert set(world.clients.hosts["app1"]) == {hsm.address for hsm in hsms}

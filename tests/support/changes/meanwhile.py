@@ -1,0 +1,81 @@
+"""Lets a world change while a command waits, or after its process has died. Pass these to `scenes.run`."""
+
+from collections.abc import Callable
+from contextlib import suppress
+
+from support.changes.scenes import run
+from support.recovery.drill_world import Crash
+from support.world import World
+
+
+class _Intercepted:
+    """A part of a connection that calls `before` ahead of one method."""
+
+    def __init__(self, part, method: str, before: Callable) -> None:
+        self._part = part
+        self._method = method
+        self._before = before
+
+    def __getattr__(self, name: str):
+        value = getattr(self._part, name)
+        if name != self._method:
+            return value
+
+        def call(*values):
+            self._before(*values)
+            return value(*values)
+
+        return call
+
+
+class Pause:
+    """Two minutes pass between the plan and its start, in which `happen` is called."""
+
+    def __init__(self, happen: Callable[[], object]) -> None:
+        self._happen = happen
+        self.is_over = False
+
+    def watch(self, connection) -> None:
+        def pause(*_):
+            if not self.is_over:
+                self.is_over = True
+                connection.clock.sleep(120)
+                self._happen()
+
+        connection.locks = _Intercepted(connection.locks, "hold", pause)
+
+
+class _Death:
+    def __init__(self, kind: str, number: int) -> None:
+        self._moment = kind, number
+
+    def watch(self, connection) -> None:
+        def die(kind, fields):
+            if (kind, fields.get("number")) == self._moment:
+                raise Crash
+
+        connection.journal = _Intercepted(connection.journal, "append", die)
+
+
+def connect(world: World):
+    connection = world.hsmctl(getattr(world, "context", None), folder=world.folder)
+    connection.outside |= getattr(world, "more_outside", {})
+    return connection
+
+
+def interrupt(world: World, line: str, before: str = "step-started", number: int = 1) -> str:
+    """Run a command until just before a record of a step; return the command line that resumes it."""
+    with suppress(Crash):
+        ran = run(world, line, _Death(before, number))
+        raise AssertionError(f"it was not interrupted: {ran}")
+    operation = connect(world).operations.all()[-1]
+    return f"operation resume {operation.operation_id} --confirm '{operation.confirmation}'"
+
+
+def happen(world: World, cause: str | Callable) -> None:
+    """Run a command line or a change of the world."""
+    if callable(cause):
+        cause(world)
+    else:
+        ran = run(world, cause)
+        assert ran.code == 0, ran.err
