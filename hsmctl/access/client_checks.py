@@ -30,6 +30,8 @@ from hsmctl.cluster.certificate_notes import CertificateNotes
 from hsmctl.cluster.key_availability import KeyAvailability, has_single_hsm
 from hsmctl.cluster.parked import ParkedClusters
 from hsmctl.cluster.rules.client_addresses import outdated_addresses_message
+from hsmctl.cluster.rules.count_gaps import latest_hsm_counts
+from hsmctl.cluster.safety_checks import UNHEALTHY
 from hsmctl.connection import Service
 from hsmctl.host.rules.client_check import (
     AVAILABILITY,
@@ -54,6 +56,7 @@ from hsmctl.state.recall import recall_if_readable
 from hsmctl.state.remember import remember_hosts
 from hsmctl.state.rules.certificate_list import CertificateStanding, standing_at
 from hsmctl.state.rules.observation import Subject, Topic
+from hsmctl.sync.recent_metrics import RecentMetrics
 from hsmctl.sync.rules.next_steps import unconnected_step
 from hsmctl.sync.rules.situation import Situation
 
@@ -388,7 +391,22 @@ class ClientChecks(Service):
         level = FindingLevel.WARN if connected else FindingLevel.BAD
         if any(other.component == "cli" and other.what == "addresses" and other.fix for other in findings):
             return finding(level=level, says=says, fix="fix the addresses of cli first")
+        unhealthy_ids = self._unhealthy_ids(cluster, deadline)
+        if connected + len(unhealthy_ids) >= len(cluster.active_hsms):
+            says += f"; AWS reports {list_names(unhealthy_ids)} as unhealthy"
+            status = Command("status", cluster=cluster.cluster_id)
+            return finding(level=level, says=says, fix=status, unhealthy_hsms=unhealthy_ids)
         return finding(level=level, says=says, fix=self._unconnected_fix(cluster, host, probe))
+
+    def _unhealthy_ids(self, cluster: Cluster, deadline: float) -> tuple[str, ...]:
+        """Return the ACTIVE HSMs that CloudWatch reports as unhealthy; none if it cannot be read."""
+        hsm_ids = [hsm.hsm_id for hsm in cluster.active_hsms]
+        read = partial(RecentMetrics(self.connection, [cluster]).samples, UNHEALTHY, hsm_ids)
+        try:
+            samples = run_within(read, "CloudWatch", clock=self.clock, deadline=deadline)
+        except HsmctlError:
+            return ()
+        return tuple(hsm_id for hsm_id, is_unhealthy in latest_hsm_counts(samples).items() if is_unhealthy)
 
     def _unconnected_fix(self, cluster: Cluster, host: str, probe: Command) -> str:
         """Return the next step for a host that misses some HSMs: a probe, or what the last probe suggests."""

@@ -31,6 +31,7 @@ from hsmctl.access.client_steps import (
     CertificatePaths,
     EntryInputs,
     FileInputs,
+    absolute_ca_steps,
     address_step,
     ca_files_of,
     certificate_steps,
@@ -61,6 +62,7 @@ from hsmctl.host.rules.client_check import (
     ClientState,
     Component,
     expected_addresses,
+    is_relative,
 )
 from hsmctl.net.expected_clients import ExpectedClients
 from hsmctl.state.rules.initialization import ANCHOR
@@ -137,7 +139,9 @@ class ClientSetups(Service):
         )
         # `ca_expiry` is None for a file that is unreadable or is not the cluster's CA.
         untrusted_paths = [
-            path for path in ca_paths if not self.use(ClientChecks).ca_expiry(state.ca_files.get(path, ""), cluster)
+            path
+            for path in ca_paths
+            if not is_relative(path) and not self.use(ClientChecks).ca_expiry(state.ca_files.get(path, ""), cluster)
         ]
         steps: list[Step] = []
         if untrusted_paths:
@@ -149,7 +153,7 @@ class ClientSetups(Service):
         if pair or any(finding.fix and finding.what in FIXED_BY_ADDRESSES for finding in findings):
             _check_no_tunnel(cluster, findings)
             steps += self._configure_steps(cluster, state, pair)
-        steps = self._spare_other_cas(cluster, state, steps)
+        steps = [*self._absolute_ca_steps(cluster, state, ca), *self._spare_other_cas(cluster, state, steps)]
         plan = self._plan(cluster, state, f"set up the CloudHSM client of {host}", steps, pair)
         plan = replace(plan, preconditions=self._mtls_checks(cluster, state, pair))
         if not steps:
@@ -252,7 +256,7 @@ class ClientSetups(Service):
             _check_no_tunnel(cluster, findings)
             self._configurable_components(cluster, state)  # raises if addresses cannot be written
         steps = fix_steps(state, findings, _addresses_by_component(cluster, state), pem, cluster.cluster_id)
-        steps = self._spare_other_cas(cluster, state, steps)
+        steps = [*self._absolute_ca_steps(cluster, state, ca), *self._spare_other_cas(cluster, state, steps)]
         if steps:
             _check_changeable(state)
         title = f"fix the CloudHSM client of {host}"
@@ -290,8 +294,19 @@ class ClientSetups(Service):
                 "its client is not configured yet",
                 Command("client configure", host, cluster=SAME_CLUSTER),
             )
-        steps = self._spare_other_cas(cluster, state, [install_ca_step(state, path, pem) for path in state.ca_files])
+        steps = [install_ca_step(state, path, pem) for path in state.ca_files if not is_relative(path)]
+        steps = [*self._absolute_ca_steps(cluster, state, ca), *self._spare_other_cas(cluster, state, steps)]
+        if not steps:
+            why = "its path is relative, and no configure tool can change it"
+            raise Conflict(f"the CA file of {host}", why, Command("client check", host, cluster=SAME_CLUSTER))
         return self._plan(cluster, state, f"install the customer CA on {host}", steps)
+
+    def _absolute_ca_steps(self, cluster: Cluster, state: ClientState, ca: str) -> list[Step]:
+        """Return the steps for the cluster's CA files that the host names by a relative path."""
+        if not any(map(is_relative, state.ca_files)) or self.ownership().serves_only_others(state, cluster.cluster_id):
+            return []
+        findings = self.use(ClientChecks).configuration_findings(cluster, state)
+        return absolute_ca_steps(state, findings, self._read_customer_ca(ca, cluster), cluster.cluster_id)
 
     def _spare_other_cas(self, cluster: Cluster, state: ClientState, steps: Sequence[Step]) -> list[Step]:
         """Leave out the steps that write a CA file which only other clusters use, if this one has a file.

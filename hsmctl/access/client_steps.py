@@ -15,6 +15,7 @@ import json
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from itertools import chain, pairwise
+from pathlib import PurePosixPath
 
 from hsmctl.access.actions import AccessAction
 from hsmctl.access.ca_files import CaFiles
@@ -33,7 +34,7 @@ from hsmctl.change.rules.operation import Operation, StepResults
 from hsmctl.change.rules.plan import PLAN_AGAIN, Effect, Plan, Precondition, Step
 from hsmctl.change.rules.uses import Uses, absolute
 from hsmctl.connection import Service
-from hsmctl.host.rules.client_check import ClientFinding, ClientState, Component, expected_addresses
+from hsmctl.host.rules.client_check import CA_PATH, ClientFinding, ClientState, Component, expected_addresses
 from hsmctl.host.rules.probe import LOCAL
 from hsmctl.net.expected_clients import ExpectedClients
 
@@ -171,6 +172,20 @@ def install_ca_step(state: ClientState, path: str, ca: str) -> Step:
     return _step(
         AccessAction.INSTALL_CA, f"write the cluster's CA to {path}", FileInputs(host=state.host, path=path, pem=ca)
     )
+
+
+def absolute_ca_steps(state: ClientState, findings: Sequence[ClientFinding], ca: str, cluster_id: str) -> list[Step]:
+    """Return the steps that replace each relative path of a CA file by a new file beside the configuration."""
+    names = {finding.component for finding in findings if finding.what == CA_PATH}
+    steps: list[Step] = []
+    for component in state.components:
+        if component.name in names and component.takes_paths:
+            file = PurePosixPath(component.path).with_name(f"customerCA-{cluster_id}.crt")
+            path = _path_for_plan(state.host, str(file))
+            if (install := install_ca_step(state, path, ca)) not in steps:
+                steps.append(install)
+            steps.append(_configure_tool_step(state.host, component.name, "--hsm-ca-cert", path))
+    return steps
 
 
 def client_uses(step: Step, _: StepResults) -> Uses:

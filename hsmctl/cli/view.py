@@ -89,6 +89,23 @@ class View(Generic[T]):
         """Return the schema's name without its version, as `noun.verb`."""
         return self.schema.partition("@")[0]
 
+    def without_clusters(self, location: str) -> View[T]:
+        """Return the view for a check that found no cluster in this account and region. Monitoring never gets OK."""
+        says = f"No clusters found in {location}"
+        usual_check = self.check
+        if usual_check is None:
+            return self
+
+        def check(document: T) -> MonitoringResult:
+            result = usual_check(document)
+            cases = [*result.cases, Case(labels={"place": location}, level=NagiosState.UNKNOWN, says=says)]
+            if not result.cases:
+                return replace(result, level=NagiosState.UNKNOWN, says=says, cases=cases)
+            level = NagiosState.UNKNOWN if result.level is NagiosState.OK else result.level
+            return replace(result, level=level, says=f"{says}; " + result.says, cases=cases)
+
+        return replace(self, check=check)
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class AnswerOrigin:

@@ -15,6 +15,9 @@ from hsmctl.base.bytestream import ByteStream
 if TYPE_CHECKING:
     from hsmctl.host.rules.probe import ConnectionFailure
 
+ENDS_ON_HANG_UP = "HSMCTL_ENDS_ON_HANG_UP=1"
+"""An argument of `env` that declares a command safe to end when its connection closes. Any other runs to its end."""
+
 
 @dataclass(frozen=True, slots=True)
 class CommandResult:

@@ -36,8 +36,13 @@ from hsmctl.kms.rules.key_list import (
 )
 from hsmctl.kms.rules.usage import KmsKeyUsage, LastUse, callers
 from hsmctl.kms.store_checks import StoreChecks
+from hsmctl.state.recall import recall_if_readable
+from hsmctl.state.remember import remember
+from hsmctl.state.rules.lost_keys import ExpectedBy
+from hsmctl.state.rules.observation import Observation, Scope
 from hsmctl.status.io.cloudtrail import AwsCloudTrail
 from hsmctl.sync.key_listing import KeyListings
+from hsmctl.sync.rules.key_listing import count_still_connected
 from hsmctl.token.rules.key import is_kms_label
 
 _CLOUDTRAIL_HISTORY = timedelta(days=90)
@@ -100,13 +105,14 @@ class KmsKeyReader(Service):
 
         A KMS key without a backing key counts as missing only if the cluster's listing is complete (`whole`). Each
         backing key without a listed KMS key gets an entry of its own. The result's `unknown` has a sentence for each
-        thing that could not be read.
+        thing that could not be read. Missing backing keys are stored as problems of the cluster.
 
         Nobody logs in as kmsuser, so the key store can stay connected.
 
         Args:
             access: The admin who logs in, and the client host to use.
         """
+        memory = recall_if_readable(self.connection.history, store.cluster_id, self.clock.now())
         listed = self.list((store,), imported=False)
         references, incomplete_reason = self._read_backing_keys(store, access)
         entries = [match_backing_key(entry, references, whole=not incomplete_reason) for entry in listed.entries]
@@ -116,7 +122,9 @@ class KmsKeyReader(Service):
             unmatched_entry(arn, references[arn], store.name, self._classify_unmatched(arn, store, account_arn_part))
             for arn in unmatched_arns
         ]
-        return KmsKeyList(entries=tuple(entries), unknown=(*listed.unknown, *filter(None, [incomplete_reason])))
+        compared = KmsKeyList(entries=tuple(entries), unknown=(*listed.unknown, *filter(None, [incomplete_reason])))
+        remember(self.connection.history, store.cluster_id, memory, [_observe(compared, store, self.clock.now())])
+        return compared
 
     def check_no_keys_match(self, store: KeyStore, what: str, matches: Callable[[KmsKey], bool]) -> Precondition:
         """Return a precondition that holds if no key of the key store matches; unknown if a key is unreadable.
@@ -179,8 +187,9 @@ class KmsKeyReader(Service):
         if cluster is None:
             return {}, f"{store.cluster_id} was deleted"
         with self.use(Admins).logged_in(access) as (console, session):
+            hsms_before = session.known_hsms()
             (keys, total) = session.keys()
-            connected = len(console.hsms())
+            connected = count_still_connected(hsms_before, session.hsms())
         references = {key.label: key.reference for key in keys if is_kms_label(key.label)}
         # AWS does not document whether admins see other users' keys. A backing key or a matching count proves it.
         # The count is CloudWatch's number of keys in the cluster; it is None if it matches only while it is changing.
@@ -211,6 +220,21 @@ class KmsKeyReader(Service):
         if key is None:
             return Backing.ORPHAN
         return Backing.PRESENT if key.store_id == store.store_id else Backing.ELSEWHERE
+
+
+def _observe(compared: KmsKeyList, store: KeyStore, now: datetime) -> Observation:
+    """Return the missing backing keys in their stored form. Only a complete comparison closes earlier ones."""
+    findings = tuple(
+        ExpectedBy.KEY_STORE.finding(
+            store.store_id,
+            entry.name,
+            f"KMS key {entry.name} has lost its backing key, so its data cannot be decrypted",
+        )
+        for entry in compared.entries
+        if entry.backing is Backing.MISSING
+    )
+    subjects = () if compared.unknown else (ExpectedBy.KEY_STORE.subject(store.store_id),)
+    return Observation(at=now, scope=Scope(subjects=frozenset(subjects)), findings=findings)
 
 
 def _short_name_list(names: Sequence[str]) -> str:

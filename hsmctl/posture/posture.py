@@ -164,7 +164,11 @@ class PostureChecks(Service):
 
     def snapshot(self, options: PostureOptions) -> PostureSnapshot:
         """Return the settings that matter for security, for a later comparison; raises the errors of `read`."""
-        return snapshot_of(*self.read(options, FACTS))
+        account_facts, cluster_facts = self.read(options, FACTS)
+        snapshot = snapshot_of(account_facts, cluster_facts)
+        if options.ids or self.context.clusters:
+            return replace(snapshot, only_clusters=tuple(facts.cluster.cluster_id for facts in cluster_facts))
+        return snapshot
 
     def read(self, options: PostureOptions, needed: frozenset[str]) -> tuple[AccountFacts, tuple[ClusterFacts, ...]]:
         """Read the named facts about the account and its clusters.

@@ -9,7 +9,7 @@ Unlike a plain status this logs in to the HSMs, as `sync check` does. It changes
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
@@ -51,10 +51,10 @@ class _CheckName(NamedTuple):
 class EveryCheck(Service):
     """Runs every check of the health of the clusters of one region, and makes one list of their problems."""
 
-    def ask_passwords(self, names: Sequence[str]) -> None:
-        """Ask for the passwords that are not stored, before threads start. `names` are clusters; empty for all."""
+    def ask_passwords(self, options: StatusOptions) -> None:
+        """Ask for the passwords that are not stored, before threads start."""
         with suppress(Conflict, Denied, Unreachable):  # `read_statuses` reports why the clusters cannot be listed
-            for cluster in filter(_serves_clients, self.use(StatusChecks).clusters(names)):
+            for cluster in filter(_serves_clients, self.use(StatusChecks).clusters(options)):
                 if self._can_list_keys(cluster):
                     self.use(KeyListings).ask_passwords(cluster.cluster_id)
 

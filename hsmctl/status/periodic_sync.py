@@ -4,8 +4,8 @@ A *sync check* logs in through a client host as each configured crypto user, and
 stores its result in the history, from which the next collection of metrics shows it; only messages about checks that
 could not run are returned.
 
-Whether a cluster is due is read from that history too, so a recent check by an operator or another exporter counts.
-Nobody is there to answer a prompt, so only stored passwords are used.
+Whether a cluster is due is read from that history too, so a recent check by an operator or another exporter counts,
+unless it saw less. Nobody is there to answer a prompt, so only stored passwords are used.
 """
 
 from __future__ import annotations
@@ -20,8 +20,10 @@ from hsmctl.base.secret_rounds import new_round
 from hsmctl.base.settings.hints import ADD_CLIENT
 from hsmctl.base.time_limit import end_of_limit
 from hsmctl.connection import Connection, Service
+from hsmctl.host.rules.user import KMS_USER
 from hsmctl.password.places import PasswordPlaces
 from hsmctl.state.recall import recall
+from hsmctl.state.rules.observation import Memory, Observation, Subject, Topic
 from hsmctl.status.rules.key_check import needs_key_check
 from hsmctl.sync.check_sources import is_only_counted
 from hsmctl.sync.checks import SyncChecks
@@ -98,11 +100,19 @@ class PeriodicSyncChecks(Service):
         """
         now = self.clock.now()
         long_ago = now - max(timedelta(days=1), every)
-        memory = recall(self.connection.history, cluster.cluster_id, now)
+        observations = recall(self.connection.history, cluster.cluster_id, now).observations
+        memory = Memory(observations=tuple(check for check in observations if self._is_as_thorough(check, cluster)))
         users = self._stored_users(cluster) or self.connection.logins.named_users(cluster.cluster_id)
         checks = [memory.last_sufficient_check(user) for user in users or ("",)]
         listed_at = min(check.at if check and check.at < now + every else long_ago for check in checks)
         return now - max(self._attempts.get(cluster.cluster_id, long_ago), listed_at)
+
+    def _is_as_thorough(self, check: Observation, cluster: Cluster) -> bool:
+        """Return whether a stored check has compared the users, and left out no keys that this process can list."""
+        logins = (
+            self.connection.logins.find(cluster.cluster_id, user) for user in {*check.unlisted_users} - {KMS_USER}
+        )
+        return Subject(Topic.USERS) in check.scope.subjects and not any(login.is_stored for login in logins)
 
     def _check(self, cluster: Cluster, deadline: float) -> Iterator[str]:
         """Check a cluster as the users whose passwords are stored, and yield a message for each other user.

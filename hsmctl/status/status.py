@@ -25,6 +25,7 @@ from hsmctl.base.evidence import Failed, Ok, Outcome, value_or
 from hsmctl.base.fanout import fan_out, run_within
 from hsmctl.base.pem import read_certificates
 from hsmctl.base.settings.clients import client_host_names, has_client_host
+from hsmctl.base.text_format import list_names
 from hsmctl.base.time_limit import seconds_left
 from hsmctl.change.rules.operation import Operation
 from hsmctl.cluster.backups import Backups
@@ -71,6 +72,8 @@ class StatusOptions:
 
     ids: Sequence[str] = ()
     """Ids of clusters; empty for those of the context."""
+    skips_missing: bool = False
+    """Whether to go on without the context's clusters that are not in the region; `read_regions` reports those."""
     oldest_backup: timedelta = OLDEST_BACKUP
     host: bool = False
     """Whether to read users and policies through a client host too."""
@@ -130,7 +133,7 @@ class StatusChecks(Service):
             Conflict: a named cluster does not exist.
         """
         deadline = self.clock.monotonic() + options.seconds
-        clusters = run_within(lambda: self.clusters(options.ids), "CloudHSM", clock=self.clock, deadline=deadline)
+        clusters = run_within(lambda: self.clusters(options), "CloudHSM", clock=self.clock, deadline=deadline)
         return self.judge(clusters, options, deadline, self.plane.backups)
 
     def refresh_statuses(self, statuses: Sequence[ClusterStatus]) -> tuple[ClusterStatus, ...]:
@@ -272,8 +275,9 @@ class StatusChecks(Service):
         interrupted = self.use(UnfinishedWorkFinder).interrupted(summary.operations)
         return _Journal(interrupted, earlier_actions(summary.records, summary.operations))
 
-    def clusters(self, names: Sequence[str]) -> list[Cluster]:
-        """Return the clusters with these ids or names; without any, those of the context that are not deleted."""
+    def clusters(self, options: StatusOptions) -> list[Cluster]:
+        """Return the clusters that the options name; without any, those of the context that are not deleted."""
+        names = options.ids
         if not all(map(is_id, names)):
             clusters = self._read_clusters(())  # AWS cannot be asked for a name
             named_ids = {find_cluster(name, clusters).cluster_id for name in names}
@@ -283,11 +287,8 @@ class StatusChecks(Service):
         if not names:
             clusters = existing_clusters(clusters)
         missing_ids = set(cluster_ids) - {cluster.cluster_id for cluster in clusters}
-        if missing_ids:
-            region = self.plane.region
-            raise Conflict(
-                f"{', '.join(sorted(missing_ids))} not found", f"not in {region}", Command("cluster list", cluster=None)
-            )
+        if missing_ids and (names or not options.skips_missing):
+            raise _not_found(missing_ids, [self.plane.region])
         return clusters
 
     def _read_clusters(self, cluster_ids: tuple[str, ...]) -> list[Cluster]:
@@ -366,6 +367,11 @@ class StatusChecks(Service):
             raise Unreachable(str(path), error.strerror or str(error), Command("config check", cluster=None)) from error
 
 
+def _not_found(cluster_ids: set[str], regions: Sequence[str]) -> Conflict:
+    what = f"{', '.join(sorted(cluster_ids))} not found"
+    return Conflict(what, f"not in {list_names(regions)}", Command("cluster list", cluster=None))
+
+
 def _with_hint(outcome: Outcome[Any], options: StatusOptions) -> Outcome[Any]:
     """Give a timeout the caller's advice on how to wait longer; other outcomes are returned unchanged."""
     if options.timeout_hint and isinstance(outcome, Failed) and isinstance(outcome.error, TimedOut):
@@ -398,6 +404,8 @@ class RegionReader:
     """Reads the region's interrupted operations, and what restore tests have left there."""
     shell_context: ShellContext | None = None
     """The options that suggested commands need for this region; None if it is that of this run."""
+    expected_ids: Sequence[str] = ()
+    """The clusters that must be in one of the regions that are read for this context."""
 
     def __str__(self) -> str:
         if self.context:
@@ -444,7 +452,20 @@ def read_regions(regions: Sequence[RegionReader], clock: Clock, seconds: float) 
             work_beside_clusters(value_or(clusters, ()), _work_or_unknown(work)), listed_ids
         )
         results.append(RegionStatus(region, clusters, unlisted_work))
-    return tuple(results)
+    return tuple(_with_missing_clusters(result, results) for result in results)
+
+
+def _with_missing_clusters(result: RegionStatus, results: Sequence[RegionStatus]) -> RegionStatus:
+    """Report, with a context's first region, the expected clusters that none of its regions has."""
+    of_context = [other for other in results if other.region.context == result.region.context]
+    found_ids = {status.cluster.cluster_id for other in of_context for status in value_or(other.outcome, ())}
+    missing_ids = {*result.region.expected_ids} - found_ids
+    if not missing_ids or result is not of_context[0] or any(other.error for other in of_context):
+        return result
+    error = _not_found(missing_ids, [other.region.name for other in of_context])
+    if not found_ids:
+        return replace(result, outcome=Failed(error))
+    return replace(result, unfinished=(*result.unfinished, unread_work("the setting clusters", error)))
 
 
 def _work_or_unknown(outcome: Outcome[tuple[UnfinishedWork, ...]]) -> tuple[UnfinishedWork, ...]:

@@ -18,7 +18,13 @@ from hsmctl.host.rules.probe import LOCAL
 from hsmctl.state.recall import recall
 from hsmctl.state.remember import store
 from hsmctl.state.rules.certificate_list import ListedCertificate, list_certificates
-from hsmctl.state.rules.certificates import CertificateKind, CertificateReading, certificate_readings
+from hsmctl.state.rules.certificates import (
+    OWN_CERTIFICATES,
+    CertificateKind,
+    CertificateReading,
+    acceptance,
+    certificate_readings,
+)
 from hsmctl.state.rules.lost_keys import is_lost_key
 from hsmctl.state.rules.observation import Method, Observation, Scope, Sighting, StoredFinding, Topic
 from hsmctl.state.rules.open_problems import open_problems
@@ -56,6 +62,8 @@ class Dismissals(Service):
         sentences += tuple(
             f"{certificate.title}, valid until {certificate.expires:%Y-%m-%d}" for certificate in certificates
         )
+        if name == OWN_CERTIFICATES:
+            sentences += ("the expiry of the cluster's own certificates, as far as status reports it now",)
         if not sentences:
             expiring = (
                 certificate for certificate in list_certificates(readings.values(), now) if certificate.needs_renewal
@@ -80,6 +88,8 @@ class Dismissals(Service):
         digests = {certificate.sha256 for certificate in certificates}
         sources = {(certificate.kind, certificate.host) for certificate in certificates}
         notes = [readings[source].with_dismissed(digests).as_observation() for source in sources]
+        if name == OWN_CERTIFICATES:
+            notes.append(acceptance(now))
         store(self.connection.history, cluster_id, [*notes, observation])
         return sentences
 

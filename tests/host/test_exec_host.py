@@ -2,16 +2,18 @@
 
 from __future__ import annotations
 
+import os
 import shutil
 import socket
 import time
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from pathlib import Path
 
 import pytest
 
 from hsmctl.base.errors import Unreachable, UsageError
-from hsmctl.host.client_host import CommandResult
+from hsmctl.host.client_host import ENDS_ON_HANG_UP, CommandResult
 from hsmctl.host.io.exec_host import ExecHost
 from hsmctl.host.rules.probe import ConnectionFailure, ProbeAnswer
 
@@ -44,6 +46,22 @@ def test_a_command_that_hangs_ends_at_the_deadline() -> None:
         with pytest.raises(Unreachable, match="timed out"):
             host.run(("sleep", "30"), b"", soon(0.1))
         assert host.run(("echo", "a"), b"", soon()).stdout == b"a\n"
+
+
+@pytest.mark.parametrize("shell", ["sh", "bash"])
+def test_a_declared_command_ends_when_its_connection_closes(shell: str, tmp_path: Path) -> None:
+    declared = ("env", ENDS_ON_HANG_UP, "sh", "-c")
+    pipe = tmp_path / "pipe"
+    os.mkfifo(pipe)
+    far_away = ("sh", "-c", f"setsid -w {shell}; :", "--")  # no signal to the transport reaches the shell
+    with ThreadPoolExecutor() as pool:
+        with closing(ExecHost("pod", far_away, soon())) as host:
+            result = host.run((*declared, "cat; echo b >&2; exit 3"), b"a", soon())
+            assert result == CommandResult(3, b"a", b"b\n")
+            pool.submit(host.run, (*declared, f"exec sleep 1000 >{pipe}"), b"", soon(2))
+            output = pipe.open()
+        with output:
+            assert output.read() == ""  # which waits for the end of the command
 
 
 def test_a_command_without_a_shell_says_why() -> None:

@@ -4,6 +4,7 @@ from dataclasses import replace
 from datetime import timedelta
 
 import pytest
+from support.command_run import hsmctl
 from support.sample_cluster import aes
 from support.world import CLUSTER, HSMS, NOW
 
@@ -70,6 +71,21 @@ def test_a_missing_backing_key_is_named_only_if_the_whole_cluster_was_seen(world
     world.put(replace(world.cluster, hsms=(*active_hsms, replace(last_hsm, state=HsmState.DEGRADED))))
     assert backing(world, 6) == ["unknown"]  # the DEGRADED HSM does not stand in for the one that is not reached
     assert "kmsuser" not in cluster.attempts
+
+
+def test_a_missing_backing_key_stays_a_problem_until_a_whole_comparison_finds_it(world, arn):
+    cluster = world.consoles.cluster
+    all_keys = cluster.keys
+    cluster.keys = all_keys[:1]
+    world.estate.keys = {hsm_id: [1.0, 1.0] for hsm_id in HSMS}
+    assert backing(world, 1) == ["missing"]
+    cluster.connected.remove(HSMS[0])
+    assert backing(world, 6) == ["unknown"]
+    assert "invoices has lost its backing key" in hsmctl(world, "status").out
+    cluster.connected.add(HSMS[0])
+    cluster.keys = all_keys
+    assert backing(world) == ["present"]
+    assert "backing key" not in hsmctl(world, "status").out
 
 
 def test_a_backing_key_is_an_orphan_only_if_kms_says_that_its_key_is_gone(world, arn):

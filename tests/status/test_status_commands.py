@@ -140,7 +140,7 @@ def test_an_account_without_clusters_has_no_problems() -> None:
     here = world()
     here.plane.held.clear()
     ran = status(here)
-    assert (ran.code, ran.out.splitlines()[0]) == (ExitCode.OK, f"✓ No clusters found in {REGION}, account {ACCOUNT}")
+    assert (ran.code, ran.out.splitlines()[0]) == (ExitCode.OK, f"? No clusters found in {REGION}, account {ACCOUNT}")
 
 
 def test_another_account_than_the_contexts_is_denied() -> None:

@@ -329,7 +329,9 @@ def check_backups(session: Session, cluster: str | None, max_age: float) -> int:
     rows = tuple(map(freshness_row, backup_ages))
     view = CHECK
     if not rows:
-        view = replace(CHECK, nothing=f"no clusters in {connection.account.location()}")
+        location = connection.account.location()
+        view = replace(CHECK, nothing=f"no clusters in {location}").without_clusters(location)
+        code = ExitCode.PARTIAL
     return session.show(view, rows, region=connection.aws.plane.region, code=code, warnings=tuple(warnings))
 
 

@@ -43,6 +43,7 @@ from hsmctl.base.secret import Secret
 from hsmctl.base.settings.entries import ClientEntry, CliMode
 from hsmctl.base.time_limit import LONG_SILENCE_SECONDS, answer_timeout
 from hsmctl.host.approval import LoginGate, SigningKey
+from hsmctl.host.client_host import ENDS_ON_HANG_UP
 from hsmctl.host.io import cli_answers as read
 from hsmctl.host.io.cli_answers import CliAnswer, CliListener
 from hsmctl.host.io.cli_channel import CliChannel
@@ -161,7 +162,7 @@ class _HostProgram:
     def run_single(self, stdin: bytes, deadline: float) -> CommandResult:
         """Run one command through the shell script `LAUNCHER`, which reads it from `stdin`."""
         try:
-            return self.host.run((*self._env, *LAUNCHER, self.cli), stdin, deadline)
+            return self.host.run((*self._env, ENDS_ON_HANG_UP, *LAUNCHER, self.cli), stdin, deadline)
         except Unreachable as error:
             raise type(error)(f"no answer from cloudhsm-cli on {self.client}", error.why, error.hint) from error
 

@@ -23,7 +23,7 @@ from hsmctl.base.errors import Unreachable, UsageError
 from hsmctl.base.progress import waiting_on
 from hsmctl.base.text_format import printable, shorten
 from hsmctl.base.time_limit import deadline_for_answer
-from hsmctl.host.client_host import CommandResult
+from hsmctl.host.client_host import ENDS_ON_HANG_UP, CommandResult
 from hsmctl.host.io.terminal import COLUMNS, KIND, ROWS, timed_out
 
 PYTHON = ("python3", "-I", "-S", "-c")
@@ -54,6 +54,11 @@ _LIST_PROGRAMS = (
 )
 """Shell code that prints which of `python3` and `script` work, and `terminal` if the shell has one. Python is really
 started, because a python3 on the PATH can be a pyenv shim with no Python behind it."""
+_WAIT_OR_END = (
+    " & program=$!; exec 4<&0 2>/dev/null; { read -r line <&4; kill $program; } >/dev/null 3>&- &"
+    ' wait $program; echo " $?"; kill -9 $!; wait'
+)
+"""Shell code after a command: it prints the exit status, and ends the command if the shell's input ends first."""
 _WINDOWS = re.compile(r"is not recognized as|CommandNotFoundException|Microsoft Windows|Windows PowerShell")
 """What cmd.exe and PowerShell print instead of starting sh."""
 _KEPT_ERROR_BYTES = 64 * 1024
@@ -185,7 +190,11 @@ class FramedShells:
         """Run a command. printf is built into the shell, so the input is in no command line."""
         text = _split_quoted_text(_escape_for_printf(stdin))
         # The command's output goes to descriptor 3; its errors and exit status are captured by the $(...) below.
-        piped = f"printf '{text}' 2>/dev/null | {shlex.join(command)} 2>&1 >&3 3>&-; echo \" $?\""
+        piped = f"printf '{text}' 2>/dev/null | {shlex.join(command)} 2>&1 >&3 3>&-"
+        if ENDS_ON_HANG_UP in command:
+            piped = f"eval {shlex.quote(piped + _WAIT_OR_END)}"  # bash 5.2 loses the ; after an & inside $(...)
+        else:
+            piped += '; echo " $?"'
         shell = self._acquire_shell(deadline)
         # The shell prints the marker, standard output, the marker, standard error with the status, and the marker.
         mark = f"echo {self._marker}"

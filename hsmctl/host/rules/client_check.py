@@ -58,8 +58,10 @@ _LOCALHOST = re.compile(r"127\.0\.\d+\.\d+|::1|localhost")
 TUNNEL = "tunnel"
 """The name of the finding about a component that connects through a forwarded port."""
 AVAILABILITY = "availability check"
+CA_PATH = "CA path"
 CERTIFICATE = "client certificate"
 CERTIFICATE_EXPIRY = "certificate expiry"
+_RELATIVE = "the path {} is relative, so programs that start in another folder cannot connect"
 MOST_SKEW = timedelta(seconds=60)
 """The largest difference between the host's clock and this machine's that causes no warning."""
 
@@ -136,6 +138,11 @@ class Component:
     own_tool: bool = True
     """Whether a configure tool manages this file; none does if only CLOUDHSM_CONFIG_FILENAME names it."""
 
+    @property
+    def takes_paths(self) -> bool:
+        """Whether a configure tool can set its files, which it cannot if there are several clusters."""
+        return self.own_tool and self.configuration is not None and len(self.configuration.clusters) == 1
+
     def damage_on(self, host: str) -> DamagedConfiguration:
         """Return the error for a component that `is_damaged`."""
         return DamagedConfiguration(f"{self.path} on {host}", self.problem)
@@ -174,6 +181,8 @@ class ClientFinding(Finding):
 
     host: str
     component: str
+    unhealthy_hsms: tuple[str, ...] = ()
+    """The HSMs whose failure explains why the host is not connected to all."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -196,6 +205,11 @@ def certificate_command(host: str) -> Command:
     """Return the command that gives every component of a host a client certificate."""
     options = {"--client-cert": Blank("PATH"), "--client-key": Blank("PATH")}
     return Command("client configure", host, cluster=SAME_CLUSTER, options=options)
+
+
+def is_relative(path: str) -> bool:
+    """Return whether a configured path depends on the folder in which a program starts."""
+    return bool(path) and not path.startswith("/")
 
 
 def library_beside(cli: str) -> str:
@@ -251,7 +265,12 @@ def _check_component(
         yield Finding("addresses", *_check_addresses(entry, expected), configure)
         yield from _check_ports(entry, configure)
     install_ca = Command("client install-ca", state.host, cluster=SAME_CLUSTER)
-    yield Finding("CA", *_check_ca(entry, now, expected.trusted), install_ca)
+    if is_relative(entry.ca_file):
+        fix = install_ca if component.takes_paths else f"make hsm_ca_file an absolute path in {component.path}"
+        level = FindingLevel.WARN if entry.ca_file in expected.trusted else FindingLevel.BAD
+        yield Finding(CA_PATH, level, _RELATIVE.format(entry.ca_file), fix)
+    else:
+        yield Finding("CA", *_check_ca(entry, now, expected.trusted), install_ca)
     yield _check_availability_setting(component, entry, expected)
     yield Finding("retry mode", _warn_unless(retry == "standard"), retry, "--default-retry-mode standard")
     yield _check_file_mode(component)
@@ -265,7 +284,11 @@ def _check_client_certificate(
     paths = (entry.client_certificate, entry.client_key)
     missing_files = [path for path in paths if path in state.missing]
     unreadable_files = [path for path in paths if path in state.unreadable]
-    if missing_files:
+    if relative_path := next(filter(is_relative, paths), None):
+        fix = "give absolute paths: " + certificate_command(state.host) if component.own_tool else configure
+        level = FindingLevel.BAD if missing_files else FindingLevel.WARN
+        yield Finding(CERTIFICATE, level, _RELATIVE.format(relative_path), fix)
+    elif missing_files:
         fix = configure
         if component.own_tool:
             fix = "put the files there, or set other paths: " + certificate_command(state.host)

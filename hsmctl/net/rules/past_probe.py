@@ -22,6 +22,8 @@ from hsmctl.state.rules.observation import Observation, Scope, Subject, Topic, s
 from hsmctl.state.rules.open_problems import unclosed_problems
 
 _TLS_FAILURES = (ProbeAnswer.OPEN_TLS_UNTRUSTED, ProbeAnswer.OPEN_TLS_TIMED_OUT, ProbeAnswer.OPEN_NO_TLS)
+BY_CONNECTION = "cloudhsm-cli connected"
+"""The stored `why` of a path that was not probed, but used by a successful connection."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -115,7 +117,7 @@ def connections_to_store(client: str, addresses: Mapping[str, str], now: datetim
         at=now,
         verdict=NetVerdict.REACHABLE,
         answer=ProbeAnswer.OPEN_TLS_SERVER.value,
-        why="cloudhsm-cli connected",
+        why=BY_CONNECTION,
     )
     return [passed_probe(hsm_id=hsm_id, address=address).to_observation() for hsm_id, address in addresses.items()]
 

@@ -333,7 +333,12 @@ def check(session: Session, clusters: tuple[str, ...], rules: tuple[str, ...]) -
     view = replace(VIEW, exports={Format.CSV: _csv, Format.OCSF: ocsf})
     if rules:
         view = replace(view, lines=_explained_lines)
-    return session.show(view, shown, region=shown.region, code=shown.exit, warnings=report.waiver_warnings)
+    warnings = report.waiver_warnings
+    if not report.clusters:
+        location = session.connection.account.location()
+        view = view.without_clusters(location)
+        warnings += (f"no clusters in {location}, so only the account was checked",)
+    return session.show(view, shown, region=shown.region, code=shown.exit, warnings=warnings)
 
 
 def _csv(shown: PostureShown) -> str:

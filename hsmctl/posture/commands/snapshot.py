@@ -23,7 +23,7 @@ from hsmctl.base.marks import Mark
 from hsmctl.base.output_files import FileKind, write_output
 from hsmctl.base.private_files import write_private
 from hsmctl.base.scale import NagiosState
-from hsmctl.base.text_format import age, pluralize
+from hsmctl.base.text_format import age, list_names, pluralize
 from hsmctl.cli.output import envelope
 from hsmctl.cli.parameters import Completed, OutputPath
 from hsmctl.cli.session import Session
@@ -112,9 +112,14 @@ def diff(session: Session, old: Path | None, new: Path | None) -> int:
     shown = PostureDiff(
         since=before.at, until=after.at, changes=changes, not_compared=describe_unread(before, after), unread=unread
     )
+    if left_out := sorted(cluster_id for cluster_id in after.cluster_ids if not before.covers(cluster_id)):
+        session.out.say(f"Left out {list_names(left_out)}, which the old snapshot does not cover")
+    view = DIFF
+    if not (before.cluster_ids or after.cluster_ids):
+        view = DIFF.without_clusters(f"{after.region}, account {after.account}")
     if new is not None:
-        return session.show_local(DIFF, shown, code=_exit_code(shown))
-    return session.show(DIFF, shown, region=after.region, code=_exit_code(shown))
+        return session.show_local(view, shown, code=_exit_code(shown))
+    return session.show(view, shown, region=after.region, code=_exit_code(shown))
 
 
 def _encode_snapshot(session: Session, current: PostureSnapshot) -> bytes:

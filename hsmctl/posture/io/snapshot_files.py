@@ -55,6 +55,7 @@ def _parse_snapshot(data: dict[str, Any]) -> PostureSnapshot:
         at=datetime.fromisoformat(data["at"]),
         objects=tuple(SnapshotObject(**item) for item in data["objects"]),
         unread=tuple(UnreadKind(**unread) for unread in data["unread"]),
+        only_clusters=tuple(data.get("only_clusters", ())),
     )
 
 

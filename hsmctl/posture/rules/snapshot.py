@@ -79,6 +79,17 @@ class PostureSnapshot:
     at: datetime
     objects: tuple[SnapshotObject, ...]
     unread: tuple[UnreadKind, ...]
+    only_clusters: tuple[str, ...] = ()
+    """The ids of the clusters to which it was limited; empty if it has all of the region."""
+
+    @property
+    def cluster_ids(self) -> set[str]:
+        """The clusters that it has."""
+        return {item.name for item in self.objects if item.kind == ObjectKind.CLUSTER}
+
+    def covers(self, scope: str) -> bool:
+        """Return whether it would have the objects of this cluster or account, if there were any."""
+        return not self.only_clusters or scope in (self.account, *self.only_clusters)
 
 
 def snapshot_of(account: AccountFacts, clusters: Sequence[ClusterFacts]) -> PostureSnapshot:

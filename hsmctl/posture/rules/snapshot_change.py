@@ -55,7 +55,7 @@ _SEVERITIES: Mapping[str, Mapping[ChangeWord, RuleSeverity]] = {
 
 
 def differences(old: PostureSnapshot, new: PostureSnapshot) -> tuple[SnapshotChange, ...]:
-    """Return the changes, worst first. Kinds of objects that either snapshot could not read are left out."""
+    """Return the changes, worst first. What either snapshot could not read or does not cover is left out."""
     severities = list(RuleSeverity)
     kinds = list(ObjectKind)
     changes = sorted(
@@ -66,10 +66,21 @@ def differences(old: PostureSnapshot, new: PostureSnapshot) -> tuple[SnapshotCha
 
 
 def describe_unread(old: PostureSnapshot, new: PostureSnapshot) -> tuple[str, ...]:
-    """Return a line for each kind of objects that either snapshot could not read, with the reason."""
-    return tuple(
-        dict.fromkeys(f"{unread.kind} of {unread.scope}: {unread.why}" for unread in (*old.unread, *new.unread))
-    )
+    """Return a line for each kind of objects that either snapshot could not read, with the reason.
+
+    A cluster of the old snapshot that the new one does not cover gets a line too.
+    """
+    lines = [
+        f"{unread.kind} of {unread.scope}: {unread.why}"
+        for unread in (*old.unread, *new.unread)
+        if old.covers(unread.scope)
+    ]
+    lines += [
+        f"{cluster_id}: the new snapshot does not cover it"
+        for cluster_id in sorted(old.cluster_ids)
+        if not new.covers(cluster_id)
+    ]
+    return tuple(dict.fromkeys(lines))
 
 
 def with_authors(changes: tuple[SnapshotChange, ...], who: Mapping[str, str]) -> tuple[SnapshotChange, ...]:
@@ -86,6 +97,8 @@ def _find_changes(old: PostureSnapshot, new: PostureSnapshot) -> Iterator[Snapsh
         new_item = after.get(key)
         latest = new_item or old_item
         if latest is None or (latest.kind, latest.scope) in unread:
+            continue
+        if not (old.covers(latest.scope) and new.covers(latest.scope)):
             continue
         if old_item is None:
             yield _make_change(ChangeWord.ADDED, latest, values_text(latest))

@@ -21,6 +21,9 @@ from hsmctl.state.rules.observation import Observation, Scope
 
 _DETAIL_PREFIX = "certificates of "
 """The prefix of the key under which an observation's `details` has a reading."""
+OWN_CERTIFICATES = "cluster-certificates"
+"""The name by which an operator dismisses the expiry of the certificates that AWS reports with the cluster."""
+_ACCEPTED = f"{_DETAIL_PREFIX}the cluster, accepted"
 _REFRESH_AFTER = timedelta(hours=12)
 """After this time, unchanged certificates are stored again, so that their age is right."""
 
@@ -105,6 +108,16 @@ class CertificateReading:
         if earlier is None or (earlier.certificates, earlier.is_complete) != (self.certificates, self.is_complete):
             return True
         return bool(self.certificates) and self.at - earlier.at > _REFRESH_AFTER
+
+
+def acceptance(now: datetime) -> Observation:
+    """Return the observation that an operator has accepted the present state of the cluster's own certificates."""
+    return Observation(at=now, scope=Scope(), details={_ACCEPTED: {}})
+
+
+def accepted_at(observations: Iterable[Observation]) -> datetime | None:
+    """Return the time of the last `acceptance`."""
+    return max((observation.at for observation in observations if _ACCEPTED in observation.details), default=None)
 
 
 def has_certificates(observation: Observation) -> bool:

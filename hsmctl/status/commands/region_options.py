@@ -48,8 +48,10 @@ def region_readers(
             no region is named.
     """
     connections = {name: session.connection_to(name) for name in split_names(contexts)} or {"": session.connection}
+    options = replace(options, skips_missing=True)
     readers = []
     for context, connection in connections.items():
+        expected_ids = connection.context.clusters if clusters and not options.ids else ()
         for region in _region_names(connection, regions):
             regional_connection = connection
             if region:
@@ -79,7 +81,9 @@ def region_readers(
                 # --lab selects the emulator's context, and cannot be combined with another one.
                 flags = replace(flags, context=context, lab=False)
             shell_context = shell_context_of(regional_connection.context, flags)
-            readers.append(RegionReader(context, account.region, read_statuses, read_unfinished, shell_context))
+            readers.append(
+                RegionReader(context, account.region, read_statuses, read_unfinished, shell_context, expected_ids)
+            )
     return readers
 
 
@@ -91,7 +95,7 @@ def _prepare_every_check(
 
     checks = connection.use(EveryCheck)
     if may_prompt:
-        checks.ask_passwords(options.ids)
+        checks.ask_passwords(options)
     return partial(checks.read_statuses, options, session.check_clients, may_prompt=may_prompt)
 
 

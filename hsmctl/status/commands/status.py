@@ -16,7 +16,7 @@ import click
 
 from hsmctl.aws.cluster_section import unmatched_sections
 from hsmctl.base.command import Command
-from hsmctl.base.errors import HsmctlError, UsageError
+from hsmctl.base.errors import ExitCode, HsmctlError, UsageError
 from hsmctl.base.evidence import Ok
 from hsmctl.base.settings.clients import client_hint, has_client_host
 from hsmctl.base.time_limit import larger_limit, seconds_left
@@ -28,6 +28,7 @@ from hsmctl.cluster.rules.takeover import takeover_warning
 from hsmctl.status.commands.region_options import GRACE_SECONDS, HOST, region_readers
 from hsmctl.status.commands.status_document import status_document
 from hsmctl.status.commands.status_view import VIEW
+from hsmctl.status.rules.problem import StatusSeverity
 from hsmctl.status.rules.unfinished import WorkState
 from hsmctl.status.status import RegionStatus, StatusOptions, read_regions
 from hsmctl.status.unfinished import UnfinishedWorkFinder
@@ -95,13 +96,18 @@ def noun(
     shown = status_document(results, host=host, every_check=every_check)
     session.out.risk = _takeover_warning(results)
     names = dict.fromkeys(result.region.name for result in results)
-    if not (shown.clusters or shown.unread or shown.unfinished):
+    view = VIEW
+    if not (shown.clusters or shown.unread):
         locations = session.locations((reader.context, reader.name) for reader in readers)
-        shown = replace(shown, says=f"No clusters found in {locations}")
+        view = VIEW.without_clusters(locations)
+        if not shown.unfinished:
+            shown = replace(shown, says=f"No clusters found in {locations}")
+        if every_check and shown.exit == ExitCode.OK:
+            shown = replace(shown, severity=StatusSeverity.UNKNOWN, exit=ExitCode.PARTIAL)
     warnings: tuple[str, ...] = ()
     if not contexts:
         warnings = unmatched_sections(session.connection.context, session.connection.account.listed_so_far())
-    code = session.show(VIEW, shown, region=",".join(names), warnings=warnings, code=shown.exit)
+    code = session.show(view, shown, region=",".join(names), warnings=warnings, code=shown.exit)
     if shown.clusters and not contexts:
         _advise_client_host(session)
     return code

@@ -209,6 +209,8 @@ def _skipped_checks_note(statuses: Sequence[ClusterStatus], *, host: bool, every
     unread_certificate_kinds = {kind for status in statuses if status.facts for kind in unread_kinds(status.facts)}
     if every_check:
         sentences = [_unlisted_keys_note(statuses)]
+        # Most clusters have none of these, and no check of health reads them. `-o wide` says how to.
+        unread_certificate_kinds -= {CertificateKind.STORED, CertificateKind.INTEGRATION}
         if unread_certificate_kinds:
             names = kinds_text(kind for kind in CertificateKind if kind in unread_certificate_kinds)
             sentences.append(f"Never read {names} (see -o wide)")

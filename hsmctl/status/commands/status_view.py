@@ -78,6 +78,8 @@ def _is_noteworthy(finding: StatusFindingRow) -> bool:
 def _lines(shown: StatusShown, page: Page) -> Iterator[str]:
     """Yield the lines of the text output."""
     sign = StatusSeverity(shown.severity).mark
+    if shown.severity == StatusSeverity.OK and not shown.clusters:
+        sign = Mark.UNREADABLE
     listed = [row for row in _all_findings(shown) if page.wide or _is_noteworthy(row.finding)]
     if shown.severity == StatusSeverity.OK and shown.clusters and not listed:
         yield f"{sign.glyph} " + join_text(". ", (shown.says, shown.not_asked or "")) + "."

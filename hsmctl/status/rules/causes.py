@@ -43,7 +43,8 @@ def link_consequences(problems: Sequence[Problem], facts: Facts) -> tuple[Proble
     """
     by_identity = {problem.identity: problem for problem in problems}
     unclaimed = dict(by_identity)
-    for identity in [problem.identity for problem in problems if _may_have_consequences(problem)]:
+    causes = [*filter(_may_have_consequences, problems), *filter(_is_host_fault, problems)]
+    for identity in [problem.identity for problem in causes]:
         cause = unclaimed.pop(identity, None)
         if cause is None:
             continue
@@ -68,6 +69,12 @@ def _may_have_consequences(problem: Problem) -> bool:
     return is_failed_hsm or is_replaced or is_blocked_path or is_due_certificate or problem.cause is Cause.NO_METRIC
 
 
+def _is_host_fault(problem: Problem) -> bool:
+    """Return whether a problem is about one client host and has a command, which may mend other hosts too."""
+    is_about_host = problem.topic is StatusTopic.REACH and problem.cause in (Cause.CLIENT_SETUP, Cause.NOT_CONNECTED)
+    return is_about_host and bool(problem.remedy.fix.command)
+
+
 def _with_consequences(problem: Problem, consequences: tuple[Problem, ...]) -> Problem:
     if not consequences:
         return problem
@@ -85,7 +92,7 @@ def _is_consequence(problem: Problem, cause: Problem, facts: Facts) -> bool:
 
     A blocked path explains the other clients that the same resource blocks in the same way, and a check's failure to
     connect. An expired certificate explains the hosts that report it. A missing metric explains the problems with the
-    same sentence.
+    same sentence. A host's fault stands for those of other hosts with the same command.
 
     Any other cause is a failed HSM, or a problem (of an HSM or a key) whose repair replaces an HSM. For these, the
     first case that applies decides:
@@ -107,6 +114,8 @@ def _is_consequence(problem: Problem, cause: Problem, facts: Facts) -> bool:
             and problem.path.blocked_by == cause.path.blocked_by
         )
         return has_same_block or _is_check_cut_off(problem, cause, facts)
+    if _is_host_fault(cause):
+        return _is_host_fault(problem) and problem.client != cause.client and problem.remedy.fix == cause.remedy.fix
     if cause.cause is Cause.EXPIRY:
         return _repeats_expiry(problem, cause)
     if cause.cause is Cause.NO_METRIC:

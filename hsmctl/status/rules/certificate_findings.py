@@ -18,8 +18,14 @@ from hsmctl.base.text_format import pluralize
 from hsmctl.cluster.rules.safety_checks import has_keys
 from hsmctl.host.rules.probe import LOCAL
 from hsmctl.state.rules.certificate_list import CertificateStanding, ListedCertificate, list_certificates, standing_at
-from hsmctl.state.rules.certificates import CertificateKind, CertificateReading, certificate_readings
-from hsmctl.status.rules.facts import Facts
+from hsmctl.state.rules.certificates import (
+    OWN_CERTIFICATES,
+    CertificateKind,
+    CertificateReading,
+    accepted_at,
+    certificate_readings,
+)
+from hsmctl.status.rules.facts import CertificateExpiry, Facts
 from hsmctl.status.rules.problem import Cause, Measurement, Problem, Remedy, StatusSeverity, StatusTopic
 
 _HSM1_TYPE = "hsm1.medium"
@@ -36,7 +42,7 @@ def known_certificates(facts: Facts) -> tuple[ListedCertificate, ...]:
             kind=CertificateKind.CLUSTER,
             name=expiry.what,
             expires=expiry.expires,
-            standing=standing_at(facts.at, expiry.expires),
+            standing=_own_standing(expiry, facts),
             needed_by="every client",
         )
         for expiry in value_or(facts.expiries, ())
@@ -48,6 +54,15 @@ def known_certificates(facts: Facts) -> tuple[ListedCertificate, ...]:
             (*cluster_certificates, *list_certificates(readings, facts.at)), key=lambda certificate: certificate.expires
         )
     )
+
+
+def _own_standing(expiry: CertificateExpiry, facts: Facts) -> CertificateStanding:
+    """Judge one of the cluster's own certificates. An accepted warning comes back once, when it has expired."""
+    standing = standing_at(facts.at, expiry.expires)
+    accepted = accepted_at(facts.observations)
+    if accepted and standing is not CertificateStanding.VALID and standing is standing_at(accepted, expiry.expires):
+        return CertificateStanding.DISMISSED
+    return standing
 
 
 def unread_kinds(facts: Facts) -> tuple[CertificateKind, ...]:
@@ -169,7 +184,10 @@ def _renewal_advice(certificate: ListedCertificate, facts: Facts) -> Fix:
         )
     match certificate.kind:
         case CertificateKind.CLUSTER:
-            return Fix(says="ask AWS Support about a new certificate, and test whether clients still connect")
+            says = "ask AWS Support about a new certificate, and test whether clients still connect"
+            reason = {"--reason": "it cannot be replaced"}
+            accept = Command("sync dismiss", OWN_CERTIFICATES, cluster=cluster_id, options=reason)
+            return Fix(says=f"{says}; then accept it", command=accept)
         case CertificateKind.ANCHOR:
             deregister = Command("mtls deregister", certificate.name, cluster=cluster_id)
             return Fix(says="give the clients certificates of a new trust anchor, then remove this", command=deregister)

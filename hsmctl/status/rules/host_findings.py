@@ -20,6 +20,7 @@ from hsmctl.base.evidence import Failed, Ok
 from hsmctl.base.findings import FindingLevel
 from hsmctl.base.fix import Fix
 from hsmctl.host.rules.client_check import AVAILABILITY, CERTIFICATE_EXPIRY, TUNNEL, ClientFinding
+from hsmctl.host.rules.probe import LOCAL
 from hsmctl.status.rules.facts import Facts
 from hsmctl.status.rules.problem import Cause, Problem, Remedy, StatusSeverity, StatusTopic, unread_problem
 from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel
@@ -41,6 +42,7 @@ def judge_client_checks(facts: Facts, blocked_hosts: Collection[str]) -> Iterato
         blocked_hosts: The hosts whose network path is blocked. That is already reported, so their failure to connect is
             left out.
     """
+    problems: list[Problem] = []
     for host, outcome in (facts.client_checks or {}).items():
         if isinstance(outcome, Failed):
             yield _unchecked_host_problem(facts, host, outcome.error)
@@ -51,7 +53,33 @@ def judge_client_checks(facts: Facts, blocked_hosts: Collection[str]) -> Iterato
         ]  # certificate_findings.py has those
         if host in blocked_hosts or any(map(_explains_connection, findings)):
             findings = [finding for finding in findings if finding.what != "connection"]
-        yield from _host_problems(host, findings)
+        findings = [finding for finding in findings if not any(map(facts.is_unhealthy, finding.unhealthy_hsms))]
+        problems += _host_problems(host, findings)
+    for problem in problems:
+        yield _with_common_command(problem, problems)
+
+
+def _with_common_command(problem: Problem, problems: Sequence[Problem]) -> Problem:
+    """Return a host's problem with one command for all hosts that have the same fault, if there is such a command."""
+    command = problem.remedy.fix.command
+    if not isinstance(command, Command):
+        return problem
+    hosts = [
+        other.client
+        for other in problems
+        if other.discriminator == problem.discriminator
+        and isinstance(other.remedy.fix.command, Command)
+        and other.remedy.fix.command.verb == command.verb
+    ]
+    if len(hosts) == 1:
+        return problem
+    if command.verb == "client install-ca":  # which takes only one host
+        command = Command("client fix", *hosts, cluster=command.cluster)
+    elif command.verb == "client configure":
+        command = command.with_changes(*hosts)
+    elif command.verb == "net probe" and LOCAL not in hosts:
+        command = command.with_changes(options={"--client": tuple(hosts)})
+    return replace(problem, remedy=Remedy(fix=replace(problem.remedy.fix, command=command)))
 
 
 def follows_from_hosts(problem: Problem, facts: Facts, hosts_with_problems: Collection[str]) -> bool:

@@ -18,7 +18,9 @@ from operator import attrgetter
 from hsmctl.base.evidence import Ok
 from hsmctl.base.text_format import printable
 from hsmctl.net.rules.links import Link, LinkState
+from hsmctl.state.rules.observation import RECENT
 from hsmctl.status.rules.certificate_findings import known_certificates, unread_kinds
+from hsmctl.status.rules.facts import Facts
 from hsmctl.status.rules.key_check import keys_listed_at
 from hsmctl.status.rules.problem import Problem, StatusTopic
 from hsmctl.status.rules.status import ClusterStatus
@@ -236,8 +238,15 @@ def _count_only_series(regions: Iterable[RegionMetrics]) -> Iterator[Series]:
 
 def _not_asked_series(regions: Iterable[RegionMetrics]) -> Iterator[Series]:
     for labels, status in _labelled_clusters(regions):
+        checked_topics = _recently_checked_topics(status.facts) if status.facts else set()
         for subject in status.not_asked:
-            yield {**labels, "subject": subject}, 1
+            if subject not in checked_topics:
+                yield {**labels, "subject": subject}, 1
+
+
+def _recently_checked_topics(facts: Facts) -> set[str]:
+    checks = (check for check in facts.observations if check.verdict and facts.at - check.at <= RECENT)
+    return {subject.topic for check in checks for subject in check.scope.subjects}
 
 
 def _certificate_expiry_series(regions: Iterable[RegionMetrics]) -> Iterator[Series]:

@@ -266,7 +266,7 @@ def unchecked_keys_note(coverage: CoverageDocument) -> str:
     ]
     if not users:
         return ""
-    treatment = "only counted" if coverage.counts.get(KEY_METRIC) else "not checked"
+    treatment = "only counted" if all(hsm.keys is not None for hsm in coverage.hsms) else "not checked"
     return f"The keys of {owner_names(users)} were {treatment}."
 
 

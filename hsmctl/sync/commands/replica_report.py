@@ -329,8 +329,9 @@ def _lines(report: SyncReport, page: Page) -> Iterator[str]:
     yield from _comparison_lines(report, page)
     for cluster in report.clusters:
         has_same_hsms = {row.name for row in report.replicas} == {row.hsm_id for row in cluster.hsms}
-        if has_same_hsms and not (cluster.findings or cluster.skipped_hosts or page.wide):
-            continue  # the comparison has said as much
+        has_failed_alone = report.exit != ExitCode.OK and len(report.replicas) == 1
+        if (has_same_hsms or has_failed_alone) and not (cluster.findings or cluster.skipped_hosts or page.wide):
+            continue  # its tick would repeat the verdict, or seem to contradict it
         yield ""
         yield f"{cluster.cluster_id}:"
         yield from coverage_lines(cluster, page)

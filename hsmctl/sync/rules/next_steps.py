@@ -34,7 +34,7 @@ from hsmctl.cluster.rules.count_gaps import SETTLED
 from hsmctl.cluster.rules.intended_size import IntendedSize
 from hsmctl.host.rules.user import KMS_USER, UserDefect
 from hsmctl.net.rules.finding import NetVerdict
-from hsmctl.net.rules.past_probe import past_probes
+from hsmctl.net.rules.past_probe import BY_CONNECTION, past_probes
 from hsmctl.state.rules.observation import RECENT, Topic
 from hsmctl.sync.rules.evidence.cluster_evidence import (
     COPYING,
@@ -494,6 +494,7 @@ def unconnected_step(host: str, probe: str, situation: Situation) -> NextStep:
     """Return the step for a client host that has the HSMs' addresses but does not connect to all of them.
 
     The step is to test the network, unless a test of the last 15 minutes reached every HSM; then it is AWS Support.
+    A successful connection is no such test, because it was before the fault.
 
     Args:
         probe: The `net probe` command for this host.
@@ -504,7 +505,7 @@ def unconnected_step(host: str, probe: str, situation: Situation) -> NextStep:
     reached_ids = {
         past_probe.hsm_id
         for past_probe in recent_probes
-        if past_probe.client == host and past_probe.verdict is NetVerdict.REACHABLE
+        if past_probe.client == host and past_probe.verdict is NetVerdict.REACHABLE and past_probe.why != BY_CONNECTION
     }
     if not reached_ids.issuperset(hsm.hsm_id for hsm in situation.cluster.active_hsms):
         return NextStep(StepAction.REPAIR, "Test the path to each HSM", "", probe, due=True)

@@ -229,7 +229,8 @@ def with_clusters(
     """Return a comparison of tokens with the evidence of their clusters; the worst of them decides."""
     reports = [cluster.report for cluster in clusters]
     sentences = [f"{report.evidence.cluster_id}: {report.headline}" for report in reports if report.problems]
-    if result.exit_code is ExitCode.NO and all(replica.is_single_hsm for replica in result.replicas):
+    has_read_hsms = result.each_hsm_of or all(replica.is_single_hsm for replica in result.replicas)
+    if has_read_hsms and result.exit_code is ExitCode.NO:
         sentences = []  # the comparison says more exactly what is wrong with the same HSMs
     verdicts = {report.verdict for report in reports}
     codes = {cluster.exit_code for cluster in clusters}

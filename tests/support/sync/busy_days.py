@@ -23,6 +23,7 @@ from support.world import HSMS, NOW, ZONES, World, hsm, three_hsms
 
 from hsmctl.app.plans import with_guards
 from hsmctl.aws.metrics import Sample
+from hsmctl.base.errors import ExitCode
 from hsmctl.base.secret import Source, SourceKind
 from hsmctl.base.settings import Context
 from hsmctl.base.settings.entries import ClientEntry
@@ -219,6 +220,7 @@ class BusyDay:
             report = service.check_cluster(self._cluster(now), frozenset(EvidenceLevel))
             smallest_gap = report.smallest_gap
             tally["checks"] += 1
+            tally["incomplete"] += report.exit_code is ExitCode.PARTIAL
             tally["gap sizes"] += smallest_gap
             self._compare(report, tally, every_key=every_key)
         for loss in self.losses:
@@ -354,7 +356,7 @@ def tried_removals(rate: int, folder: Path, *, days: int, hours: int = 24, seed:
 def table_row(rate: int, timing: Timing, tally: Counter[str]) -> str:
     return (
         f"{rate:>5} changes/h, {timing:<13}: {tally['false alarms']} of {tally['checks']} checks falsely critical; "
-        f"{tally['wrongly certain']} of {tally['certain']} wrongly certain; "
+        f"{tally['incomplete']} incomplete; {tally['wrongly certain']} of {tally['certain']} wrongly certain; "
         f"reported in 30 min: {tally['counted losses reported']} of {tally['counted losses']} losses of other users, "
         f"{tally['listed losses reported']} of {tally['listed losses']} listed; "
         f"smallest gap {tally['gap sizes'] / tally['checks']:.1f}"

@@ -38,6 +38,9 @@ class CliWorld:
 
     def __init__(self, folder, mode):
         self.world = healthy()
+        cluster = self.world.plane.held[CLUSTER]
+        self.world.plane.held[CLUSTER] = replace(cluster, subnets={hsm.zone: hsm.subnet_id for hsm in cluster.hsms})
+        self.world.plane.region = cluster.region
         self.true = self.world.consoles.cluster
         self.folder = folder
         self.mode = mode

@@ -1,0 +1,195 @@
+"""An option never weakens a check, and a pass covers only what was seen: for every fault of the lab, in both modes.
+
+`-rP` prints how many combinations each test has tried. `test_laws_of_checks_live.py` repeats some on a live lab.
+"""
+
+import asyncio
+from copy import deepcopy
+from dataclasses import replace
+
+import click
+import pytest
+from hsmctl.screens.state.check_arguments import check_options
+from hsmctl.screens.state.cluster_verdict import cluster_verdict
+from hsmctl.screens.state.context_session import ContextSession
+from support.sync.cli_world import CliWorld, application_key
+from support.world import CLUSTER, HSMS
+from support.world_faults import FAULTS, KEY, SICK
+
+from hsmctl.base.settings.entries import CliMode
+from hsmctl.lab.faults.fault import KINDS
+from hsmctl.state.rules.open_problems import unclosed_problems
+from hsmctl.sync.commands.sync import check_sync, noun
+
+both_modes = pytest.mark.parametrize("mode", [CliMode.INTERACTIVE, CliMode.SINGLE])
+OPTIONS = (
+    "--all-clusters",
+    "--all-clusters --via each-hsm",
+    "--via login",
+    "--via each-hsm",
+    "--client app1",
+    "--timeout 5m",
+    "--require-keys",
+    "--require-scope full",
+    "--deep --yes",
+    "--deep --yes --require proved",
+    "--min-copies 1",
+    "--min-copies 2",
+    "--baseline {folder}/keys.json",
+    "--baseline {folder}/keys.json --require-keys -o nagios",
+    "--save-baseline {folder}/new.json",
+)
+ASK_FOR_LESS = ("--replica", "--via control", "--via host", "--via lab-node")
+"""These name what to read."""
+NEED_MORE_THAN_HEALTH = ("sync check --deep --yes --require proved",)
+"""A cluster's token alone proves nothing."""
+LINES = (
+    *(f"sync check {options}" for options in OPTIONS),
+    "sync watch --count 1",
+    "status --all",
+    "metrics write {folder}/hsmctl.prom --sync-every 5m --require-keys",
+    ":check",
+    ":check --via each-hsm",
+    ":check --deep --yes",
+)
+
+
+def lock_admin(scene):
+    users = scene.true.users[SICK]
+    users["admin"] = replace(users["admin"], failures=5)
+
+
+def delete_key(scene):
+    del scene.first_keys[0]
+
+
+def replace_keys(scene):
+    """The total stays the same."""
+    del scene.first_keys[:2]
+    scene.last_keys += [application_key(20), application_key(21)]
+
+
+def lab_fault(name):
+    return lambda scene: FAULTS[name](scene.world)
+
+
+UNNOTICED = FAULTS["backup-taken"]
+"""What stands for the faults that change nothing which a check reads."""
+NOTICED_FAULTS = {name: lab_fault(name) for name in KINDS if FAULTS[name] is not UNNOTICED} | {"admin": lock_admin}
+APPLICATIONS = {"key deleted": delete_key, "keys replaced": replace_keys}
+EVENTS = NOTICED_FAULTS | APPLICATIONS
+DIFFERENCES = {KEY: lab_fault("key-different"), "admin": lock_admin}
+"""Differences that no count shows, by the name of their problem."""
+
+
+def passes(scene, line):
+    if line.startswith(":check"):
+        return asyncio.run(word_in_ui(scene, line.removeprefix(":check"))) == "healthy"
+    return scene.hsmctl(line.format(folder=scene.folder)).code == 0
+
+
+async def word_in_ui(scene, arguments):
+    session = ContextSession(scene.world.hsmctl(scene.context, folder=scene.folder), lambda _: None)
+    await session.look()
+    await session.refresh_status()
+    cluster = scene.world.plane.held[CLUSTER]
+    await session.check(cluster, check_options(arguments, session.connection)[1])
+    return cluster_verdict(cluster, session.fleet).word
+
+
+def scene_after(event, folder, mode):
+    scene = CliWorld(folder, mode)
+    event(scene)
+    return scene
+
+
+def assert_none_wrong(wrong, tried):
+    print(f"{len(wrong)} of {tried} combinations are wrong")  # noqa: T201 - the figure of the manual
+    assert wrong == []
+
+
+def test_every_option_is_tried_or_asks_for_less():
+    declared = " ".join((*OPTIONS, *ASK_FOR_LESS, ""))
+    shared = {option.opts[0] for option in noun.get_command(None, "dismiss").params}
+    for option in check_sync.params:
+        if option.opts[0] not in shared and isinstance(option, click.Option):
+            for value in getattr(option.type, "choices", [""]):
+                assert f"{option.opts[0]} {value}" in declared
+
+
+@both_modes
+def test_a_healthy_cluster_passes_with_every_option(mode, tmp_path):
+    assert passes(CliWorld(tmp_path, mode), "sync check --save-baseline {folder}/keys.json")
+    assert tuple(line for line in LINES if not passes(CliWorld(tmp_path, mode), line)) == NEED_MORE_THAN_HEALTH
+
+
+@both_modes
+@pytest.mark.parametrize("fault", NOTICED_FAULTS)
+def test_an_option_never_weakens_a_check(fault, mode, tmp_path):
+    assert passes(CliWorld(tmp_path, mode), "sync check --save-baseline {folder}/keys.json")
+    plain = scene_after(NOTICED_FAULTS[fault], tmp_path, mode)
+    if passes(plain, "sync check"):
+        assert not plain.differs
+        return
+    wrong = [line for line in LINES if passes(scene_after(NOTICED_FAULTS[fault], tmp_path, mode), line)]
+    assert_none_wrong(wrong, len(LINES))
+
+
+def is_open(scene, name):
+    problems = unclosed_problems(scene.world.history.memory(CLUSTER).observations)
+    return any(problem.finding.name == name and not problem.vanished_in for problem in problems)
+
+
+def wrong_reads(line, difference, event, folder, mode):
+    """The reads before which the event lets a command pass over a known difference or close it, and all reads."""
+    earlier = scene_after(DIFFERENCES[difference], folder, mode)
+    assert not passes(earlier, line)
+    wrong = []
+    for read in range(earlier.reads):
+        scene = scene_after(DIFFERENCES[difference], folder, mode)
+        scene.world.history = deepcopy(earlier.world.history)
+        scene.before_read[read] = EVENTS[event]
+        if passes(scene, line) or not is_open(scene, difference):
+            wrong.append(read)
+        assert scene.differs
+    return wrong, earlier.reads
+
+
+@both_modes
+@pytest.mark.parametrize("event", EVENTS)
+@pytest.mark.parametrize("difference", DIFFERENCES)
+def test_a_pass_covers_only_what_was_seen(difference, event, mode, tmp_path):
+    assert_none_wrong(*wrong_reads("sync check --require-keys", difference, event, tmp_path, mode))
+
+
+@both_modes
+@pytest.mark.parametrize("line", ["sync check --via host", "status --host", "status --all", "user list"])
+def test_no_command_closes_a_problem_on_an_hsm_that_has_dropped_out(line, mode, tmp_path):
+    assert_none_wrong(*wrong_reads(line, "admin", "certificate-wrong", tmp_path, mode))
+
+
+@both_modes
+@pytest.mark.parametrize("event", ["certificate-wrong", *APPLICATIONS])
+def test_a_removal_never_overlooks_a_last_copy(event, mode, tmp_path):
+    line = f"hsm remove {SICK} --dry-run"
+    healthy = CliWorld(tmp_path, mode)
+    assert passes(healthy, line)
+    wrong = []
+    for read in range(healthy.reads):
+        scene = scene_after(lab_fault("key-sole"), tmp_path, mode)
+        scene.world.estate.keys = dict.fromkeys(HSMS, scene.world.estate.keys[SICK])  # the counts show nothing
+        scene.before_read[read] = EVENTS[event]
+        if passes(scene, line):
+            wrong.append(read)
+    assert_none_wrong(wrong, healthy.reads)
+
+
+@both_modes
+@pytest.mark.parametrize("event", APPLICATIONS)
+def test_applications_raise_no_alarm_at_any_read(event, mode, tmp_path):
+    quiet = CliWorld(tmp_path, mode)
+    assert passes(quiet, "sync check")
+    for read in range(quiet.reads):
+        scene = CliWorld(tmp_path, mode)
+        scene.before_read[read] = EVENTS[event]
+        assert passes(scene, "sync check --require-keys"), read
