@@ -48,7 +48,7 @@ def test_a_command_that_hangs_ends_at_the_deadline() -> None:
         assert host.run(("echo", "a"), b"", soon()).stdout == b"a\n"
 
 
-@pytest.mark.parametrize("shell", ["sh", "bash"])
+@pytest.mark.parametrize("shell", ["sh", "bash", "bash --posix"])
 def test_a_declared_command_ends_when_its_connection_closes(shell: str, tmp_path: Path) -> None:
     declared = ("env", ENDS_ON_HANG_UP, "sh", "-c")
     pipe = tmp_path / "pipe"

@@ -55,10 +55,10 @@ _LIST_PROGRAMS = (
 """Shell code that prints which of `python3` and `script` work, and `terminal` if the shell has one. Python is really
 started, because a python3 on the PATH can be a pyenv shim with no Python behind it."""
 _WAIT_OR_END = (
-    " & program=$!; exec 4<&0 2>/dev/null; { read -r line <&4; kill $program; } >/dev/null 3>&- &"
+    "program=$!; exec 2>/dev/null; { read -r line <&4; kill $program; } >/dev/null 3>&- &"
     ' wait $program; echo " $?"; kill -9 $!; wait'
 )
-"""Shell code after a command: it prints the exit status, and ends the command if the shell's input ends first."""
+"""Shell code that prints the exit status of a background command, and ends the command if descriptor 4 ends first."""
 _WINDOWS = re.compile(r"is not recognized as|CommandNotFoundException|Microsoft Windows|Windows PowerShell")
 """What cmd.exe and PowerShell print instead of starting sh."""
 _KEPT_ERROR_BYTES = 64 * 1024
@@ -191,14 +191,14 @@ class FramedShells:
         text = _split_quoted_text(_escape_for_printf(stdin))
         # The command's output goes to descriptor 3; its errors and exit status are captured by the $(...) below.
         piped = f"printf '{text}' 2>/dev/null | {shlex.join(command)} 2>&1 >&3 3>&-"
+        captured = f'{{ errors=$({piped}; echo " $?"); }} 3>&1'
         if ENDS_ON_HANG_UP in command:
-            piped = f"eval {shlex.quote(piped + _WAIT_OR_END)}"  # bash 5.2 loses the ; after an & inside $(...)
-        else:
-            piped += '; echo " $?"'
+            # Descriptor 4 is opened outside: in bash 5.2, a $(...) that copies the shell's input dies.
+            captured = f"{{ errors=$({piped} 4<&- & {_WAIT_OR_END}); }} 3>&1 4<&0"
         shell = self._acquire_shell(deadline)
         # The shell prints the marker, standard output, the marker, standard error with the status, and the marker.
         mark = f"echo {self._marker}"
-        shell.send(f'{mark}; {{ errors=$({piped}); }} 3>&1; {mark}; printf %s "$errors"; {mark}\n'.encode(), deadline)
+        shell.send(f'{mark}; {captured}; {mark}; printf %s "$errors"; {mark}\n'.encode(), deadline)
         self.read_until(shell, f"{self._marker}\n", command[0], deadline)
         stdout = self.read_until(shell, f"{self._marker}\n", command[0], deadline)
         stderr, _, status = self.read_until(shell, f"{self._marker}\n", command[0], deadline).rpartition(b" ")
