@@ -33,10 +33,11 @@ from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING
 
 from hsmctl.access.actions import AccessAction
+from hsmctl.access.password_proofs import PasswordProofs
 from hsmctl.access.user_inputs import RoleInputs
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command
-from hsmctl.base.errors import Conflict, Denied, DeviceError, PinRefused, UsageError
+from hsmctl.base.errors import Conflict, Denied, DeviceError, PinError, PinRefused, UsageError
 from hsmctl.base.fix import Fix
 from hsmctl.base.polling import Wait
 from hsmctl.base.secret import Secret, is_stored
@@ -52,7 +53,6 @@ from hsmctl.change.rules.uses import Uses
 from hsmctl.cluster.change_preconditions import admin_uses
 from hsmctl.connection import Service
 from hsmctl.host.approval import AdminAccess, Approval
-from hsmctl.host.rules.quorum import QuorumTopic
 from hsmctl.host.rules.user import HsmUser, Role
 from hsmctl.key.admins import Admins
 from hsmctl.password.history import OldPassword, source_text
@@ -429,7 +429,7 @@ class PasswordChanges(Service):
             is_current = password == self.use(Admins).password(access)
         else:
             yield f"testing the login of {user.name}"
-            is_current = self._is_login_accepted(access, Login(user.name, password), user.role)
+            is_current = self._is_login_accepted(access, Login(user.name, password))
         if is_current:
             raise Conflict(
                 f"the password of {user.name} was not changed",
@@ -450,7 +450,7 @@ class PasswordChanges(Service):
             is_current = password == self.use(Admins).password(access)
         elif self._is_stored_in_context(access.cluster_id, user.name, password):
             yield f"testing the login of {user.name}"
-            is_current = self._is_login_accepted(access, Login(user.name, password), user.role)
+            is_current = self._is_login_accepted(access, Login(user.name, password))
         if is_current:
             what = f"the password of {user.name} was not changed"
             raise Conflict(what, "the one that was typed is the current one", "type a different password")
@@ -462,16 +462,15 @@ class PasswordChanges(Service):
             cluster = self.account.cluster(AdminAccess.of(step.inputs).cluster_id)
             self.use(PasswordPlaces).sole_use(cluster, user.name, user.sink).check()
 
-    def _is_login_accepted(self, access: AdminAccess, login: Login, role: Role) -> bool:
-        """Return whether the HSMs accept this login. A password that they have refused is not tried again."""
+    def _is_login_accepted(self, access: AdminAccess, login: Login) -> bool:
+        """Return whether every HSM accepts this login. A password that they have refused is not tried again."""
         if self.connection.breaker.has_refused(access.cluster_id, login):
             return False
-        with self.connection.console.open(access.cluster_id, access.host) as console:
-            try:
-                with console.login(login, role):
-                    return True
-            except PinRefused:
-                return False
+        try:
+            self.use(PasswordProofs).log_in(access, login, everywhere=True)
+        except PinError:
+            return False
+        return True
 
     def _copy_old_password(self, step: Step, _: StepResults) -> Wait[StepResults]:
         storage = self._storage(step)
@@ -531,10 +530,7 @@ class PasswordChanges(Service):
             raise Denied(f"user {user.name}", why, fix) from error
 
     def _set_on_hsms(self, step: Step, password: Secret, log_in_with: Secret | None = None) -> Wait[StepResults]:
-        """Set the password on the HSMs, and update hsmctl's record of refused passwords.
-
-        The new password is removed from that record, so that it may be tried. The user's other refused passwords stay
-        blocked, but are no longer reported as a problem (`outdate_others`).
+        """Set the password on the HSMs.
 
         Args:
             log_in_with: The password for the admin's login; None for the usual one.
@@ -552,9 +548,7 @@ class PasswordChanges(Service):
                 why = f"{error.why}; CloudHSM does not change the password of a user who is logged in"
                 raise DeviceError(error.what, why, log_out_advice(user.name, user.role)) from error
 
-        yield from self.use(Admins).act(step, QuorumTopic.USER, change, password=log_in_with)
-        breaker.forget(access.cluster_id, Login(user.name, password))
-        breaker.outdate_others(access.cluster_id, Login(user.name, password))
+        yield from self.use(PasswordProofs).set_password(step, password, change, log_in_with=log_in_with)
         return {"user": user.name}
 
     def _promote(self, step: Step, earlier_results: StepResults) -> Wait[StepResults]:

@@ -21,6 +21,7 @@ from functools import partial
 from hsmctl.access.actions import AccessAction
 from hsmctl.access.admin_plans import AdminPlans
 from hsmctl.access.password_change import PasswordChanges, log_out_advice, setting_uses
+from hsmctl.access.password_proofs import SETTING_ACTIONS, PasswordProofs, check_proved, with_proof
 from hsmctl.access.user_inputs import CoverageInputs, CreationInputs, DeletionInputs, RoleInputs, UserInputs
 from hsmctl.access.user_keys import add_key_checks
 from hsmctl.access.user_settings import UserSettings
@@ -30,7 +31,7 @@ from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import Conflict, Denied, DeviceError, Partial, UsageError
 from hsmctl.base.marks import Mark
 from hsmctl.base.polling import Wait
-from hsmctl.base.secret import Prompt, PromptKind
+from hsmctl.base.secret import Prompt, PromptKind, Secret
 from hsmctl.base.text_format import shell_word
 from hsmctl.change.operations import Playbook, Runner
 from hsmctl.change.rules.impact import Impact
@@ -52,7 +53,7 @@ from hsmctl.host.rules.user import (
     find,
     with_retired,
 )
-from hsmctl.key.admins import AdminAction, Admins
+from hsmctl.key.admins import Admins
 from hsmctl.password.passwords import Passwords
 from hsmctl.password.places import PasswordPlaces
 from hsmctl.state.remember import remember_deletion
@@ -65,8 +66,6 @@ from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport, judge
 RECHECK_COVERAGE_AFTER = timedelta(minutes=15)
 """How long after a change the operator should check the coverage again. An HSM that is added in the meantime gets its
 users from an earlier snapshot."""
-_PASSWORD_SETTING_ACTIONS = (AccessAction.CREATE_USER, AccessAction.CHANGE_PASSWORD, AccessAction.REMOVE_MFA)
-"""The steps that set a password."""
 _GONE = "gone"
 """The value of the step result `coverage` for a user whom no connected HSM has."""
 _REFUSAL = "refusal"
@@ -139,7 +138,7 @@ class UserAccounts(AdminPlans):
             runners,
             starting=self._read_admin_password_first,
             risk=_deletion_risk,
-            check_result=_check_deleted,
+            check_result=_check_result,
         )
 
     def _read_admin_password_first(self, plan: Plan) -> Plan:
@@ -209,7 +208,7 @@ class UserAccounts(AdminPlans):
         plan = self._user_plan(cluster, access, f"create user {name}", steps, ChangeEffects(user=name))
         place = self.use(Passwords).place(name, sink, cluster)
         reuse_warnings = self.use(PasswordPlaces).reuse_warnings(cluster, name, place)
-        if role is Role.CRYPTO_USER:
+        if place or role is Role.CRYPTO_USER:
             plan = replace(plan, settings=self.use(UserSettings).settings_after_creation(cluster, name, place))
         return replace(plan, warnings=(*plan.warnings, *reuse_warnings))
 
@@ -356,7 +355,8 @@ class UserAccounts(AdminPlans):
     def _user_plan(
         self, cluster: Cluster, access: AdminAccess, title: str, steps: tuple[Step, ...], effects: ChangeEffects
     ) -> Plan:
-        """Return a plan for which the quorum of the service `user` may have to approve."""
+        """Return a plan that sets a password, which the quorum of the service `user` may have to approve."""
+        steps = with_proof(steps, keeps_password=bool(effects.repair))
         with_quorum = replace(effects, service=QuorumTopic.USER)
         warnings = (*_login_warnings(steps), *_loss_warnings(steps), *_kms_warnings(effects))
         return self._plan(cluster, access, title, steps, with_quorum, warnings)
@@ -389,11 +389,15 @@ class UserAccounts(AdminPlans):
             password = self.use(Passwords).read_saved(inputs.sink, name, cluster_id)
         else:
             yield f"{name} already exists on some HSMs: using its current password, so that it is the same on all"
-            password = self.connection.logins.secret_for_change(Prompt(PromptKind.CURRENT_PASSWORD, name), cluster_id)
-        yield from self._run_as_admin(
-            step, lambda session, approval: session.create_user(name, role, password, approval)
+            password = self._current_password(step)
+        yield from self.use(PasswordProofs).set_password(
+            step, password, lambda session, approval: session.create_user(name, role, password, approval)
         )
         return {"user": name}
+
+    def _current_password(self, step: Step) -> Secret:
+        prompt = Prompt(PromptKind.CURRENT_PASSWORD, UserInputs.of(step.inputs).name)
+        return self.use(PasswordProofs).current_password(prompt, AdminAccess.of(step.inputs))
 
     def _creation_secrets(self, step: Step, operation: Operation) -> Iterator[StepSecret]:
         """Yield the secrets that `_create` may prompt for, so that the terminal UI can ask before it starts.
@@ -401,7 +405,6 @@ class UserAccounts(AdminPlans):
         These are the admin's credentials and, unless the step reads it from a `sink`, the user's password. The cases
         are those of `_create`: the current password is asked for if the step copies the user to more HSMs, or if an
         interrupted attempt (`operation.changed`) has already created the user. Otherwise a new one is asked for.
-        `is_new` makes the UI ask twice for the current password too, because it is set on HSMs and no login tests it.
         """
         inputs = CreationInputs.of(step.inputs)
         cluster_id = AdminAccess.of(step.inputs).cluster_id
@@ -409,8 +412,7 @@ class UserAccounts(AdminPlans):
         if inputs.sink:
             return
         if inputs.current or (operation.changed and self._read_step_user(step) is not None):
-            prompt = Prompt(PromptKind.CURRENT_PASSWORD, inputs.name)
-            yield StepSecret(read=partial(self.connection.logins.secret_for_change, prompt, cluster_id), is_new=True)
+            yield StepSecret(read=partial(self._current_password, step), is_new=True)
         else:
             yield from self.use(Passwords).new_secrets("", inputs.name, cluster_id)
 
@@ -430,8 +432,8 @@ class UserAccounts(AdminPlans):
         """
         user = DeletionInputs.of(step.inputs)
         try:
-            yield from self._run_as_admin(
-                step, lambda session, approval: session.delete_user(user.name, user.role, approval)
+            yield from self.use(Admins).act(
+                step, QuorumTopic.USER, lambda session, approval: session.delete_user(user.name, user.role, approval)
             )
         except DeviceError as error:
             # Each HSM decides by itself, so the others may have deleted the user.
@@ -461,9 +463,15 @@ class UserAccounts(AdminPlans):
 
     def _remove_mfa(self, step: Step, earlier_results: StepResults) -> Wait[StepResults]:
         user = RoleInputs.of(step.inputs)
+        cluster_id = AdminAccess.of(step.inputs).cluster_id
+        sets_stored_password = (
+            user.sink and not user.rotate and self.use(Passwords).has(user.sink, user.name, cluster_id)
+        )
         password = yield from self.use(PasswordChanges).new_password(step, earlier_results)
-        yield from self._run_as_admin(
-            step, lambda session, approval: session.deregister_mfa(user.name, user.role, password, approval)
+        if sets_stored_password:
+            self.use(PasswordProofs).check_current(step, password)
+        yield from self.use(PasswordProofs).set_password(
+            step, password, lambda session, approval: session.deregister_mfa(user.name, user.role, password, approval)
         )
         return {"user": user.name}
 
@@ -494,12 +502,9 @@ class UserAccounts(AdminPlans):
             lost_access = lost_access_results(
                 user, had_mfa=bool(inputs.had_mfa), was_approver=bool(inputs.was_approver)
             )
+        proof = yield from self.use(PasswordProofs).prove(step)
         recheck_at = self.clock.now() + RECHECK_COVERAGE_AFTER
-        return {"coverage": coverage, "look_again_at": f"{recheck_at:%Y-%m-%d %H:%M} UTC", **lost_access}
-
-    def _run_as_admin(self, step: Step, act: AdminAction) -> Wait[None]:
-        """Log the admin in, collect approvals if needed, and run the change in the same session."""
-        yield from self.use(Admins).act(step, QuorumTopic.USER, act)
+        return {"coverage": coverage, "look_again_at": f"{recheck_at:%Y-%m-%d %H:%M} UTC", **lost_access, **proof}
 
     def _read_step_user(self, step: Step) -> HsmUser | None:
         """Return the user as it is now; None if it does not exist."""
@@ -513,11 +518,13 @@ class UserAccounts(AdminPlans):
         Two kinds of step stay unchanged. One with the input `current` copies a user to more HSMs and needs the user's
         existing password. One with `rotate` is part of the replacement of a stored password, and already has its place.
         """
-        if step.action not in _PASSWORD_SETTING_ACTIONS or {"current", "rotate"} & step.inputs.keys():
+        if step.action not in SETTING_ACTIONS or {"current", "rotate"} & step.inputs.keys():
             return step
         user = RoleInputs.of(step.inputs)
         passwords = self.use(Passwords)
         place = passwords.place(user.name, sink, cluster)
+        if not place and step.action == AccessAction.CREATE_USER:
+            return replace(step, says=f"{step.says}, with a password that you type")
         if not place:
             return step
         how = "the password in" if passwords.has(place, user.name, cluster) else "a new password, saved first in"
@@ -529,6 +536,11 @@ def _missed_change_error(name: str, state: str) -> Partial:
     return Partial(
         f"user {name}", f"the change is not on every HSM: {state}", Command("user repair", name, cluster=SAME_CLUSTER)
     )
+
+
+def _check_result(plan: Plan, results: StepResults) -> None:
+    _check_deleted(plan, results)
+    check_proved(UserInputs.of(plan.steps[-1].inputs).name, results)
 
 
 def _check_deleted(plan: Plan, results: StepResults) -> None:
@@ -626,7 +638,7 @@ def _replicate_step(access: AdminAccess, name: str, role: Role) -> Step:
 
     It uses the current password, because another one would differ from that on the other HSMs.
     """
-    says = f"create {name} on the HSMs that lack it, with its current password"
+    says = f"create {name} on the HSMs that lack it, and set its current password there"
     return access.step(
         AccessAction.CREATE_USER, says, Effect.CHANGE, CreationInputs(name=name, role=role, current="yes")
     )

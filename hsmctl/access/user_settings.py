@@ -1,4 +1,4 @@
-"""Works out how the settings should change when a crypto user is created or deleted.
+"""Works out how the settings should change when a user is created or deleted.
 
 A crypto user sees only the keys that it owns or that are shared with it. The sync checks, which compare the keys of a
 cluster's HSMs, must therefore know every crypto user and where its password is stored (its *place*, such as

@@ -25,6 +25,7 @@ from typing import TYPE_CHECKING
 
 from hsmctl.access.actions import AccessAction
 from hsmctl.access.password_change import PasswordChanges, setting_uses
+from hsmctl.access.password_proofs import PasswordProofs
 from hsmctl.access.user_inputs import MfaInputs, RoleInputs
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command
@@ -41,7 +42,7 @@ from hsmctl.cluster.approvals import fingerprint, mfa_enrolment_results, registe
 from hsmctl.connection import Service
 from hsmctl.host.approval import AdminAccess, Approval
 from hsmctl.host.rules.key_place import normalize_key_place
-from hsmctl.host.rules.quorum import QuorumTopic, registration_command
+from hsmctl.host.rules.quorum import registration_command
 from hsmctl.host.rules.user import ENABLED, INCONSISTENT, HsmUser, Role, UserDefect, find
 from hsmctl.key.admins import Admins
 from hsmctl.password.passwords import Passwords
@@ -97,7 +98,9 @@ class UserSigningKeys(Service):
                 "CloudHSM uses one key for MFA and approvals",
                 "give that key with --key, or first replace it: " + register,
             )
-        enrol = access.step(AccessAction.ENROL_MFA, says, Effect.CHANGE, inputs)
+        enrol = access.step(
+            AccessAction.ENROL_MFA, f"{says}, and set its current password again", Effect.CHANGE, inputs
+        )
         if user.quorum:
             return (enrol, _renewal_step(access, inputs))
         return (enrol,)
@@ -199,8 +202,7 @@ class UserSigningKeys(Service):
     def _enrol(self, step: Step, earlier_results: StepResults) -> Wait[StepResults]:
         """Enable MFA for the step's user with the step's key, yielding progress messages.
 
-        `Admins.act` logs in as the step's admin, collects the approvals that the quorum for user changes requires, and
-        calls `enrol`. If an approver's MFA key is replaced, the key for approvals changes with it (`change_quorum`).
+        If an approver's MFA key is replaced, the key for approvals changes with it (`change_quorum`).
         """
         user = MfaInputs.of(step.inputs)
         key = self.use(Admins).signing_key(user.key)
@@ -210,7 +212,9 @@ class UserSigningKeys(Service):
         def enrol(session: CliSession, approval: Approval | None) -> None:
             session.register_mfa(user.name, user.role, password, key, approval, change_quorum=replaces_approval_key)
 
-        yield from self.use(Admins).act(step, QuorumTopic.USER, enrol)
+        if not user.after_setting:
+            self.use(PasswordProofs).check_current(step, password)
+        yield from self.use(PasswordProofs).set_password(step, password, enrol)
         return mfa_enrolment_results(AdminAccess.of(step.inputs).cluster_id, user.name, key.public_key)
 
     def _find_enrolment(self, step: Step, _: StepResults) -> StepResults | None:
@@ -244,9 +248,11 @@ class UserSigningKeys(Service):
         user = MfaInputs.of(step.inputs)
         if user.after_setting:
             return (yield from self.use(PasswordChanges).new_password(step, earlier_results))
-        return self.connection.logins.secret_for_change(
-            Prompt(PromptKind.PASSWORD, user.name), AdminAccess.of(step.inputs).cluster_id
-        )
+        return self._current_password(step)
+
+    def _current_password(self, step: Step) -> Secret:
+        prompt = Prompt(PromptKind.PASSWORD, MfaInputs.of(step.inputs).name)
+        return self.use(PasswordProofs).current_password(prompt, AdminAccess.of(step.inputs))
 
     def _enrolment_secrets(self, step: Step, operation: Operation) -> Iterator[StepSecret]:
         yield from self.use(Admins).secrets(step, operation)
@@ -263,8 +269,8 @@ class UserSigningKeys(Service):
         if user.after_setting:
             yield from self.use(Passwords).new_secrets(user.sink, user.name, cluster_id)
         else:
-            prompt = Prompt(PromptKind.PASSWORD, user.name)
-            yield StepSecret(read=partial(self.connection.logins.secret_for_change, prompt, cluster_id), is_new=True)
+            read = partial(self._current_password, step)
+            yield StepSecret(read=read, test=lambda: self.use(PasswordProofs).check_current(step, read()), is_new=True)
 
     def _read_step_user(self, step: Step) -> HsmUser:
         access = AdminAccess.of(step.inputs)

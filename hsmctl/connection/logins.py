@@ -139,6 +139,11 @@ class Logins:
             _refuse_whole_pin(prompt.owner, secret)
         return secret
 
+    def confirm(self, password: Secret, prompt: Prompt, cluster: Cluster | str | None) -> None:
+        """Ask for a typed password a second time, and raise UsageError if the entries differ."""
+        if self.secret_for_change(prompt.for_confirmation(), cluster) != password:
+            raise UsageError(f"the {prompt}", "the two entries do not match", "try again")
+
     def carry_answers(self, name: str, cluster_id: str) -> None:
         """Move the secrets that were typed for a planned cluster from its name to its new id."""
         self._answers.move(_prompt_source_for(name), _prompt_source_for(cluster_id))

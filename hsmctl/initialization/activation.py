@@ -71,9 +71,6 @@ class Activations(Service):
         Then they save the second admin's password, create that admin and test its login. If no option is given and the
         settings have a place only for the first admin, there is no second one, as with `cluster up`.
 
-        There are two preconditions: cloudhsm-cli reaches the HSM and, if so, the client host can run it interactively,
-        which setting a password needs (`obstacles`).
-
         Raises Conflict if the cluster is not INITIALIZED, or a sink is not empty.
 
         Raises UsageError if a sink is missing, both are the same, or the second admin's name is invalid.
@@ -101,9 +98,7 @@ class Activations(Service):
             )
             advice = "keep the two passwords in different places"
         warnings = (f"AWS cannot recover a lost admin password: {advice}",)
-        preconditions: tuple[Precondition, ...] = (self._check_hsm_reachable(cluster),)
-        if preconditions[0].holds:
-            preconditions += self.use(CliActivation).obstacles(cluster, FIRST_ADMIN, second_admin)
+        preconditions = (self._check_hsm_reachable(cluster),)
         return self.connection.plan(
             "cluster", f"activate {cluster.cluster_id}", cluster, steps, preconditions, warnings=warnings
         )
@@ -254,7 +249,7 @@ class Activations(Service):
     def _add_password_place_to_hint(self, sink: str, user: str) -> Iterator[None]:
         """Add to the hint of a NoSession error where the user's password is saved.
 
-        NoSession means that the host cannot run cloudhsm-cli interactively, so the operator must type the command. The
+        NoSession means that the host cannot give cloudhsm-cli a password, so the operator must type the command. The
         operator must then set the saved password, because the later steps log in with it.
         """
         try:

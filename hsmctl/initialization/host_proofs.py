@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass, replace
+from typing import TYPE_CHECKING
 
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.command import Blank, Command, waive
@@ -25,6 +26,9 @@ from hsmctl.initialization.io.port_probe import PortProbe
 from hsmctl.initialization.rules.admission import will_admit
 from hsmctl.initialization.rules.up_steps import needs_activation
 from hsmctl.net.subnet_paths import SubnetPath, SubnetPaths
+
+if TYPE_CHECKING:
+    from hsmctl.host.io.cli_console import CliConsole
 
 ALLOW_UNREACHABLE = "--allow-unreachable"
 _UNTESTED = (ProbeAnswer.PROHIBITED, ProbeAnswer.FAILED)
@@ -69,9 +73,7 @@ class HostProofs(Service):
         what = f"cloudhsm-cli starts on {host}"
         try:
             with self.connection.consoles.open(host, cluster.cluster_id) as console:
-                # In the mode SINGLE, each command is a separate run of cloudhsm-cli, without its interactive mode.
-                has_session = console.mode is not CliMode.SINGLE
-                version = console.version(in_terminal=has_session)
+                version, has_terminal = _read_version(console)
         except HsmctlError as error:
             problem = f"cloudhsm-cli does not start on {host}"
             return Proofs((Precondition(what=what, problem=problem, holds=False, why=str(error), fix=error.hint),))
@@ -86,9 +88,9 @@ class HostProofs(Service):
         warnings = []
         if level is FindingLevel.WARN:
             warnings.append(f"cloudhsm-cli on {host}: {says}")
-        if not has_session and needs_activation(cluster):
+        if not has_terminal and needs_activation(cluster):
             warnings.append(
-                f"cloudhsm-cli on {host} runs without its interactive mode, so activation will stop "
+                f"cloudhsm-cli on {host} gets no terminal, so activation will stop "
                 "and name the commands that you must type there"
             )
         return Proofs((check,), tuple(warnings))
@@ -206,3 +208,13 @@ def _path_proofs(host: str, path: SubnetPath) -> Proofs:
     if path.doubt:
         return Proofs(warnings=(f"{host} may not reach the subnets: {path.doubt.sentence}",))
     return Proofs((Precondition(what=what, holds=True),))
+
+
+def _read_version(console: CliConsole) -> tuple[str, bool]:
+    """Return the release of cloudhsm-cli, and whether it starts in a terminal. Single commands work without one."""
+    try:
+        return console.version(), True
+    except HsmctlError:
+        if console.mode is not CliMode.SINGLE:
+            raise
+    return console.version(in_terminal=False), False

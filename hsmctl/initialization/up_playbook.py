@@ -18,6 +18,7 @@ from pathlib import Path
 
 from hsmctl.access.client_setup import ClientSetups
 from hsmctl.access.client_steps import ClientSteps, install_ca_step
+from hsmctl.access.password_proofs import check_proved
 from hsmctl.access.user import UserAccounts
 from hsmctl.aws.cluster import Cluster, ClusterState, HsmState
 from hsmctl.aws.errors import CloudHsmRefusal
@@ -296,28 +297,13 @@ class UpSteps(Service):
             steps = [
                 replace(planned_step, inputs={**planned_step.inputs, "sink": user.sink}) for planned_step in plan.steps
             ]
-            yield from _run_steps(steps, accounts.playbook(), results)
-            self._forget_refusals(cluster, user.name)
+            check_proved(user.name, (yield from _run_steps(steps, accounts.playbook(), results)))
             if not user.sink:
                 password = self.use(Passwords).prompt_for_new(user.name, cluster)
                 self.connection.logins.keep_password(
                     self.connection.context_of(cluster).user, cluster.cluster_id, password
                 )
         return {}
-
-    def _forget_refusals(self, cluster: Cluster, user: str) -> None:
-        """Forget logins that were refused before the user existed, so that they do not block its new password.
-
-        The `breaker` remembers refused logins and blocks further attempts, to keep users from being locked out.
-        """
-        breaker = self.connection.breaker
-        refusals = [
-            refusal
-            for refusal in breaker.refused_logins()
-            if refusal.cluster_or_token == cluster.cluster_id and refusal.user == user
-        ]
-        if refusals:
-            breaker.reset(refusals)
 
     def _check_sync_with_new_settings(self, step: Step, results: StepResults) -> Wait[StepResults]:
         """Run the sync check with the plan's new settings, even if they have not been saved.
@@ -374,9 +360,11 @@ class UpSteps(Service):
         return self.account.cluster(results["cluster_id"])
 
 
-def _run_steps(steps: Sequence[Step], playbook: Playbook, results: StepResults) -> Wait[None]:
+def _run_steps(steps: Sequence[Step], playbook: Playbook, results: StepResults) -> Wait[StepResults]:
+    own_results: dict[str, str] = {}
     for step in steps:
-        yield from playbook.runners[step.action].run(step, results)
+        own_results |= yield from playbook.runners[step.action].run(step, results)
+    return own_results
 
 
 def _try_login(log_in: Callable[[], object]) -> None:

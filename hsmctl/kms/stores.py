@@ -41,6 +41,7 @@ from hsmctl.cluster.guards import Guards
 from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.connection import Service
 from hsmctl.host.approval import AdminAccess
+from hsmctl.host.rules.cli_session_commands import NoSession
 from hsmctl.host.rules.quorum import QuorumTopic
 from hsmctl.host.rules.user import FULL, KMS_USER, Role
 from hsmctl.host.session_check import change_obstacles
@@ -566,7 +567,10 @@ class KeyStores(Service):
 
     def _change_user_as_admin(self, step: Step, act: AdminAction) -> Wait[None]:
         """Change kmsuser as the admin. Quorum approvers see the same text, whichever step makes the change."""
-        yield from self.use(Admins).act(replace(step, says=_SET_PASSWORD), QuorumTopic.USER, act)
+        try:
+            yield from self.use(Admins).act(replace(step, says=_SET_PASSWORD), QuorumTopic.USER, act)
+        except NoSession as error:
+            raise NoSession(error.what, error.why, error.hint + "; then add --ask-password") from error
 
     def _password_for_kms(self, passwords: NewPasswords, step: Step) -> Wait[Secret]:
         """Return the password to give to KMS: the operator's, or the one just set, which a resumed run sets anew."""

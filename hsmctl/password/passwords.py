@@ -164,16 +164,13 @@ class Passwords(Service):
 
         Raises UsageError if CloudHSM does not accept it, or the two entries differ.
         """
-        password = self.connection.logins.secret_for_change(Prompt(PromptKind.NEW_PASSWORD, user), cluster)
+        prompt = Prompt(PromptKind.NEW_PASSWORD, user)
+        password = self.connection.logins.secret_for_change(prompt, cluster)
         check_password(password.reveal())
         if is_placeholder(password.reveal()):
             why = "it is a placeholder, which hsmctl does not set as a password"
             raise UsageError(f"the new password of {user}", why, "choose a strong password")
-        if (
-            self.connection.logins.secret_for_change(Prompt(PromptKind.NEW_PASSWORD, user, again=True), cluster)
-            != password
-        ):
-            raise UsageError(f"the new password of {user}", "the two entries do not match", "try again")
+        self.connection.logins.confirm(password, prompt, cluster)
         return password
 
     def new_secrets(self, place: str, user: str, cluster: Cluster | str | None) -> Iterator[StepSecret]:

@@ -33,7 +33,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from hsmctl.screens.state.arming import Arming
 from hsmctl.screens.state.background_threads import call, stream
-from hsmctl.screens.state.check_logins import may_check_unasked, needs_typed_password
+from hsmctl.screens.state.check_logins import may_check_unasked, may_repeat_unasked, needs_typed_password
 from hsmctl.screens.state.fleet_state import FleetState
 from hsmctl.screens.state.shell_commands import for_shell
 from hsmctl.screens.state.status_reads import (
@@ -481,7 +481,7 @@ class ContextSession:
         screen (`shown`) is added for its first run, if no operation runs at all and the context allows a login that
         nobody asked for.
 
-        A cluster with a refused login or a password that was not entered (`needs_operator`) is never returned, nor are
+        A cluster whose check may ask the operator for a password is never returned, nor are
         the lab's, which are checked anyway. None is returned while the terminal lacks the focus.
         """
         if not self.has_focus or self.conveniences.free_reads:
@@ -493,7 +493,10 @@ class ContextSession:
             due_ids.add(shown.cluster_id)
         clusters = [cluster for cluster in self.fleet.clusters or () if cluster.cluster_id in due_ids]
         return [
-            cluster for cluster in clusters if cluster.state.in_service and not self.fleet.check(cluster).needs_operator
+            cluster
+            for cluster in clusters
+            if cluster.state.in_service
+            and may_repeat_unasked(self.connection, cluster, needs_operator=self.fleet.check(cluster).needs_operator)
         ]
 
     def _may_get_first_check(self, cluster: Cluster) -> bool:

@@ -160,10 +160,10 @@ def test_a_copy_of_the_contexts_password_is_no_new_one(vault: Vault, user: str) 
     assert "admin" not in vault.hsms.attempts
 
 
-def test_a_password_that_nothing_suggests_is_current_costs_no_login(vault: Vault) -> None:
+def test_a_password_that_nothing_suggests_is_current_costs_no_failed_login(vault: Vault) -> None:
     vault.storage("crypto_user", "other").put(Secret("put there by Ann"))
     assert "still reads the old password" in vault.change("crypto_user", f"--sink {vault.sink('other')}").err
-    assert vault.hsms.attempts == ["admin"]
+    assert vault.hsms.attempts == ["admin", "crypto_user"]  # the second tests the new password
 
 
 def test_a_refused_test_login_is_not_repeated(vault: Vault) -> None:
@@ -188,7 +188,7 @@ def test_the_only_admins_lost_answer_is_resumed_with_one_login(vault: Vault, opt
     vault.consoles.loses_answers = False
     vault.resume()
     assert vault.storage("admin", "next" if options else "").read() == vault.password("admin")
-    assert vault.hsms.attempts == ["admin", "admin"]
+    assert vault.hsms.attempts == ["admin"] * 3  # the last tests the new password
 
 
 def test_a_lost_request_costs_one_failed_login_and_a_lost_answer_after_it_none(vault: Vault) -> None:
@@ -200,7 +200,7 @@ def test_a_lost_request_costs_one_failed_login_and_a_lost_answer_after_it_none(v
     vault.consoles.loses_answers = False
     vault.resume()
     assert vault.storage("admin").read() == vault.password("admin") != Secret(ADMIN_PASSWORD)
-    assert len(vault.hsms.attempts) == 4
+    assert len(vault.hsms.attempts) == 5
     assert not vault.connect().breaker.refused_logins()
 
 

@@ -145,7 +145,7 @@ def test_a_missing_user_is_replicated_and_nothing_else_is(tmp_path: Path) -> Non
     before = dict(world.consoles.cluster.users[HSMS[0]])
     del world.consoles.cluster.users[HSMS[2]]["crypto_user"]
     ran = hsmctl(world, *words, folder=tmp_path)
-    assert (ran.code, "with its current password" in ran.err) == (ExitCode.OK, True)
+    assert (ran.code, "set its current password" in ran.err) == (ExitCode.OK, True)
     assert (held(world, "crypto_user"), world.consoles.cluster.users[HSMS[0]]) == (list(HSMS), before)
 
 

@@ -142,7 +142,7 @@ def test_the_repair_of_a_missing_user_promises_no_new_password_if_its_place_is_e
     add_alice(vault, ALICE, HSMS[:1])
     vault.context.passwords["alice"] = vault.source("alice")
     plan = accounts(vault).plan_repair(cluster(vault), ACCESS, "alice")
-    assert plan.steps[0].says == "create alice on the HSMs that lack it, with its current password"
+    assert plan.steps[0].says == "create alice on the HSMs that lack it, and set its current password there"
 
 
 def test_a_rotation_does_not_say_that_it_sets_the_stored_password(vault):

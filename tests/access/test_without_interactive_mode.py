@@ -46,16 +46,20 @@ def typed(world, folder, line):
     return lines
 
 
-def test_no_password_is_saved_for_a_user_that_cannot_be_created(world, tmp_path):
-    lines = typed(world, tmp_path, f"user create bob --role admin --sink file:{tmp_path}/bob")
-    assert lines == [LOGIN, "user create --username bob --role admin"]
-    assert not (tmp_path / "bob").exists()
+def test_a_user_is_created_with_single_commands(world, tmp_path):
+    assert hsmctl(world, "user", "create", "bob", "--role", "admin", folder=tmp_path).code == ExitCode.OK
+
+
+def test_without_a_terminal_the_commands_are_printed_with_the_place_of_the_password(world, tmp_path):
+    world.consoles.cluster.has_terminal = False
+    ran = hsmctl(world, "user", "create", "bob", "--role", "admin", "--sink", f"file:{tmp_path}/bob", folder=tmp_path)
+    assert ran.code == ExitCode.CONFLICT
+    assert f"`user create --username bob --role admin`; give bob the password in file {tmp_path}/bob" in ran.err
 
 
 @pytest.mark.parametrize(
     ("line", "command"),
     [
-        ("user change-password alice", f"user change-password {ALICE}"),
         ("user mfa enrol alice --key {key}", f"user change-mfa token-sign {ALICE} --token TOKEN_FILE"),
         (
             "quorum register admin --key {key}",
@@ -63,7 +67,7 @@ def test_no_password_is_saved_for_a_user_that_cannot_be_created(world, tmp_path)
         ),
     ],
 )
-def test_passwords_and_keys_of_users_are_typed(world, tmp_path, line, command):
+def test_keys_of_users_are_typed(world, tmp_path, line, command):
     assert typed(world, tmp_path, line.format(key=write_key(tmp_path / "key.pem")))[-1] == command
 
 

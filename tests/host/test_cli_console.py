@@ -108,6 +108,20 @@ def test_a_user_is_made_at_the_prompts(console: CliConsole, host: Host) -> None:
     assert host.attempts == 1
 
 
+def test_a_single_command_is_given_the_new_password_at_its_prompts(host: Host) -> None:
+    with (
+        cli_trial(CliMode.SINGLE),
+        host.consoles().open(host.name, CLUSTER) as console,
+        console.login(ADMIN, Role.ADMIN) as session,
+    ):
+        session.create_user("alice", Role.CRYPTO_USER, Secret("it's $A *"))
+    assert "alice:it's $A *" in host.state.read_text()
+    assert json.loads((host.folder / "single").read_text()) == {
+        "words": ["user", "create", "--username", "alice", "--role", "crypto-user"],
+        "pin": f"admin:{PASSWORD}",
+    }
+
+
 def test_a_label_with_spaces_is_one_word(console: CliConsole, host: Host) -> None:
     with console.login(ADMIN, Role.ADMIN) as session:
         keys, _ = session.keys({"label": "my key (prod)", "class": "secret-key"})

@@ -12,14 +12,15 @@ from types import SimpleNamespace
 import pytest
 from support.world import FakeClock, World
 
-from hsmctl.base.errors import Conflict, Denied, DeviceError, HsmctlError, PinRefused, Unreachable, UsageError
+from hsmctl.base.errors import Conflict, Denied, DeviceError, HsmctlError, PinRefused, TimedOut, Unreachable, UsageError
 from hsmctl.base.secret import Secret
 from hsmctl.base.settings.entries import ClientEntry, CliMode
 from hsmctl.cluster.approvals import ApprovalRequest, Approvals
 from hsmctl.host.approval import SigningKey
 from hsmctl.host.client_host import CommandResult
+from hsmctl.host.io.cli_answers import UnknownFormat
 from hsmctl.host.io.cli_console import CliConsoles
-from hsmctl.host.io.cli_single import LAUNCHER
+from hsmctl.host.io.cli_single import LAUNCHER, TERMINAL_LAUNCHER
 from hsmctl.host.io.cli_trial import cli_trial
 from hsmctl.host.rules.cli_session_commands import NoSession
 from hsmctl.host.rules.user import Role
@@ -61,6 +62,10 @@ class Host:
         self.password = PASSWORD
         self.refusal = "Incorrect authentication credentials."
         self.hsm_count = 2
+        self.model = "LS2"
+        self.question = "Enter password:"
+        self.single_output = [envelope("Failed to read from the terminal", 1) + "> "]
+        """What a single command in a terminal prints after its login, and after each answer."""
         self.failure = lambda words: None
         """Returns what a command prints instead of its answer."""
         self.starts = 0
@@ -116,9 +121,12 @@ class Host:
         user = {"locked": "false", "cluster-coverage": "full"}
         users = [{"username": "admin", "role": "admin", **user}, {"username": "alice", "role": "crypto-user", **user}]
         keys = [{"key-reference": "0x01", "attributes": {"label": PASSWORD}}]
-        return envelope({"users": users, "hsms": [{}] * self.hsm_count, "matched_keys": keys})
+        return envelope({"users": users, "hsms": [{"model": self.model}] * self.hsm_count, "matched_keys": keys})
 
-    def open_terminal(self, _command, _deadline):
+    def open_terminal(self, command, _deadline):
+        if TERMINAL_LAUNCHER[2] in command:
+            output = iter(["> ", "Login password:", *self.single_output])
+            return SimpleNamespace(send=len, receive=lambda _: next(output, END).encode(), close=list)
         self.starts += 1
         return Terminal(self)
 
@@ -136,7 +144,7 @@ class Terminal:
         line = data.decode().strip()
         self._host.typed.append(line)
         if line.startswith(("login", "user create")):
-            self._output.append("Enter password:")
+            self._output.append(self._host.question)
         elif self._host.answers_at_prompt:
             self._output.append(self._host.answer(shlex.split(line)) + PROMPT)
 
@@ -144,7 +152,7 @@ class Terminal:
         clock = self._host.clock
         if clock.monotonic() >= deadline or not self._output or self._ready_at > deadline:
             clock.sleep(max(0, deadline - clock.monotonic()))
-            raise Unreachable("no answer from cloudhsm-cli", "timed out")
+            raise TimedOut("no answer from cloudhsm-cli", "timed out")
         clock.sleep(max(0, self._ready_at - clock.monotonic()))
         return self._output.pop(0).replace(PASSWORD, "label").encode()
 
@@ -371,6 +379,75 @@ def test_a_closed_session_starts_nothing(broken):
         pass
     with pytest.raises(Unreachable, match="closed"):
         session.keys()
+
+
+@pytest.mark.parametrize(
+    ("printed", "error"),
+    [
+        ([], NoSession),
+        (["Enter password:", envelope("Failed to read from the terminal", 1) + "> "], NoSession),
+        (["Enter password:"], Unreachable),
+        (["Enter password:", envelope("The user is logged in", 1) + "> "], DeviceError),
+        ([envelope("Login failed: Communication with the device was lost", 1) + "> "], Unreachable),
+        ([envelope("Quorum approval is required", 1) + "> "], Denied),
+        ([envelope("Incorrect authentication credentials", 1) + "> "], PinRefused),
+    ],
+)
+def test_commands_are_printed_only_if_a_single_command_cannot_ask(broken, printed, error):
+    broken.single_output = printed
+    with broken.console() as console, pytest.raises(error), console.login(ADMIN, Role.ADMIN) as session:
+        session.create_user("bob", Role.CRYPTO_USER, Secret("a new password"))
+
+
+@pytest.mark.parametrize(
+    ("model", "failures", "tests"),
+    [
+        ("LS2", {}, ["mtls"]),
+        ("LS2", {"mtls": "error: unrecognized subcommand 'mtls'"}, ["mtls", "list"]),
+        ("NITROX-III", {}, ["list"]),
+    ],
+)
+def test_an_admin_who_may_not_list_keys_logs_in(broken, model, failures, tests):
+    broken.model = model
+    no_keys = envelope("A crypto user must be logged in", 1)
+    broken.failure = lambda words: no_keys if words[0] == "key" else failures.get(words[1])
+    with broken.console() as console, console.login(ADMIN, Role.ADMIN):
+        assert [words[1] for words, variables in broken.commands if variables] == tests
+
+
+@pytest.mark.parametrize("mode", [CliMode.INTERACTIVE, CliMode.SINGLE])
+@pytest.mark.parametrize(
+    ("message", "error", "offers_reset"),
+    [
+        ("Login failed: Underlying connection to provider was lost", Unreachable, False),
+        ("Communication with the device was lost", Unreachable, False),
+        ("The HSM could not queue the request", Unreachable, False),
+        ("Login failed: Response Code: 187", Unreachable, False),
+        ("Incorrect authentication credentials; Tls disconnected", PinRefused, False),
+        ("Login failed: E4711", PinRefused, True),
+    ],
+)
+def test_a_failed_login_is_judged_by_its_message(host, mode, message, error, offers_reset):
+    host.failure = lambda words: envelope(message, 1) if words[0] in ("key", PASSWORD) else None
+    with (
+        host.console(mode) as console,
+        pytest.raises(error, match=message) as caught,
+        console.login(ALICE, Role.CRYPTO_USER),
+    ):
+        pass
+    assert ("login reset" in caught.value.hint) is offers_reset
+
+
+def test_a_password_may_be_part_of_the_prompt(host):
+    with host.console() as console, console.login(Login("alice", Secret("cloudhsm")), Role.CRYPTO_USER):
+        assert host.refused == []
+
+
+def test_a_question_in_other_words_is_reported_and_gets_no_answer(host):
+    host.question = "PIN: "
+    with host.console() as console, pytest.raises(UnknownFormat, match="PIN:"), console.login(ALICE, Role.CRYPTO_USER):
+        pass
+    assert host.typed[-1].startswith("login")
 
 
 def test_setting_a_password_names_the_commands_to_type(broken):

@@ -48,9 +48,6 @@ class FakeActivation:
         self.passwords["admin"] = password.reveal()
         self.plane.held[CLUSTER] = replace(self.plane.held[CLUSTER], state=ClusterState.ACTIVE)
 
-    def obstacles(self, cluster: Cluster, admin: str, second_admin: str) -> tuple[()]:
-        return ()
-
     def is_activated(self, cluster: Cluster) -> bool:
         return bool(self.passwords)
 

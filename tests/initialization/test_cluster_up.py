@@ -60,7 +60,7 @@ def test_a_login_refused_before_the_user_existed_does_not_block_it(region: Empty
         with pytest.raises(PinRefused), breaker.gate(replica, Login(user=user, password=Secret("early")), 1e12):
             raise PinRefused("login", "refused")
     assert again.run(*UP).code == 0
-    assert [each.user for each in breaker.refused_logins()] == ["somebody"]
+    assert [each.user for each in breaker.refused_logins() if not each.is_outdated] == ["somebody"]
 
 
 def test_passwords_are_saved_before_buying_and_the_client_is_ready_before_initializing(region: EmptyRegion) -> None:

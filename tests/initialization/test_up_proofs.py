@@ -102,23 +102,22 @@ def test_nothing_is_bought_unless_the_cli_starts_even_with_a_waiver(region: Regi
     assert (region.states(), region.stored.secrets) == ([], {})
 
 
-def test_activation_without_an_interactive_mode_stops_and_goes_on_after_it_was_typed(region: Region) -> None:
+def test_activation_without_a_terminal_stops_and_goes_on_after_it_was_typed(region: Region) -> None:
     region.plane.hsms.has_interactive_mode = False
+    region.plane.hsms.has_terminal = False
     stopped = region.run(*UP)
     assert "activation will stop" in stopped.out + stopped.err
     assert "type `cluster activate`; give admin the password in" in stopped.err
-    region.plane.hsms.has_interactive_mode = True
+    region.plane.hsms.has_terminal = True
     assert region.run(*UP).code == 0
 
 
-def test_cluster_activate_saves_no_password_without_an_interactive_mode(region: Region) -> None:
+def test_cluster_activate_works_without_an_interactive_mode(region: Region) -> None:
     name = region.by_hand()
     assert region.run("cluster", "init", name, "--confirm", name[-6:], *WAIVED).code == 0
     region.plane.hsms.has_interactive_mode = False
     sinks = ("--sink", f"file:{region.folder}/admin", "--second-sink", f"file:{region.folder}/admin2")
-    refused = region.run("cluster", "activate", name, *sinks, "--confirm", name[-6:])
-    assert "`cluster activate`, then `login --username admin --role admin`, then `user create" in refused.err
-    assert not (region.folder / "admin").exists()
+    assert region.run("cluster", "activate", name, *sinks, "--confirm", name[-6:]).code == 0
 
 
 def test_a_crypto_user_without_a_password_is_not_advised_again(region: Region) -> None:

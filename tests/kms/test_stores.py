@@ -108,7 +108,8 @@ def test_without_a_client_host_the_user_is_unknown_and_its_password_can_be_typed
     assert world.tried == [KNOWN_PASSWORD]
 
 
-def test_without_an_interactive_mode_the_user_is_created_by_hand(world):
+def test_without_a_terminal_the_user_is_created_by_hand(world):
+    world.consoles.cluster.has_terminal = False
     world.consoles.cluster.has_interactive_mode = False
     refusal = world.run("kms store create orders", 5).err
     assert "`user create --username kmsuser --role crypto-user`; then add --ask-password" in refusal
@@ -125,6 +126,7 @@ def test_without_an_interactive_mode_an_approved_user_is_created_by_hand(world):
 
 
 def test_no_commands_are_printed_for_kmsuser_while_an_hsm_is_not_connected(world):
+    world.consoles.cluster.values["user"] = 2
     world.consoles.cluster.has_interactive_mode = False
     world.consoles.cluster.connected = {world.cluster.hsms[0].hsm_id}
     refusal = world.run("kms store create orders", 5).err

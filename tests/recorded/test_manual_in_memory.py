@@ -157,6 +157,7 @@ def test_say_how_hosts_are_reached(reader):
 @compares_output("client-hosts", "Without the interactive mode")
 def test_work_without_the_interactive_mode(reader):
     reader.world.consoles.cluster.has_interactive_mode = False
+    reader.world.consoles.cluster.has_terminal = False
     reader.follow()
 
 

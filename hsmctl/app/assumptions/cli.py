@@ -22,7 +22,7 @@ from hsmctl.app.assumptions.result import Tested, holds, not_tested, wrong
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.documents import json_document
-from hsmctl.base.errors import HsmctlError, Interrupted, PinRefused
+from hsmctl.base.errors import HsmctlError, Interrupted, PinRefused, UsageError
 from hsmctl.base.findings import FindingLevel
 from hsmctl.base.secret import is_stored
 from hsmctl.base.settings.entries import CliMode
@@ -146,7 +146,7 @@ class CliAssumptions:
         self._mode = CliMode.SINGLE if self._configured_mode is CliMode.SINGLE else working_mode
         if working_mode is CliMode.INTERACTIVE:
             return holds("the interactive mode comes up")
-        says = "the interactive mode does not come up, so approvals, MFA and new passwords must be typed by hand"
+        says = "the interactive mode does not come up, so approvals and MFA must be typed by hand"
         if self._configured_mode is CliMode.SINGLE:
             return Tested(FindingLevel.WARN, says, BUG_REPORT)
         return wrong(says)
@@ -236,7 +236,7 @@ class CliAssumptions:
         """Test that `key list` is readable and complete, and keep the listing for later tests.
 
         Each crypto user sees only its own and shared keys, so the listing logs in as several users, named in
-        `listed_by`. `missed_keys` counts the keys that cloudhsm-cli announced but did not return, which is a warning.
+        `listed_by`. `missed_keys` counts the keys that cloudhsm-cli announced but did not return.
         Users that were not logged in as (`scope.complete` is false) are only mentioned.
         """
         if self._mode is None:
@@ -251,6 +251,8 @@ class CliAssumptions:
         self.has_login_failed = self._connection.context_of(self._cluster).user.lower() in listing.errors
         if surprises := transcript.surprises([_KEY_LIST]):
             return wrong("; ".join(surprises))
+        if any(isinstance(error, UsageError) and "starting-token" in error.why for error in listing.errors.values()):
+            return wrong("key list does not continue with --starting-token")
         if not listing.listed_by:
             return self._explain_empty(listing)
         keys = listing.keys
@@ -258,6 +260,10 @@ class CliAssumptions:
             return not_tested("no keys are visible to the crypto users")
         if listing.missed_keys:
             says = f"key list returned {len(keys):,} of {len(keys) + listing.missed_keys:,} keys"
+            with cli_trial(self._mode, transcript):
+                second_listing = self._connection.use(KeyListings).list(self._cluster, self._host)
+            if second_listing.missed_keys and len(second_listing.keys) == len(keys):
+                return wrong(f"{says} twice, so its pages work differently")
             return Tested(FindingLevel.WARN, says, "try again; if no keys are being created or deleted: " + BUG_REPORT)
         self.listing = listing
         scope = listing.scope

@@ -10,10 +10,11 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import closing
 from typing import Protocol
 
 from hsmctl.base.clock import Clock
-from hsmctl.base.errors import Conflict, Denied, HsmctlError, Unreachable
+from hsmctl.base.errors import Conflict, Denied, HsmctlError, Unreachable, UsageError
 from hsmctl.base.progress import waiting_on
 from hsmctl.base.settings.entries import CliMode
 from hsmctl.base.time_limit import LONG_SILENCE_SECONDS, answer_timeout
@@ -22,10 +23,10 @@ from hsmctl.host.io import cli_answers as read
 from hsmctl.host.io.cli_answers import CliAnswer, CliListener
 from hsmctl.host.io.cli_modes import ModeChoice
 from hsmctl.host.io.cli_prompt import PASSWORD, CliDialog, Reply, check_line
-from hsmctl.host.io.cli_single import SingleCommands
+from hsmctl.host.io.cli_single import SingleCommands, login_test_line
 from hsmctl.host.io.terminal import Terminal
 from hsmctl.host.rules.cli_messages import find_known_messages
-from hsmctl.host.rules.cli_session_commands import login_line, needs_session, no_session
+from hsmctl.host.rules.cli_session_commands import NoSession, login_line, needs_session, no_session
 from hsmctl.host.rules.user import HsmInfo, Role
 from hsmctl.token.login import Login
 
@@ -54,6 +55,10 @@ class CliProgram(Protocol):
 
     def start_interactive(self) -> Terminal:
         """Start the interactive mode in a terminal."""
+        ...
+
+    def start_single(self) -> Terminal:
+        """Start the shell script `TERMINAL_LAUNCHER` in a terminal."""
         ...
 
     def run_single(self, stdin: bytes, deadline: float) -> CommandResult:
@@ -122,11 +127,12 @@ class CliChannel:
             replies: The replies to the command's questions, keyed by a part of the question's text.
         """
         check_line(line)
-        # These are the commands that set a password, or that create or use an MFA or quorum token.
         if needs_session(line):
             self.require_session([line])
         with waiting_on(f"cloudhsm-cli on {self._program.client} ({read.command_name(line)})"):
             self.start()
+            if replies and not self.has_session():
+                return self._set_password(line, replies[PASSWORD])
             if self._dialog:
                 return self._dialog.ask(line, replies)
             if self._choice.mode is CliMode.AUTO:
@@ -155,7 +161,8 @@ class CliChannel:
             if self._dialog:
                 self._dialog.ask(login_line(login.user, role, cluster_id), {PASSWORD: login.password})
             else:
-                self._single.log_in(login, role, cluster_id, self._deadline())
+                hsms = (self.connected_hsms or self.hsms()) if role is Role.ADMIN else ()
+                self._single.log_in(login, role, cluster_id, self._deadline(), login_test_line(role, hsms))
 
     def has_session(self) -> bool:
         """Try to open an interactive session with the current logins, and return whether that worked.
@@ -184,12 +191,26 @@ class CliChannel:
         `skipped_lines`, where `CliSession` has noted commands such as the one that creates a quorum token, then
         `lines`.
         """
-        if self.has_session():
-            return
+        if not self.has_session():
+            raise self._no_session(lines)
+
+    def _set_password(self, line: str, password: Reply) -> CliAnswer:
+        """Run a single command that asks for a new password; raise NoSession if it cannot ask."""
+        try:
+            terminal = self._program.start_single()
+        except UsageError as error:  # the host has no terminals
+            raise self._no_session([line]) from error
+        with closing(terminal):
+            answer = self._single.set_password(line, password, self._open_dialog(terminal))
+        if answer is None:
+            raise self._no_session([line])
+        return answer
+
+    def _no_session(self, lines: Sequence[str]) -> NoSession:
         logins = [login_line(login.user, role, cluster) for cluster, (login, role) in self._single.logins.items()]
         typed_lines = [*logins, *self.skipped_lines, *lines]
         program = self._program
-        raise no_session(
+        return no_session(
             program.client, program.cluster_option, typed_lines, is_setting=self._choice.is_single_by_setting
         )
 

@@ -50,7 +50,7 @@ from hsmctl.host.io.cli_channel import CliChannel
 from hsmctl.host.io.cli_modes import ModeChoice
 from hsmctl.host.io.cli_prompt import PASSWORD
 from hsmctl.host.io.cli_session import CliSession
-from hsmctl.host.io.cli_single import LAUNCHER
+from hsmctl.host.io.cli_single import LAUNCHER, TERMINAL_LAUNCHER
 from hsmctl.host.io.cli_trial import current_trial
 from hsmctl.host.io.cli_version import parse_version, read_version
 from hsmctl.host.io.context_clients import ConnectedClient, ContextClients, TerminalHost
@@ -154,6 +154,10 @@ class _HostProgram:
     def start_interactive(self) -> Terminal:
         """Start the interactive mode in a terminal."""
         return self.start("interactive", *self.cluster_option)
+
+    def start_single(self) -> Terminal:
+        """Start the shell script `TERMINAL_LAUNCHER` in a terminal."""
+        return self.host.open_terminal((*self._env, *TERMINAL_LAUNCHER, self.cli), time.monotonic() + answer_timeout())
 
     def start(self, *arguments: str) -> Terminal:
         """Start the program in a terminal."""
@@ -437,7 +441,7 @@ class CliConsole:
             try:
                 session.log_in(login, role, factor, joined_cluster)
                 if everywhere:
-                    session.check_logged_in()
+                    session.check_logged_in(role)
             except HsmctlError as error:
                 if isinstance(error, Unreachable | UsageError) and not WRONG_PASSWORD.search(error.why):
                     raise

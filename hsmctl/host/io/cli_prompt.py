@@ -13,7 +13,7 @@ from contextlib import suppress
 
 from hsmctl.base.clock import Clock
 from hsmctl.base.command import SAME_CLUSTER, Command
-from hsmctl.base.errors import Conflict, Denied, HsmctlError, Unreachable
+from hsmctl.base.errors import Conflict, Denied, HsmctlError, TimedOut, Unreachable
 from hsmctl.base.secret import Secret
 from hsmctl.base.settings.entries import CliMode
 from hsmctl.base.settings.hints import FILE, NAME, set_client
@@ -23,6 +23,7 @@ from hsmctl.host.io.cli_answers import (
     CliAnswer,
     CliExchange,
     CliListener,
+    UnknownFormat,
     answer,
     command_name,
     envelopes,
@@ -44,6 +45,8 @@ PUBLIC_KEY = "public key PEM file path"
 _PROMPT = re.compile(r"[^\"'{}]{0,200}>[ ]?")
 """`aws-cloudhsm > `. Users report that it names user and cluster if there are several, so only the end is fixed."""
 _QUESTION = re.compile(r"([^\"{}]{0,200}(?:password|file path)[^\"{}]{0,200}):[ ]?", re.IGNORECASE)
+_ANY_QUESTION = re.compile(r"[^\"{}]{1,200}[:?][ ]?")
+_QUESTION_SECONDS = 10.0
 _MISSING = re.compile(r": (?:not found|No such file or directory)\s*\Z")
 """The messages of a shell if there is no such program."""
 _FORBIDDEN = re.compile(r": Permission denied\s*\Z")
@@ -78,6 +81,8 @@ class CliDialog:
         self._clock = clock
         self._seconds = seconds
         self._listener = listener
+        self.secrets_sent = 0
+        self._is_at_prompt = True
         self._read(_START, self._deadline())
 
     def ask(self, line: str, replies: Mapping[str, Reply] | None = None) -> CliAnswer:
@@ -92,6 +97,7 @@ class CliDialog:
         check_line(line)
         command = command_name(line)
         deadline = self._deadline()
+        self._is_at_prompt = False
         self._terminal.send(line.encode() + b"\n")
         printed = self._read(command, deadline)
         questions_asked = 0
@@ -103,6 +109,7 @@ class CliDialog:
                 )
             printed = self._reply(command, question, replies or {}, deadline)
         if _ends_with_prompt(printed):
+            self._is_at_prompt = True
             printed = printed.removesuffix(_last_line(printed))
         with suppress(HsmctlError):  # a name in the answer may contain the password, so only errors are masked
             return answer(command, printed)
@@ -111,18 +118,20 @@ class CliDialog:
 
     def close(self) -> None:
         """End the session, and with it the tokens that were created in it."""
-        self._terminal.send(b"quit\n")
+        if self._is_at_prompt:  # a question that still waits would take this for the password
+            self._terminal.send(b"quit\n")
         self._terminal.close()
 
     def _reply(self, command: str, question: str, replies: Mapping[str, Reply], deadline: float) -> str:
         """Answer a question and return the next output."""
         reply = next((reply for part, reply in replies.items() if part.casefold() in question.casefold()), None)
         if reply is None:
-            raise Unreachable(command, f"unknown question: {question}", "update hsmctl")
+            raise UnknownFormat(command, f"unknown question: {question}")
         text = reply.reveal() if isinstance(reply, Secret) else reply()
         self._terminal.send(text.encode() + b"\n")
         if not isinstance(reply, Secret):
             return self._read(command, deadline)
+        self.secrets_sent += 1
         printed = self._read(command, deadline, reply)
         if text.strip() in map(str.strip, printed.splitlines()):  # the prompt or an answer may merely contain it
             raise Denied(
@@ -149,7 +158,7 @@ class CliDialog:
 
         Raises an error that explains the cause if the program ends first.
         """
-        while chunk := self._terminal.receive(deadline):
+        while chunk := self._receive(printed, command, deadline):
             printed += chunk
             if len(printed) > _MAX_OUTPUT_BYTES:
                 why = f"it printed more than {_MAX_OUTPUT_BYTES // 1024**2} MB without a result"
@@ -175,6 +184,17 @@ class CliDialog:
             "the connection closed before the result arrived",
             "the command may have run; check before you repeat it",
         )
+
+    def _receive(self, printed: bytearray, command: str, deadline: float) -> bytes:
+        """Receive more output. Raise UnknownFormat if the program seems to wait at a question in other words."""
+        line = _last_line(_last_lines(printed))
+        patience_ends = self._clock.monotonic() + _QUESTION_SECONDS
+        if not _ANY_QUESTION.fullmatch(line) or LOG_START.search(line) or deadline <= patience_ends:
+            return self._terminal.receive(deadline)
+        try:
+            return self._terminal.receive(patience_ends)
+        except TimedOut as error:
+            raise UnknownFormat(command, f"unknown question: {printable(line.strip())}") from error
 
     def _deadline(self) -> float:
         return self._clock.monotonic() + self._seconds

@@ -21,7 +21,7 @@ from typing import Any
 
 from hsmctl.base.clock import SystemClock
 from hsmctl.base.command import SAME_CLUSTER, Command
-from hsmctl.base.errors import Conflict, Denied, DeviceError, HsmctlError, TimedOut, Unreachable, UsageError
+from hsmctl.base.errors import Conflict, DeviceError, HsmctlError, TimedOut, Unreachable, UsageError
 from hsmctl.base.progress import report_if_slow, track_listing
 from hsmctl.base.secret import Secret
 from hsmctl.host.approval import Approval, SigningKey
@@ -29,9 +29,17 @@ from hsmctl.host.io import cli_answers as read
 from hsmctl.host.io.cli_answers import CliAnswer
 from hsmctl.host.io.cli_channel import CliChannel
 from hsmctl.host.io.cli_prompt import PASSWORD, PUBLIC_KEY, SIGNED_TOKEN, Reply
+from hsmctl.host.io.cli_single import login_test_line
 from hsmctl.host.io.host_files import HostFiles
 from hsmctl.host.rules.cli_messages import ALREADY_IN_HSM, find_known_messages
-from hsmctl.host.rules.cli_session_commands import attribute_line, key_option, login_line, sharing_line, token_line
+from hsmctl.host.rules.cli_session_commands import (
+    PartlyRefused,
+    attribute_line,
+    key_option,
+    login_line,
+    sharing_line,
+    token_line,
+)
 from hsmctl.host.rules.cli_word import cli_word
 from hsmctl.host.rules.mtls import MtlsEnforcement
 from hsmctl.host.rules.quorum import OFF, QuorumToken, QuorumTopic, token_digest
@@ -85,21 +93,23 @@ class CliSession:
         replies: dict[str, Reply] = {PASSWORD: login.password, SIGNED_TOKEN: lambda: self._sign_file(token, factor)}
         self._channel.ask(login_line(login.user, role, cluster_id, mfa_file=token), replies)
 
-    def check_logged_in(self) -> None:
-        """Check that every HSM has accepted the login; a login can succeed although one of them has refused it.
+    def check_logged_in(self, role: Role) -> bool:
+        """Raise PartlyRefused if one of the HSMs has refused the login, which can succeed all the same.
 
-        A short `key list` shows that: it fails with "must be logged in", and Denied is raised. Any other error says
-        nothing about the login, and is ignored.
+        A command then fails with "must be logged in". Returns false if it fails otherwise, which proves nothing.
         """
-        if not self._channel.is_interactive:  # the login of single commands is tested with `key list`
-            return
+        if not self._channel.is_interactive:  # such a command has tested the login
+            return True
+        line = login_test_line(role, self.known_hsms()) if role is Role.ADMIN else "key list --max-items 1"
         try:
-            self._channel.ask("key list --max-items 1")
+            self._channel.ask(line)
         except HsmctlError as error:
-            if "must be logged in" in error.why:
-                raise Denied(
-                    "login", "the password differs on at least one HSM", Command("user list", cluster=SAME_CLUSTER)
-                ) from error
+            is_about_role = role is Role.ADMIN and "crypto user" in error.why
+            if is_about_role or "must be logged in" not in error.why:
+                return False
+            why = "the password differs on at least one HSM"
+            raise PartlyRefused("login", why, Command("user list", cluster=SAME_CLUSTER)) from error
+        return True
 
     def create_user(self, name: str, role: Role, password: Secret, approval: Approval | None = None) -> None:
         """Create the user on every connected HSM that lacks it."""

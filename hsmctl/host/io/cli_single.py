@@ -9,17 +9,18 @@ from __future__ import annotations
 
 import re
 import shlex
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 
 from hsmctl.base.clock import Clock
 from hsmctl.base.errors import Conflict, Denied, DeviceError, HsmctlError, Unreachable, UsageError
+from hsmctl.base.secret import Secret
 from hsmctl.base.settings.entries import CliMode
 from hsmctl.host.client_host import CommandResult
 from hsmctl.host.io.cli_answers import CliAnswer, CliExchange, CliListener, answer, command_name, without_password
-from hsmctl.host.io.cli_prompt import check_program_ran
-from hsmctl.host.rules.cli_messages import WRONG_PASSWORD, is_outage
-from hsmctl.host.rules.user import Role
+from hsmctl.host.io.cli_prompt import PASSWORD, CliDialog, Reply, check_program_ran
+from hsmctl.host.rules.cli_messages import WRONG_PASSWORD, find_known_messages, is_outage
+from hsmctl.host.rules.user import HsmInfo, Role
 from hsmctl.token.login import Login
 from hsmctl.token.rules.key_availability import KeyUnavailable
 
@@ -32,14 +33,37 @@ LAUNCHER = ("sh", "-c", _SCRIPT, "sh")
 """The command prefix that starts cloudhsm-cli with variables and arguments from standard input. The input has one line
 for each variable, an empty line, and one line for each argument."""
 
-_LOGIN_TEST = "key list --filter attr.label=hsmctl-login-test"
-"""The command that tests a login: admins and crypto users may run it, and it should match no key."""
+_TERMINAL_SCRIPT = (
+    "set +xv -f; unset CLOUDHSM_ROLE CLOUDHSM_PIN; printf '> '; IFS= read -r words; "
+    "printf 'Login password:'; IFS= read -r login || exit; echo; "
+    '[ "$login" = - ] || export CLOUDHSM_ROLE="${login%% *}" CLOUDHSM_PIN="${login#* }"; '
+    "\"$@\" $words; echo; printf '> '; read -r words"
+)
+TERMINAL_LAUNCHER = ("sh", "-c", _TERMINAL_SCRIPT, "sh")
+"""Runs one command in a terminal, where it can ask for a new password. It shows a prompt and asks for the login as the
+interactive mode would, so that a `CliDialog` can drive it."""
+_ABOUT_TERMINAL = re.compile(r"terminal|\btty\b|cursor|no such device", re.IGNORECASE)
+
+_KEY_SEARCH = "key list --filter attr.label=hsmctl-login-test"
+_ENFORCEMENT = "cluster mtls get-enforcement"
+_ONLY_CRYPTO_USERS = "crypto user must be logged in"
 _NO_MATCH = "Key selection criteria matched"
 REFUSED_LOGIN = re.compile(
     rf"login failed|failed to log ?in|you must be logged in|{WRONG_PASSWORD.pattern}", re.IGNORECASE
 )
 """Matches the likely messages of a command whose login has failed."""
 _DESTINATION_OPTION = "--destination-cluster-id"
+
+
+def login_test_line(role: Role, hsms: Sequence[HsmInfo]) -> str:
+    """Return a command that needs a login, and returns no key.
+
+    AWS's guide contradicts itself on whether admins may list keys. They may read the mTLS policy, but hsm1.medium,
+    whose model is NITROX, has none.
+    """
+    if role is Role.ADMIN and not any("NITROX" in hsm.model.upper() for hsm in hsms):
+        return _ENFORCEMENT
+    return _KEY_SEARCH
 
 
 class SingleCommands:
@@ -72,8 +96,8 @@ class SingleCommands:
         self.refusal: Denied | None = None
         """Set if an accepted PIN was refused later, because the password has changed. No command is run after that."""
 
-    def log_in(self, login: Login, role: Role, cluster_id: str, deadline: float) -> None:
-        """Test a password with a command that only reads, and keep it for the later commands.
+    def log_in(self, login: Login, role: Role, cluster_id: str, deadline: float, line: str) -> None:
+        """Test a password with `line`, a command that only reads, and keep it for the later commands.
 
         `cluster_id` names the destination of a replication; it is empty for the own cluster.
 
@@ -87,13 +111,18 @@ class SingleCommands:
         try:
             # A refusal by the SDK's key availability check, or a filter without a match, shows that the login worked.
             with suppress(KeyUnavailable):  # this check comes after the login
-                self._ask(_LOGIN_TEST, cluster_option, {"": (login, role)}, deadline)
+                self._ask(line, cluster_option, {"": (login, role)}, deadline)
         except Conflict as error:
             if _NO_MATCH not in error.why:
                 raise
-        except DeviceError:
-            self._check_connects(cluster_option, deadline)
-            raise
+        except UsageError:  # an old release rejects the command before it logs in
+            if line == _KEY_SEARCH:
+                raise
+            self.log_in(login, role, cluster_id, deadline, _KEY_SEARCH)
+        except DeviceError as error:
+            if role is not Role.ADMIN or _ONLY_CRYPTO_USERS not in error.why:
+                self._check_connects(cluster_option, deadline)
+                raise
         self.logins[cluster_id] = (login, role)
 
     def ask(self, line: str, deadline: float) -> CliAnswer:
@@ -119,6 +148,33 @@ class SingleCommands:
         except _RefusedLogin as refusal:
             self.refusal = refusal
             raise
+
+    def set_password(self, line: str, password: Reply, dialog: CliDialog) -> CliAnswer | None:
+        """Run a command that asks for a new password, in a dialog with `TERMINAL_LAUNCHER`; raises as `ask` does.
+
+        Returns None if the command could not ask for the password, and so has changed nothing.
+        """
+        if self.refusal:
+            raise self.refusal
+        credentials = "-"
+        if self.logins:
+            login, role = self.logins[""]
+            credentials = f"{role} {login.user}:{login.password.reveal()}"
+        try:
+            words = " ".join((line, *self._cluster_option))
+            return dialog.ask(words, {"Login password": Secret(credentials), PASSWORD: password})
+        except HsmctlError as error:
+            why = without_password(error.why, *(login.password for login, _ in self.logins.values()))
+            if self.logins and REFUSED_LOGIN.search(why) and not is_outage(why):
+                self.refusal = _RefusedLogin(error.what, why, error.hint)
+                raise self.refusal from None
+            has_other_cause = is_outage(why) or find_known_messages(why)
+            has_got_password = dialog.secrets_sent > 1 and not (
+                isinstance(error, DeviceError) and _ABOUT_TERMINAL.search(why)
+            )
+            if has_other_cause or has_got_password:
+                raise type(error)(error.what, why, error.hint) from None
+        return None
 
     def ask_without_login(self, line: str, deadline: float) -> CliAnswer:
         """Run a command that needs no login; raises as `ask` does."""

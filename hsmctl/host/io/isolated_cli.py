@@ -26,7 +26,7 @@ from hsmctl.host.io.cli_answers import CliExchange, CliListener
 from hsmctl.host.io.cli_channel import CliChannel
 from hsmctl.host.io.cli_modes import ModeChoice
 from hsmctl.host.io.cli_session import CliSession
-from hsmctl.host.io.cli_single import LAUNCHER
+from hsmctl.host.io.cli_single import LAUNCHER, TERMINAL_LAUNCHER
 from hsmctl.host.io.context_clients import ConnectedClient, TerminalHost
 from hsmctl.host.io.terminal import Terminal
 from hsmctl.host.rules.client_check import CLI, CLI_FOLDER
@@ -180,6 +180,10 @@ class _IsolatedProgram:
         """Start the interactive mode in a terminal."""
         terminal = self.host.open_terminal((*self.isolation, self.cli, "interactive"), self.deadline)
         return _TimedTerminal(terminal, lambda: self.deadline)
+
+    def start_single(self) -> Terminal:
+        """Start the shell script `TERMINAL_LAUNCHER` in a terminal."""
+        return self.host.open_terminal((*self.isolation, *TERMINAL_LAUNCHER, self.cli), self.deadline)
 
     def run_single(self, stdin: bytes, deadline: float) -> CommandResult:
         """Run one command. The launcher comes last, because sudo removes variables."""

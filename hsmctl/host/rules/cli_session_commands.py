@@ -1,8 +1,7 @@
 """Decides which commands of cloudhsm-cli need its interactive mode, which some client hosts lack.
 
-A quorum token ends with its session (user guide, quorum-auth-chsm-cli-admin), and MFA is a dialog. A single command
-takes a new password only in its command line, where every user of the host can read it. For a host without that mode,
-`no_session` builds an error that lists the commands for the operator to type.
+A quorum token ends with its session (user guide, quorum-auth-chsm-cli-admin), and MFA is a dialog. For a host without
+that mode, `no_session` builds an error that lists the commands for the operator to type.
 """
 
 from __future__ import annotations
@@ -16,7 +15,6 @@ from hsmctl.host.rules.cli_word import cli_word
 
 _QUOTED = re.compile(r'"[^"]*"')
 _TOKEN_OPTION = re.compile(r" --(?:token|signed-token|approval) ")
-_PASSWORD_COMMANDS = ("cluster activate", "user create", "user change-password", "user change-mfa")
 _FILE_NAMES = {
     "--token": "TOKEN_FILE",
     "--signed-token": "TOKEN_FILE",
@@ -71,11 +69,7 @@ def sharing_line(verb: str, reference: str, user: str) -> str:
 
 
 def needs_session(line: str) -> bool:
-    """Return whether a command sets a password, or creates or uses a token."""
-    return line.startswith(_PASSWORD_COMMANDS) or _has_token(line)
-
-
-def _has_token(line: str) -> bool:
+    """Return whether a command creates or uses a token."""
     return _TOKEN_OPTION.search(_QUOTED.sub("", line)) is not None
 
 
@@ -90,7 +84,7 @@ def no_session(client: str, cluster_option: Sequence[str], lines: Sequence[str],
     """
     start = " ".join(("cloudhsm-cli", "interactive", *cluster_option))
     fix = f"on {client}, run `{start}` and type " + ", then ".join(f"`{_with_placeholders(line)}`" for line in lines)
-    if any(map(_has_token, lines)):
+    if any(map(needs_session, lines)):
         fix += "; sign each token file before it is used, as in hsmctl help client-hosts"
     why = f"it did not come up on {client}"
     if is_setting:

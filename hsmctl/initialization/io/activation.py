@@ -13,11 +13,8 @@ from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import Conflict
 from hsmctl.base.secret import Secret
 from hsmctl.base.settings.hints import ADD_CLIENT
-from hsmctl.change.rules.precondition import Precondition
 from hsmctl.connection import Service
-from hsmctl.host.rules.cli_session_commands import login_line
 from hsmctl.host.rules.user import Role
-from hsmctl.host.session_check import session_obstacles
 from hsmctl.token.login import Login
 
 if TYPE_CHECKING:
@@ -31,19 +28,6 @@ class CliActivation(Service):
         """Set the password of the first admin, `admin` (cloudhsm-cli `cluster activate`)."""
         with self._console(cluster) as console:
             console.activate(password)
-
-    def obstacles(self, cluster: Cluster, admin: str, second_admin: str) -> tuple[Precondition, ...]:
-        """Return a failed precondition if the host cannot set these admins' passwords; otherwise nothing.
-
-        Nothing is changed. The commands are passed on only so that the refusal can list them for typing by hand.
-
-        Args:
-            admin: The name of the first admin.
-            second_admin: The name of the admin whom the first will create.
-        """
-        creation = f"user create --username {second_admin} --role {Role.ADMIN}"
-        with self._console(cluster) as console:
-            return session_obstacles(console, ["cluster activate", login_line(admin, Role.ADMIN), creation])
 
     def is_activated(self, cluster: Cluster) -> bool:
         """Return whether the cluster is activated. This needs no login.

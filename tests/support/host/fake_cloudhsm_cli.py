@@ -69,6 +69,8 @@ def obey(words: list[str]) -> None:
     value = dict(pairwise(words))
     if words[:2] == ["user", "list"]:
         said(listing())
+    elif words[0] == "cluster":
+        said({"hsms": [{}, {}], "mtls-enforcement-level": "none"})
     elif words[0] == "login":
         (STATE.parent / "attempts").open("a").write("login\n")
         if "ask" in flags():

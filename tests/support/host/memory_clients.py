@@ -51,6 +51,7 @@ class MemoryCluster:
     """The state that all client hosts share."""
 
     has_interactive_mode = True
+    has_terminal = True
 
     hsms: Sequence[str]
     addresses: tuple[str, ...]
@@ -97,6 +98,10 @@ class MemoryCluster:
         ops = Stored("crypto-user", ADMIN_PASSWORD)
         self.users = self.users or {hsm: {"admin": admin, "app_user": app, "crypto_user": ops} for hsm in self.hsms}
         self.connected = self.connected or set(self.hsms)
+
+    def ask_new_password(self, *lines: str) -> None:
+        if not self.has_terminal:
+            raise no_session("app1", (), lines, is_setting=False)
 
     def reached(self) -> list[str]:
         return [hsm for hsm in self.hsms if hsm in self.connected]
@@ -157,8 +162,15 @@ class MemorySession:
     def known_hsms(self) -> tuple[HsmInfo, ...]:
         return self.hsms()
 
+    def check_logged_in(self, role: Role) -> bool:
+        """The login has compared the password on every HSM."""
+        return True
+
     def create_user(self, name: str, role: Role, password: Secret, approval: Approval | None = None) -> None:
         self._approved(QuorumTopic.USER, approval)
+        self._cluster.ask_new_password(
+            f"login --username {self._user} --role admin", f"user create --username {name} --role {role}"
+        )
         self._cluster.each(lambda users: users.setdefault(name, Stored(role, password.reveal())))
 
     def delete_user(self, name: str, role: str, approval: Approval | None = None) -> None:
@@ -320,6 +332,8 @@ class MemoryConsole:
             raise no_session(self.host, (), lines, is_setting=False)
 
     def version(self, *, in_terminal: bool = True) -> str:
+        if in_terminal and not self._cluster.has_terminal:
+            raise Unreachable(self.host, "no terminal")
         return "5.18.0"
 
     def hsms(self) -> tuple[HsmInfo, ...]:
@@ -364,7 +378,7 @@ class MemoryConsole:
                 "its admin has a password",
                 Command("user list", cluster=SAME_CLUSTER),
             )
-        self.require_session(["cluster activate"])
+        self._cluster.ask_new_password("cluster activate")
         self._cluster.each(lambda users: users.update(admin=Stored("admin", password.reveal())))
 
     @contextmanager
