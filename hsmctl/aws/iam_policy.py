@@ -100,6 +100,10 @@ PUBLISH_METRICS = IamStatement(
 )
 """The optional statement that lets hsmctl publish metrics, only in its own CloudWatch namespace."""
 _NETWORK_READ_ACTIONS = (
+    "ec2:DescribeClientVpnAuthorizationRules",
+    "ec2:DescribeClientVpnEndpoints",
+    "ec2:DescribeClientVpnRoutes",
+    "ec2:DescribeClientVpnTargetNetworks",
     "ec2:DescribeInstances",
     "ec2:DescribeNatGateways",
     "ec2:DescribeNetworkAcls",

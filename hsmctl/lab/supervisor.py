@@ -152,7 +152,7 @@ class _Parts:
         self.fleet.start_all()
         self.cloudhsm = CloudHsmService(lab, vpc, self.fleet, self.clock, configuration.options.delay)
         self.clients = client_hosts(lab, configuration.network_plan)
-        client_groups = tuple(host.plan.client_id("sg") for host in self.clients if not host.plan.topology.on_premises)
+        client_groups = tuple(host.plan.client_id("sg") for host in self.clients if host.plan.topology.has_group)
         self.workload = Workload(lab, self.fleet, configuration.options)
         self.sampler = MetricSampler(
             self.cloudhsm.clusters,

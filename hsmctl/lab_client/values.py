@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
-LAB_NETWORKS = ("same-vpc", "peering", "tgw", "vpn", "dx")
+LAB_NETWORKS = ("same-vpc", "peering", "tgw", "vpn", "dx", "client-vpn")
 """The kinds of connection between the lab's client host and the HSMs."""
 
 

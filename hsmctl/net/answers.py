@@ -23,6 +23,7 @@ from hsmctl.net.io.aws_network import AwsNetwork
 from hsmctl.net.needed_objects import NeededObject, text
 from hsmctl.net.rules.accounts import ACCESS_SECTION
 from hsmctl.net.rules.aws_query import (
+    CLIENT_VPN_DETAILS,
     READ_ONE_BY_ONE,
     JsonObject,
     NetworkAnswer,
@@ -36,13 +37,15 @@ from hsmctl.net.rules.missing_data import ACTIONS
 _SHARE_OF_TIME_LIMIT = 0.9
 """The share of the command's remaining time that queries may use; the rest is for showing the result."""
 _OPTIONAL = (
+    NetworkKind.CLIENT_VPNS,
+    *CLIENT_VPN_DETAILS,
     NetworkKind.DX_CONNECTIONS,
     NetworkKind.PREFIX_LISTS,
     NetworkKind.TRANSIT_PROPAGATIONS,
     NetworkKind.VIRTUAL_INTERFACE_ROUTES,
 )
 """The resource kinds whose query may fail without discarding the other responses of that account."""
-_NEED_REGION = (NetworkKind.VPCS, NetworkKind.VPNS)
+_NEED_REGION = (NetworkKind.VPCS, NetworkKind.VPNS, NetworkKind.CLIENT_VPNS)
 """Kinds whose region matters later, but is not in AWS's rows."""
 
 SharedAnswers = dict[NetworkQuery, NetworkAnswer]
@@ -211,6 +214,8 @@ class CollectedAnswers:
     def _joined_rows(self, kind: NetworkKind) -> list[JsonObject] | None:
         """Return the distinct rows of a resource kind, or None if it was not queried or a query failed."""
         answers = [answer for query, answer in self._answers.items() if query.kind is kind]
+        if kind is NetworkKind.CLIENT_VPNS:  # one account's denial must not hide the endpoints of another
+            answers = [answer for answer in answers if isinstance(answer, NetworkAnswer)]
         if not answers or any(isinstance(answer, NetworkFailure) for answer in answers):
             return None
         rows: list[JsonObject] = []

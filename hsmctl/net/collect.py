@@ -30,6 +30,7 @@ from hsmctl.net.needed_objects import AnswersSoFar, client_objects, fully_listed
 from hsmctl.net.next_queries import needed_objects
 from hsmctl.net.other_accounts import drop_incomplete_sections
 from hsmctl.net.query_accounts import QueryAccounts
+from hsmctl.net.rules.aws_query import NetworkKind
 from hsmctl.net.rules.endpoint import Client, parse_client_source
 from hsmctl.net.rules.exposure import Registered, allowed_clients
 from hsmctl.net.rules.snapshot import Snapshot, read_snapshot
@@ -52,7 +53,7 @@ class Collection:
     """The content of the snapshot: AWS's rows by resource kind."""
     account: str
     """The id of the account that collected the snapshot."""
-    holes: tuple[MissingData, ...]
+    unread: tuple[MissingData, ...]
     """The data that could not be read, or that only another account can see."""
     calls: int
     """Requests sent to EC2 and Direct Connect, every page counted."""
@@ -61,6 +62,11 @@ class Collection:
     newest: datetime
     listed: tuple[str, ...] = ()
     """The security groups and subnets of which all interfaces were read."""
+
+    @property
+    def holes(self) -> tuple[MissingData, ...]:
+        """The unread data that makes the snapshot incomplete. A role need not be allowed to list Client VPN."""
+        return tuple(hole for hole in self.unread if not (hole.denied and hole.kind is NetworkKind.CLIENT_VPNS))
 
     @property
     def consistent(self) -> bool:
@@ -106,7 +112,7 @@ class Collection:
             "calls": self.calls,
             "members": self.ends.members,
             "listed": list(self.listed),
-            "unreadable": [asdict(hole) for hole in self.holes],
+            "unreadable": [asdict(hole) for hole in self.unread],
         }
 
 
@@ -167,7 +173,7 @@ class NetCollector(Service):
             port=port,
             sections=sections,
             account=caller.account,
-            holes=(*answers.holes(), *hidden_data),
+            unread=(*answers.holes(), *hidden_data),
             calls=network.calls - calls_before,
             oldest=times[0],
             newest=times[-1],
@@ -211,7 +217,10 @@ def _read_all(answers: CollectedAnswers, ends: Endpoints, context: Context) -> N
             snapshot=snapshot, context=context, client_ids=client_ids, requested=frozenset(answers.requested)
         )
         fully_requested = answers.fully_requested_objects(accounts.choose_accounts)
-        needed = needed_objects(ends, AnswersSoFar(snapshot=snapshot, rows=answers.rows, requested=fully_requested))
+        needed = needed_objects(
+            ends,
+            AnswersSoFar(snapshot=snapshot, rows=answers.rows, requested=fully_requested, can_read=accounts.can_read),
+        )
         if needed <= fully_requested:
             break
         answers.ask(needed, accounts.choose_accounts)

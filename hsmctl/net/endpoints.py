@@ -73,7 +73,7 @@ def split_client(client: Client, family: int, snapshot: Snapshot) -> Iterator[Cl
     """Yield the parts of a client whose paths must be followed separately.
 
     A security group yields its member interfaces once the snapshot has them. An address range, or the range of a
-    subnet, is split wherever routes differ, and each part is represented by its first address. An address or range of
+    subnet, is split by networks and routes, and each part is represented by its first address. An address or range of
     another IP version than `family` yields nothing. Any other client is yielded unchanged.
     """
     members = snapshot.members_of(client.name)
@@ -87,11 +87,8 @@ def split_client(client: Client, family: int, snapshot: Snapshot) -> Iterator[Cl
     if client.cidr is None:
         yield client
         return
-    tables = [table.by_prefix for table in snapshot.tables.values()]
-    route_prefixes = {cidr for table in tables for cidr in table.prefixes()}
-    route_prefixes |= {cidr for table in snapshot.transit_tables.values() for cidr in table.prefixes()}
     try:
-        parts = split_range(client.cidr, route_prefixes)
+        parts = split_range(client.cidr, snapshot.routing_prefixes())
     except TooFragmentedError:  # the check reports this, whatever else is read
         parts = (client.cidr,)
     yield from (replace(client, kind=ClientKind.CIDR, address=part.address) for part in parts)

@@ -19,6 +19,7 @@ from hsmctl.net.rules.endpoint import Client, ClientKind
 from hsmctl.net.rules.explain import PathQuery
 from hsmctl.net.rules.explain import explain as explain_client
 from hsmctl.net.rules.finding import WORST_FIRST, PairResult
+from hsmctl.net.rules.fix_trial import FixTrial
 from hsmctl.net.rules.json_row import Row, malformed_snapshot_error, row_of
 from hsmctl.net.rules.open_paths import OpenPaths
 from hsmctl.net.rules.runnable_fixes import make_fixes_runnable
@@ -115,11 +116,25 @@ def explain(inquiry: Inquiry) -> NetReport:
     )
     first_client = inquiry.clients[0]
     if inquiry.asked is None:
-        return NetReport(pairs=make_fixes_runnable(inquiry.snapshot, pairs, inquiry.region), asked=None)
+        return NetReport(pairs=finish_fixes(inquiry, pairs), asked=None)
     first_family = _families(first_client, inquiry.families)[0]
     selected_pair = _explain_hsm(inquiry, first_client, inquiry.asked, first_family)[0]
-    all_pairs = make_fixes_runnable(inquiry.snapshot, (*pairs, selected_pair), inquiry.region)
+    all_pairs = finish_fixes(inquiry, (*pairs, selected_pair))
     return NetReport(pairs=all_pairs[:-1], asked=all_pairs[-1])
+
+
+def finish_fixes(inquiry: Inquiry, pairs: tuple[PairResult, ...]) -> tuple[PairResult, ...]:
+    """Return the results with only the fixes that pass their trial, ready to be run."""
+    clients = {client.name: client for client in inquiry.clients}
+    hsms = {hsm.hsm_id: hsm for hsm in (inquiry.asked, *inquiry.hsms) if hsm}
+
+    def check_again(snapshot: Snapshot, pair: PairResult) -> PairResult:
+        changed = replace(inquiry, snapshot=snapshot, ports=(pair.port,))
+        return _explain_hsm(changed, clients[pair.client], hsms[pair.hsm], pair.family)[0]
+
+    ranges = {name: client.address.host if client.address else client.cidr for name, client in clients.items()}
+    trial = FixTrial(snapshot=inquiry.snapshot, pairs=pairs, check_again=check_again, client_ranges=ranges)
+    return make_fixes_runnable(inquiry.snapshot, trial.withhold_unsafe_fixes(), inquiry.region)
 
 
 def _read_snapshot(row: Row, hsms: tuple[Hsm, ...]) -> Snapshot:

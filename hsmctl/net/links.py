@@ -27,7 +27,14 @@ from hsmctl.net.rules.link_history import LinkHistory, link_history
 from hsmctl.net.rules.links import Link, peering_links, site_links
 from hsmctl.net.rules.locate import locate_client, locate_hsm
 
-_HIDING_LINKS = (FindingCode.CROSS_ACCOUNT_OPAQUE, FindingCode.PERMISSION_GAP, FindingCode.CLOUDWAN_OPAQUE)
+_HIDING_LINKS = (
+    FindingCode.CROSS_ACCOUNT_OPAQUE,
+    FindingCode.PERMISSION_GAP,
+    FindingCode.CLOUDWAN_OPAQUE,
+    FindingCode.TGW_ATTACHMENT_TYPE_OPAQUE,
+    FindingCode.TGW_NAT_OPAQUE,
+    FindingCode.LINK_ROUTES_OPAQUE,
+)
 """The finding codes which mean that part of a path, and any link in it, could not be read."""
 
 
@@ -77,7 +84,8 @@ def _site_links(inquiry: Inquiry, client: Client) -> Iterator[Link]:
     for family in client.families:
         located_hsms = (locate_hsm(snapshot, hsm, family).endpoint for hsm in inquiry.hsms)
         hsms_by_subnet = {hsm.subnet: hsm for hsm in located_hsms if hsm is not None}
-        for client_part in split_client(client, family, snapshot):
+        parts = list(split_client(client, family, snapshot))
+        for client_part in [part for part in parts if not (part.address and snapshot.is_unused(part.address))] or parts:
             for hsm in hsms_by_subnet.values():
                 site = locate_client(snapshot, client_part, family, hsm).endpoint
                 if site is not None and not site.vpc_id:

@@ -11,7 +11,8 @@ from collections.abc import Callable, Collection, Iterable
 from dataclasses import dataclass
 
 from hsmctl.host.rules.probe import PORTS
-from hsmctl.net.rules.aws_query import JsonObject, NetworkKind, SelectBy
+from hsmctl.net.rules.aws_query import CLIENT_VPN_DETAILS, JsonObject, NetworkKind, SelectBy
+from hsmctl.net.rules.client_vpn import ClientVpn
 from hsmctl.net.rules.endpoint import Client, ClientKind, Interface
 from hsmctl.net.rules.security_group import Permission
 from hsmctl.net.rules.snapshot import Snapshot
@@ -38,6 +39,8 @@ class AnswersSoFar:
     """A function that returns AWS's rows of a resource kind, each with its region."""
     requested: Collection[NeededObject]
     """The objects that need not be requested again."""
+    can_read: Callable[[str], bool]
+    """A function that returns whether the context gives access to an account."""
 
 
 class NeededObjects:
@@ -126,9 +129,22 @@ class NeededObjects:
         """Ask for the links of a transit gateway's attachment to an on-premises network."""
         if attachment.kind == "vpn":
             self.add(NetworkKind.VPNS, region, SelectBy.BY_GATEWAY, attachment.gateway_id)
+        elif attachment.kind == "client-vpn":
+            if vpn := self._answers.snapshot.client_vpns.get(attachment.resource_id):
+                self.add_client_vpn(vpn)
+            else:
+                self.add(NetworkKind.CLIENT_VPNS, region, SelectBy.BY_ID, attachment.resource_id)
         else:
             self.add(NetworkKind.DX_ASSOCIATIONS, region, SelectBy.BY_GATEWAY, attachment.gateway_id)
             self._add_direct_connect(region, {attachment.resource_id})
+
+    def add_client_vpn(self, vpn: ClientVpn) -> None:
+        """Ask for the subnets, routes, rules and interfaces of a Client VPN endpoint."""
+        for kind in CLIENT_VPN_DETAILS:
+            self.add(kind, vpn.region, SelectBy.BY_ID, vpn.id)
+        self.add_vpc(vpn.vpc_id, vpn.region)
+        self.add(NetworkKind.SECURITY_GROUPS, vpn.region, SelectBy.BY_ID, *vpn.group_ids)
+        self.add(NetworkKind.INTERFACES, vpn.region, SelectBy.BY_GROUP, *vpn.group_ids)
 
     def region_across(self, attachment: Attachment, region: str) -> str:
         """Return the region of the transit gateway at the other end of a peering attachment.

@@ -16,21 +16,23 @@ exposure`, which also needs the members of the security groups that the HSMs all
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 
 from hsmctl.host.rules.probe import PORTS
 from hsmctl.net.endpoints import Endpoints, is_interface_of, split_client
 from hsmctl.net.needed_objects import AnswersSoFar, NeededObject, NeededObjects, client_objects, text
 from hsmctl.net.query_accounts import MAX_SEARCHED_ACCOUNTS
+from hsmctl.net.rules.acl import tells_platforms_apart
 from hsmctl.net.rules.aws_query import NetworkKind, SelectBy
 from hsmctl.net.rules.cidr import Address
+from hsmctl.net.rules.client_vpn import ClientVpn
 from hsmctl.net.rules.endpoint import Client, ClientKind, Endpoint, Interface, Subnet
-from hsmctl.net.rules.locate import locate_client, locate_hsm
-from hsmctl.net.rules.on_premises import SITE_KINDS, backup_attachments, site_gateways
+from hsmctl.net.rules.locate import locate_client, locate_client_vpn, locate_hsm
+from hsmctl.net.rules.on_premises import backup_attachments, site_gateways
 from hsmctl.net.rules.pods import node_of
 from hsmctl.net.rules.route import RouteTable, TargetKind, choose_route, unread_lists
 from hsmctl.net.rules.security_group import GroupReferences, Opening, check_opening
-from hsmctl.net.rules.transit_gateway import PEERINGS, Attachment
+from hsmctl.net.rules.transit_gateway import PEERINGS, SITE_KINDS, Attachment
 from hsmctl.net.rules.transit_gateway import choose_route as choose_transit_route
 
 
@@ -71,6 +73,8 @@ class _Round:
         self._interfaces = answers.snapshot.interfaces or {}
         rows = (*answers.rows(NetworkKind.INTERFACES), *answers.rows(NetworkKind.SUBNETS))
         self._regions = {text(row, "VpcId"): region for region, row in rows}
+        self._platform_matters = any(map(tells_platforms_apart, answers.snapshot.acls.values()))
+        self._searched: set[tuple[Subnet | None, Address]] = set()
         self._hsms: list[Endpoint] = []
         """The HSMs that were found, for the current address family."""
         self._followed: dict[tuple[str, str, Address], bool] = {}
@@ -89,6 +93,7 @@ class _Round:
             if interface is not None and self._ends.includes_interface(interface):
                 self._needed.add_vpc(text(row, "VpcId"), region)
                 self._needed.add_security_groups(interface, region)
+                self._query_platform(interface, region)
                 if interface.of_pods:
                     self._query_node(interface, region)
                 if self._ends.members and any(hsm.eni_id == interface.id for hsm in self._ends.hsms):
@@ -98,6 +103,48 @@ class _Round:
             self._hsms = [endpoint for endpoint in located if endpoint is not None]
             for client in self._ends.clients:
                 self._follow_between(client, family)
+            if self._ends.members:
+                self._follow_allowed_client_vpns()
+
+    def _query_platform(self, interface: Interface, region: str) -> None:
+        """Ask for a client's instance, which decides its reply ports: beside the ACLs, or later if they need it."""
+        if not interface.instance_id or self._ends.members:
+            return
+        is_free = not self._snapshot.acls and interface.owner_id in ("", self._snapshot.account)
+        if is_free or self._platform_matters:
+            self._needed.add(NetworkKind.INSTANCES, region, SelectBy.BY_ID, interface.instance_id)
+
+    def _follow_allowed_client_vpns(self) -> None:
+        """Follow the paths of the Client VPN endpoints in the VPCs from which the HSMs allow anything."""
+        vpc_ids = {self._ends.cluster.vpc_id, *(subnet.vpc_id for subnet in self._snapshot.subnets.values())}
+        self._list_client_vpns({vpc_id: self._region(vpc_id) for vpc_id in vpc_ids})
+        for vpn in self._snapshot.client_vpns.values():
+            if vpn.vpc_id in vpc_ids:
+                self._follow_client_vpn(vpn)
+
+    def _list_client_vpns(self, regions_by_vpc: Mapping[str, str]) -> None:
+        """Ask for the Client VPN endpoints of the cluster's account and region, and of those of these VPCs."""
+        self._needed.add(NetworkKind.CLIENT_VPNS, self._ends.region, SelectBy.BY_VPC, "")
+        for vpc_id, region in regions_by_vpc.items():
+            owner = self._snapshot.accounts.owner_of(vpc_id)
+            if owner in ("", self._snapshot.account):
+                self._needed.add(NetworkKind.CLIENT_VPNS, region, SelectBy.BY_VPC, "")
+            elif self._answers.can_read(owner):
+                self._needed.add(NetworkKind.CLIENT_VPNS, region, SelectBy.BY_VPC, vpc_id)
+
+    def _follow_client_vpn(self, vpn: ClientVpn) -> None:
+        self._needed.add_client_vpn(vpn)
+        for subnet_id in vpn.subnet_ids or ():
+            sender = locate_client_vpn(self._snapshot, vpn, subnet_id).endpoint
+            if sender and sender.interface:
+                self._needed.add_security_groups(sender.interface, vpn.region)
+                for hsm in self._hsms:
+                    self._follow_both_ways(sender, hsm)
+
+    def _follow_both_ways(self, client: Endpoint, hsm: Endpoint) -> None:
+        self._follow_subnet(hsm.subnet, client)
+        self._follow_subnet(client.subnet, hsm)
+        self._follow_translations(client, hsm)
 
     def _follow_between(self, client: Client, family: int) -> None:
         """Follow the paths from every HSM to the client and back.
@@ -107,8 +154,7 @@ class _Round:
         read first.
 
         If its subnet is known, both directions are followed. If only its VPC is known, that VPC is asked for and the
-        reply is followed. Otherwise it seems to be on premises: the reply is followed, and if that leads nowhere, the
-        gateways and neighbors of the HSM's VPC are read to find out why.
+        reply is followed. Otherwise it is outside AWS, unless it is a part of a range that the HSM's VPC leaves unused.
         """
         for client_part in split_client(client, family, self._snapshot):
             for hsm in self._hsms:
@@ -118,19 +164,35 @@ class _Round:
                 elif client_end.interface is None and self._query_address_subnet(client):
                     continue
                 elif client_end.subnet is not None:
-                    self._follow_subnet(hsm.subnet, client_end)
-                    self._follow_subnet(client_end.subnet, hsm)
-                    self._follow_translations(client_end, hsm)
+                    self._follow_both_ways(client_end, hsm)
+                    if self._ends.members and client.cidr:  # a site may have the same addresses
+                        self._follow_subnet(hsm.subnet, Endpoint(name=client.name, address=client_end.address))
                     self._query_client_group_members(client, client_end, hsm)
                 elif client_end.vpc_id:
                     self._query_hidden_vpc(client_end, hsm)
                     self._follow_subnet(hsm.subnet, client_end)
-                elif not self._follow_subnet(hsm.subnet, client_end):
-                    self._follow_site_gateways(hsm.vpc_id)
-                    self._search_address(hsm.vpc_id, client_end)
+                elif client.cidr is None or not self._snapshot.vpc_cidr_at(hsm.vpc_id, client_end.address):
+                    self._follow_outside(client_end, hsm)
+
+    def _follow_outside(self, client: Endpoint, hsm: Endpoint) -> None:
+        """Follow the reply to an address that no known subnet has, and look for it in the connected networks.
+
+        A route to a site does not end the search: it may be a summary that includes a VPC.
+        """
+        if (hsm.subnet, client.address) in self._searched:
+            return
+        self._searched.add((hsm.subnet, client.address))
+        if client.client_vpn:
+            self._follow_client_vpn(self._snapshot.client_vpns[client.client_vpn])
+        is_routed = self._follow_subnet(hsm.subnet, client)
+        if client.client_vpn or not is_routed:
+            self._follow_site_gateways(hsm.vpc_id, client)
+        self._search_address(hsm.vpc_id, client.address, is_routed=is_routed)
 
     def _query_hidden_vpc(self, client: Endpoint, hsm: Endpoint) -> None:
         """Ask for the client's VPC if a peering or a common gateway shows it, even if no route leads there."""
+        if self._snapshot.accounts.hidden_owner(client.vpc_id):  # only a default route may suggest that VPC
+            self._list_client_vpns({})
         for attachment in self._snapshot.vpc_attachments or ():
             if attachment.vpc_id == client.vpc_id and self._snapshot.vpc_attachment(attachment.gateway_id, hsm.vpc_id):
                 self._needed.add_vpc(client.vpc_id, self._region(hsm.vpc_id))
@@ -139,39 +201,54 @@ class _Round:
                 if side.vpc_id == client.vpc_id:
                     self._needed.add_vpc(side.vpc_id, side.region or self._ends.region)
 
-    def _search_address(self, vpc_id: str, client: Endpoint) -> None:
-        """Ask whether an address that no route leads to is in a VPC connected to the HSM's VPC, `vpc_id`.
+    def _search_address(self, vpc_id: str, address: Address, *, is_routed: bool) -> None:
+        """Ask whether an address is in a VPC or a Client VPN range that is connected to the HSM's VPC, `vpc_id`.
 
-        A search for its interface would not find it there. So this asks for the VPC's peerings, and for each known VPC
-        that contains the address. If the snapshot names VPCs or transit gateways of other accounts (`neighbors`), the
-        route tables of the VPC's transit gateway attachments are followed too.
+        Other accounts and regions are asked for Client VPN endpoints only if no route leads to the address.
         """
         region = self._region(vpc_id)
         self._needed.add(NetworkKind.PEERINGS, region, SelectBy.BY_VPC, vpc_id)
-        for vpc_attachment in self._snapshot.vpc_attachments or ():
-            if vpc_attachment.vpc_id == vpc_id and self._snapshot.accounts.neighbors:
-                self._follow_attachment_table(vpc_attachment.gateway_id, vpc_attachment.id, client, region)
+        self._needed.add(NetworkKind.VPC_ATTACHMENTS, region, SelectBy.BY_VPC, vpc_id)
+        far_sides = [peering.far_side(vpc_id) for peering in (self._snapshot.peerings or {}).values()]
+        regions_by_vpc = {side.vpc_id: side.region or region for side in far_sides}
+        for gateway_id, gateway_region in self._transit_gateway_regions(vpc_id).items():
+            attached = [other for other in self._snapshot.attachments_of(gateway_id) if other.kind == "vpc"]
+            regions_by_vpc |= {attachment.resource_id: gateway_region for attachment in attached}
+            self._query_unrouted_vpcs(attached, gateway_region)
+        if is_routed or len(self._snapshot.accounts.neighbors) > MAX_SEARCHED_ACCOUNTS:
+            regions_by_vpc = {}
+        self._list_client_vpns({vpc_id: region, **regions_by_vpc})
         for vpc in self._snapshot.vpcs.values():
-            if vpc.cidr_of(client.address):
+            if vpc.cidr_of(address):
                 self._needed.add_vpc(vpc.id, vpc.region)
+                self._query_region(vpc.region, Endpoint(name=vpc.id, address=address))
 
-    def _query_unrouted_vpcs(self, attachment: Attachment, region: str) -> None:
-        """Ask for other accounts' VPCs whose routes are not propagated to the attachment's route table.
+    def _transit_gateway_regions(self, vpc_id: str) -> dict[str, str]:
+        """Ask for the VPC's transit gateways; return the regions of these and of the peered ones that were read."""
+        regions = {
+            text(row, "TransitGatewayId"): region for region, row in self._answers.rows(NetworkKind.TRANSIT_GATEWAYS)
+        }
+        first_hops = self._snapshot.transit_gateways_from(vpc_id)
+        for gateway_id in first_hops.values():
+            self._needed.add_transit_gateway(gateway_id, self._region(vpc_id))
+        return {gateway_id: regions[gateway_id] for gateway_id in first_hops if gateway_id in regions}
 
-        An address without a route may be in one of them. Each may need a login to another account, so none is asked for
-        if there are more than `MAX_SEARCHED_ACCOUNTS`, or for `net exposure`.
+    def _query_unrouted_vpcs(self, attachments: list[Attachment], region: str) -> None:
+        """Ask for the ranges of attached VPCs. Those of other accounts are needed only if no route shows them.
+
+        Each of those needs a login, so none is asked for if there are more than `MAX_SEARCHED_ACCOUNTS`, or for `net
+        exposure`.
         """
-        propagating = (self._snapshot.propagations or {}).get(attachment.table_id) or ()
-        vpc_ids = [
-            other.resource_id
-            for other in (self._snapshot.attachments or {}).values()
-            if other.gateway_id == attachment.gateway_id
-            and other.kind == "vpc"
-            and other.id not in propagating
-            and other.resource_owner_id not in ("", self._snapshot.account)
-        ]
-        if len(vpc_ids) <= MAX_SEARCHED_ACCOUNTS and not self._ends.members:
-            self._needed.add(NetworkKind.VPCS, region, SelectBy.BY_ID, *vpc_ids)
+        propagations = (self._snapshot.propagations or {}).values()
+        propagating = {attachment_id for attachment_ids in propagations for attachment_id in attachment_ids or ()}
+        foreign_ids = []
+        for attachment in attachments:
+            if attachment.resource_owner_id in ("", self._snapshot.account):
+                self._needed.add(NetworkKind.VPCS, region, SelectBy.BY_ID, attachment.resource_id)
+            elif attachment.id not in propagating and self._answers.can_read(attachment.resource_owner_id):
+                foreign_ids.append(attachment.resource_id)
+        if propagations and len(foreign_ids) <= MAX_SEARCHED_ACCOUNTS and not self._ends.members:
+            self._needed.add(NetworkKind.VPCS, region, SelectBy.BY_ID, *foreign_ids)
 
     def _query_members(self, client: Client) -> None:
         """Ask for the VPC of a client that is a subnet, or the interfaces of one that is an address range."""
@@ -232,6 +309,8 @@ class _Round:
         has_interface = any(is_interface_of(client, interface) for interface in self._interfaces.values())
         if has_interface or self._query_address_subnet(client):
             return
+        if client.address is not None:
+            self._list_client_vpns({client.vpc_id: self._region(client.vpc_id)})
         if hsm.subnet is None:
             return
         table = self._snapshot.table_of(hsm.subnet)
@@ -336,16 +415,15 @@ class _Round:
         )
 
     def _follow_vpn_gateway(self, subnet: Subnet, target: str, destination: Endpoint) -> bool:
-        """Ask for a virtual private gateway, and for its links if the destination is on premises.
+        """Ask for a virtual private gateway and its links.
 
-        If the destination is in a VPC instead, ask what else connects the two VPCs.
+        If the destination is in a VPC, also ask what else connects the two VPCs.
         """
         region = self._region(subnet.vpc_id)
         self._needed.add(NetworkKind.VPN_GATEWAYS, region, SelectBy.BY_ID, target)
         if destination.vpc_id:
             self._query_connections(subnet.vpc_id, destination.vpc_id)
-        else:
-            self._needed.add_vpn_gateway_links(target, region)
+        self._needed.add_vpn_gateway_links(target, region)
         return True
 
     def _follow_appliance(self, subnet: Subnet, target: str, destination: Endpoint) -> bool:
@@ -405,8 +483,7 @@ class _Round:
         """Follow the route that an attachment's route table chooses, to each of its next hops.
 
         Without a usable route, ask where the destination could be: behind a peered gateway if its VPC is not attached
-        to this one, or in another account's VPC if its VPC is unknown. For a route to a site, also ask for the links of
-        the attachments that could take over.
+        to this one or is unknown. For a route to a site, also ask for the attachments that could take over.
         """
         if self._needed.add_transit_route_table(attachment.table_id, region):
             return True
@@ -421,13 +498,14 @@ class _Round:
             if destination.vpc_id and self._snapshot.vpc_attachment(attachment.gateway_id, destination.vpc_id) is None:
                 self._query_peered_gateways(attachment.gateway_id, region)
             if table is not None and not destination.vpc_id:
-                self._query_unrouted_vpcs(attachment, region)
+                for peering in self._peering_attachments(attachment.gateway_id):
+                    self._follow_attachment(peering, destination, region)
             return False
         if not destination.vpc_id and any(kind in SITE_KINDS for _, kind, _ in route.attachments):
             for backup in backup_attachments(
                 self._snapshot, attachment.gateway_id, attachment.table_id, route, destination.address
             ):
-                self._needed.add_attachment_links(backup, region)
+                self._follow_site_attachment(backup, region)
         hops = [self._attachment(attachment.gateway_id, attachment_id) for attachment_id, _, _ in route.attachments]
         reached = [self._follow_attachment(hop, destination, region) for hop in hops if hop is not None]
         return any(reached)
@@ -480,25 +558,33 @@ class _Round:
     def _follow_site_attachment(self, hop: Attachment, region: str) -> None:
         """Ask for the links to an on-premises network, and follow the packets that come in through them."""
         self._needed.add_attachment_links(hop, region)
+        for association in self._snapshot.dx_associations or ():
+            is_own = association.associated_id == hop.gateway_id and association.gateway_id in (
+                self._snapshot.dx_gateways or {}
+            )
+            allowed = association.allowed or ()
+            if is_own and not all(any(cidr.holds(hsm.address) for cidr in allowed) for hsm in self._hsms):
+                # A new allowed prefix must not overlap those of the other associations.
+                self._needed.add(NetworkKind.DX_ASSOCIATIONS, region, SelectBy.BY_ID, association.gateway_id)
         self._follow_to_hsms(hop, region)
 
     def _follow_to_hsms(self, hop: Attachment, region: str) -> None:
         for hsm in self._hsms:
             self._follow_attachment_table(hop.gateway_id, hop.id, hsm, region)
 
-    def _follow_site_gateways(self, vpc_id: str) -> None:
+    def _follow_site_gateways(self, vpc_id: str, client: Endpoint) -> None:
         """Ask whether an on-premises network could reach the VPC through any gateway, if no route shows one."""
         region = self._region(vpc_id)
         self._needed.add(NetworkKind.VPN_GATEWAYS, region, SelectBy.BY_VPC, vpc_id)
-        self._needed.add(NetworkKind.VPC_ATTACHMENTS, region, SelectBy.BY_VPC, vpc_id)
         for vpc_attachment in self._snapshot.vpc_attachments or ():
             if vpc_attachment.vpc_id == vpc_id:
-                self._needed.add_transit_gateway(vpc_attachment.gateway_id, region)
+                self._follow_attachment_table(vpc_attachment.gateway_id, vpc_attachment.id, client, region)
+        regions = self._transit_gateway_regions(vpc_id)
         for gateway in site_gateways(self._snapshot, vpc_id):
             if not gateway.attachments:
                 self._needed.add_vpn_gateway_links(gateway.gateway_id, region)
             for attachment in gateway.attachments:
-                self._follow_site_attachment(attachment, region)
+                self._follow_site_attachment(attachment, regions.get(gateway.gateway_id, region))
 
     def _query_peered_gateways(self, gateway_id: str, region: str) -> None:
         """Ask whether a VPC without a route is attached to a transit gateway behind a peering."""

@@ -85,9 +85,9 @@ class QueryAccounts:
         return {accounts.home}
 
     def _filter_readable(self, candidates: Iterable[str]) -> set[str]:
-        return {account for account in candidates if self._can_read(account)}
+        return {account for account in candidates if self.can_read(account)}
 
-    def _can_read(self, account: str) -> bool:
+    def can_read(self, account: str) -> bool:
         """Return whether this is the home account, or one with a profile or role that has not failed so far."""
         accounts = self.snapshot.accounts
         if account == accounts.home:
@@ -126,7 +126,7 @@ class QueryAccounts:
         """
         candidates = dict.fromkeys((*self.context.accounts, *self.snapshot.accounts.neighbors))
         with_access = [account for account in candidates if self.context.access_to(account)]
-        return [account for account in with_access[:MAX_SEARCHED_ACCOUNTS] if self._can_read(account)]
+        return [account for account in with_access[:MAX_SEARCHED_ACCOUNTS] if self.can_read(account)]
 
     def _address_owners(self, address: str) -> list[str]:
         parsed_address = Address.parse(address)

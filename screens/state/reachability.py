@@ -243,6 +243,8 @@ class Reachability:
 
 def lacks_admission(pair: PairResult) -> bool:
     """Return whether a path is blocked because the cluster's security group does not allow the client."""
+    if any(finding.code is FindingCode.NAT_REWRITES_SOURCE for finding in pair.findings):
+        return False  # allowing the client's own address would not help
     return pair.primary is not None and pair.primary.code == FindingCode.SG_INGRESS_NO_MATCH
 
 

@@ -280,9 +280,9 @@ def test_status_reads_other_accounts_too():
         ("same-vpc", "eni-app", 6, 2),
         ("peering", "eni-c", 7, 3),
         ("transit", "eni-c", 11, 4),
-        ("vpn", "192.168.50.7", 11, 3),
-        ("transit-vpn", "192.168.50.7", 13, 5),
-        ("transit-dx", "192.168.50.7", 18, 6),
+        ("vpn", "192.168.50.7", 14, 3),
+        ("transit-vpn", "192.168.50.7", 16, 5),
+        ("transit-dx", "192.168.50.7", 22, 6),
     ],
 )
 @pytest.mark.parametrize("accounts", [{}, EVERYWHERE])

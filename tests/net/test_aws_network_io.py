@@ -182,14 +182,18 @@ def test_pages_are_read_to_the_end_and_counted(reader: AwsNetwork, ec2: Stubber,
 def test_many_ids_are_split_over_as_few_filters_as_possible(reader: AwsNetwork, ec2: Stubber) -> None:
     ids = [f"eni-{index}" for index in range(MAX_VALUES + 1)]
     for chunk in (ids[:MAX_VALUES], ids[MAX_VALUES:]):
-        asked = {"Filters": [{"Name": "network-interface-id", "Values": chunk}], "MaxResults": 1000}
+        asked = {
+            "Filters": [{"Name": "network-interface-id", "Values": chunk}],
+            "MaxResults": 1000,
+            "IncludeManagedResources": True,
+        }
         ec2.add_response("describe_network_interfaces", {"NetworkInterfaces": []}, asked)
     assert rows(reader.read(query(NetworkKind.INTERFACES, SelectBy.BY_ID, *ids))) == []
 
 
 def test_each_address_family_and_gateway_type_has_its_own_filter(reader: AwsNetwork, ec2: Stubber) -> None:
     for name, value in (("addresses.private-ip-address", "10.0.0.1"), ("ipv6-addresses.ipv6-address", "2600::1")):
-        asked = {"Filters": [{"Name": name, "Values": [value]}], "MaxResults": 1000}
+        asked = {"Filters": [{"Name": name, "Values": [value]}], "MaxResults": 1000, "IncludeManagedResources": True}
         ec2.add_response("describe_network_interfaces", {"NetworkInterfaces": []}, asked)
     for name, value in (("vpn-gateway-id", "vgw-1"), ("transit-gateway-id", "tgw-1")):
         ec2.add_response(

@@ -63,6 +63,8 @@ def test_only_objects_on_the_paths_are_requested(name: str, besides: set[Network
     document = scenario(name)
     reader = SnapshotNetwork(document["snapshot"])
     collected(document, reader)
+    if document["client"]["kind"] == "ip":  # an address is looked for in the connected networks first
+        besides = besides | {NetworkKind.PEERINGS, NetworkKind.VPC_ATTACHMENTS, NetworkKind.CLIENT_VPNS}
     assert kinds(reader) == ALWAYS | besides
 
 
@@ -82,7 +84,7 @@ def test_objects_beside_the_path_are_not_requested() -> None:
 def test_the_number_of_calls_does_not_depend_on_the_number_of_hsms(name: str) -> None:
     few, many = (collected_with(scenario(name), count) for count in (3, 32))
     assert few.calls == many.calls
-    assert 6 <= few.calls <= 18
+    assert 6 <= few.calls <= 21
     assert len(answers(many.document)) == 32
 
 

@@ -12,8 +12,8 @@ from hsmctl.net.explain import explain, load
 from hsmctl.net.rules.finding import Direction, FindingCode, NetVerdict
 
 
-def test_there_are_48_scenarios() -> None:
-    assert len(NAMES) == 48
+def test_there_are_56_scenarios() -> None:
+    assert len(NAMES) == 56
 
 
 @pytest.mark.parametrize("name", NAMES)

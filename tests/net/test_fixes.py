@@ -223,7 +223,13 @@ def test_no_route_leads_to_a_vpn_gateway_whose_links_are_down() -> None:
 
 @pytest.mark.parametrize(
     ("status", "has_backup", "static", "is_offered"),
-    [("UP", False, False, True), ("DOWN", False, True, False), ("UP", True, False, False), ("UP", True, True, True)],
+    [
+        ("UP", False, False, True),
+        ("DOWN", False, True, False),
+        ("UP", True, False, False),
+        ("UP", True, True, False),
+        ("UP", False, True, True),
+    ],
 )
 def test_a_static_route_to_a_site_needs_a_working_link_that_cannot_fail_over(status, has_backup, static, is_offered):
     document = scenario("transit-vpn")

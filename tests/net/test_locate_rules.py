@@ -6,6 +6,7 @@ from dataclasses import replace
 
 import pytest
 from support.net.connectivity import Document, ask, codes, deciding, finding, row, scenario
+from support.net.other_networks import add_vpc
 
 from hsmctl.net.explain import explain, load
 from hsmctl.net.rules.endpoint import ClientKind, parse_client
@@ -75,12 +76,18 @@ def test_a_client_that_does_not_exist_is_not_found(client: Document) -> None:
 
 
 def test_an_address_two_vpcs_share_needs_the_vpc() -> None:
-    document = scenario("peering")
-    row(document, "NetworkInterfaces", "eni-app")["PrivateIpAddress"] = "10.1.11.5"
+    document = add_vpc(scenario("peering"), "10.1")
     document["client"] = {"kind": "ip", "addr": "10.1.11.5"}
     assert deciding(ask(document)) == {FindingCode.CLIENT_NOT_FOUND}
-    document["client"]["vpc"] = "vpc-c"
+    document["client"]["vpc"] = "vpc-n"
     assert ask(document).verdict is NetVerdict.REACHABLE
+
+
+def test_an_address_is_looked_for_in_the_vpc_of_the_hsms_first() -> None:
+    document = scenario("peering")
+    row(document, "NetworkInterfaces", "eni-c")["PrivateIpAddress"] = "10.0.11.5"
+    document["client"] = {"kind": "ip", "addr": "10.0.11.5"}
+    assert ask(document).link == "same VPC"
 
 
 def test_a_client_without_an_address_of_the_family_is_a_finding() -> None:

@@ -7,11 +7,10 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from support.net.connectivity import NAMES, large_network, row, scenario
 
-from hsmctl.net.explain import explain, load
+from hsmctl.net.explain import explain, finish_fixes, load
 from hsmctl.net.rules.explain import PathQuery
 from hsmctl.net.rules.explain import explain as explain_alone
 from hsmctl.net.rules.finding import NetVerdict
-from hsmctl.net.rules.runnable_fixes import make_fixes_runnable
 
 
 def same_as_alone(document):
@@ -27,7 +26,7 @@ def same_as_alone(document):
             inquiry.snapshot, client, PathQuery(hsm=hsm, ports=inquiry.ports, family=family, **cluster)
         )
     )
-    assert pairs == make_fixes_runnable(inquiry.snapshot, alone, inquiry.region)
+    assert pairs == finish_fixes(inquiry, alone)
     return pairs
 
 

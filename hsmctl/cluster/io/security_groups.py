@@ -175,7 +175,7 @@ class AwsClusterGroups(Service):
         filters = [{"Name": filter_name, "Values": [value]}]
         with aws_errors("ec2:DescribeNetworkInterfaces"):
             # In an account with very many interfaces, a request without pages fails.
-            return rows(describe, "NetworkInterfaces", Filters=filters, MaxResults=1000)
+            return rows(describe, "NetworkInterfaces", Filters=filters, MaxResults=1000, IncludeManagedResources=True)
 
 
 _GROUPS = ("UserIdGroupPairs", "GroupId")

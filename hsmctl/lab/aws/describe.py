@@ -143,6 +143,14 @@ EC2: Mapping[str, Describe] = {
     "GetTransitGatewayRouteTablePropagations": _describe_propagations,
     "DescribeVpnGateways": _section_operation(NetworkKind.VPN_GATEWAYS, "VpnGateways"),
     "DescribeVpnConnections": _section_operation(NetworkKind.VPNS, "VpnConnections"),
+    "DescribeClientVpnEndpoints": _section_operation(NetworkKind.CLIENT_VPNS, "ClientVpnEndpoints"),
+    "DescribeClientVpnTargetNetworks": _child_rows_operation(
+        NetworkKind.CLIENT_VPN_TARGETS, "ClientVpnTargetNetworks", "ClientVpnEndpointId"
+    ),
+    "DescribeClientVpnRoutes": _child_rows_operation(NetworkKind.CLIENT_VPN_ROUTES, "Routes", "ClientVpnEndpointId"),
+    "DescribeClientVpnAuthorizationRules": _child_rows_operation(
+        NetworkKind.CLIENT_VPN_RULES, "AuthorizationRules", "ClientVpnEndpointId"
+    ),
     "DescribeNatGateways": _section_operation(NetworkKind.NAT_GATEWAYS, "NatGateways"),
     "GetManagedPrefixListEntries": _child_rows_operation(NetworkKind.PREFIX_LISTS, "Entries", "PrefixListId"),
 }
@@ -176,6 +184,8 @@ ROWS: Mapping[str, tuple[str, ...]] = {
     "SearchTransitGatewayRoutes": ("Routes",),
     "GetTransitGatewayRouteTablePropagations": ("TransitGatewayRouteTablePropagations",),
     "GetManagedPrefixListEntries": ("Entries",),
+    "DescribeClientVpnRoutes": ("Routes",),
+    "DescribeClientVpnAuthorizationRules": ("AuthorizationRules",),
 }
 """For each EC2 operation, the path of members at which its answer has the rows."""
 

@@ -71,6 +71,9 @@ class _Ec2:
         The document's rows show what users have changed in moto: instance profiles, security group rules, and whether a
         subnet assigns public addresses.
         """
+        if operation.startswith("DescribeClientVpn"):  # moto has no Client VPN
+            document = self._document() if call.region == self._region else _EMPTY_DOCUMENT
+            return self._answer_from_document(operation, parse_request(parse_form(call.body)), document)
         if call.region != self._region:
             return self._moto.answer(call)
         request = parse_request(parse_form(call.body))

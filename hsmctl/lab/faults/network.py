@@ -194,7 +194,7 @@ def _add_deny_rule(
         "Egress": egress,
         "RuleAction": "deny",
         "Protocol": "6",
-        "CidrBlock": plan.client_cidr,
+        "CidrBlock": plan.source_cidr,
         "PortRange": {"From": ports[0], "To": ports[1]},
     }
     for acl in document["NetworkAcls"]:

@@ -25,18 +25,24 @@ _FIRST_HOST = 10
 
 
 class Topology(StrEnum):
-    """How a client host is connected to the HSMs: same VPC, peering, transit gateway, VPN or Direct Connect."""
+    """How a client host is connected to the HSMs."""
 
     SAME_VPC = "same-vpc"
     PEERING = "peering"
     TGW = "tgw"
     VPN = "vpn"
     DX = "dx"
+    CLIENT_VPN = "client-vpn"
 
     @property
     def on_premises(self) -> bool:
         """Whether the client host is outside AWS."""
-        return self in (Topology.VPN, Topology.DX)
+        return self in (Topology.VPN, Topology.DX, Topology.CLIENT_VPN)
+
+    @property
+    def has_group(self) -> bool:
+        """Whether the client host's packets come with a security group."""
+        return self not in (Topology.VPN, Topology.DX)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -129,6 +135,13 @@ class NetworkPlan:
         if self.host > 1:
             return self.in_lab_network(f"{128 + self.host}.0/24")
         return self.in_lab_network("192.0/18" if self.topology.on_premises else "64.0/18")
+
+    @property
+    def source_cidr(self) -> str:
+        """The CIDR block from which the HSMs see the client come: with Client VPN, the endpoint's subnet."""
+        if self.topology is Topology.CLIENT_VPN:
+            return self.in_lab_network("11.0/24")
+        return self.client_cidr
 
     @property
     def client_address(self) -> str:

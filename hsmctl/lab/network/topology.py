@@ -5,7 +5,7 @@ The description is a "document": a dict whose sections hold rows in the format o
 then adds the injected faults.
 
 `lab up --network NAME` selects the link: the first client host is in the HSMs' VPC, in a VPC behind a peering or a
-transit gateway, or on premises behind a VPN or Direct Connect.
+transit gateway, or outside AWS behind a VPN, Direct Connect or Client VPN.
 """
 
 from __future__ import annotations
@@ -173,12 +173,43 @@ def _add_direct_connect(document: Document, plan: NetworkPlan) -> None:
     ]
 
 
+def _add_client_vpn(document: Document, plan: NetworkPlan) -> None:
+    """Add a Client VPN endpoint with a subnet and a security group of its own, which authorizes all its users."""
+    endpoint_id = plan.client_id("cvpn-endpoint")
+    subnet_id = plan.client_id("subnet")
+    group_id = plan.client_id("sg")
+    zone = next(iter(plan.subnets))
+    allow_all_rule = {"IpProtocol": "-1", "IpRanges": [{"CidrIp": EVERYWHERE}]}
+    own_interface = interface(
+        plan, plan.client_id("eni"), plan.vpc_id, subnet_id, zone, plan.in_lab_network("11.9"), (group_id,)
+    )
+    document["Subnets"].append(subnet(plan, plan.vpc_id, subnet_id, zone, plan.source_cidr))
+    document["NetworkAcls"].append(acl(plan, plan.vpc_id, "client", (subnet_id,)))
+    document["SecurityGroups"].append(group(plan, group_id, plan.vpc_id, [], [allow_all_rule]))
+    document["NetworkInterfaces"].append(own_interface | {"Description": f"ClientVPN Endpoint resource {endpoint_id}"})
+    document["ClientVpnEndpoints"] = [
+        {
+            "ClientVpnEndpointId": endpoint_id,
+            "Status": {"Code": "available"},
+            "ClientCidrBlock": plan.client_cidr,
+            "VpcId": plan.vpc_id,
+            "SecurityGroupIds": [group_id],
+        }
+    ]
+    target = {"TargetNetworkId": subnet_id, "Status": {"Code": "associated"}, "SecurityGroups": [group_id]}
+    to_vpc = {"DestinationCidr": plan.vpc_cidr, "Status": {"Code": "active"}}
+    document["ClientVpnTargetNetworks"] = {endpoint_id: [target]}
+    document["ClientVpnRoutes"] = {endpoint_id: [{**to_vpc, "TargetSubnet": subnet_id}]}
+    document["ClientVpnAuthorizationRules"] = {endpoint_id: [{**to_vpc, "AccessAll": True}]}
+
+
 LINKS: Mapping[Topology, Callable[[Document, NetworkPlan], None]] = {
     Topology.SAME_VPC: _add_no_link,
     Topology.PEERING: _add_peering,
     Topology.TGW: _add_transit_gateway,
     Topology.VPN: _add_vpn,
     Topology.DX: _add_direct_connect,
+    Topology.CLIENT_VPN: _add_client_vpn,
 }
 """For each topology, the function that adds its link between the client host and the HSMs to a document."""
 

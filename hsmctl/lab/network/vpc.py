@@ -173,7 +173,7 @@ def cluster_group(plan: NetworkPlan, group_id: str) -> Row:
     """
     member_rule = _hsm_ports_rule(group_id)
     outside_hosts = [host for host in plan.hosts if host.topology is not Topology.SAME_VPC]
-    client_rules = [] if plan.closed_groups else [_hsm_ports_rule(cidr=host.client_cidr) for host in outside_hosts]
+    client_rules = [] if plan.closed_groups else [_hsm_ports_rule(cidr=host.source_cidr) for host in outside_hosts]
     return group(plan, group_id, plan.vpc_id, [member_rule, *client_rules], [member_rule])
 
 

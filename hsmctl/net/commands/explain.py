@@ -106,8 +106,10 @@ def _add_hsmctl_fixes(session: Session, cluster: Cluster, rows: Sequence[PairRow
     admissions: dict[str, tuple[str, str]] = {}
     for row in rows:
         findings = list(row.findings)
+        # `client add` allows the host's own address, which the HSM does not see behind NAT.
+        is_translated = any(finding.code == FindingCode.NAT_REWRITES_SOURCE for finding in findings)
         for index, finding in enumerate(findings):
-            if row.name and finding.code == FindingCode.SG_INGRESS_NO_MATCH:
+            if row.name and finding.code == FindingCode.SG_INGRESS_NO_MATCH and not is_translated:
                 if row.name not in admissions:
                     admissions[row.name] = session.connection.use(ExpectedClients).admission_advice(cluster, row.name)
                 caution, plan = admissions[row.name]

@@ -39,7 +39,7 @@ from hsmctl.net.links import Histories, LinkHistories, client_links, why_no_link
 from hsmctl.net.rules.accounts import Accounts
 from hsmctl.net.rules.finding import NetVerdict
 from hsmctl.net.rules.link_history import LinkHistory, day_summary
-from hsmctl.net.rules.links import Link, LinkState, describe_link_state, links_verdict
+from hsmctl.net.rules.links import Link, LinkKind, LinkState, describe_link_state, links_verdict
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -49,13 +49,15 @@ class LinkRow:
     name: str
     """Its id; for a VPN tunnel, the connection's id and the tunnel's outside address."""
     kind: str
-    """vpc-peering, transit-gateway-peering, vpn-tunnel or direct-connect."""
+    """vpc-peering, transit-gateway-peering, vpn-tunnel, direct-connect or client-vpn."""
     id: str
     account: str | None
     region: str | None
     clients: tuple[str, ...]
     state: str
     """up, down or unknown."""
+    serves: str
+    """yes, no or unknown: whether it leads to these clients. A BGP link that is down or on standby shows no routes."""
     lacks_route: bool
     """Whether it does not carry the prefix of a client or of an HSM."""
     why: str | None
@@ -116,7 +118,8 @@ def links(session: Session, *, cluster: str | None, typed_clients: tuple[str, ..
         name = loaded.names.get(client, client)
         links_by_client[name] = links_of_client
         finding = why_no_links([pair for pair in pairs if pair.client == client])
-        if finding and not links_of_client:
+        # A peering of gateways says nothing about the links behind it.
+        if finding and all(link.kind is LinkKind.TRANSIT_PEERING and link.is_working for link in links_of_client):
             unknown.append(UnknownLinks(client=name, why=finding_row(finding)))
     accounts = loaded.inquiry.snapshot.accounts
     histories = Histories()
@@ -147,6 +150,7 @@ def _rows(links_by_client: Mapping[str, Sequence[Link]], histories: Histories, a
             region=link.region or None,
             clients=tuple(clients),
             state=link.state.value,
+            serves=link.serves.value,
             lacks_route=link.lacks_route,
             why=link.why or None,
             since=histories.since(link),
@@ -223,6 +227,7 @@ _COLUMNS: tuple[Column[LinkRow], ...] = (
         title="STATE",
         cell=lambda row: describe_link_state(LinkState(row.state), in_use=row.in_use, lacks_route=row.lacks_route),
     ),
+    Column(title="SERVES", cell=lambda row: row.serves, wide=True),
     Column(title="SINCE", cell=lambda row: instant(row.since)),
     Column(title="LAST DAY", cell=lambda row: day_summary(row.last_day)),
     Column(title="BY HOUR", cell=_hourly_marks, wide=True),

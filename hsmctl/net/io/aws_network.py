@@ -19,7 +19,7 @@ from hsmctl.connection import Connection, Service
 from hsmctl.net.io.account_sessions import AccountSessions
 from hsmctl.net.io.aws_operations import OPERATIONS, AwsOperation, Request
 from hsmctl.net.rules.aws_query import JsonObject, NetworkAnswer, NetworkFailure, NetworkKind, NetworkQuery, SelectBy
-from hsmctl.net.rules.endpoint import is_cni_description, is_kms_description
+from hsmctl.net.rules.endpoint import CLIENT_VPN_DESCRIPTION, is_cni_description, is_kms_description
 from hsmctl.net.rules.json_row import row_of
 
 if TYPE_CHECKING:
@@ -153,7 +153,10 @@ def _kept_rows(answer: Mapping[str, Any], operation: AwsOperation) -> Iterator[J
         description = row.get("Description", "")
         if is_cni_description(description) or (row.get("RequesterManaged") and is_kms_description(description)):
             field_names |= {"Description"}
-        yield _kept_fields(row, field_names)
+        kept_row = _kept_fields(row, field_names)
+        if CLIENT_VPN_DESCRIPTION in description:
+            kept_row["Description"] = CLIENT_VPN_DESCRIPTION
+        yield kept_row
 
 
 def _kept_fields(row: Mapping[str, object], names: frozenset[str]) -> dict[str, object]:

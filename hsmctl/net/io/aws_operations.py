@@ -94,6 +94,8 @@ def _requests_by_either_side(values: Sequence[str]) -> Iterator[Request]:
 
 
 _BOTH_SIDES_OF_PEERING = ("requester-vpc-info.vpc-id", "accepter-vpc-info.vpc-id")
+_WITH_MANAGED = {"IncludeManagedResources": True}
+"""Without it, EC2 hides what services such as EKS Auto Mode manage."""
 _PERMISSION = """IpProtocol FromPort ToPort IpRanges CidrIp Ipv6Ranges CidrIpv6 PrefixListIds PrefixListId
     UserIdGroupPairs UserId VpcId PeeringStatus VpcPeeringConnectionId"""
 _TARGETS = """GatewayId NatGatewayId TransitGatewayId VpcPeeringConnectionId NetworkInterfaceId InstanceId
@@ -145,15 +147,18 @@ OPERATIONS: Mapping[NetworkKind, AwsOperation] = {
             SelectBy.BY_GROUP: _by_filters("group-id"),
             SelectBy.BY_ADDRESS: _requests_by_address,
         },
-        fixed={"MaxResults": 1000},  # in an account with very many interfaces, a request without pages fails
+        # In an account with very many interfaces, a request without pages fails.
+        fixed={"MaxResults": 1000, **_WITH_MANAGED},
         kept=_fields("""NetworkInterfaceId SubnetId VpcId OwnerId AvailabilityZoneId InterfaceType Status
             SourceDestCheck PrivateIpAddress PrivateIpAddresses Ipv6Addresses Ipv6Address Ipv4Prefixes Ipv4Prefix
-            Ipv6Prefixes Ipv6Prefix Groups GroupId Attachment InstanceId DeviceIndex RequesterManaged"""),
+            Ipv6Prefixes Ipv6Prefix Groups GroupId Attachment InstanceId DeviceIndex RequesterManaged Association
+            PublicIp"""),
     ),
     NetworkKind.INSTANCES: AwsOperation(
         operation="DescribeInstances",
         rows=("Reservations", "Instances"),
         ask={SelectBy.BY_ID: _by_filters("instance-id")},
+        fixed=_WITH_MANAGED,
         kept=_fields("InstanceId State Name Platform PlatformDetails"),
     ),
     NetworkKind.NAT_GATEWAYS: AwsOperation(
@@ -197,7 +202,7 @@ OPERATIONS: Mapping[NetworkKind, AwsOperation] = {
         rows=("TransitGatewayAttachments",),
         ask={SelectBy.BY_GATEWAY: _by_filters("transit-gateway-id")},
         kept=_fields("""TransitGatewayAttachmentId TransitGatewayId TransitGatewayOwnerId ResourceOwnerId ResourceType
-            ResourceId State Association TransitGatewayRouteTableId TransitGatewayPolicyTableId"""),
+            ResourceId State Association TransitGatewayRouteTableId TransitGatewayPolicyTableId NatGatewaySupport"""),
     ),
     NetworkKind.VPC_ATTACHMENTS: AwsOperation(
         operation="DescribeTransitGatewayVpcAttachments",
@@ -242,6 +247,32 @@ OPERATIONS: Mapping[NetworkKind, AwsOperation] = {
             TransportTransitGatewayAttachmentId Routes DestinationCidrBlock VgwTelemetry OutsideIpAddress Status
             StatusMessage AcceptedRouteCount LastStatusChange"""),
     ),
+    NetworkKind.CLIENT_VPNS: AwsOperation(
+        operation="DescribeClientVpnEndpoints",
+        rows=("ClientVpnEndpoints",),
+        # EC2 cannot filter by VPC. The values only choose the account.
+        ask={SelectBy.BY_VPC: _request_all, SelectBy.BY_ID: _request_all},
+        kept=_fields("""ClientVpnEndpointId Status Code ClientCidrBlock VpcId SecurityGroupIds ClientConnectOptions
+            Enabled TransitGatewayConfiguration TransitGatewayId DevicePostureOptions TrustProviders"""),
+    ),
+    NetworkKind.CLIENT_VPN_TARGETS: AwsOperation(
+        operation="DescribeClientVpnTargetNetworks",
+        rows=("ClientVpnTargetNetworks",),
+        ask={SelectBy.BY_ID: _one_call_each("ClientVpnEndpointId")},
+        kept=_fields("TargetNetworkId SecurityGroups Status Code"),
+    ),
+    NetworkKind.CLIENT_VPN_ROUTES: AwsOperation(
+        operation="DescribeClientVpnRoutes",
+        rows=("Routes",),
+        ask={SelectBy.BY_ID: _one_call_each("ClientVpnEndpointId")},
+        kept=_fields("DestinationCidr TargetSubnet Status Code"),
+    ),
+    NetworkKind.CLIENT_VPN_RULES: AwsOperation(
+        operation="DescribeClientVpnAuthorizationRules",
+        rows=("AuthorizationRules",),
+        ask={SelectBy.BY_ID: _one_call_each("ClientVpnEndpointId")},
+        kept=_fields("DestinationCidr AccessAll Status Code"),
+    ),
     NetworkKind.VIRTUAL_INTERFACES: AwsOperation(
         service="directconnect",
         operation="DescribeVirtualInterfaces",
@@ -269,7 +300,10 @@ OPERATIONS: Mapping[NetworkKind, AwsOperation] = {
         service="directconnect",
         operation="DescribeDirectConnectGatewayAssociations",
         rows=("directConnectGatewayAssociations",),
-        ask={SelectBy.BY_GATEWAY: _one_call_each("associatedGatewayId")},
+        ask={
+            SelectBy.BY_GATEWAY: _one_call_each("associatedGatewayId"),
+            SelectBy.BY_ID: _one_call_each("directConnectGatewayId"),
+        },
         kept=_fields("""associationId directConnectGatewayId directConnectGatewayOwnerAccount associationState
             stateChangeError associatedGateway id type region ownerAccount allowedPrefixesToDirectConnectGateway cidr
             virtualGatewayId associatedCoreNetwork"""),

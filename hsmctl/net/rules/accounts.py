@@ -74,6 +74,8 @@ _PARENT_FIELDS = (
     ("VirtualInterfaces", "virtualInterfaceId", "virtualGatewayId"),
     ("VirtualInterfaces", "virtualInterfaceId", "directConnectGatewayId"),
     ("DxAssociations", "associationId", "directConnectGatewayId"),
+    ("ClientVpnEndpoints", "ClientVpnEndpointId", "VpcId"),
+    ("ClientVpnEndpoints", "SecurityGroupIds", "VpcId"),
 )
 """Where AWS links resources: the dotted paths to the rows, to the ids in a row, and to a parent. The owner of the
 parent resource can see the resources with those ids."""
@@ -121,6 +123,10 @@ class Accounts:
                 self.denied_actions.add(hole.text("action"))
             if hole.text("account") and section in ACTIONS and not snapshot.has(section):
                 self.hidden_ids[ACTIONS[section]] = hole.texts("values")
+
+    def has_failed(self, action: str) -> bool:
+        """Return whether a call of this IAM action was denied or failed."""
+        return any(failed_action == action for failed_action, _, _ in self._holes)
 
     def why_unread(self, action: str, identifiers: Collection[str]) -> str:
         """Return why the snapshot lacks the data that this IAM action reads about these resources.

@@ -11,14 +11,14 @@ ports. Source: VPC user guide, "Network ACL rules".
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
-from dataclasses import dataclass
-from functools import lru_cache
+from dataclasses import dataclass, replace
+from functools import lru_cache, reduce
 from itertools import islice
 from typing import NamedTuple
 
 from hsmctl.host.rules.probe import PORTS
 from hsmctl.net.rules.cidr import Address, Cidr
-from hsmctl.net.rules.finding import Direction, FindingCode, FixStep, NetFinding, aws_command, make_finding
+from hsmctl.net.rules.finding import Direction, FindingCode, FixStep, NetFinding, NetSeverity, aws_command, make_finding
 from hsmctl.net.rules.json_row import Row, incomplete_row_error
 
 PortRange = tuple[int, int]
@@ -49,6 +49,12 @@ class AclRule:
     allow: bool
     cidr: Cidr
     ports: PortRange
+
+    def is_exception_to(self, prefix: Cidr, ports: PortRange) -> bool:
+        """Return whether this rule denies only some of these addresses, or a service among these reply ports."""
+        if self.allow or not self.cidr.overlaps(prefix) or not intersect((ports,), self.ports):
+            return False
+        return self.cidr.bits > prefix.bits or _are_gaps((self.ports,), ports)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True, eq=False)
@@ -112,6 +118,18 @@ def ephemeral_ports(platform: str) -> PortRange:
     return _EPHEMERAL.get(platform, (1024, 65535))
 
 
+def tells_platforms_apart(acl: Acl) -> bool:
+    """Return whether the ACL may judge the reply ports of Linux, Windows and an unknown platform differently."""
+    spans = (rule.ports for rule in (*acl.ingress, *acl.egress) if not _are_gaps((rule.ports,), ephemeral_ports("")))
+    return any(intersect((span,), ephemeral_ports("")) not in ((), (ephemeral_ports(""),)) for span in spans)
+
+
+def _are_gaps(denied: Sequence[PortRange], span: PortRange) -> bool:
+    """Return whether these are a few of the reply ports, such as 3389, that neither Linux nor Windows chooses."""
+    are_low = all(last < _EPHEMERAL["linux"][0] for _, last in denied)
+    return are_low and 100 * port_count(denied) <= port_count((span,))
+
+
 @lru_cache(maxsize=16384)
 def allowed_ports(acl: Acl, *, egress: bool, remote: Address, span: PortRange) -> AllowedPorts:
     """Return the ports in `span` that the ACL allows to or from the address `remote`.
@@ -160,6 +178,10 @@ def check_crossing(crossing: Crossing, span: PortRange, direction: Direction) ->
         return _some_subnets_deny_finding(crossing, allowed_counts, span, direction)
     worst_index = allowed_counts.index(min(allowed_counts))
     return _some_ports_denied_finding(crossing, worst_index, ports_by_subnet[worst_index], span, direction)
+
+
+def _denied_ports(ports: AllowedPorts, span: PortRange) -> tuple[PortRange, ...]:
+    return reduce(subtract, ports.allowed, union((span,)))
 
 
 def ports_to_open(span: PortRange) -> PortRange:
@@ -269,13 +291,22 @@ def denying_rule(finding: NetFinding, acl_id: str) -> int | None:
 
 def _some_ports_denied_finding(
     crossing: Crossing, subnet_index: int, ports: AllowedPorts, span: PortRange, direction: Direction
-) -> NetFinding:
+) -> NetFinding | None:
+    """Report denied reply ports. Those of a few services matter only behind NAT, and there they are a warning."""
     subnet_id, acl = crossing.subnets[subnet_index]
-    share = 100 * port_count(ports.allowed) / port_count((span,))
+    denied = _denied_ports(ports, span)
+    if _are_gaps(denied, span):
+        if crossing.ports is None:
+            return None
+        sentence = f"{acl.id} denies replies to tcp/{port_text(denied)}, which NAT may choose for a rare connection."
+        fix = aws_command("ec2", "describe-network-acls", "--network-acl-ids", acl.id)
+        finding = make_finding(FindingCode.NACL_EPHEMERAL_PARTIAL, direction, sentence, evidence=(acl.id,), fix=fix)
+        return replace(finding, severity=NetSeverity.WARN)
+    share = 100 * port_count(ports.allowed) // port_count((span,))
     return make_finding(
         FindingCode.NACL_EPHEMERAL_PARTIAL,
         direction,
-        f"only {share:.0f}% of the reply ports {port_text((span,))} pass {acl.id} at {subnet_id}"
+        f"only {share}% of the reply ports {port_text((span,))} pass {acl.id} at {subnet_id}"
         f" ({port_text(ports.allowed)}): some connections hang, others work.",
         evidence=(acl.id, f"{acl.id}#{_rule_name(ports.denied_by)}", subnet_id),
         fix=_allow_steps(crossing, span),
@@ -301,7 +332,8 @@ def _allow_steps(crossing: Crossing, span: PortRange) -> list[FixStep]:
     steps = []
     for acl in dict.fromkeys(acl for _, acl in crossing.subnets):
         passing = allowed_ports(acl, egress=crossing.egress, remote=crossing.remote, span=span)
-        if passing.allowed != (span,):
+        denied = _denied_ports(passing, span)
+        if denied and not _are_gaps(denied, span):
             steps += _allow_steps_in(acl, crossing, span)
     return steps
 
@@ -310,35 +342,46 @@ def _allow_steps_in(acl: Acl, crossing: Crossing, span: PortRange) -> list[FixSt
     """Return the commands that allow the other end's first prefix, and each further one that is denied."""
     ports = ports_to_open(span)
     own_prefix, *other_prefixes = crossing.prefixes or (crossing.remote.host,)
-    steps = [_allow_step(acl, own_prefix, crossing.remote, ports, egress=crossing.egress)]
+    steps = _allow_prefix(acl, own_prefix, crossing.remote, ports, egress=crossing.egress)
     for prefix in other_prefixes:
         passing = allowed_ports(acl, egress=crossing.egress, remote=prefix.address, span=span)
         if not passing.allowed:
-            steps.append(_allow_step(acl, prefix, prefix.address, ports, egress=crossing.egress))
+            steps += _allow_prefix(acl, prefix, prefix.address, ports, egress=crossing.egress)
     return steps
 
 
-def _allow_step(acl: Acl, prefix: Cidr, address: Address, ports: PortRange, *, egress: bool) -> FixStep:
-    """Return the command that adds an allow rule, with the rule numbers that it could use.
+def _allow_prefix(acl: Acl, prefix: Cidr, address: Address, ports: PortRange, *, egress: bool) -> list[FixStep]:
+    """Return the commands that allow a prefix, with the rule numbers that they could use.
 
-    The new rule must come before every rule that denies one of the ports to this address. So the free numbers below the
-    first such rule are listed, highest first; `runnable_fixes.py` later picks one that no other fix takes.
+    A new rule must come before the rule that blocks the address, and after the exceptions that precede that rule. The
+    free numbers between them are listed, highest first; `runnable_fixes.py` later picks one that no other fix takes.
+    The ports of services that a later rule denies are left out.
     """
     rules = acl.rules(egress=egress)
-    denying = (
+    exceptions = [rule for rule in rules if rule.is_exception_to(prefix, ports)]
+    services = [rule for rule in exceptions if rule.is_exception_to(rule.cidr, ports)]
+    denying = [
         rule for rule in rules if not rule.allow and rule.cidr.holds(address) and intersect((ports,), rule.ports)
+    ]
+    first_denial = min((LAST_RULE, *(rule.number for rule in denying if rule not in services)))
+    last_exception = max(
+        (rule.number for rule in exceptions if rule.number < first_denial and rule not in services), default=0
     )
-    first_denial = min((LAST_RULE, *(rule.number for rule in denying)))
     used_numbers = acl.numbers | {(egress, rule.number) for rule in rules}
-    free_numbers = (number for number in range(first_denial - 1, 0, -1) if (egress, number) not in used_numbers)
+    numbers = (number for number in range(first_denial - 1, last_exception, -1) if (egress, number) not in used_numbers)
+    free_numbers = tuple(islice(numbers, _MOST_RULES))
+    later_services = [rule.ports for rule in services if rule.number > min(free_numbers, default=0)]
     direction_option = "--egress" if egress else "--ingress"
     cidr_option = "--cidr-block" if prefix.family == 4 else "--ipv6-cidr-block"
-    command = aws_command(
-        *("ec2", "create-network-acl-entry", "--network-acl-id", acl.id, direction_option),
-        *("--protocol", "tcp", "--rule-action", "allow"),
-        *("--port-range", f"From={ports[0]},To={ports[1]}", cidr_option, str(prefix)),
-    )
-    return FixStep(command, numbered_in=(acl.id, egress), free_numbers=tuple(islice(free_numbers, _MOST_RULES)))
+    steps = []
+    for first, last in reversed(reduce(subtract, later_services, union((ports,)))):
+        command = aws_command(
+            *("ec2", "create-network-acl-entry", "--network-acl-id", acl.id, direction_option),
+            *("--protocol", "tcp", "--rule-action", "allow"),
+            *("--port-range", f"From={first},To={last}", cidr_option, str(prefix)),
+        )
+        steps.append(FixStep(command, numbered_in=(acl.id, egress), free_numbers=free_numbers))
+    return steps
 
 
 def _rule_name(number: int) -> str:

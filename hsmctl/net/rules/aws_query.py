@@ -44,6 +44,13 @@ class NetworkKind(StrEnum):
     DX_ASSOCIATIONS = "DxAssociations"
     DX_ATTACHMENTS = "DxAttachments"
     DX_CONNECTIONS = "DxConnections"
+    CLIENT_VPNS = "ClientVpnEndpoints"
+    CLIENT_VPN_TARGETS = "ClientVpnTargetNetworks"
+    CLIENT_VPN_ROUTES = "ClientVpnRoutes"
+    CLIENT_VPN_RULES = "ClientVpnAuthorizationRules"
+
+
+CLIENT_VPN_DETAILS = (NetworkKind.CLIENT_VPN_TARGETS, NetworkKind.CLIENT_VPN_ROUTES, NetworkKind.CLIENT_VPN_RULES)
 
 
 READ_ONE_BY_ONE = frozenset(
@@ -52,9 +59,10 @@ READ_ONE_BY_ONE = frozenset(
         NetworkKind.TRANSIT_ROUTES,
         NetworkKind.TRANSIT_PROPAGATIONS,
         NetworkKind.VIRTUAL_INTERFACE_ROUTES,
+        *CLIENT_VPN_DETAILS,
     }
 )
-"""Kinds that are read for one id at a time and stored under it, because their rows do not contain it."""
+"""Kinds that are read for one id at a time and stored under it."""
 
 
 class SelectBy(StrEnum):

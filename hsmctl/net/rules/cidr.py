@@ -16,6 +16,7 @@ T = TypeVar("T")
 
 ADDRESS_BITS = {4: 32, 6: 128}
 """Bits of an address, by family."""
+_PRIVATE_RANGES = ("10.0.0.0/8", "100.64.0.0/10", "172.16.0.0/12", "192.168.0.0/16", "fc00::/7")
 
 
 class TooFragmentedError(ValueError):
@@ -41,6 +42,11 @@ class Address(NamedTuple):
     def host(self) -> Cidr:
         """The prefix that contains only this address."""
         return Cidr(self.family, self.value, ADDRESS_BITS[self.family])
+
+    @property
+    def is_private(self) -> bool:
+        """Whether an internet gateway drops packets for this address."""
+        return any(Cidr.parse(text).holds(self) for text in _PRIVATE_RANGES)
 
     def __str__(self) -> str:
         return str(_to_ipaddress(self.family, self.value))

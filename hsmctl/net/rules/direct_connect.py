@@ -79,6 +79,12 @@ class VirtualInterface:
             region=row.text("region"),
         )
 
+    @property
+    def is_down(self) -> bool:
+        """Whether it is known to exchange no routes."""
+        has_no_session = self.peers is not None and all(peer.status == "down" for peer in self.peers)
+        return has_no_session or self.state not in ("", "available", "unknown")
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class DxGateway:

@@ -74,6 +74,10 @@ class Subnet:
             cidrs=ipv4_cidrs + _associated_cidrs(row, "Ipv6CidrBlock"),
         )
 
+    def first_host(self, family: int) -> Address | None:
+        """Return the first address that EC2 can assign, after the four that it reserves; None without that family."""
+        return next((Address(family, cidr.first + 4) for cidr in self.cidrs if cidr.family == family), None)
+
 
 def is_kms_description(text: str) -> bool:
     """Return whether this is the description that KMS gives the interfaces of a custom key store."""
@@ -83,6 +87,10 @@ def is_kms_description(text: str) -> bool:
 def is_cni_description(text: str) -> bool:
     """Return whether this is the description that the VPC CNI of EKS gives the interfaces it adds to a node."""
     return re.fullmatch(r"aws-K8S-i-\w+", text) is not None
+
+
+CLIENT_VPN_DESCRIPTION = "ClientVPN Endpoint resource"
+"""The words in the description of a Client VPN endpoint's interfaces, which have no type of their own."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -105,6 +113,8 @@ class Interface:
     """Whether KMS made it for a key store. Anybody can copy its description, but only AWS sets RequesterManaged."""
     of_pods: bool = False
     """Whether the VPC CNI of EKS made it for the pods of a node."""
+    of_client_vpn: bool = False
+    has_public_address: bool = False
 
     @classmethod
     def read(cls, row: Row) -> Interface:
@@ -128,6 +138,23 @@ class Interface:
             device_index=attachment.number("DeviceIndex") or 0,
             of_kms=row.flag("RequesterManaged") is True and is_kms_description(row.text("Description")),
             of_pods=is_cni_description(row.text("Description")),
+            of_client_vpn=CLIENT_VPN_DESCRIPTION in row.text("Description") and not attachment.text("InstanceId"),
+            has_public_address=row.row("Association").has("PublicIp"),
+        )
+
+    @classmethod
+    def stand_in(cls, name: str, subnet_id: str, address: Address, group_ids: tuple[str, ...]) -> Interface:
+        """Return a made-up interface that stands for any with these security groups in the subnet."""
+        return cls(
+            id=name,
+            owner_id="",
+            subnet_id=subnet_id,
+            addresses=(address,),
+            prefixes=(),
+            group_ids=group_ids,
+            source_dest_check=True,
+            instance_id="",
+            device_index=0,
         )
 
     def address(self, family: int) -> Address | None:
@@ -214,7 +241,9 @@ class Endpoint:
     hidden_vpc: str = ""
     """The id of the endpoint's VPC, if no account that was read can see inside that VPC."""
     is_gateway: bool = False
-    """Whether it is a NAT gateway that stands in for the client."""
+    """Whether it is a NAT gateway or a Client VPN endpoint that stands in for the client."""
+    client_vpn: str = ""
+    """The id of the Client VPN endpoint in whose client range the address is."""
     ranges: tuple[Cidr, ...] = ()
     """The prefixes that a fix should name instead of the single address; empty for none. The first contains the
     address. For an HSM, they are the subnets of its cluster."""

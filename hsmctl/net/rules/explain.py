@@ -23,10 +23,13 @@ from typing import NamedTuple
 from hsmctl.aws.cluster import Hsm
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.net.rules.acl import PortRange, ephemeral_ports
+from hsmctl.net.rules.address_places import nearest_vpcs
 from hsmctl.net.rules.alternatives import merge_alternatives
 from hsmctl.net.rules.cidr import Cidr, TooFragmentedError, split_range
+from hsmctl.net.rules.client_vpn import ClientVpn, check_client_vpn, translation_finding
 from hsmctl.net.rules.endpoint import Client, ClientKind, Endpoint
 from hsmctl.net.rules.finding import (
+    OUTAGES,
     Direction,
     FindingCode,
     HopKind,
@@ -43,9 +46,9 @@ from hsmctl.net.rules.finding import (
 )
 from hsmctl.net.rules.hidden_owners import add_reason
 from hsmctl.net.rules.lasting_names import widen_to_client, widen_to_cluster, widen_to_subnet
-from hsmctl.net.rules.locate import locate_client, locate_hsm, platform_of
+from hsmctl.net.rules.locate import locate_client, locate_client_vpn, locate_hsm, platform_of
 from hsmctl.net.rules.members import members_of_group, members_of_range, resolve_subnet_to_range
-from hsmctl.net.rules.missing_data import not_read_finding
+from hsmctl.net.rules.missing_data import ACTIONS, not_read_finding
 from hsmctl.net.rules.open_paths import OpenPaths
 from hsmctl.net.rules.packet_path import CheckedHop, PacketFlow, PacketPath, make_hop
 from hsmctl.net.rules.pods import may_use_node_address, node_of, source_translated_finding
@@ -99,7 +102,6 @@ class _PairCheck:
         self._snapshot = snapshot
         self._query = query
         self._open_paths = open_paths
-        self._reply_ports = ephemeral_ports(platform_of(snapshot, client))
         self._hsm, hsm_findings = locate_hsm(snapshot, query.hsm, query.family, query.group_id)
         self._hsm_findings = tuple(add_reason(snapshot.accounts, finding) for finding in hsm_findings)
 
@@ -133,6 +135,10 @@ class _PairCheck:
         results: dict[Cidr, tuple[PairResult, ...]] = {}
         for part in tuple(part for part in parts if not self._snapshot.is_unused(part.address)) or parts:
             members = members_of_range(self._snapshot, self.client, part, self._query.hsm_interfaces)
+            vpc_ids = nearest_vpcs(
+                self._snapshot, (member.vpc_id for member in members), self.client, part.address, self._hsm
+            )
+            members = [member for member in members if member.vpc_id in vpc_ids]
             if members and part.family == self._query.family:
                 results |= self._check_members(members)
             else:
@@ -172,7 +178,9 @@ class _PairCheck:
             return tuple(_pair_result(self._query, port, ends) for port in self._query.ports)
         if may_use_node_address(self._snapshot, end, hsm):
             return self._check_pod(end, hsm, ends)
-        ports = (self._query.ports, self._reply_ports)
+        if end.client_vpn and not self._snapshot.client_vpns[end.client_vpn].gateway_id:
+            return self._check_client_vpn(self._snapshot.client_vpns[end.client_vpn], hsm, ends)
+        ports = (self._query.ports, self._reply_ports(end))
         if self._open_paths and not ends.client_findings and not ends.hsm_findings:
             pairs = self._open_paths.find(end, hsm, ports)
             if pairs:
@@ -181,6 +189,24 @@ class _PairCheck:
         if self._open_paths:
             self._open_paths.add(end, hsm, ports, pairs)
         return pairs
+
+    def _reply_ports(self, end: Endpoint) -> PortRange:
+        return ephemeral_ports(self.client.platform or platform_of(self._snapshot, end))
+
+    def _check_client_vpn(self, vpn: ClientVpn, hsm: Endpoint, ends: _EndFindings) -> tuple[PairResult, ...]:
+        """Check a user of a Client VPN endpoint from each of its subnets, because a session may land on any."""
+        cluster = widen_to_cluster(self._snapshot, hsm, self._query.group_id, self._query.subnet_ids)
+        results = []
+        for subnet_id in vpn.subnet_ids or ("",):
+            findings = tuple(check_client_vpn(vpn, cluster, subnet_id))
+            sender = None
+            if subnet_id:
+                sender, gaps = locate_client_vpn(self._snapshot, vpn, subnet_id)
+                findings += (*gaps, translation_finding(vpn))
+            findings = tuple(add_reason(self._snapshot.accounts, finding) for finding in findings)
+            pairs = self._check_all_alternatives(sender, hsm, ends) if sender else self._check_endpoint(None, ends)
+            results.append([_add_client_vpn_hop(pair, vpn.id, findings) for pair in pairs])
+        return tuple(merge_alternatives(pairs, NetSeverity.DEGRADED) for pairs in zip(*results, strict=True))
 
     def _check_pod(self, pod: Endpoint, hsm: Endpoint, ends: _EndFindings) -> tuple[PairResult, ...]:
         """Check a Kubernetes pod with its node's address and its own; if only one works, the result is unknown.
@@ -213,17 +239,34 @@ class _PairCheck:
         """
         cluster = widen_to_cluster(self._snapshot, hsm, self._query.group_id, self._query.subnet_ids)
         flow = PacketFlow(direction=Direction.FORWARD, source=client, destination=cluster)
+        reply_ports = self._reply_ports(client)
         forward, reply = _follow_both(self._snapshot, flow)
-        results = [_check_paths(forward, reply, self._query, ends, self._reply_ports)]
+        results = [_check_paths(forward, reply, self._query, ends, reply_ports)]
         for way in range(1, max(forward.ways, reply.ways)):
             paths = _follow_both(self._snapshot, flow._replace(way=way))
-            results.append(_check_paths(*paths, self._query, ends, self._reply_ports))
+            results.append(_check_paths(*paths, self._query, ends, reply_ports))
         if all(_blocked_behind_public_nat(forward, pair) for pairs in results for pair in pairs):
             paths = _follow_both(self._snapshot, flow._replace(avoids_public_nat=True))
-            return _check_paths(*paths, self._query, ends, self._reply_ports)
+            return _check_paths(*paths, self._query, ends, reply_ports)
         if len(results) == 1:
             return results[0]
         return tuple(merge_alternatives(pairs, NetSeverity.DEGRADED) for pairs in zip(*results, strict=True))
+
+
+def _add_client_vpn_hop(pair: PairResult, endpoint_id: str, findings: tuple[NetFinding, ...]) -> PairResult:
+    """Put a Client VPN endpoint between the client and the path of the endpoint's interface."""
+    client, *request_hops = pair.forward.hops
+    way_in = make_hop(HopKind.CLIENT_VPN, endpoint_id, findings)
+    way_out = make_hop(
+        HopKind.CLIENT_VPN, endpoint_id, [finding for finding in findings if finding.direction is Direction.BOTH]
+    )
+    return replace(
+        pair,
+        verdict=verdict_of(findings + pair.findings),
+        findings=findings + pair.findings,
+        forward=NetPath(Direction.FORWARD, (client, way_in, *request_hops)),
+        reply=NetPath(Direction.RETURN, (*pair.reply.hops[:-1], way_out, client)),
+    )
 
 
 def _merge_node_and_pod_results(as_node: PairResult, as_pod: PairResult) -> PairResult:
@@ -319,13 +362,15 @@ def _follow_both(snapshot: Snapshot, flow: PacketFlow) -> tuple[PacketPath, Pack
 
 
 def _hidden_connection(reply: PacketPath) -> str:
-    """Return the id of another account's gateway or peering beyond which the reply cannot be followed.
+    """Return the id of the core network, or of another account's gateway or peering, at which the reply is lost.
 
     The client may be in a VPC behind it. The result is empty if there is none, or if the reply has reached a gateway to
     an on-premises network (`site_gateway`).
     """
     if reply.site_gateway:
         return ""
+    if any(finding.code is FindingCode.CLOUDWAN_OPAQUE for finding in reply.findings):
+        return reply.unmodelled
     connection_ids = [step.id for step in reply.steps if step.kind in (HopKind.TRANSIT_GATEWAY, HopKind.PEERING)]
     return next(filter(reply.snapshot.accounts.hidden_owner, connection_ids), "")
 
@@ -386,25 +431,18 @@ def _findings_of(hops: Sequence[CheckedHop]) -> tuple[NetFinding, ...]:
     return tuple(finding for _, hop_findings in hops for finding in hop_findings)
 
 
-_LINK_DOWN = frozenset(
+_LINK_DOWN = OUTAGES | frozenset(
     {
         FindingCode.NO_HYBRID_LINK,
-        FindingCode.VPN_STATE,
-        FindingCode.VPN_TUNNELS_ALL_DOWN,
-        FindingCode.VPN_BGP_DOWN,
         FindingCode.VPN_STATIC_ROUTE_MISSING,
         FindingCode.VPN_NO_ACCEPTED_ROUTES,
         FindingCode.VPN_IPV6_UNSUPPORTED,
-        FindingCode.DX_CONNECTION_DOWN,
-        FindingCode.DX_VIF_DOWN,
-        FindingCode.DX_BGP_DOWN,
         FindingCode.DX_BGP_NO_PEER_FOR_FAMILY,
         FindingCode.DX_PREFIX_NOT_RECEIVED,
         FindingCode.DX_NO_VIF,
         FindingCode.DX_VIF_TYPE_MISMATCH,
-        FindingCode.DX_DXGW_STATE,
         FindingCode.DX_ASSOC_MISSING,
-        FindingCode.DX_ASSOC_STATE,
+        FindingCode.LINK_SERVES_OTHERS,
     }
 )
 
@@ -412,6 +450,7 @@ CAUSES: Mapping[FindingCode, frozenset[FindingCode]] = {
     FindingCode.RT_NO_ROUTE: _LINK_DOWN | {FindingCode.NO_CANDIDATE_PATH, FindingCode.VGW_PROPAGATION_OFF},
     FindingCode.RT_TARGET_UNSUITABLE: _LINK_DOWN | {FindingCode.NO_CANDIDATE_PATH, FindingCode.VGW_PROPAGATION_OFF},
     FindingCode.TGW_NO_ROUTE: _LINK_DOWN,
+    FindingCode.TGW_ROUTE_WRONG_ATTACHMENT: OUTAGES,
     FindingCode.RT_BLACKHOLE: frozenset(
         {
             FindingCode.PCX_NOT_ACTIVE,
@@ -501,6 +540,9 @@ def path_remarks(client: Endpoint, forward: PacketPath, reply: PacketPath) -> It
             evidence=(client.name,),
             fix=_PROBE,
         )
+        if reply.blocked and reply.snapshot.accounts.has_failed(ACTIONS["ClientVpnEndpoints"]):
+            gap = not_read_finding("ClientVpnEndpoints", f"whether Client VPN serves {client.name}", Direction.BOTH)
+            yield add_reason(reply.snapshot.accounts, replace(gap, severity=NetSeverity.WARN))
 
 
 def _check_appliance_mode(forward: PacketPath, reply: PacketPath) -> Iterator[NetFinding]:
@@ -525,6 +567,8 @@ def _check_asymmetry(forward: PacketPath, reply: PacketPath) -> Iterator[NetFind
     the end and not blocked. The finding is a warning, unless the appliances differ: then the path is degraded.
     """
     if forward.via == reply.via or forward.blocked or reply.blocked or forward.has_unknown_source:
+        return
+    if reply.unmodelled and not forward.sender.subnet:  # the request was not followed
         return
     findings = (add_reason(path.snapshot.accounts, finding) for path in (forward, reply) for finding in path.findings)
     if any(finding.code is FindingCode.CROSS_ACCOUNT_OPAQUE for finding in findings):  # a part of the way is unknown

@@ -17,13 +17,28 @@ from enum import StrEnum
 
 from hsmctl.aws.cluster import Hsm, HsmState
 from hsmctl.net.rules.cidr import Cidr, TooFragmentedError, collapse, split_range
-from hsmctl.net.rules.endpoint import Client, ClientKind, Interface
+from hsmctl.net.rules.endpoint import Client, ClientKind, Endpoint, Interface
 from hsmctl.net.rules.explain import PathQuery, explain
-from hsmctl.net.rules.finding import Direction, NetFinding, NetVerdict, PairResult, too_fragmented_finding
+from hsmctl.net.rules.finding import (
+    OUTAGES,
+    Direction,
+    FindingCode,
+    HopKind,
+    NetFinding,
+    NetSeverity,
+    NetVerdict,
+    PairResult,
+    too_fragmented_finding,
+    verdict_of,
+)
 from hsmctl.net.rules.hidden_owners import add_reason, unread_owner_finding
+from hsmctl.net.rules.links import MISSING_ROUTES
+from hsmctl.net.rules.locate import locate_client_vpn, locate_hsm
 from hsmctl.net.rules.missing_data import not_read_finding
+from hsmctl.net.rules.packet_path import PacketFlow
 from hsmctl.net.rules.security_group import Permission, SecurityGroup
 from hsmctl.net.rules.snapshot import Snapshot
+from hsmctl.net.rules.vpc_path import follow_from_subnet
 
 _NEW_INTERFACE = "eni-of-anybody"
 _EVERYWHERE = (Cidr(4, 0, 0), Cidr(6, 0, 0))
@@ -32,6 +47,12 @@ _GROUP_OF_NEW_INTERFACE = SecurityGroup(
     ingress=(),
     egress=(Permission(ports=(0, 65535), cidrs=_EVERYWHERE, group_ids=frozenset(), stale_ids=(), unread_lists=()),),
 )
+
+
+_PASSING_FAULTS = OUTAGES | {FindingCode.VPN_NO_ACCEPTED_ROUTES}
+"""The faults of a link that can end by themselves, and bring its routes back."""
+_NO_DENIALS = frozenset({FindingCode.DX_ALLOWED_PREFIX_MISMATCH, FindingCode.TGW_ATTACHMENT_STATE})
+"""A site can route to a prefix that is not announced, and an attachment's state can change by itself."""
 
 
 class AccessSourceKind(StrEnum):
@@ -51,7 +72,7 @@ class AccessSource:
     name: str
     """The prefix, or the interface's id."""
     place: str
-    """Its subnet, "" outside AWS."""
+    """Its subnet or Client VPN endpoint, "" outside AWS."""
     instance_id: str = ""
     """The instance that the interface is attached to; empty if there is none."""
     address: str = ""
@@ -120,7 +141,7 @@ class Registered:
 def find_exposure(
     snapshot: Snapshot, registered: Registered, ports: tuple[int, ...], *, members_known: bool
 ) -> Exposure:
-    """Find the unregistered sources whose path to an HSM on one of the ports is not blocked.
+    """Find the unregistered sources whose path to an HSM on one of the ports has no lasting denial.
 
     Each HSM is checked as if it were ACTIVE, so that its state hides no open path.
 
@@ -148,7 +169,7 @@ def find_exposure(
         query = PathQuery(hsm=replace(hsm, state=HsmState.ACTIVE), ports=ports)
         for source, pairs in _check_sources(snapshot, registered, allowed, prefixes, query, gaps):
             pairs_by_source.setdefault(source, []).extend(
-                pair for pair in pairs if pair.verdict is not NetVerdict.BLOCKED
+                pair for pair in map(_judge_access, pairs) if pair.verdict is not NetVerdict.BLOCKED
             )
     accesses = [
         _summarize_access(snapshot, registered, source, pairs)
@@ -158,6 +179,23 @@ def find_exposure(
     return Exposure(
         opened=tuple(accesses), gaps=tuple(dict.fromkeys(add_reason(snapshot.accounts, gap) for gap in gaps))
     )
+
+
+def _judge_access(pair: PairResult) -> PairResult:
+    """Return the result as exposure judges it: an outage closes nothing, and some users of a Client VPN are enough."""
+    codes = {finding.code for finding in pair.findings}
+    passing = _NO_DENIALS
+    if codes & _PASSING_FAULTS:
+        passing |= _PASSING_FAULTS | MISSING_ROUTES | {FindingCode.VPN_STATIC_ROUTE_MISSING}
+    if codes.isdisjoint({*passing, FindingCode.CVPN_USERS_OPAQUE}):
+        return pair
+    findings = tuple(
+        replace(finding, severity=NetSeverity.UNKNOWN) if finding.blocks and finding.code in passing else finding
+        for finding in pair.findings
+        if finding.code is not FindingCode.CVPN_USERS_OPAQUE
+    )
+    verdict = min(pair.verdict, verdict_of(findings), key=lambda verdict: verdict.rank)
+    return replace(pair, findings=findings, verdict=verdict)
 
 
 def _hidden_members(snapshot: Snapshot, registered: Registered, group_ids: frozenset[str]) -> Iterator[NetFinding]:
@@ -193,6 +231,25 @@ def allowed_clients(snapshot: Snapshot, registered: Registered, ports: tuple[int
         for interface in _unregistered_members(snapshot, registered, member_ids)
     ]
     return (*ranges, *members)
+
+
+def _check_client_vpns(
+    snapshot: Snapshot, registered: Registered, allowed: _AllowedSources, query: PathQuery
+) -> Iterator[tuple[AccessSource, tuple[PairResult, ...]]]:
+    """Yield the users of each Client VPN endpoint whose interfaces the HSM allows, as one source."""
+    for vpn in snapshot.client_vpns.values():
+        senders = [locate_client_vpn(snapshot, vpn, subnet_id).endpoint for subnet_id in vpn.subnet_ids or ()]
+        interfaces = [sender.interface for sender in senders if sender and sender.interface]
+        present_interfaces = list(filter(vpn.owns, (snapshot.interfaces or {}).values()))
+        if vpn.cidr is None or all(map(registered.includes_interface, present_interfaces or interfaces)):
+            continue
+        if any(client.cidr and client.cidr.covers(vpn.cidr) for client in registered.clients):
+            continue
+        by_address = any(interface.address_in(cidr) for interface in interfaces for cidr in allowed.cidrs)
+        if by_address or not allowed.member_ids.isdisjoint(vpn.group_ids):
+            users = Client(kind=ClientKind.CIDR, name=str(vpn.cidr), address=vpn.cidr.address, vpc_id=vpn.vpc_id)
+            source = AccessSource(kind=AccessSourceKind.RANGE, name=users.name, place=vpn.id)
+            yield source, explain(replace(snapshot, client_vpns={vpn.id: vpn}), users, query)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -268,7 +325,10 @@ def _check_sources(
             if not any(registered_prefix.covers(part) for registered_prefix in registered_prefixes):
                 gaps.extend(_unread_subnets(snapshot, part))
                 yield from _check_range(snapshot, part, replace(query, family=part.family))
+    yield from _check_client_vpns(snapshot, registered, allowed, query)
     for interface in _unregistered_members(snapshot, registered, allowed.member_ids):
+        if any(vpn.owns(interface) for vpn in snapshot.client_vpns.values() if vpn.cidr):
+            continue  # the endpoint's users were checked instead
         source = AccessSource(
             kind=AccessSourceKind.INTERFACE,
             name=interface.id,
@@ -314,24 +374,14 @@ def _unregistered_members(snapshot: Snapshot, registered: Registered, group_ids:
 def _check_range(
     snapshot: Snapshot, part: Cidr, query: PathQuery
 ) -> Iterator[tuple[AccessSource, tuple[PairResult, ...]]]:
-    """Check the addresses `part` from every subnet that contains them, or from outside AWS if no VPC has them.
+    """Check the addresses `part` from every subnet that contains them, and from outside AWS.
 
     For a subnet, a made-up interface with such an address and unrestricted outgoing traffic is added to a copy of the
-    snapshot. Addresses that are in a VPC but in none of its visible subnets give no result.
+    snapshot.
     """
     subnets = [subnet for subnet in snapshot.subnets.values() if any(cidr.covers(part) for cidr in subnet.cidrs)]
     for subnet in subnets:
-        new_interface = Interface(
-            id=_NEW_INTERFACE,
-            owner_id="",
-            subnet_id=subnet.id,
-            addresses=(part.address,),
-            prefixes=(),
-            group_ids=(_NEW_INTERFACE,),
-            source_dest_check=True,
-            instance_id="",
-            device_index=0,
-        )
+        new_interface = Interface.stand_in(_NEW_INTERFACE, subnet.id, part.address, (_NEW_INTERFACE,))
         with_new_interface = replace(
             snapshot,
             interfaces={**(snapshot.interfaces or {}), _NEW_INTERFACE: new_interface},
@@ -339,10 +389,33 @@ def _check_range(
         )
         source = AccessSource(kind=AccessSourceKind.RANGE, name=str(part), place=subnet.id)
         yield source, explain(with_new_interface, Client(kind=ClientKind.ENI, name=_NEW_INTERFACE), query)
-    if not subnets and not any(vpc.cidr_of(part.address) for vpc in snapshot.vpcs.values()):
-        site = Client(kind=ClientKind.CIDR, name=str(part), address=part.address)
-        pairs = tuple(_unknown_if_unread(snapshot, pair) for pair in explain(snapshot, site, query))
-        yield AccessSource(kind=AccessSourceKind.RANGE, name=str(part), place=""), pairs
+    yield from _check_from_outside(snapshot, part, query)
+
+
+def _check_from_outside(
+    snapshot: Snapshot, part: Cidr, query: PathQuery
+) -> Iterator[tuple[AccessSource, tuple[PairResult, ...]]]:
+    """Check addresses as those of a site. If a VPC has them too, that counts only if their replies leave AWS."""
+    hsm = locate_hsm(snapshot, query.hsm, query.family).endpoint
+    vpc_ids = {vpc.id for vpc in snapshot.vpcs.values() if vpc.cidr_of(part.address)}
+    vpc_ids |= {subnet.vpc_id for subnet in snapshot.subnets_at(part.address)}
+    if vpc_ids:
+        if hsm is None:
+            return
+        reply = follow_from_subnet(
+            snapshot, PacketFlow(Direction.RETURN, hsm, Endpoint(name=str(part), address=part.address))
+        )
+        if not reply.site_gateway:
+            return
+    outside = replace(
+        snapshot,
+        subnets={name: subnet for name, subnet in snapshot.subnets.items() if subnet.vpc_id not in vpc_ids},
+        client_vpns={name: vpn for name, vpn in snapshot.client_vpns.items() if vpn.gateway_id},
+    )
+    site = Client(kind=ClientKind.CIDR, name=str(part), address=part.address)
+    pairs = tuple(_unknown_if_unread(snapshot, pair) for pair in explain(outside, site, query))
+    place = next((hop.id for hop in pairs[0].forward.hops if hop.kind is HopKind.CLIENT_VPN), "")
+    yield AccessSource(kind=AccessSourceKind.RANGE, name=str(part), place=place), pairs
 
 
 def _unknown_if_unread(snapshot: Snapshot, pair: PairResult) -> PairResult:

@@ -6,7 +6,7 @@ it.
 
 A finding has the default severity of its code unless a rule lowers it, for example for a dead VPN tunnel beside a
 healthy one. In the codes, RT is a route table, PCX a VPC peering, SG a security group, TGW a transit gateway, VGW a
-virtual private gateway and DX Direct Connect.
+virtual private gateway, DX Direct Connect and CVPN Client VPN.
 """
 
 from __future__ import annotations
@@ -61,6 +61,7 @@ class FindingCode(StrEnum):
     RT_TARGET_UNSUITABLE = "RT_TARGET_UNSUITABLE"
     RT_MIDDLEBOX = "RT_MIDDLEBOX"
     RT_LOOP = "RT_LOOP"
+    RT_INTERNET = "RT_INTERNET"
     RT_AMBIGUOUS_PREFIX_LIST = "RT_AMBIGUOUS_PREFIX_LIST"
     NAT_REWRITES_SOURCE = "NAT_REWRITES_SOURCE"
     ENI_SRC_DST_CHECK = "ENI_SRC_DST_CHECK"
@@ -91,6 +92,7 @@ class FindingCode(StrEnum):
     TGW_BLACKHOLE = "TGW_BLACKHOLE"
     TGW_ROUTE_WRONG_ATTACHMENT = "TGW_ROUTE_WRONG_ATTACHMENT"
     TGW_POLICY_OPAQUE = "TGW_POLICY_OPAQUE"
+    TGW_NAT_OPAQUE = "TGW_NAT_OPAQUE"
     VGW_NOT_ATTACHED = "VGW_NOT_ATTACHED"
     VGW_NOT_A_TRANSIT = "VGW_NOT_A_TRANSIT"
     VGW_PROPAGATION_OFF = "VGW_PROPAGATION_OFF"
@@ -113,6 +115,12 @@ class FindingCode(StrEnum):
     DX_ASSOC_MISSING = "DX_ASSOC_MISSING"
     DX_ASSOC_STATE = "DX_ASSOC_STATE"
     DX_ALLOWED_PREFIX_MISMATCH = "DX_ALLOWED_PREFIX_MISMATCH"
+    CVPN_STATE = "CVPN_STATE"
+    CVPN_NOT_AUTHORIZED = "CVPN_NOT_AUTHORIZED"
+    CVPN_NO_ROUTE = "CVPN_NO_ROUTE"
+    CVPN_USERS_OPAQUE = "CVPN_USERS_OPAQUE"
+    LINK_SERVES_OTHERS = "LINK_SERVES_OTHERS"
+    LINK_ROUTES_OPAQUE = "LINK_ROUTES_OPAQUE"
     NO_HYBRID_LINK = "NO_HYBRID_LINK"
     ONPREM_CIDR_OVERLAPS_VPC = "ONPREM_CIDR_OVERLAPS_VPC"
     ONPREM_UNVERIFIABLE = "ONPREM_UNVERIFIABLE"
@@ -136,6 +144,10 @@ _SEVERITIES = {
     FindingCode.RT_AMBIGUOUS_PREFIX_LIST: NetSeverity.UNKNOWN,
     FindingCode.TGW_ATTACHMENT_TYPE_OPAQUE: NetSeverity.UNKNOWN,
     FindingCode.TGW_POLICY_OPAQUE: NetSeverity.UNKNOWN,
+    FindingCode.TGW_NAT_OPAQUE: NetSeverity.UNKNOWN,
+    FindingCode.RT_INTERNET: NetSeverity.UNKNOWN,
+    FindingCode.CVPN_USERS_OPAQUE: NetSeverity.UNKNOWN,
+    FindingCode.LINK_ROUTES_OPAQUE: NetSeverity.UNKNOWN,
     FindingCode.PERMISSION_GAP: NetSeverity.UNKNOWN,
     FindingCode.CROSS_ACCOUNT_OPAQUE: NetSeverity.UNKNOWN,
     FindingCode.CLOUDWAN_OPAQUE: NetSeverity.UNKNOWN,
@@ -155,6 +167,22 @@ _SEVERITIES = {
     FindingCode.ONPREM_UNVERIFIABLE: NetSeverity.INFO,
     FindingCode.MTU_RISK: NetSeverity.INFO,
 }
+
+
+OUTAGES = frozenset(
+    {
+        FindingCode.VPN_STATE,
+        FindingCode.VPN_TUNNELS_ALL_DOWN,
+        FindingCode.VPN_BGP_DOWN,
+        FindingCode.DX_CONNECTION_DOWN,
+        FindingCode.DX_VIF_DOWN,
+        FindingCode.DX_BGP_DOWN,
+        FindingCode.DX_DXGW_STATE,
+        FindingCode.DX_ASSOC_STATE,
+        FindingCode.CVPN_STATE,
+    }
+)
+"""The codes which mean that a link is down."""
 
 
 class NetVerdict(Scale):
@@ -205,6 +233,13 @@ class FixStep(NamedTuple):
         """A key that is equal for steps of which only one can be run."""
         return self.creates or self
 
+    @property
+    def preferred_command(self) -> AwsCommand:
+        """The command, with the best rule number if it needs one."""
+        if self.free_numbers:
+            return self.with_number(self.free_numbers[0])
+        return self.command
+
     def with_number(self, number: int) -> AwsCommand:
         """Return the command with this rule number."""
         return AwsCommand(f"{self.command.call} --rule-number {number}")
@@ -241,6 +276,11 @@ class NetFinding:
         """Return this finding with the fix of the one that explains it."""
         return replace(self, fix=cause.fix, steps=cause.steps, fix_at=cause.fix_at)
 
+    def without_fix(self, why: str, details: AwsCommand) -> NetFinding:
+        """Return this finding with the reason why it has no fix, and a command that only shows the details."""
+        sentence = f"{self.sentence} No fix is offered: {why}."
+        return replace(self, sentence=sentence, fix=details, steps=(FixStep(details),))
+
     @property
     def only_shows_details(self) -> bool:
         """Return whether its fix is a command that changes nothing."""
@@ -274,11 +314,13 @@ class HopKind(StrEnum):
     VPN_GATEWAY = "vpn_gateway"
     VPN = "vpn"
     DIRECT_CONNECT = "direct_connect"
+    CLIENT_VPN = "client_vpn"
     OTHER_LINK = "other_link"
     """A VPN or a virtual interface with findings, beside the one that the path takes."""
 
 
 _LINKS = {
+    HopKind.CLIENT_VPN: "Client VPN",
     HopKind.DIRECT_CONNECT: "Direct Connect",
     HopKind.VPN: "VPN",
     HopKind.TRANSIT_GATEWAY: "Transit Gateway",
@@ -402,7 +444,7 @@ def make_finding(
     steps: tuple[FixStep, ...] = ()
     if isinstance(fix, list):
         steps = tuple(fix)
-        fix = _first_command(steps[0])
+        fix = steps[0].preferred_command
     elif isinstance(fix, AwsCommand):
         steps = (FixStep(fix),)
     return NetFinding(
@@ -416,12 +458,6 @@ def make_finding(
         steps=steps,
         fix_at=fix_at or next(iter(resources), ""),
     )
-
-
-def _first_command(step: FixStep) -> str:
-    if step.free_numbers:
-        return step.with_number(step.free_numbers[0])
-    return step.command
 
 
 def verdict_of(findings: Iterable[NetFinding]) -> NetVerdict:

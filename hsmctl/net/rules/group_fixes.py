@@ -38,7 +38,8 @@ def inbound_rule_fix(hsm: Endpoint, client: Endpoint, port: int, *, by_group: bo
         return _describe_interface_fix(hsm)
     group_id = hsm.own_group or hsm.group_ids[0]
     if by_group and client.own_group:
-        return GroupFix(_authorize_command("ingress", group_id, port, _group_argument(client.own_group)))
+        remark = f" The fix admits every authorized user of {client.name}." if client.is_gateway else ""
+        return GroupFix(_authorize_command("ingress", group_id, port, _group_argument(client.own_group)), remark)
     if not client.prefixes[0].bits:
         remark = " Anyone who reaches an HSM can zeroize it, so admit a narrower range."
         return GroupFix(Command("net explain", cluster=SAME_CLUSTER, options={"--client": Blank("CIDR")}), remark)

@@ -46,6 +46,9 @@ def widen_to_client(snapshot: Snapshot, end: Endpoint, client: Client) -> Endpoi
     has one. A client that is a security group is named by that group, unless it is a VPC's default group, and by the
     member's subnet where an address is needed.
     """
+    client_vpn = snapshot.client_vpns.get(end.client_vpn)
+    if client_vpn and client_vpn.cidr:  # a user gets another address in each session
+        return replace(end, ranges=(client_vpn.cidr,), shared_with=f"every authorized user of {client_vpn.id}")
     if client.cidr is not None:
         return replace(end, ranges=(client.cidr,))
     if client.kind is not ClientKind.GROUP:

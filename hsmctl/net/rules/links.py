@@ -14,24 +14,44 @@ from enum import StrEnum
 
 from hsmctl.base.marks import Mark
 from hsmctl.base.scale import NagiosState, Scale
+from hsmctl.net.rules.client_vpn import check_client_vpn
 from hsmctl.net.rules.endpoint import Endpoint
-from hsmctl.net.rules.finding import Direction, FindingCode, Hop, HopKind, NetVerdict, PairResult
+from hsmctl.net.rules.finding import Direction, FindingCode, Hop, HopKind, NetVerdict, PairResult, verdict_of
 from hsmctl.net.rules.hidden_owners import add_reason
-from hsmctl.net.rules.on_premises import SiteLinks, check_gateway_links, site_gateways
+from hsmctl.net.rules.on_premises import (
+    SiteLinks,
+    check_gateway_links,
+)
 from hsmctl.net.rules.on_premises_link import SiteLink
 from hsmctl.net.rules.packet_path import PacketFlow
+from hsmctl.net.rules.served_ranges import Serves
 from hsmctl.net.rules.snapshot import Snapshot
 from hsmctl.net.rules.transit_gateway import PEERINGS
 from hsmctl.net.rules.vpc_path import follow_from_subnet
 from hsmctl.net.rules.vpn import Tunnel
 
-_ROUTING_FAULTS = frozenset(
+MISSING_ROUTES = frozenset(
+    {
+        FindingCode.RT_NO_ROUTE,
+        FindingCode.RT_TARGET_UNSUITABLE,
+        FindingCode.TGW_NO_ROUTE,
+        FindingCode.TGW_PROPAGATION_MISSING,
+        FindingCode.TGW_BLACKHOLE,
+        FindingCode.TGW_ROUTE_WRONG_ATTACHMENT,
+    }
+)
+"""The codes that a site gets if its route has been withdrawn."""
+_ROUTING_FAULTS = MISSING_ROUTES | frozenset(
     {
         FindingCode.DX_ALLOWED_PREFIX_MISMATCH,
         FindingCode.DX_PREFIX_NOT_RECEIVED,
         FindingCode.VPN_STATIC_ROUTE_MISSING,
         FindingCode.VPN_NO_ACCEPTED_ROUTES,
         FindingCode.VPN_SELECTOR_MISMATCH,
+        FindingCode.LINK_SERVES_OTHERS,
+        FindingCode.TGW_NO_ASSOCIATION,
+        FindingCode.CVPN_NO_ROUTE,
+        FindingCode.CVPN_NOT_AUTHORIZED,
     }
 )
 """The finding codes which mean that a link does not carry a prefix, although it may be up."""
@@ -46,6 +66,14 @@ class LinkKind(StrEnum):
     TRANSIT_PEERING = "transit-gateway-peering"
     VPN_TUNNEL = "vpn-tunnel"
     DIRECT_CONNECT = "direct-connect"
+    CLIENT_VPN = "client-vpn"
+
+
+_KINDS = {
+    HopKind.VPN: LinkKind.VPN_TUNNEL,
+    HopKind.DIRECT_CONNECT: LinkKind.DIRECT_CONNECT,
+    HopKind.CLIENT_VPN: LinkKind.CLIENT_VPN,
+}
 
 
 class LinkState(Scale):
@@ -65,6 +93,7 @@ class Link:
     state: LinkState
     tunnel: str = ""
     """The outside address of a VPN tunnel."""
+    serves: Serves = Serves.YES
     lacks_route: bool = False
     """Whether it does not carry the prefix of the client or of an HSM."""
     why: str = ""
@@ -164,23 +193,15 @@ def site_links(snapshot: Snapshot, site: Endpoint, hsm: Endpoint) -> list[Link]:
     """Return the links between an address outside AWS and an HSM, those in use first.
 
     The "routed" links are behind the route that the HSM's reply takes; the backups are other attachments of a transit
-    gateway that could lead to the site. If some link works, those that only serve other addresses are left out.
+    gateway that could lead to the site.
 
     The working routed links are in use, but only the Direct Connect ones if there are any. Another working link is a
     spare that can take over, if it is routed or the gateway switches to backups by itself (`fails_over`), which a
     static route prevents.
     """
     links = _links_towards(snapshot, site, hsm)
-    routed = [
-        link
-        for site_link in links.filter_serving_site(links.links)
-        for link in _expand_site_link(snapshot, site_link, site)
-    ]
-    backups = [
-        link
-        for site_link in links.filter_serving_site(links.backups)
-        for link in _expand_site_link(snapshot, site_link, site)
-    ]
+    routed = [link for site_link in links.links for link in _expand_site_link(snapshot, site_link, site)]
+    backups = [link for site_link in links.backups for link in _expand_site_link(snapshot, site_link, site)]
     working = [link for link in routed if link.is_working]
     # Of equal routes AWS prefers Direct Connect (VPN user guide, "Route tables and VPN route priority").
     in_use = [link for link in working if link.kind is LinkKind.DIRECT_CONNECT] or working
@@ -199,19 +220,26 @@ def _successors(link: Link, in_use: Sequence[Link], spares: Sequence[Link]) -> t
 
 
 def _links_towards(snapshot: Snapshot, site: Endpoint, hsm: Endpoint) -> SiteLinks:
-    """Return the VPN and Direct Connect connections over which the HSM's reply could reach the site.
+    """Return the connections over which the HSM's reply could reach the site.
 
     Normally these are the connections of the gateway to which the reply is routed. A connection that is down leaves no
-    route, however. So if the reply reaches no such gateway, the connections of all gateways that lead from the HSM's
-    VPC to sites are returned, with no backups.
+    route, however. Then the connections that may serve the site are returned. One that works and has brought no route
+    does not take over.
     """
+    vpn = snapshot.client_vpns.get(site.client_vpn)
+    if vpn is not None and not vpn.gateway_id:
+        by_subnet = [tuple(check_client_vpn(vpn, hsm, subnet_id)) for subnet_id in vpn.subnet_ids or ("",)]
+        return SiteLinks((SiteLink(HopKind.CLIENT_VPN, vpn.id, min(by_subnet, key=len), Serves.YES),), ())
     reply = follow_from_subnet(snapshot, PacketFlow(direction=Direction.RETURN, source=hsm, destination=site))
     if reply.site_gateway:
-        return check_gateway_links(snapshot, reply.site_gateway, site, hsm)
-    gateways = site_gateways(snapshot, hsm.vpc_id)
-    return SiteLinks(
-        tuple(link for gateway in gateways for link in check_gateway_links(snapshot, gateway, site, hsm).links), ()
-    )
+        return check_gateway_links(snapshot, reply.site_gateway, site, hsm, with_way_in=True)
+    links = [link for checked in reply.possible_gateways().values() for link in checked.links]
+    no_route = tuple(finding for finding in reply.findings if finding.code in MISSING_ROUTES)
+    if not no_route:
+        links = [link for link in links if link.serves is not Serves.NO]
+    if any(link.is_down for link in links):
+        links = [replace(link, findings=link.findings + no_route) for link in links]
+    return SiteLinks(tuple(links), ())
 
 
 def _expand_site_link(snapshot: Snapshot, site_link: SiteLink, site: Endpoint) -> list[Link]:
@@ -221,15 +249,19 @@ def _expand_site_link(snapshot: Snapshot, site_link: SiteLink, site: Endpoint) -
     connection. A finding that blocks makes the link down, unless all such findings are only about routes: then it is up
     but `lacks_route`. Without one, missing data makes its state unknown.
     """
-    kind = LinkKind.VPN_TUNNEL if site_link.kind is HopKind.VPN else LinkKind.DIRECT_CONNECT
-    link = Link(kind=kind, id=site_link.id, state=LinkState.UP, family=site.address.family)
-    deciding = [finding for finding in site_link.findings if finding.decides]
+    kind = _KINDS[site_link.kind]
+    link = Link(kind=kind, id=site_link.id, state=LinkState.UP, serves=site_link.serves, family=site.address.family)
+    deciding = [
+        finding
+        for finding in site_link.findings
+        if finding.decides and finding.code is not FindingCode.CVPN_USERS_OPAQUE
+    ]
     blocking = [finding for finding in deciding if finding.blocks]
     if outages := [finding for finding in blocking if finding.code not in _ROUTING_FAULTS]:
         link = replace(link, state=LinkState.DOWN, why=outages[0].sentence)
     elif blocking:
         link = replace(link, lacks_route=True, why=blocking[0].sentence)
-    elif site_link.verdict is NetVerdict.UNKNOWN:
+    elif verdict_of(deciding) is NetVerdict.UNKNOWN:
         link = replace(link, state=LinkState.UNKNOWN, why=add_reason(snapshot.accounts, deciding[0]).sentence)
     vpn = (snapshot.vpns or {}).get(link.id)
     if vpn is not None and vpn.tunnels:

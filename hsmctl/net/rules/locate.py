@@ -16,15 +16,14 @@ from typing import NamedTuple
 
 from hsmctl.aws.cluster import Hsm, HsmState
 from hsmctl.base.command import SAME_CLUSTER, Command
+from hsmctl.net.rules.address_places import client_vpns_at, nearest_vpcs
 from hsmctl.net.rules.cidr import Address
+from hsmctl.net.rules.client_vpn import ClientVpn
 from hsmctl.net.rules.endpoint import Client, ClientKind, Endpoint, Interface
 from hsmctl.net.rules.finding import Direction, FindingCode, NetFinding, NetSeverity, aws_command, make_finding
 from hsmctl.net.rules.hidden_owners import unread_owner_finding
 from hsmctl.net.rules.missing_data import not_read_finding
 from hsmctl.net.rules.snapshot import Snapshot
-
-_RESERVED_ADDRESSES = 4
-"""AWS keeps the first addresses of every subnet (VPC user guide, subnet sizing)."""
 
 
 class Located(NamedTuple):
@@ -80,7 +79,7 @@ def locate_client(snapshot: Snapshot, client: Client, family: int, hsm: Endpoint
             not found.
     """
     if client.address is not None:
-        return _locate_address(snapshot, client, client.address, family)
+        return _locate_address(snapshot, client, client.address, family, hsm)
     if snapshot.interfaces is None:
         return Located(None, (_missing_data_finding("NetworkInterfaces", f"client {client.name}"),))
     interface = snapshot.interfaces.get(client.name)
@@ -100,39 +99,37 @@ def locate_client(snapshot: Snapshot, client: Client, family: int, hsm: Endpoint
     return Located(located.endpoint, (*findings, *located.findings))
 
 
-def platform_of(snapshot: Snapshot, client: Client) -> str:
-    """Return the client's operating system, "linux" or "windows"; empty if it is unknown."""
-    if client.platform:
-        return client.platform
-    instance = (snapshot.instances or {}).get(client.name)
+def platform_of(snapshot: Snapshot, end: Endpoint) -> str:
+    """Return the operating system of an end's instance, "linux" or "windows"; empty if it is unknown."""
+    instance = (snapshot.instances or {}).get(end.interface.instance_id) if end.interface else None
     return instance.platform if instance else ""
 
 
 def _locate_planned_hsm(snapshot: Snapshot, subnet_id: str, family: int) -> Located:
     """Locate a future HSM at the first address that EC2 can assign in the subnet."""
     subnet = snapshot.subnets.get(subnet_id)
-    for cidr in subnet.cidrs if subnet else ():
-        if cidr.family == family:
-            address = Address(family, cidr.first + _RESERVED_ADDRESSES)
-            return Located(Endpoint(name=subnet_id, address=address, subnet=subnet))
+    address = subnet.first_host(family) if subnet else None
+    if address is not None:
+        return Located(Endpoint(name=subnet_id, address=address, subnet=subnet))
     return Located(None, (_missing_data_finding("Subnets", f"the IPv{family} prefix of {subnet_id}"),))
 
 
-def _locate_address(snapshot: Snapshot, client: Client, address: Address, family: int) -> Located:
+def _locate_address(snapshot: Snapshot, client: Client, address: Address, family: int, hsm: Endpoint | None) -> Located:
     """Locate an address at the interface that has it, else in its subnet, else in a VPC that is not visible.
 
-    The address counts as outside AWS only if no known VPC contains it. It is not found if several interfaces or subnets
-    have it, as in overlapping VPCs, or if the VPC that the client names is visible and does not have it.
+    Only then is it a Client VPN user's, or on premises. It is not found if several equally near networks have it, or if
+    the VPC that the client names is visible and does not have it.
 
     In a VPC whose owner was not read (`is_shared`), an interface with the address may be hidden, so a finding says that
     its security groups were not checked.
     """
     if address.family != family:
         return Located(None, (_no_address_finding(client.name, family, client.name),))
-    interfaces = _interfaces_with_address(snapshot, client, address)
+    interfaces = _interfaces_with_address(snapshot, client, address, hsm)
     if len(interfaces) == 1:
         return _locate_at_interface(snapshot, client.name, address, interfaces[0])
-    subnets = [subnet for subnet in snapshot.subnets_at(address) if client.vpc_id in ("", subnet.vpc_id)]
+    vpc_ids = nearest_vpcs(snapshot, (subnet.vpc_id for subnet in snapshot.subnets_at(address)), client, address, hsm)
+    subnets = [subnet for subnet in snapshot.subnets_at(address) if subnet.vpc_id in vpc_ids]
     if len(subnets) == 1 and not interfaces:
         endpoint = Endpoint(name=client.name, address=address, subnet=subnets[0])
         if client.kind is ClientKind.IP and snapshot.is_shared(endpoint.vpc_id):
@@ -142,21 +139,61 @@ def _locate_address(snapshot: Snapshot, client: Client, address: Address, family
             )
         return Located(endpoint)
     hidden_vpc = _hidden_vpc_of(snapshot, client, address)
-    if interfaces or subnets or (client.vpc_id and not hidden_vpc):
+    vpns = client_vpns_at(snapshot, client, address, hsm)
+    if interfaces or subnets or len(vpns) > 1:
+        places = vpc_ids or {vpn.vpc_id for vpn in vpns} or set(map(snapshot.vpc_of, interfaces))
+        return Located(None, (_ambiguous_address_finding(client, address, places),))
+    if vpns and not hidden_vpc:
+        return Located(Endpoint(name=client.name, address=address, client_vpn=vpns[0].id))
+    if client.vpc_id and not hidden_vpc:
         return Located(None, (_client_not_found_finding(client),))
     hidden_vpc = hidden_vpc or snapshot.hidden_vpc_at(address)
     return Located(Endpoint(name=client.name, address=address, hidden_vpc=hidden_vpc))
 
 
-def _interfaces_with_address(snapshot: Snapshot, client: Client, address: Address) -> list[Interface]:
-    """Return the interfaces that have the address, limited to the client's VPC if it names one."""
+def _ambiguous_address_finding(client: Client, address: Address, vpc_ids: set[str]) -> NetFinding:
+    sentence = f"several networks have {address} ({', '.join(sorted(vpc_ids))}): name the client as ADDRESS@VPC."
+    return replace(_client_not_found_finding(client), sentence=sentence)
+
+
+def locate_client_vpn(snapshot: Snapshot, vpn: ClientVpn, subnet_id: str) -> Located:
+    """Locate the interface from which a Client VPN endpoint sends in one of its subnets.
+
+    AWS replaces these interfaces, so a fix names their security group or their subnet.
+    """
+    subnet = snapshot.subnets.get(subnet_id)
+    interfaces = filter(vpn.owns, (snapshot.interfaces or {}).values())
+    addresses = (interface.address(4) for interface in interfaces if interface.subnet_id == subnet_id)
+    address = next(addresses, subnet.first_host(4) if subnet else None)
+    if subnet is None or address is None:
+        return Located(None, (_missing_data_finding("Subnets", f"subnet {subnet_id}"),))
+    own_groups = (
+        group_id
+        for group_id in vpn.group_ids
+        if not snapshot.is_default_group(group_id) and all(map(vpn.owns, snapshot.members_of(group_id)))
+    )
+    sender = Endpoint(
+        name=vpn.id,
+        address=address,
+        interface=Interface.stand_in(vpn.id, subnet_id, address, vpn.group_ids),
+        subnet=subnet,
+        is_gateway=True,
+        ranges=subnet.cidrs[:1],
+        own_group=next(own_groups, ""),
+        shared_with=f"every authorized user of {vpn.id}, and every host in {subnet_id}",
+    )
+    return Located(sender)
+
+
+def _interfaces_with_address(
+    snapshot: Snapshot, client: Client, address: Address, hsm: Endpoint | None
+) -> list[Interface]:
+    """Return the interfaces that have the address in the nearest VPCs."""
     if client.kind is ClientKind.CIDR:
         return []  # the address stands for a part of a range, not for the interface that happens to have it
-    return [
-        interface
-        for interface in snapshot.interfaces_at(address)
-        if not client.vpc_id or snapshot.vpc_of(interface) == client.vpc_id
-    ]
+    interfaces = snapshot.interfaces_at(address)
+    vpc_ids = nearest_vpcs(snapshot, map(snapshot.vpc_of, interfaces), client, address, hsm)
+    return [interface for interface in interfaces if snapshot.vpc_of(interface) in vpc_ids]
 
 
 def _hidden_vpc_of(snapshot: Snapshot, client: Client, address: Address) -> str:

@@ -1,8 +1,8 @@
 """Finds the gateways and links between a VPC and an on-premises network, and judges the links together.
 
 The on-premises network is called a "site", and a link is a VPN connection or a Direct Connect virtual interface.
-`on_premises_link.py` checks each link by itself. This module combines the results for the path analysis: one working
-link is enough, so a broken link beside it only degrades the path. No AWS API shows the customer's side.
+`on_premises_link.py` checks each link by itself. This module leaves out those that serve other networks, and combines
+the rest: one working link is enough, so a broken link beside it only degrades the path.
 
 The `Snapshot` holds what was read from AWS; a section of it, such as `vpns`, is None if it was not read. A "gap" is a
 finding about such missing data. A link's verdict is, from best to worst, reachable, degraded, unknown or blocked. A
@@ -11,12 +11,14 @@ finding's direction is FORWARD for the client's requests, RETURN for the HSM's r
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 
+from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.net.rules.cidr import Address
 from hsmctl.net.rules.endpoint import Endpoint
 from hsmctl.net.rules.finding import (
+    OUTAGES,
     Direction,
     FindingCode,
     FixStep,
@@ -28,27 +30,31 @@ from hsmctl.net.rules.finding import (
     make_finding,
 )
 from hsmctl.net.rules.missing_data import not_read_finding
-from hsmctl.net.rules.on_premises_link import SiteLink, check_association_links, check_interface_link, check_vpn_link
+from hsmctl.net.rules.on_premises_link import (
+    SiteLink,
+    check_association_links,
+    check_client_vpn_link,
+    check_interface_link,
+    check_vpn_link,
+)
 from hsmctl.net.rules.peering import NEXT_STEPS, Side, request_peering
 from hsmctl.net.rules.route import RouteTable
+from hsmctl.net.rules.served_ranges import Serves, link_serves, propagated_prefixes
 from hsmctl.net.rules.snapshot import Snapshot
-from hsmctl.net.rules.transit_gateway import Attachment, TransitRoute
+from hsmctl.net.rules.transit_findings import check_state, no_route_finding, no_table_finding
+from hsmctl.net.rules.transit_gateway import SITE_KINDS, Attachment, TransitRoute, choose_route, prefixes_by_attachment
+from hsmctl.net.rules.vpn import describe_vpn
 
-SITE_KINDS = frozenset({"vpn", "direct-connect-gateway"})
-"""Types of transit gateway attachments that lead to an on-premises network."""
-
-_OTHER_ADDRESSES = frozenset(
+_WITHOUT_ROUTES = frozenset(
     {
         FindingCode.VPN_STATIC_ROUTE_MISSING,
         FindingCode.VPN_NO_ACCEPTED_ROUTES,
-        FindingCode.VPN_SELECTOR_MISMATCH,
-        FindingCode.VPN_IPV6_UNSUPPORTED,
         FindingCode.DX_PREFIX_NOT_RECEIVED,
         FindingCode.DX_BGP_NO_PEER_FOR_FAMILY,
         FindingCode.DX_VIF_TYPE_MISMATCH,
     }
 )
-"""The codes which only mean that a link serves other addresses; ignored if another link works."""
+"""The codes which mean that a link has no route to the client, although it may be up."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -80,18 +86,22 @@ class SiteLinks:
         for link in self.links:
             if link.kind is HopKind.DIRECT_CONNECT and link.verdict is NetVerdict.REACHABLE:
                 return link
-        return min(self.links, key=lambda link: link.verdict.rank, default=None)
+        return min(self.links, key=lambda link: (link.verdict.rank, link.serves is not Serves.YES), default=None)
 
     @property
     def usable(self) -> bool:
         """Whether at least one link works."""
-        return self.best is not None and self.best.verdict in (NetVerdict.REACHABLE, NetVerdict.DEGRADED)
+        return any(link.works for link in self.links)
 
-    def filter_serving_site(self, links: Iterable[SiteLink]) -> list[SiteLink]:
-        """Return the links without those that only serve other addresses; all links if none works."""
-        if not self.usable:
-            return list(links)
-        return [link for link in links if link.verdict is not NetVerdict.BLOCKED or not _serves_others(link)]
+    @property
+    def serves(self) -> Serves:
+        """Whether any of the links serves the address; one that was not read may."""
+        answers = {link.serves for link in self.links}
+        if Serves.YES in answers:
+            return Serves.YES
+        if Serves.UNKNOWN in answers or any(not gap.blocks for gap in self.gaps):
+            return Serves.UNKNOWN
+        return Serves.NO
 
     def combined_findings(self, direction: Direction) -> tuple[NetFinding, ...]:
         """Return the findings of all links for this direction, with severities adjusted for redundancy."""
@@ -108,8 +118,7 @@ class SiteLinks:
         """Yield one link's findings for this direction, with severities adjusted for redundancy.
 
         A link is "bypassed" if it is blocked or unknown, while another link works or it is only a backup. It then only
-        costs redundancy: its blocking findings become degraded, its other findings become warnings, and those that only
-        mean that it serves other addresses are dropped.
+        costs redundancy: its blocking findings become degraded, and its other findings become warnings.
 
         A blocking finding also becomes degraded if any link is unknown or was not read, because that one may carry the
         traffic.
@@ -120,113 +129,209 @@ class SiteLinks:
         for finding in link.findings:
             if finding.direction not in (direction, Direction.BOTH):
                 continue
-            if is_bypassed and finding.code in _OTHER_ADDRESSES:
-                continue
             if finding.blocks and (is_bypassed or any_unknown):
-                yield replace(
-                    finding, severity=NetSeverity.DEGRADED, sentence=self._sentence_naming_working_link(finding)
-                )
+                yield replace(finding, severity=NetSeverity.DEGRADED, sentence=self._bypass_sentence(link, finding))
             elif is_bypassed:
                 yield replace(finding, severity=NetSeverity.WARN)
             else:
                 yield finding
 
-    def _sentence_naming_working_link(self, finding: NetFinding) -> str:
+    def _bypass_sentence(self, link: SiteLink, finding: NetFinding) -> str:
         if self.best is None or not self.usable:
             return finding.sentence
-        return f"{finding.sentence} The traffic runs over {self.best.id}."
-
-
-def _serves_others(link: SiteLink) -> bool:
-    return all(finding.code in _OTHER_ADDRESSES for finding in link.findings if finding.blocks)
+        sentence = f"{finding.sentence} The traffic runs over {self.best.id}."
+        if link.serves is Serves.UNKNOWN:
+            sentence += f" AWS does not show whether {link.id} is its backup or serves another network."
+        return sentence
 
 
 def site_gateways(snapshot: Snapshot, vpc_id: str) -> tuple[SiteGateway, ...]:
-    """Return the gateways through which an on-premises network can reach this VPC."""
+    """Return the gateways through which any on-premises network can reach this VPC, also across peerings."""
     vpn_gateways = [SiteGateway(vgw.id) for vgw in (snapshot.vpn_gateways or {}).values() if vgw.vpc_id == vpc_id]
-    transit_gateway_ids = {
-        attachment.gateway_id for attachment in snapshot.vpc_attachments or () if attachment.vpc_id == vpc_id
-    }
     transit_gateways = [
-        SiteGateway(attachment.gateway_id, (attachment,))
-        for attachment in (snapshot.attachments or {}).values()
-        if attachment.gateway_id in transit_gateway_ids and attachment.kind in SITE_KINDS
+        SiteGateway(gateway_id, (attachment,))
+        for gateway_id in snapshot.transit_gateways_from(vpc_id)
+        for attachment in snapshot.attachments_of(gateway_id)
+        if attachment.kind in SITE_KINDS
     ]
     return (*vpn_gateways, *transit_gateways)
 
 
-def check_gateway_links(snapshot: Snapshot, gateway: SiteGateway, site: Endpoint, hsm: Endpoint) -> SiteLinks:
-    """Check the links of a gateway for packets between this on-premises address and this HSM.
+def possible_gateways(
+    snapshot: Snapshot, site: Endpoint, hsm: Endpoint, last_gateway_id: str = ""
+) -> dict[SiteGateway, SiteLinks]:
+    """Return the gateways that may serve an address to which no route leads, each with its links.
 
-    A virtual private gateway that was read completely and has no link gets a blocking finding, which is returned in
-    `gaps`.
+    If none does, all are returned, and their links' findings say that they serve other networks.
+
+    Args:
+        last_gateway_id: The transit gateway at which the reply was lost. Its own attachments are preferred.
+    """
+    checked = {
+        gateway: check_gateway_links(snapshot, gateway, site, hsm) for gateway in site_gateways(snapshot, hsm.vpc_id)
+    }
+    possible = {gateway: links for gateway, links in checked.items() if links.serves is not Serves.NO}
+    on_the_way = {gateway: links for gateway, links in possible.items() if gateway.gateway_id == last_gateway_id}
+    return on_the_way or possible or checked
+
+
+def gateways_for_fix(possible: Mapping[SiteGateway, SiteLinks]) -> list[SiteGateway]:
+    """Return the gateways to which a fix may route the address: those that serve it, or the only one that may."""
+    certain = [gateway for gateway, links in possible.items() if links.serves is Serves.YES]
+    uncertain = [gateway for gateway, links in possible.items() if links.serves is Serves.UNKNOWN]
+    if certain or len(uncertain) > 1:
+        return certain
+    return uncertain
+
+
+def check_gateway_links(
+    snapshot: Snapshot, gateway: SiteGateway, site: Endpoint, hsm: Endpoint, *, with_way_in: bool = False
+) -> SiteLinks:
+    """Check those links of a gateway that may serve this on-premises address, for packets to and from this HSM.
+
+    Args:
+        with_way_in: Also check that the routed attachments have a route to the HSM, as is always done for backups. A
+            caller that follows the request finds that out itself.
     """
     if not gateway.attachments:
-        links = tuple(_links_of_vgw(snapshot, gateway.gateway_id, site, hsm))
-        gaps = tuple(_vgw_gaps(snapshot, gateway.gateway_id))
-        if not links and not gaps:
-            gaps = (_no_link_finding(snapshot, gateway.gateway_id),)
-        return SiteLinks(links, gaps)
-    attachments = gateway.attachments
+        return _check_vgw_links(snapshot, gateway.gateway_id, site, hsm)
+    links: list[SiteLink] = []
+    for attachment in gateway.attachments:
+        obstacles = tuple(_check_way_in(snapshot, attachment, hsm)) if with_way_in else ()
+        for link in _links_of_attachment(snapshot, attachment, site, hsm):
+            judged = _judge(snapshot, link, attachment, site)
+            links.append(replace(judged, findings=judged.findings + obstacles))
+    gaps = tuple(gap for attachment in gateway.attachments for gap in _attachment_gaps(snapshot, attachment))
     backups = tuple(link for backup in gateway.backups for link in _backup_links(snapshot, backup, site, hsm))
-    gaps = tuple(gap for attachment in attachments for gap in _attachment_gaps(snapshot, attachment))
-    links = tuple(link for attachment in attachments for link in _links_of_attachment(snapshot, attachment, site, hsm))
-    return SiteLinks(links, gaps, backups, gateway.fails_over)
+    return SiteLinks(_relevant(links), gaps, backups, gateway.fails_over)
+
+
+def _check_vgw_links(snapshot: Snapshot, vgw_id: str, site: Endpoint, hsm: Endpoint) -> SiteLinks:
+    """Check a virtual private gateway, which does not show which link a route uses.
+
+    So a working link replaces a failing one only if it serves the address, or if the route has outlasted the outage. A
+    gateway that was read completely and has no link gets a blocking finding, which is returned in `gaps`.
+    """
+    links = _relevant([_judge(snapshot, link, vgw_id, site) for link in _links_of_vgw(snapshot, vgw_id, site, hsm)])
+    gaps = tuple(_vgw_gaps(snapshot, vgw_id))
+    if not links and not gaps:
+        gaps = (_no_link_finding(snapshot, vgw_id),)
+    if len(links) < 2:
+        return SiteLinks(links, gaps)
+    has_route = any(cidr.holds(site.address) for cidr in propagated_prefixes(snapshot, vgw_id))
+    failing = [link for link in links if link.verdict is NetVerdict.BLOCKED and not (link.is_down and has_route)]
+    if failing and not any(link.works and link.serves is Serves.YES for link in links):
+        links = tuple(_doubt(link, site) if link.works else link for link in links)
+    return SiteLinks(tuple(map(_without_new_route, links)), gaps)
+
+
+def _judge(snapshot: Snapshot, link: SiteLink, gateway: Attachment | str, site: Endpoint) -> SiteLink:
+    """Add whether the link serves the address. If it does not, that blocks it, and its tunnels do not matter."""
+    link = replace(link, serves=link_serves(snapshot, link.id, gateway, site))
+    if link.serves is not Serves.NO:
+        return link
+    about_routes = [finding for finding in link.findings if finding.blocks and finding.code not in OUTAGES]
+    if any(finding.code in _WITHOUT_ROUTES or link.kind is HopKind.VPN for finding in about_routes):
+        return replace(link, findings=tuple(about_routes))
+    sentence = f"{link.id} serves other networks: it has no route to {site.address}."
+    if isinstance(gateway, str):
+        fix = aws_command("ec2", "describe-route-tables", "--filters", f"Name=route.gateway-id,Values={gateway}")
+    else:
+        fix = aws_command("ec2", "describe-transit-gateway-attachments", "--transit-gateway-attachment-ids", gateway.id)
+    finding = make_finding(FindingCode.LINK_SERVES_OTHERS, Direction.RETURN, sentence, evidence=(link.id,), fix=fix)
+    return replace(link, findings=(finding,))
+
+
+def _relevant(links: Sequence[SiteLink]) -> tuple[SiteLink, ...]:
+    """Return the links that may serve the address; if there are none, all, so that they can say why."""
+    possible = [link for link in links if link.serves is not Serves.NO]
+    if any(link.works for link in possible):
+        return tuple(filter(_may_be_spare, possible))
+    return tuple(possible or links)
+
+
+def _may_be_spare(link: SiteLink) -> bool:
+    """Return whether a link counts beside a working one: not if it is set up for other ranges, or for none."""
+    if link.serves is not Serves.UNKNOWN:
+        return link.serves is Serves.YES
+    return all(finding.code not in (*_WITHOUT_ROUTES, FindingCode.VPN_SELECTOR_MISMATCH) for finding in link.findings)
+
+
+def _doubt(link: SiteLink, site: Endpoint) -> SiteLink:
+    sentence = f"{link.id} is up, but AWS does not show whether it serves {site.address}."
+    fix = Command("net probe", cluster=SAME_CLUSTER)
+    finding = make_finding(FindingCode.LINK_ROUTES_OPAQUE, Direction.BOTH, sentence, evidence=(link.id,), fix=fix)
+    return replace(link, findings=(*link.findings, finding))
+
+
+def _without_new_route(link: SiteLink) -> SiteLink:
+    """Remove the fix that would send the address into a static VPN, which is one of several links."""
+    findings = []
+    for finding in link.findings:
+        if finding.code is FindingCode.VPN_STATIC_ROUTE_MISSING:
+            finding = finding.without_fix("the client may be behind another link", describe_vpn(link.id))
+        findings.append(finding)
+    return replace(link, findings=tuple(findings))
+
+
+def _check_way_in(snapshot: Snapshot, attachment: Attachment, hsm: Endpoint) -> Iterator[NetFinding]:
+    """Check that the transit gateway forwards the requests that come in through an attachment."""
+    yield from check_state(attachment, Direction.FORWARD)
+    table = snapshot.transit_tables.get(attachment.table_id)
+    if table is not None:
+        route = choose_route(table, hsm.address)
+        if route is None or route.state == "blackhole":
+            yield no_route_finding(attachment.table_id, hsm.address, [], Direction.FORWARD)
+    elif attachment.table_id or attachment.table_unread:
+        yield not_read_finding("TgwRoutes", f"the route table of {attachment.id}", Direction.FORWARD)
+    else:
+        yield no_table_finding(attachment, "", Direction.FORWARD)
 
 
 def backup_attachments(
     snapshot: Snapshot, gateway_id: str, table_id: str, route: TransitRoute, site: Address
 ) -> tuple[Attachment, ...]:
-    """Return the attachments, other than the route's own, that may lead to the on-premises address `site`.
+    """Return the attachments that could give a table a route to `site` if it lost its present `route`.
 
-    A table shows only the preferred route for a prefix, and a link that is down has withdrawn its routes. So a backup
-    either has a wider route to the site, or propagates to the table and has no route in it. If the propagations were
-    not read, every attachment without a route is taken to propagate. An attachment with other routes serves another
-    site (transit gateway guide, "Route evaluation order").
-
-    Args:
-        gateway_id: The transit gateway.
-        table_id: Its route table in which `route` was found.
-        route: The route that leads to the site now. Its `attachments` are tuples of attachment id, resource type and
-            resource id.
+    Such an attachment has a wider route there, or propagates to the table. If the propagations were not read, every
+    attachment is taken to propagate (transit gateway guide, "Route evaluation order").
     """
-    table = snapshot.transit_tables[table_id]
+    routed = prefixes_by_attachment(snapshot.transit_tables[table_id])
     in_use = {attachment_id for attachment_id, _, _ in route.attachments}
-    candidates = [
-        attachment
-        for attachment in (snapshot.attachments or {}).values()
-        if attachment.gateway_id == gateway_id
-        and attachment.kind in SITE_KINDS
-        and attachment.id not in in_use
-        and not attachment.is_removed
-    ]
-    if not candidates:
-        return ()
-    leading_to_site = _next_hops(other for _, other in table.matches(site))
-    with_routes = _next_hops(table.values())
     propagating = (snapshot.propagations or {}).get(table_id)
-    return tuple(
-        attachment
-        for attachment in candidates
-        if attachment.id in leading_to_site
-        or (attachment.id not in with_routes and (propagating is None or attachment.id in propagating))
-    )
+    backups = []
+    for attachment in snapshot.attachments_of(gateway_id):
+        if attachment.kind not in SITE_KINDS or attachment.id in in_use:
+            continue
+        propagates = propagating is None or attachment.id in propagating
+        has_wider_route = any(cidr.holds(site) for cidr in routed.get(attachment.id, ()))
+        if has_wider_route or (propagates and not has_static_routing(snapshot, attachment)):
+            backups.append(attachment)
+    return tuple(backups)
 
 
-def _next_hops(routes: Iterable[TransitRoute]) -> set[str]:
-    return {attachment_id for route in routes for attachment_id, _, _ in route.attachments}
+def has_static_routing(snapshot: Snapshot, attachment: Attachment) -> bool:
+    """Return whether the attachment is a VPN without BGP, which has no routes to propagate."""
+    vpn = (snapshot.vpns or {}).get(attachment.resource_id)
+    return vpn is not None and bool(vpn.static)
 
 
 def _backup_links(snapshot: Snapshot, attachment: Attachment, site: Endpoint, hsm: Endpoint) -> Iterator[SiteLink]:
-    yield from _links_of_attachment(snapshot, attachment, site, hsm)
+    """Yield the links that may be backups. One that is down and has no way to the HSM never served this client."""
     kind = HopKind.VPN if attachment.kind == "vpn" else HopKind.DIRECT_CONNECT
-    yield from (SiteLink(kind, attachment.resource_id, (gap,)) for gap in _attachment_gaps(snapshot, attachment))
+    unread = [SiteLink(kind, attachment.resource_id, (gap,)) for gap in _attachment_gaps(snapshot, attachment)]
+    obstacles = tuple(_check_way_in(snapshot, attachment, hsm))
+    is_isolated = any(obstacle.blocks for obstacle in obstacles)
+    for link in (*_links_of_attachment(snapshot, attachment, site, hsm), *unread):
+        backup = _judge(snapshot, link, attachment, site)
+        if _may_be_spare(backup) and not (backup.is_down and is_isolated):
+            yield replace(backup, findings=backup.findings + obstacles)
 
 
 def why_no_route(snapshot: Snapshot, table: RouteTable, site: Endpoint, hsm: Endpoint) -> tuple[NetFinding, ...]:
     """Return findings that explain why a VPC's route table has no route to an on-premises network.
 
-    If the VPC has a virtual private gateway, the reason is that none of its links works, or that it does not propagate
+    If a virtual private gateway may serve it, the reason is that none of its links works, or that it does not propagate
     routes to the table. Without any gateway to a site, the result is a gap if the VPN gateways or the VPC's transit
     gateway attachments were not read, and otherwise says that the VPC is not connected.
 
@@ -234,13 +339,13 @@ def why_no_route(snapshot: Snapshot, table: RouteTable, site: Endpoint, hsm: End
     gateway, the list of all attachments was not read, or the VPC's owner was not read (`is_shared`) and may hide a
     gateway.
     """
-    gateways = site_gateways(snapshot, table.vpc_id)
-    vgw = next((gateway for gateway in gateways if not gateway.attachments), None)
-    if vgw is not None:
-        links = check_gateway_links(snapshot, vgw, site, hsm)
+    gateways = possible_gateways(snapshot, site, hsm)
+    vgw = next((gateway for gateway in gateways_for_fix(gateways) or gateways if not gateway.attachments), None)
+    if vgw is not None and table.vpc_id == hsm.vpc_id:
+        links = gateways[vgw]
         if not links.usable:
             return links.combined_findings(Direction.RETURN)
-        if vgw.gateway_id in table.propagating:
+        if vgw.gateway_id in table.propagating or vgw not in gateways_for_fix(gateways):
             return ()
         return (_propagation_off_finding(vgw.gateway_id, table.id, site),)
     if gateways:
@@ -304,6 +409,9 @@ def _vgw_gaps(snapshot: Snapshot, vgw_id: str) -> Iterator[NetFinding]:
 def _links_of_attachment(
     snapshot: Snapshot, attachment: Attachment, site: Endpoint, hsm: Endpoint
 ) -> Iterator[SiteLink]:
+    if attachment.kind == "client-vpn":
+        yield check_client_vpn_link(snapshot, attachment.resource_id, hsm)
+        return
     if attachment.kind == "vpn":
         if snapshot.vpns is not None:
             yield check_vpn_link(snapshot, attachment.resource_id, site, hsm)
@@ -322,6 +430,8 @@ def _links_of_attachment(
 
 def _attachment_gaps(snapshot: Snapshot, attachment: Attachment) -> Iterator[NetFinding]:
     """Yield a gap if the links behind a transit gateway attachment were not read completely."""
+    if attachment.kind == "client-vpn":
+        return
     if attachment.kind == "vpn":
         section = "VpnConnections"
         was_read = snapshot.vpns is not None
@@ -335,15 +445,14 @@ def _attachment_gaps(snapshot: Snapshot, attachment: Attachment) -> Iterator[Net
 def _no_link_finding(snapshot: Snapshot, vgw_id: str) -> NetFinding:
     """Report that a virtual private gateway has no link, or lacks its Direct Connect gateway association.
 
-    The second is assumed if any private virtual interface ends at a Direct Connect gateway; the first such gateway is
-    named.
+    The second is assumed if there is exactly one Direct Connect gateway with private virtual interfaces.
     """
     dx_gateway_ids = [
         interface.gateway_id
         for interface in snapshot.virtual_interfaces or ()
         if interface.kind == "private" and interface.gateway_id
     ]
-    if dx_gateway_ids:
+    if len(set(dx_gateway_ids)) == 1:
         return _not_associated_finding(dx_gateway_ids[0], vgw_id)
     return make_finding(
         FindingCode.NO_HYBRID_LINK,

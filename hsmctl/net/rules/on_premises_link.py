@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
+from hsmctl.net.rules.client_vpn import check_client_vpn, other_region_finding
 from hsmctl.net.rules.direct_connect import (
     Association,
     VirtualInterface,
@@ -20,8 +21,18 @@ from hsmctl.net.rules.direct_connect import (
     check_routes,
 )
 from hsmctl.net.rules.endpoint import Endpoint
-from hsmctl.net.rules.finding import Direction, FindingCode, HopKind, NetFinding, NetVerdict, make_finding, verdict_of
+from hsmctl.net.rules.finding import (
+    OUTAGES,
+    Direction,
+    FindingCode,
+    HopKind,
+    NetFinding,
+    NetVerdict,
+    make_finding,
+    verdict_of,
+)
 from hsmctl.net.rules.missing_data import not_read_finding, other_account_finding
+from hsmctl.net.rules.served_ranges import Serves
 from hsmctl.net.rules.snapshot import Snapshot
 from hsmctl.net.rules.vpn import check_vpn
 
@@ -33,11 +44,35 @@ class SiteLink:
     kind: HopKind
     id: str
     findings: tuple[NetFinding, ...]
+    serves: Serves = Serves.UNKNOWN
 
     @property
     def verdict(self) -> NetVerdict:
         """The verdict that the path would have if this were its only link."""
         return verdict_of(self.findings)
+
+    @property
+    def works(self) -> bool:
+        """Whether nothing is known or suspected to stop the client's packets on it."""
+        return self.verdict in (NetVerdict.REACHABLE, NetVerdict.DEGRADED)
+
+    @property
+    def is_down(self) -> bool:
+        """Whether it has an outage."""
+        return any(finding.code in OUTAGES for finding in self.findings)
+
+
+def check_client_vpn_link(snapshot: Snapshot, endpoint_id: str, hsm: Endpoint) -> SiteLink:
+    """Check a Client VPN endpoint that is attached to a transit gateway."""
+    vpn = snapshot.client_vpns.get(endpoint_id)
+    vpc = snapshot.vpcs.get(hsm.vpc_id)
+    if vpn is None:
+        findings = [not_read_finding("ClientVpnEndpoints", f"Client VPN endpoint {endpoint_id}", Direction.BOTH)]
+    elif vpc is not None and vpn.region not in ("", vpc.region):
+        findings = [other_region_finding(vpn)]
+    else:
+        findings = list(check_client_vpn(vpn, hsm))
+    return SiteLink(HopKind.CLIENT_VPN, endpoint_id, tuple(findings))
 
 
 def check_vpn_link(snapshot: Snapshot, vpn_id: str, site: Endpoint, hsm: Endpoint) -> SiteLink:

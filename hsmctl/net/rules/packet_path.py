@@ -20,7 +20,7 @@ from hsmctl.net.rules.endpoint import Endpoint, Subnet
 from hsmctl.net.rules.finding import Direction, Hop, HopKind, NetFinding, verdict_of
 from hsmctl.net.rules.middleboxes import NAT_PORTS
 from hsmctl.net.rules.missing_data import not_read_finding
-from hsmctl.net.rules.on_premises import SiteGateway, check_gateway_links
+from hsmctl.net.rules.on_premises import SiteGateway, SiteLinks, check_gateway_links, possible_gateways
 from hsmctl.net.rules.route import Route
 from hsmctl.net.rules.security_group import GroupReferences
 from hsmctl.net.rules.snapshot import Snapshot
@@ -76,7 +76,7 @@ class PacketPath:
         self.earlier_senders: list[Endpoint] = []
         """The senders that NAT gateways have replaced, the client first; `flow` has the present one."""
         self.has_unknown_source = False
-        """Whether the packet passed a NAT gateway that was not read, so that nothing can be checked by address."""
+        """Whether the packet passed NAT that was not read, so that nothing can be checked by address."""
         self.public_nat_step: int | None = None
         """The index of the first step that is a public NAT gateway."""
         self.inspections: list[VpcAttachment] = []
@@ -84,6 +84,8 @@ class PacketPath:
         self.ways = 1
         """The largest number of ways among which AWS chooses at some hop."""
         self.site_gateway: SiteGateway | None = None
+        self.unmodelled = ""
+        """The id of the resource, such as a Connect attachment, behind which hsmctl cannot follow the packet."""
 
     @property
     def direction(self) -> Direction:
@@ -189,6 +191,13 @@ class PacketPath:
         """
         if self.references.ingress is True:
             self.references = references
+
+    def possible_gateways(self) -> dict[SiteGateway, SiteLinks]:
+        """Return the gateways that may serve the site of a reply that has reached none."""
+        if self.unmodelled:
+            return {}
+        passed_ids = (step.id for step in reversed(self.steps) if step.kind is HopKind.TRANSIT_GATEWAY)
+        return possible_gateways(self.snapshot, self.destination, self.flow.source, next(passed_ids, ""))
 
     def follow_links(self, gateway: SiteGateway) -> None:
         """Add the hops for the VPN or Direct Connect links by which the packet leaves or enters AWS.

@@ -32,6 +32,8 @@ def places_by_resource_id(snapshot: Snapshot) -> dict[str, Place]:
     for vpn in (snapshot.vpns or {}).values():
         places[vpn.id] = places.get(vpn.vgw_id, unknown)
     _add_transit_gateways(snapshot, places)
+    for client_vpn in snapshot.client_vpns.values():
+        places[client_vpn.id] = places.get(client_vpn.gateway_id or client_vpn.vpc_id, unknown)
     for association in snapshot.dx_associations or ():
         places[association.id] = places.get(association.associated_id, unknown)
     return places

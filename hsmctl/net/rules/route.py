@@ -44,6 +44,11 @@ class Route:
     unread: bool
     """Whether it is for a prefix list whose entries could not be read."""
 
+    @property
+    def inspects(self) -> bool:
+        """Whether it leads to an appliance or a firewall; an endpoint for a prefix list is that of S3 or DynamoDB."""
+        return self.kind is TargetKind.INTERFACE or (self.kind is TargetKind.ENDPOINT and not self.prefix_list)
+
     @classmethod
     def read(cls, row: Row, lists: PrefixLists) -> Route:
         """Parse a route of DescribeRouteTables; `lists` has the entries of the prefix lists that were read."""

@@ -18,12 +18,12 @@ from hsmctl.net.rules.cidr import Cidr
 from hsmctl.net.rules.endpoint import Endpoint, Subnet
 from hsmctl.net.rules.finding import Direction, FindingCode, FixStep, NetFinding, aws_command, make_finding
 from hsmctl.net.rules.missing_data import not_read_finding
-from hsmctl.net.rules.on_premises import not_connected_finding, site_gateways, why_no_route
+from hsmctl.net.rules.on_premises import gateways_for_fix, not_connected_finding, site_gateways, why_no_route
 from hsmctl.net.rules.packet_path import PacketPath
 from hsmctl.net.rules.peering import Peering, check_state
 from hsmctl.net.rules.route import Route, RouteChoice, RouteTable, TargetKind, choose_route
-from hsmctl.net.rules.snapshot import Snapshot
-from hsmctl.net.rules.transit_gateway import PEERINGS
+from hsmctl.net.rules.security_group import GroupReferences
+from hsmctl.net.rules.served_ranges import Serves
 
 RouteTarget = tuple[str, str]
 """The option and the id that name a route's target in `aws ec2 create-route`."""
@@ -41,11 +41,11 @@ def check_route_state(path: PacketPath, table: RouteTable, choice: RouteChoice) 
     evidence = (table.id, str(choice.cidr), route.target)
     if route.state == "blackhole":
         sentence = f"{route_text} is a blackhole route: its target does not exist or is not ready."
-        fix = _describe_command(table)
+        fix: str | list[FixStep] = _describe_command(table)
         target = missing_route_target(path, table.vpc_id)
-        # If another connection leads to the destination's VPC, the fix points the route there.
+        # If another connection leads to the destination's VPC, the fix routes that VPC there.
         if path.destination.vpc_id and target is not None and route.target not in target:
-            fix = _route_command("replace-route", table.id, _route_destination_option(choice.cidr, route), target)
+            fix = _add_route_fix(path, table, _missing_route_prefix(path))
         yield make_finding(FindingCode.RT_BLACKHOLE, direction, sentence, evidence=evidence, fix=fix)
     elif route.state == "filtered":
         yield make_finding(
@@ -139,7 +139,7 @@ def source_dest_check(interface_id: str, direction: Direction) -> NetFinding:
     )
 
 
-def middlebox(identifier: str, kind: TargetKind, direction: Direction) -> NetFinding:
+def middlebox(identifier: str, kind: str, direction: Direction) -> NetFinding:
     """Report an appliance or a firewall on the path; no AWS API shows what it does with a packet."""
     sentence = f"the path runs through {identifier} ({kind}), whose rules are not visible."
     fix = Command("net probe", cluster=SAME_CLUSTER)
@@ -166,6 +166,24 @@ def core_network(identifier: str, direction: Direction) -> NetFinding:
         evidence=(identifier,),
         fix=Command("net probe", cluster=SAME_CLUSTER),
     )
+
+
+def over_the_internet(gateway_id: str, hsm: Endpoint) -> NetFinding:
+    """Report that an HSM with a public address may be reached through an internet gateway."""
+    sentence = f"{hsm.name} has a public address and a route to {gateway_id}, so it may be open to the internet."
+    fix = Command("net probe", cluster=SAME_CLUSTER)
+    return make_finding(FindingCode.RT_INTERNET, Direction.RETURN, sentence, evidence=(gateway_id,), fix=fix)
+
+
+def pass_through_site(path: PacketPath, gateway_id: str) -> None:
+    """Report a packet for another VPC that leaves over Direct Connect, from where it can come back."""
+    sentence = f"{gateway_id} sends packets for {path.destination.vpc_id} to Direct Connect, which may forward them."
+    fix = Command("net probe", cluster=SAME_CLUSTER)
+    path.add_findings(
+        make_finding(FindingCode.LINK_ROUTES_OPAQUE, path.direction, sentence, evidence=(gateway_id,), fix=fix)
+    )
+    path.limit_references(GroupReferences(ingress=False, egress=False, broken_at=gateway_id, why="leads out of AWS"))
+    path.unmodelled = gateway_id
 
 
 def encryption_enforced(vpc_id: str, through: str, direction: Direction) -> NetFinding:
@@ -268,8 +286,9 @@ def _add_route_fix(path: PacketPath, table: RouteTable, cidr: Cidr) -> str | lis
     destination = _destination_option(cidr)
     choice = choose_route(table, path.destination.address)
     if choice is not None and cidr.covers(choice.cidr):
-        verb = "replace-route"
-        destination = _route_destination_option(choice.cidr, choice.route)
+        destination = _destination_option(choice.cidr)
+        if not (choice.route.propagated or choice.route.prefix_list):  # a new route of equal length beats these
+            verb = "replace-route"
     return [FixStep(_route_command(verb, table.id, destination, target), creates=(table.id, *destination))]
 
 
@@ -338,43 +357,35 @@ def peering_to_destination(path: PacketPath, vpc_id: str) -> Peering | None:
 def missing_route_target(path: PacketPath, vpc_id: str) -> RouteTarget | None:
     """Return what connects this VPC with the destination, as the target of the missing route, or None.
 
-    For a site, that is the VPC's first gateway to one. For another VPC, it is a peering, or else a transit gateway that
-    both are attached to. If they are attached to different gateways and the snapshot has any gateway peering, this
-    VPC's gateway is suggested.
+    For a site, that is the gateway that serves it. For another VPC, it is a peering, or else a transit gateway that
+    both are attached to, or else one that is peered with the destination's.
     """
     snapshot = path.snapshot
     destination_vpc_id = path.destination.vpc_id
     if not destination_vpc_id:
-        return _site_gateway_target(snapshot, vpc_id)
+        return _site_gateway_target(path, vpc_id)
     peering = peering_to_destination(path, vpc_id)
     if peering is not None:
         return ("--vpc-peering-connection-id", peering.id)
-    near_gateways = _transit_gateways_of(snapshot, vpc_id)
-    far_gateways = _transit_gateways_of(snapshot, destination_vpc_id)
-    common_gateways = near_gateways & far_gateways
-    if common_gateways:
-        return ("--transit-gateway-id", min(common_gateways))
-    any_peered = any(attachment.kind in PEERINGS for attachment in (snapshot.attachments or {}).values())
-    if near_gateways and far_gateways and any_peered:
-        return ("--transit-gateway-id", min(near_gateways))
+    for gateway_id, first_hop in snapshot.transit_gateways_from(vpc_id).items():
+        if snapshot.vpc_attachment(gateway_id, destination_vpc_id):
+            return ("--transit-gateway-id", first_hop)
     return None
 
 
-def _site_gateway_target(snapshot: Snapshot, vpc_id: str) -> RouteTarget | None:
-    """Return the VPC's first gateway to a site as a route target, or None.
-
-    A gateway with `attachments` is a transit gateway, and one without is a virtual private gateway.
-    """
-    gateways = site_gateways(snapshot, vpc_id)
-    if not gateways:
-        return None
-    if gateways[0].attachments:
-        return ("--transit-gateway-id", gateways[0].gateway_id)
-    return ("--gateway-id", gateways[0].gateway_id)
-
-
-def _transit_gateways_of(snapshot: Snapshot, vpc_id: str) -> set[str]:
-    return {attachment.gateway_id for attachment in snapshot.vpc_attachments or () if attachment.vpc_id == vpc_id}
+def _site_gateway_target(path: PacketPath, vpc_id: str) -> RouteTarget | None:
+    """Return the VPC's gateway towards the site as a route target; None if there is none, or several may be it."""
+    possible = path.possible_gateways()
+    first_hops = path.snapshot.transit_gateways_from(vpc_id)
+    targets = set()
+    for site in gateways_for_fix(possible) or possible:
+        if possible[site].serves is Serves.NO:
+            continue
+        if site.gateway_id in first_hops:
+            targets.add(("--transit-gateway-id", first_hops[site.gateway_id]))
+        elif site in site_gateways(path.snapshot, vpc_id):
+            targets.add(("--gateway-id", site.gateway_id))
+    return targets.pop() if len(targets) == 1 else None
 
 
 def _missing_route_prefix(path: PacketPath) -> Cidr:

@@ -22,6 +22,7 @@ from typing import TypeVar
 from hsmctl.net.rules.accounts import Accounts
 from hsmctl.net.rules.acl import Acl
 from hsmctl.net.rules.cidr import Address, Cidr
+from hsmctl.net.rules.client_vpn import ClientVpn
 from hsmctl.net.rules.direct_connect import Association, DxGateway, VifRoutes, VirtualInterface
 from hsmctl.net.rules.endpoint import Instance, Interface, Subnet, Vpc
 from hsmctl.net.rules.json_row import IncompleteRow, Row, malformed_snapshot_error, row_of
@@ -30,6 +31,7 @@ from hsmctl.net.rules.peering import Peering
 from hsmctl.net.rules.route import RouteTable, private_target, table_users, unread_lists
 from hsmctl.net.rules.security_group import PrefixLists, SecurityGroup
 from hsmctl.net.rules.transit_gateway import (
+    PEERINGS,
     Attachment,
     TransitGateway,
     TransitTable,
@@ -98,6 +100,7 @@ class Snapshot:
     """The state of each Direct Connect connection, by id."""
     vif_routes: Mapping[str, VifRoutes]
     """The routes that each virtual interface exchanges, by interface id."""
+    client_vpns: Mapping[str, ClientVpn]
     incomplete: frozenset[str] = frozenset()
     """The sections in which a row lacked required fields; there a missing resource proves nothing."""
     unread_tables: frozenset[str] = frozenset()
@@ -182,6 +185,43 @@ class Snapshot:
         available = [attachment for attachment in attachments if attachment.state in ("", "available")]
         return next(iter(available or attachments), None)
 
+    def attachments_of(self, gateway_id: str) -> list[Attachment]:
+        """Return the attachments of a transit gateway, without those that are gone."""
+        attachments = (self.attachments or {}).values()
+        return [other for other in attachments if other.gateway_id == gateway_id and not other.is_removed]
+
+    def transit_gateways_from(self, vpc_id: str) -> dict[str, str]:
+        """Map each transit gateway that a VPC reaches, also across peerings, to its own gateway on the way there."""
+        pending = [attachment.gateway_id for attachment in self.vpc_attachments or () if attachment.vpc_id == vpc_id]
+        first_hops = {gateway_id: gateway_id for gateway_id in pending}
+        while pending:
+            gateway_id = pending.pop(0)
+            for attachment in self.attachments_of(gateway_id):
+                if attachment.kind in PEERINGS and attachment.resource_id not in first_hops:
+                    first_hops[attachment.resource_id] = first_hops[gateway_id]
+                    pending.append(attachment.resource_id)
+        return first_hops
+
+    def neighbors_of(self, vpc_id: str) -> set[str]:
+        """Return the ids of the transit gateways, and of the peered or attached VPCs, that a VPC is connected to."""
+        gateway_ids = self.transit_gateways_from(vpc_id)
+        attached = {other.vpc_id for other in self.vpc_attachments or () if other.gateway_id in gateway_ids}
+        peered = {
+            peering.far_side(vpc_id).vpc_id
+            for peering in (self.peerings or {}).values()
+            if not peering.has_ended and any(side.vpc_id == vpc_id for side in peering.sides)
+        }
+        return {*gateway_ids, *attached, *peered}
+
+    def inspects(self, gateway_id: str, vpc_id: str) -> bool:
+        """Return whether a VPC is attached to the transit gateway as an inspection VPC."""
+        attachment = self.vpc_attachment(gateway_id, vpc_id)
+        if attachment is None:
+            return False
+        subnets = [self.subnets[subnet_id] for subnet_id in attachment.subnet_ids if subnet_id in self.subnets]
+        tables = filter(None, map(self.table_of, subnets))
+        return attachment.appliance_mode or any(route.inspects for table in tables for route in table.routes)
+
     def interface_named(self, identifier: str) -> Interface | None:
         """Return the interface with this id, or the first one of the instance with this id, or None."""
         interfaces = (self.interfaces or {}).values()
@@ -212,15 +252,12 @@ class Snapshot:
         subnet = self.subnets.get(interface.subnet_id)
         return subnet.vpc_id if subnet else ""
 
-    def prefixes(self) -> Iterator[Cidr]:
-        """Yield all prefixes in networks, rules and routes: the boundaries at which to split a client's range."""
+    def routing_prefixes(self) -> Iterator[Cidr]:
+        """Yield the prefixes of all networks and routes: the boundaries at which a range's path can change."""
         yield from (cidr for vpc in self.vpcs.values() for cidr in vpc.cidrs)
         yield from (cidr for subnet in self.subnets.values() for cidr in subnet.cidrs)
         yield from (cidr for peering in (self.peerings or {}).values() for side in peering.sides for cidr in side.cidrs)
-        for acl in self.acls.values():
-            yield from (entry.cidr for entry in (*acl.egress, *acl.ingress))
-        for group in self.groups.values():
-            yield from (cidr for rule in (*group.egress, *group.ingress) for cidr in rule.cidrs)
+        yield from (client_vpn.cidr for client_vpn in self.client_vpns.values() if client_vpn.cidr)
         for table in self.tables.values():
             yield from table.by_prefix.prefixes()
         for transit_table in self.transit_tables.values():
@@ -229,6 +266,14 @@ class Snapshot:
             yield from (*vpn.site_selectors, *vpn.static_routes)
         for routes in self.vif_routes.values():
             yield from routes.accepted
+
+    def prefixes(self) -> Iterator[Cidr]:
+        """Yield all prefixes in networks, rules and routes: the boundaries at which to split a client's range."""
+        yield from self.routing_prefixes()
+        for acl in self.acls.values():
+            yield from (entry.cidr for entry in (*acl.egress, *acl.ingress))
+        for group in self.groups.values():
+            yield from (cidr for rule in (*group.egress, *group.ingress) for cidr in rule.cidrs)
 
 
 def read_snapshot(document: object, account: str = "") -> Snapshot:
@@ -284,6 +329,7 @@ def read_snapshot(document: object, account: str = "") -> Snapshot:
             for connection in row.rows("DxConnections")
         },
         vif_routes={name: VifRoutes.read(rows) for name, rows in _lists_by_id(row, "VifRoutes")},
+        client_vpns=reader.by_id("ClientVpnEndpoints", lambda vpn: ClientVpn.read(vpn, row)) or {},
         listed=frozenset(row.row("_collection").texts("listed")),
         incomplete=frozenset(reader.incomplete),
         unread_tables=frozenset(
@@ -343,6 +389,7 @@ _ID_KEYS = {
     "VpnGateways": "VpnGatewayId",
     "VpnConnections": "VpnConnectionId",
     "DxGateways": "directConnectGatewayId",
+    "ClientVpnEndpoints": "ClientVpnEndpointId",
 }
 
 

@@ -18,7 +18,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
-from hsmctl.base.command import AwsCommand
+from hsmctl.base.command import SAME_CLUSTER, AwsCommand, Command
 from hsmctl.net.rules.cidr import Address, Cidr
 from hsmctl.net.rules.finding import Direction, FindingCode, FixStep, NetFinding, aws_command, make_finding
 from hsmctl.net.rules.missing_data import not_read_finding
@@ -104,7 +104,7 @@ def no_table_finding(attachment: Attachment, other_table: str, direction: Direct
     hsmctl does not check policy tables.
 
     Args:
-        other_table: A route table that other attachments use, for the fix to associate; empty if there is none.
+        other_table: The route table for the fix to associate; empty if the right one is not evident.
     """
     if attachment.policy_table_id:
         return make_finding(
@@ -117,22 +117,31 @@ def no_table_finding(attachment: Attachment, other_table: str, direction: Direct
                 *("--transit-gateway-policy-table-id", attachment.policy_table_id),
             ),
         )
+    sentence = f"{attachment.id} of {attachment.resource_id} has no associated route table in {attachment.gateway_id}."
     if other_table:
         command = aws_command(
             *("ec2", "associate-transit-gateway-route-table", "--transit-gateway-attachment-id", attachment.id),
             *("--transit-gateway-route-table-id", other_table),
         )
     else:
+        sentence += " Choose the table of its segment: another could bypass a firewall or an isolation."
         gateway_filter = f"Name=transit-gateway-id,Values={attachment.gateway_id}"
         command = aws_command("ec2", "describe-transit-gateway-route-tables", "--filters", gateway_filter)
     return make_finding(
         FindingCode.TGW_NO_ASSOCIATION,
         direction,
-        f"{attachment.id} of {attachment.resource_id} has no associated route table in {attachment.gateway_id}.",
+        sentence,
         evidence=(attachment.id, attachment.gateway_id),
         fix=[FixStep(command, creates=("association", attachment.id))],
         fix_at=attachment.gateway_id,
     )
+
+
+def translated_finding(attachment_id: str, direction: Direction) -> NetFinding:
+    """Report an attachment with NAT, behind which the packets' addresses are unknown."""
+    sentence = f"{attachment_id} may translate addresses, which hsmctl does not check."
+    fix = Command("net probe", cluster=SAME_CLUSTER)
+    return make_finding(FindingCode.TGW_NAT_OPAQUE, direction, sentence, evidence=(attachment_id,), fix=fix)
 
 
 def no_route_finding(

@@ -9,12 +9,14 @@ fix removes a route, and none leads to a link that is down. Source: transit gate
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-
 from hsmctl.net.rules.cidr import ADDRESS_BITS, Address, Cidr
 from hsmctl.net.rules.finding import FixStep, aws_command
-from hsmctl.net.rules.on_premises import SITE_KINDS, SiteGateway, SiteLinks, check_gateway_links
+from hsmctl.net.rules.on_premises import (
+    gateways_for_fix,
+    has_static_routing,
+)
 from hsmctl.net.rules.packet_path import PacketPath
+from hsmctl.net.rules.served_ranges import Serves
 from hsmctl.net.rules.transit_gateway import PEERINGS, Attachment, TransitRoute, choose_route
 
 
@@ -41,27 +43,12 @@ def new_routes(path: PacketPath, gateway_id: str, table_id: str) -> list[FixStep
 
 def peering_to_destination(path: PacketPath, gateway_id: str) -> Attachment | None:
     """Return the attachment to a peered gateway to which the destination's VPC is attached, or None."""
-    for attachment in _attachments_of(path, gateway_id):
+    for attachment in path.snapshot.attachments_of(gateway_id):
         if attachment.kind in PEERINGS and path.snapshot.vpc_attachment(
             attachment.resource_id, path.destination.vpc_id
         ):
             return attachment
     return None
-
-
-def site_links(path: PacketPath, gateway_id: str) -> dict[Attachment, SiteLinks]:
-    """Return the gateway's attachments to sites, each with its links checked for the on-premises destination."""
-    return {
-        site: check_gateway_links(path.snapshot, SiteGateway(gateway_id, (site,)), path.destination, path.flow.source)
-        for site in _attachments_of(path, gateway_id)
-        if site.kind in SITE_KINDS
-    }
-
-
-def has_static_routing(path: PacketPath, site: Attachment) -> bool:
-    """Return whether the attachment is a VPN without BGP, which has no routes to propagate."""
-    vpn = (path.snapshot.vpns or {}).get(site.resource_id)
-    return vpn is not None and bool(vpn.static)
 
 
 def _attachment_to_destination(path: PacketPath, gateway_id: str) -> str:
@@ -77,20 +64,18 @@ def _attachment_to_destination(path: PacketPath, gateway_id: str) -> str:
 def _attachment_to_site(path: PacketPath, gateway_id: str) -> str:
     """Return the id of the attachment that a static route to the site should use; empty if none is safe.
 
-    It must work, and be either the only attachment to a site or the only working one that needs static routes.
+    The site's link must work, and be either its only link or the only one that needs static routes. A link of a peered
+    gateway must be known to serve the site.
     """
-    links_by_site = site_links(path, gateway_id)
-    sites = [site for site, links in links_by_site.items() if links.usable]
-    if len(links_by_site) > 1:
-        sites = [site for site in sites if has_static_routing(path, site)]
-    if len(sites) == 1:
-        return sites[0].id
-    return ""
-
-
-def _attachments_of(path: PacketPath, gateway_id: str) -> Iterator[Attachment]:
-    attachments = (path.snapshot.attachments or {}).values()
-    return (attachment for attachment in attachments if attachment.gateway_id == gateway_id)
+    possible = path.possible_gateways()
+    sites = [site for site in gateways_for_fix(possible) if possible[site].usable]
+    own = [attachment for site in sites for attachment in site.attachments if site.gateway_id == gateway_id]
+    if len(possible) > 1:
+        own = [attachment for attachment in own if has_static_routing(path.snapshot, attachment)]
+    far_ids = {site.gateway_id for site in sites if possible[site].serves is Serves.YES} - path.via
+    peerings = [other for other in path.snapshot.attachments_of(gateway_id) if other.resource_id in far_ids]
+    choices = own or peerings
+    return choices[0].id if len(choices) == 1 else ""
 
 
 def _prefixes_overriding_route(route: TransitRoute | None, prefix: Cidr, address: Address) -> list[Cidr]:

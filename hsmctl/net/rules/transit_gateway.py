@@ -13,8 +13,9 @@ association), "Transit gateway peering" (static routes only), "Security group re
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
+from functools import lru_cache
 
 from hsmctl.net.rules.cidr import Address, Cidr, PrefixMap
 from hsmctl.net.rules.json_row import Row
@@ -26,6 +27,8 @@ NO_REFERENCING_ZONE = "use1-az3"
 PEERINGS = frozenset({"peering", "tgw-peering"})
 """The resource types of attachments that lead to another transit gateway."""
 
+SITE_KINDS = frozenset({"vpn", "direct-connect-gateway", "client-vpn"})
+"""The resource types of attachments that lead out of AWS, and that hsmctl checks."""
 _USABLE_STATES = frozenset({"", "available", "modifying"})
 
 _PREFERENCE = ("vpc", "direct-connect-gateway", "connect", "vpn", "vpn-concentrator", "client-vpn", "peering")
@@ -64,6 +67,8 @@ class Attachment:
     owner_id: str = ""
     """The account of the transit gateway; only this account sees which route table an attachment uses."""
     resource_owner_id: str = ""
+    translates: bool = False
+    """Whether NAT is enabled on the attachment."""
 
     @classmethod
     def read(cls, row: Row) -> Attachment:
@@ -82,6 +87,7 @@ class Attachment:
             table_unread=row.has("Association") and not names_table,
             owner_id=row.text("TransitGatewayOwnerId"),
             resource_owner_id=row.text("ResourceOwnerId"),
+            translates=row.text("NatGatewaySupport") not in ("", "disabled"),
         )
 
     @property
@@ -164,6 +170,16 @@ TransitTable = PrefixMap[TransitRoute]
 def read_table(rows: Iterable[Row], lists: PrefixLists) -> TransitTable:
     """Parse the routes of one transit gateway route table; `lists` has the prefix lists that were read."""
     return PrefixMap((cidr, TransitRoute.read(row, cidr)) for row in rows for cidr in _destinations(row, lists))
+
+
+@lru_cache(maxsize=64)
+def prefixes_by_attachment(table: TransitTable) -> Mapping[str, Sequence[Cidr]]:
+    """Return the prefixes that the table routes to each attachment."""
+    prefixes: dict[str, list[Cidr]] = {}
+    for route in table.values():
+        for attachment_id, _, _ in route.attachments:
+            prefixes.setdefault(attachment_id, []).append(route.cidr)
+    return prefixes
 
 
 def missing_lists(rows: Iterable[Row], lists: PrefixLists) -> tuple[str, ...]:

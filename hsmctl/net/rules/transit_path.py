@@ -19,10 +19,12 @@ from typing import NamedTuple
 from hsmctl.net.rules.endpoint import Subnet
 from hsmctl.net.rules.finding import Direction, FindingCode, HopKind, NetFinding
 from hsmctl.net.rules.missing_data import not_read_finding, other_account_finding
-from hsmctl.net.rules.on_premises import SITE_KINDS, SiteGateway, backup_attachments
+from hsmctl.net.rules.on_premises import SiteGateway, backup_attachments, gateways_for_fix, has_static_routing
 from hsmctl.net.rules.packet_path import PacketPath
 from hsmctl.net.rules.route import Route, TargetKind
 from hsmctl.net.rules.route import choose_route as choose_vpc_route
+from hsmctl.net.rules.route_findings import middlebox, pass_through_site
+from hsmctl.net.rules.served_ranges import Serves
 from hsmctl.net.rules.transit_findings import (
     blackhole_route_finding,
     check_attachment,
@@ -32,13 +34,23 @@ from hsmctl.net.rules.transit_findings import (
     not_attached_finding,
     not_propagated_finding,
     static_route_missing_finding,
+    translated_finding,
     wrong_attachment_finding,
     zone_not_attached_finding,
 )
-from hsmctl.net.rules.transit_fixes import has_static_routing, new_routes, peering_to_destination, site_links
-from hsmctl.net.rules.transit_gateway import PEERINGS, TransitRoute, VpcAttachment, choose_route, references_across
+from hsmctl.net.rules.transit_fixes import new_routes, peering_to_destination
+from hsmctl.net.rules.transit_gateway import (
+    PEERINGS,
+    SITE_KINDS,
+    Attachment,
+    TransitRoute,
+    VpcAttachment,
+    choose_route,
+    references_across,
+)
 
 _MIDDLEBOXES = frozenset({TargetKind.INTERFACE, TargetKind.ENDPOINT})
+_HUBS = frozenset({TargetKind.TRANSIT_GATEWAY, TargetKind.CORE_NETWORK})
 
 
 class _Entrance(NamedTuple):
@@ -72,7 +84,7 @@ def enter_from_subnet(path: PacketPath, subnet: Subnet, route: Route) -> tuple[S
 def enter_from_site(path: PacketPath, gateway: SiteGateway) -> tuple[Subnet, ...]:
     """Follow a packet from a site; return the subnets in which it may come out, if it reaches a VPC."""
     path.add_hop(HopKind.TRANSIT_GATEWAY, gateway.gateway_id, via=True)
-    return _follow_route_tables(path, gateway.gateway_id, gateway.attachments[0].id, _Entrance())
+    return _follow_route_tables(path, gateway.gateway_id, path.choose(gateway.attachments).id, _Entrance())
 
 
 def enter_from_hidden_network(path: PacketPath, gateway_ids: Sequence[str]) -> tuple[Subnet, ...]:
@@ -134,13 +146,20 @@ def _follow_route_tables(
     next_attachment, kind, resource_id = route.attachments[0]
     if kind == "vpc":
         return _follow_route_into_vpc(path, gateway_id, route, entrance)
-    if kind in SITE_KINDS and not path.destination.vpc_id:
+    if kind in SITE_KINDS and not path.destination.vpc_id and path.destination.client_vpn in ("", resource_id):
         _follow_route_to_site(path, gateway_id, route)
         return ()
     if kind in PEERINGS and resource_id not in path.via:
         path.add_hop(HopKind.TRANSIT_GATEWAY, resource_id, via=True)
         return _follow_route_tables(path, resource_id, next_attachment, entrance)
-    path.add_findings(_misrouted_finding(path, gateway_id, route))
+    is_connected = path.destination.vpc_id in ("", *path.snapshot.neighbors_of(path.flow.source.vpc_id))
+    if kind == "direct-connect-gateway" and path.flow.source.vpc_id and not is_connected:
+        pass_through_site(path, resource_id)
+        return ()
+    finding = _misrouted_finding(path, gateway_id, route)
+    path.add_findings(finding)
+    if not finding.blocks:
+        path.unmodelled = next_attachment
     return _continue_anyway(path, gateway_id, entrance)
 
 
@@ -167,8 +186,14 @@ def _look_up_route(path: PacketPath, gateway_id: str, attachment_id: str) -> Tra
         path.add_findings(other_account_finding(f"the route table of {attachment.id} at", gateway_id, path.direction))
         return None
     if not attachment.table_id:
-        path.add_findings(no_table_finding(attachment, _table_to_associate(path, gateway_id), path.direction))
+        path.add_findings(no_table_finding(attachment, _table_to_associate(path, attachment), path.direction))
+        path.unmodelled = attachment.policy_table_id
         return None
+    return _look_up_in_table(path, attachment)
+
+
+def _look_up_in_table(path: PacketPath, attachment: Attachment) -> TransitRoute | None:
+    gateway_id = attachment.gateway_id
     table = path.snapshot.transit_tables.get(attachment.table_id)
     route = None
     if table is not None:
@@ -192,9 +217,22 @@ def _look_up_route(path: PacketPath, gateway_id: str, attachment_id: str) -> Tra
         path.add_findings(*_blackhole_findings(path, gateway_id, attachment.table_id, route))
     elif not route.attachments:
         path.add_findings(not_read_finding("TgwRoutes", f"the target of route {route.cidr}", path.direction))
-    else:
+    elif _pass_translation(path, attachment, route):
         return route
     return None
+
+
+def _pass_translation(path: PacketPath, entrance: Attachment, route: TransitRoute) -> bool:
+    """Report NAT on the attachments by which the packet enters and leaves; return whether it can be followed on."""
+    way_out = (path.snapshot.attachments or {}).get((entrance.gateway_id, route.attachments[0][0]))
+    for attachment in (entrance, way_out):
+        if attachment is not None and attachment.translates:
+            path.add_findings(translated_finding(attachment.id, path.direction))
+            if path.direction is Direction.RETURN:
+                path.unmodelled = attachment.id
+                return False
+            path.has_unknown_source = True
+    return True
 
 
 def _blackhole_findings(path: PacketPath, gateway_id: str, table_id: str, route: TransitRoute) -> Iterator[NetFinding]:
@@ -210,16 +248,13 @@ def _blackhole_findings(path: PacketPath, gateway_id: str, table_id: str, route:
     yield blackhole_route_finding(table_id, route, narrower_routes, path.direction)
 
 
-def _table_to_associate(path: PacketPath, gateway_id: str) -> str:
-    """Return a table that other attachments use, preferably one with a route to the destination, or ""."""
-    attachments = (path.snapshot.attachments or {}).values()
-    table_ids = [other.table_id for other in attachments if other.gateway_id == gateway_id and other.table_id]
-    for table_id in table_ids:
-        table = path.snapshot.transit_tables.get(table_id)
-        route = choose_route(table, path.destination.address) if table else None
-        if route is not None and route.attachments:
-            return table_id
-    return next(iter(table_ids), "")
+def _table_to_associate(path: PacketPath, attachment: Attachment) -> str:
+    """Return the table that all other attachments use, apart from inspection VPCs; empty if there are several."""
+    snapshot = path.snapshot
+    others = snapshot.attachments_of(attachment.gateway_id)
+    firewalls = [other for other in others if snapshot.inspects(other.gateway_id, other.resource_id)]
+    table_ids = {other.table_id for other in others if other.table_id and other not in firewalls}
+    return table_ids.pop() if len(table_ids) == 1 else ""
 
 
 def _follow_route_into_vpc(
@@ -239,11 +274,16 @@ def _follow_route_into_vpc(
     if vpc_id != path.destination.vpc_id and is_unseen:  # it may lead on, as an inspection VPC does
         path.add_findings(other_account_finding("VPC", vpc_id, path.direction))
         return _continue_anyway(path, gateway_id, entrance)
-    if vpc_id != path.destination.vpc_id and not _leads_to_appliance(path, far):
-        path.add_findings(_misrouted_finding(path, gateway_id, route))
-        return _continue_anyway(path, gateway_id, entrance)
-    if vpc_id != path.destination.vpc_id:
+    if vpc_id == path.destination.vpc_id:
+        return _exit_gateway(path, far, entrance)
+    onward_routes = _onward_routes(path, far)
+    if any(_is_forwarding_device(path, onward) for onward in onward_routes):
         path.inspections.append(far)
+    elif any(onward.kind in _HUBS and onward.target not in path.via for onward in onward_routes):
+        path.add_findings(middlebox(vpc_id, "VPC between two gateways", path.direction))
+    else:
+        path.add_findings(*_site_outages(path), _misrouted_finding(path, gateway_id, route))
+        return _continue_anyway(path, gateway_id, entrance)
     return _exit_gateway(path, far, entrance)
 
 
@@ -296,13 +336,12 @@ def _follow_route_to_site(path: PacketPath, gateway_id: str, route: TransitRoute
         path.follow_links(SiteGateway(gateway_id, attachments, backups, fails_over=route.kind != "static"))
 
 
-def _leads_to_appliance(path: PacketPath, far: VpcAttachment) -> bool:
-    """Return whether the attachment's subnets send the packet to an appliance, as in an inspection VPC."""
+def _onward_routes(path: PacketPath, far: VpcAttachment) -> list[Route]:
+    """Return the routes by which the attachment's subnets send the packet on."""
     subnets = path.snapshot.subnets
     tables = [path.snapshot.table_of(subnets[subnet_id]) for subnet_id in far.subnet_ids if subnet_id in subnets]
     choices = [choose_vpc_route(table, path.destination.address) for table in tables if table]
-    routes = [choice.route for choice in choices if choice is not None]
-    return any(_is_forwarding_device(path, route) for route in routes)
+    return [choice.route for choice in choices if choice is not None]
 
 
 def _is_forwarding_device(path: PacketPath, route: Route) -> bool:
@@ -317,25 +356,29 @@ def _is_forwarding_device(path: PacketPath, route: Route) -> bool:
 
 
 def _why_no_route(path: PacketPath, gateway_id: str, table_id: str) -> Iterator[NetFinding]:
-    """Yield findings on why a table has no route: a missing attachment, propagation, static route or link.
-
-    For a destination on premises, the attachments with a working link are examined, or all attachments to sites if none
-    works. If one could propagate its routes to the table but does not, that is the only finding. Otherwise the findings
-    about their links precede the one about the missing route.
-    """
+    """Yield findings on why a table has no route: a missing attachment, propagation, static route or link."""
     destination = path.destination
     if destination.vpc_id:
         yield _no_route_to_vpc_finding(path, gateway_id, table_id)
         return
-    links_by_site = site_links(path, gateway_id)
-    working_sites = [site for site, links in links_by_site.items() if links.usable]
-    for site in working_sites or links_by_site:
-        if not _propagates(path, table_id, site.id) and not has_static_routing(path, site):
-            yield not_propagated_finding(table_id, site.id, path.direction)
+    yield from _site_outages(path)
+    sites = [site for site in gateways_for_fix(path.possible_gateways()) if site.gateway_id == gateway_id]
+    for attachment in (attachment for site in sites for attachment in site.attachments):
+        if not _propagates(path, table_id, attachment.id) and not has_static_routing(path.snapshot, attachment):
+            yield not_propagated_finding(table_id, attachment.id, path.direction)
             return
-    for site in working_sites or links_by_site:
-        yield from links_by_site[site].combined_findings(path.direction)
     yield no_route_finding(table_id, destination.address, new_routes(path, gateway_id, table_id), path.direction)
+
+
+def _site_outages(path: PacketPath) -> Iterator[NetFinding]:
+    """Yield what is wrong with the links that may serve a site without a route, unless its own link works."""
+    if path.destination.vpc_id:
+        return
+    possible = path.possible_gateways()
+    working = [site for site in gateways_for_fix(possible) if possible[site].usable]
+    for site in working or possible:
+        if len(possible) == 1 or possible[site].serves is not Serves.NO:
+            yield from possible[site].combined_findings(path.direction)
 
 
 def _no_route_to_vpc_finding(path: PacketPath, gateway_id: str, table_id: str) -> NetFinding:
@@ -403,7 +446,7 @@ def _unread_attachment_finding(path: PacketPath, gateway_id: str, attachment_id:
 def _misrouted_finding(path: PacketPath, gateway_id: str, route: TransitRoute) -> NetFinding:
     destination = path.destination
     table_id = path.steps[-1].id
-    narrower_routes = new_routes(path, gateway_id, table_id) if destination.vpc_id else []
+    narrower_routes = new_routes(path, gateway_id, table_id) if destination.vpc_id or destination.client_vpn else []
     return wrong_attachment_finding(
         table_id, route, destination.vpc_id or destination.name, narrower_routes, path.direction
     )

@@ -26,7 +26,7 @@ from hsmctl.net.rules.endpoint import Subnet
 from hsmctl.net.rules.finding import Direction, HopKind, NetFinding, verdict_of
 from hsmctl.net.rules.middleboxes import NatGateway, source_rewritten_finding, unknown_regional_source_finding
 from hsmctl.net.rules.missing_data import not_read_finding, other_account_finding
-from hsmctl.net.rules.on_premises import SiteGateway, site_gateways
+from hsmctl.net.rules.on_premises import SiteGateway
 from hsmctl.net.rules.packet_path import PacketFlow, PacketPath
 from hsmctl.net.rules.peering import check_far_end, check_state, references_across
 from hsmctl.net.rules.route import Route, TargetKind, choose_route, private_target, unread_lists
@@ -39,6 +39,9 @@ from hsmctl.net.rules.route_findings import (
     local_route_captures,
     middlebox,
     missing_route,
+    missing_route_target,
+    over_the_internet,
+    pass_through_site,
     peering_to_destination,
     report_shadowed_route,
     routing_loop,
@@ -49,6 +52,7 @@ from hsmctl.net.rules.route_findings import (
     vgw_not_attached,
 )
 from hsmctl.net.rules.security_group import GroupReferences
+from hsmctl.net.rules.served_ranges import Serves
 from hsmctl.net.rules.snapshot import Snapshot
 from hsmctl.net.rules.transit_path import enter_from_hidden_network, enter_from_site, enter_from_subnet
 
@@ -91,16 +95,22 @@ def _leave_subnet(path: PacketPath, start: Subnet | None) -> None:
 def follow_from_site(snapshot: Snapshot, flow: PacketFlow, reply: PacketPath) -> PacketPath:
     """Return the path of a request from an on-premises network.
 
-    It comes in through the gateway by which `reply` leaves AWS. If the reply reaches none, every such gateway of the
-    HSM's VPC is tried, and the path with the best verdict is returned.
+    It comes in through the gateway by which `reply` leaves AWS. If the reply reaches none, every gateway that may
+    serve the site is tried, and the best path is returned. The routes of an attachment with NAT rule no site out.
     """
     if reply.site_gateway:
         return _follow_site_gateway(snapshot, flow, reply.site_gateway)
-    gateways = site_gateways(snapshot, flow.destination.vpc_id)
+    gateways = [
+        gateway
+        for gateway, links in reply.possible_gateways().items()
+        if links.serves is not Serves.NO or any(attachment.translates for attachment in gateway.attachments)
+    ]
     if not gateways:
         return _path_without_gateway(snapshot, flow, reply)
     paths = [_follow_site_gateway(snapshot, flow, gateway) for gateway in gateways]
-    return min(paths, key=lambda path: verdict_of(path.findings).rank)
+    return min(
+        paths, key=lambda path: (verdict_of(path.findings).rank, sum(finding.blocks for finding in path.findings))
+    )
 
 
 def follow_from_hidden_vpc(snapshot: Snapshot, flow: PacketFlow, reply: PacketPath) -> PacketPath:
@@ -125,13 +135,17 @@ def follow_from_hidden_vpc(snapshot: Snapshot, flow: PacketFlow, reply: PacketPa
 
 
 def _path_without_gateway(snapshot: Snapshot, flow: PacketFlow, reply: PacketPath) -> PacketPath:
-    """Return the path of a request for which no gateway leads into the VPC.
+    """Return the path of a request for which no known gateway leads into the VPC.
 
     To say why, it takes over those findings of the reply that concern requests too (`Direction.BOTH`).
     """
     path = PacketPath(snapshot, flow)
-    path.add_hop(HopKind.VPN_GATEWAY, flow.destination.vpc_id)
-    path.add_findings(*(finding for finding in reply.findings if finding.direction is Direction.BOTH))
+    if reply.unmodelled:
+        path.add_hop(HopKind.APPLIANCE, reply.unmodelled)
+        path.add_findings(*(finding for finding in reply.findings if reply.unmodelled in finding.evidence))
+    else:
+        path.add_hop(HopKind.VPN_GATEWAY, flow.destination.vpc_id)
+        path.add_findings(*(finding for finding in reply.findings if finding.direction is Direction.BOTH))
     _enter_destination_subnet(path)
     return path
 
@@ -289,8 +303,8 @@ def _follow_vpn_gateway(path: PacketPath, subnet: Subnet, route: Route) -> None:
     the route is no blackhole, it belongs to another account, and nothing behind it can be checked. Any other gateway
     must be attached to this VPC.
 
-    Then a destination in a VPC is reported as unreachable this way, with a fix that suggests the right connection. For
-    a site, the VPC's encryption control and the gateway's VPN or Direct Connect links are checked.
+    Only Direct Connect may lead on to another VPC; otherwise the fix suggests the right connection. For a site, the
+    VPC's encryption control and the gateway's VPN or Direct Connect links are checked.
     """
     path.add_hop(HopKind.VPN_GATEWAY, route.target, via=True)
     gateway = (path.snapshot.vpn_gateways or {}).get(route.target)
@@ -303,7 +317,10 @@ def _follow_vpn_gateway(path: PacketPath, subnet: Subnet, route: Route) -> None:
         return
     elif gateway is None or gateway.vpc_id != subnet.vpc_id:
         path.add_findings(vgw_not_attached(route.target, subnet.vpc_id, path.direction))
-    if path.destination.vpc_id:
+    if path.destination.vpc_id and _may_cross_direct_connect(path, subnet.vpc_id):
+        pass_through_site(path, route.target)
+        _enter_destination_subnet(path)
+    elif path.destination.vpc_id:
         path.add_findings(
             add_reroute_fix(path, subnet, vgw_not_a_transit(route.target, path.destination, path.direction))
         )
@@ -313,11 +330,31 @@ def _follow_vpn_gateway(path: PacketPath, subnet: Subnet, route: Route) -> None:
         path.follow_links(SiteGateway(route.target))
 
 
-def _follow_appliance(path: PacketPath, _subnet: Subnet, route: Route) -> None:
+def _may_cross_direct_connect(path: PacketPath, vpc_id: str) -> bool:
+    """Return whether the VPC has Direct Connect, and the destination's VPC has it too or no other connection."""
+    snapshot = path.snapshot
+    gateway_ids = {association.associated_id for association in snapshot.dx_associations or ()}
+    gateway_ids |= {interface.vgw_id for interface in snapshot.virtual_interfaces or ()}
+    gateways = (snapshot.vpn_gateways or {}).values()
+    vpc_ids = {gateway.vpc_id for gateway in gateways if gateway.id in gateway_ids or snapshot.dx_associations is None}
+    return vpc_id in vpc_ids and (path.destination.vpc_id in vpc_ids or not missing_route_target(path, vpc_id))
+
+
+def _has_gateway_route(path: PacketPath, vpc_id: str) -> bool:
+    """Return whether any table of the VPC sends the packet to a gateway, or would while its link is up."""
+    tables = [table for table in path.snapshot.tables.values() if table.vpc_id == vpc_id]
+    choices = filter(None, (choose_route(table, path.destination.address) for table in tables))
+    to_gateway = any(choice.route.kind in (TargetKind.VPN_GATEWAY, TargetKind.TRANSIT_GATEWAY) for choice in choices)
+    return to_gateway or any(table.propagating for table in tables)
+
+
+def _follow_appliance(path: PacketPath, subnet: Subnet, route: Route) -> None:
     """Follow a packet to an appliance, which decides itself where it sends it, and through which interface."""
     interface = path.snapshot.interface_named(route.target)
     appliance_id = interface.id if interface else route.target
     path.add_hop(HopKind.APPLIANCE, appliance_id, via=True)
+    if not _has_gateway_route(path, subnet.vpc_id):  # it may have a tunnel of its own
+        path.unmodelled = appliance_id
     if interface is not None and interface.source_dest_check:
         path.add_findings(source_dest_check(interface.id, path.direction))
     _pass_unknown_device(path, route)
@@ -412,7 +449,21 @@ def _pass_unknown_device(path: PacketPath, route: Route) -> None:
 
 def _follow_core_network(path: PacketPath, _subnet: Subnet, route: Route) -> None:
     path.add_findings(core_network(route.target, path.direction))
+    path.unmodelled = route.target
     _enter_destination_subnet(path)
+
+
+def _follow_internet_gateway(path: PacketPath, subnet: Subnet, route: Route) -> None:
+    """Follow a route to the internet, which can deliver only between two public addresses."""
+    sender = path.flow.source
+    has_public_ipv4 = sender.interface is not None and sender.interface.has_public_address
+    is_public = has_public_ipv4 if path.family == 4 else not sender.address.is_private
+    is_on_internet = not path.destination.vpc_id and not path.destination.address.is_private
+    if route.target.startswith("igw-") and is_public and is_on_internet:
+        path.add_findings(over_the_internet(route.target, sender))
+        path.unmodelled = route.target
+    else:
+        _report_unsuitable_target(path, subnet, route)
 
 
 def _report_unsuitable_target(path: PacketPath, _subnet: Subnet, route: Route) -> None:
@@ -435,7 +486,7 @@ _FOLLOW: dict[TargetKind, Callable[[PacketPath, Subnet, Route], None]] = {
     TargetKind.ENDPOINT: _follow_firewall,
     TargetKind.OTHER: _follow_appliance,
     TargetKind.CORE_NETWORK: _follow_core_network,
-    TargetKind.INTERNET: _report_unsuitable_target,
+    TargetKind.INTERNET: _follow_internet_gateway,
 }
 
 

@@ -10,11 +10,12 @@ Sources: Site-to-Site VPN user guide, "Tunnel options", "Static and dynamic rout
 from __future__ import annotations
 
 from collections.abc import Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 
+from hsmctl.base.command import AwsCommand
 from hsmctl.net.rules.cidr import Address, Cidr
-from hsmctl.net.rules.finding import Direction, FindingCode, NetFinding, aws_command, make_finding
+from hsmctl.net.rules.finding import Direction, FindingCode, NetFinding, NetSeverity, aws_command, make_finding
 from hsmctl.net.rules.json_row import Row, incomplete_row_error
 from hsmctl.net.rules.missing_data import not_read_finding
 
@@ -92,6 +93,11 @@ class Vpn:
             region=row.text("_region"),
         )
 
+    @property
+    def is_up(self) -> bool:
+        """Whether one of its tunnels is up."""
+        return any(tunnel.status == "UP" for tunnel in self.tunnels)
+
 
 def check_vpn(vpn: Vpn, site: Address, hsm: Address, site_range: Cidr | None = None) -> Iterator[NetFinding]:
     """Yield all findings about the connection for packets between the on-premises address and the HSM.
@@ -99,7 +105,7 @@ def check_vpn(vpn: Vpn, site: Address, hsm: Address, site_range: Cidr | None = N
     Args:
         site_range: The prefix that a suggested static route should cover; by default only the address.
     """
-    if vpn.state not in ("", "available"):
+    if vpn.state not in ("", "available", "modifying"):  # while one tunnel is changed, the other works
         yield _vpn_finding(vpn, FindingCode.VPN_STATE, f"{vpn.id} is {vpn.state}.")
         return
     yield from _check_family(vpn, site.family)
@@ -156,7 +162,8 @@ def _check_routes(vpn: Vpn, site: Address, site_range: Cidr) -> Iterator[NetFind
             yield make_finding(
                 FindingCode.VPN_STATIC_ROUTE_MISSING,
                 Direction.RETURN,
-                f"static VPN {vpn.id} has no route to {site} (it has: {existing_routes}).",
+                f"static VPN {vpn.id} has no route to {site} (it has: {existing_routes})."
+                " Add one only if the client is behind this VPN.",
                 evidence=(vpn.id,),
                 fix=aws_command(
                     *("ec2", "create-vpn-connection-route", "--vpn-connection-id", vpn.id),
@@ -171,11 +178,15 @@ def _check_routes(vpn: Vpn, site: Address, site_range: Cidr) -> Iterator[NetFind
 
 
 def _check_selectors(vpn: Vpn, selectors: tuple[Cidr, ...], address: Address) -> Iterator[NetFinding]:
-    """Check that the address matches the tunnels' traffic selectors (`LocalIpv4NetworkCidr` and so on)."""
+    """Check that the address matches the tunnels' traffic selectors (`LocalIpv4NetworkCidr` and so on).
+
+    AWS only proposes them. Whether the customer's device filters by them is unknown.
+    """
     selectors_of_family = [cidr for cidr in selectors if cidr.family == address.family]
     if selectors_of_family and not any(cidr.holds(address) for cidr in selectors_of_family):
-        sentence = f"the tunnels of {vpn.id} accept only {', '.join(map(str, selectors_of_family))}, not {address}."
-        yield _vpn_finding(vpn, FindingCode.VPN_SELECTOR_MISMATCH, sentence)
+        ranges = ", ".join(map(str, selectors_of_family))
+        sentence = f"the tunnels of {vpn.id} are set up for {ranges}, not {address}: the customer's device may drop it."
+        yield replace(_vpn_finding(vpn, FindingCode.VPN_SELECTOR_MISMATCH, sentence), severity=NetSeverity.UNKNOWN)
 
 
 def _vpn_finding(
@@ -186,11 +197,14 @@ def _vpn_finding(
         direction,
         sentence,
         evidence=(vpn.id, *evidence),
-        fix=aws_command("ec2", "describe-vpn-connections", "--vpn-connection-ids", vpn.id, "--query", _QUERY),
+        fix=describe_vpn(vpn.id),
     )
 
 
-_QUERY = "VpnConnections[].[State,VgwTelemetry,Routes]"
+def describe_vpn(vpn_id: str) -> AwsCommand:
+    """Return the command that shows a connection without its keys."""
+    query = "VpnConnections[].[State,VgwTelemetry,Routes]"
+    return aws_command("ec2", "describe-vpn-connections", "--vpn-connection-ids", vpn_id, "--query", query)
 
 
 def _selectors(options: Row, side: str) -> tuple[Cidr, ...]:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 
+from hsmctl.aws.partition import partition_of
 from hsmctl.base.command import AwsCommand, join_text
 from hsmctl.base.text_format import shell_word
 
@@ -19,12 +20,7 @@ def aws(region: str, *commands: str) -> str:
 
 def arn(service: str, region: str, account: str, resource: str) -> str:
     """Return the ARN of a resource in the region's partition. The ARN of an S3 bucket has no region or account."""
-    if region.startswith("cn-"):
-        partition = "aws-cn"
-    elif region.startswith("us-gov-"):
-        partition = "aws-us-gov"
-    else:
-        partition = "aws"
+    partition = partition_of(region)
     if service == "s3":
         return f"arn:{partition}:s3:::{resource}"
     return f"arn:{partition}:{service}:{region}:{account}:{resource}"

@@ -45,12 +45,13 @@ _HOPS = {
     HopKind.VPN_GATEWAY: ("VPN gateway", "attached"),
     HopKind.VPN: ("VPN", "up"),
     HopKind.DIRECT_CONNECT: ("Direct Connect", "up"),
+    HopKind.CLIENT_VPN: ("Client VPN", "forwards"),
     HopKind.OTHER_LINK: ("Other link", "not used"),
 }
 """The name of each kind of hop, and what is said if it lets the packet pass."""
 _IN_VPC = (HopKind.CLIENT, HopKind.HSM, HopKind.SECURITY_GROUP, HopKind.NETWORK_ACL, HopKind.ROUTE_TABLE)
 _ENDPOINTS = (HopKind.CLIENT, HopKind.HSM)
-_ON_PREMISES_LINKS = (HopKind.VPN, HopKind.DIRECT_CONNECT)
+_ON_PREMISES_LINKS = (HopKind.VPN, HopKind.DIRECT_CONNECT, HopKind.CLIENT_VPN)
 _FAULT_TEXTS = {
     FindingCode.SG_EGRESS_NO_MATCH: "no outbound rule",
     FindingCode.SG_INGRESS_NO_MATCH: "no inbound rule",
@@ -59,6 +60,10 @@ _FAULT_TEXTS = {
     FindingCode.NACL_FWD_INGRESS_DENY: "denies inbound",
     FindingCode.NACL_RET_INGRESS_DENY: "denies inbound",
     FindingCode.NACL_EPHEMERAL_PARTIAL: "denies some ports",
+    FindingCode.CVPN_STATE: "not available",
+    FindingCode.CVPN_USERS_OPAQUE: "depends on the user",
+    FindingCode.LINK_ROUTES_OPAQUE: "routes not known",
+    FindingCode.TGW_NAT_OPAQUE: "NAT not checked",
     FindingCode.PERMISSION_GAP: "could not be read",
     FindingCode.CROSS_ACCOUNT_OPAQUE: "in another account",
 }

@@ -122,6 +122,7 @@ BLOCKING_FAULTS = {
     "tgw": ("net-propagation", "TGW_PROPAGATION_MISSING"),
     "vpn": ("net-bgp", "VPN_BGP_DOWN"),
     "dx": ("net-bgp", "DX_BGP_DOWN"),
+    "client-vpn": ("net-group", "SG_INGRESS_NO_MATCH"),
 }
 """A fault for each network, and its finding. tests/slow/test_network_faults.py tries all of them."""
 

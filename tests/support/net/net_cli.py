@@ -33,3 +33,10 @@ def net(world: World, folder: Path, *arguments: str, clients: tuple[ClientEntry,
     """Run `hsmctl net ARGUMENTS` in a context that registers these clients."""
     context = Context(name="prod", account_id=ACCOUNT, region="us-east-1", clients=clients)
     return hsmctl(world, "net", *arguments, context=context, folder=folder, **more)
+
+
+def data_of(document: Mapping[str, Any], verb: str, *clients: str) -> dict[str, Any]:
+    """The JSON result of `hsmctl net VERB` for these clients, read from an account with the scenario's network."""
+    context = Context(name="prod", account_id=ACCOUNT, region="us-east-1")
+    options = [word for client in clients for word in ("--client", client)]
+    return hsmctl(world_of(document), "net", verb, *options, "-o", "json", context=context).document["data"]

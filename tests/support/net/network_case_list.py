@@ -22,6 +22,8 @@ from support.net.network_cases import (
     tunnelled_transit,
 )
 from support.net.network_rows import Row, attachment, entry, interface, route, subnet, table, transit_route, vpc_peering
+from support.net.network_rows import vpn as vpn_row
+from support.net.other_networks import add_client_vpn
 
 __all__ = ["CASES"]
 
@@ -350,3 +352,62 @@ def dx_without_bgp() -> Row:
 def transit_dx() -> Row:
     found = attach(site("tgw-1"), attachment("att-x", "direct-connect-gateway", "dxgw-1"), SITE)
     return select(connect(found, "transit", "tgw-1", "10.0.0.0/23", "10.0.2.0/24"), 3)
+
+
+@case("BLOCKED", "DX_BGP_DOWN", "TGW_NO_ROUTE")
+def transit_dx_down() -> Row:
+    document = attach(site("tgw-1"), attachment("att-x", "direct-connect-gateway", "dxgw-1"), SITE)
+    snapshot = connect(document, "transit", "tgw-1", "10.0.0.0/16")["snapshot"]
+    snapshot["VirtualInterfaces"][0]["bgpPeers"][0]["bgpStatus"] = "down"
+    snapshot["TgwRoutes"]["tgw-rtb-1"].pop()
+    return document
+
+
+@case("UNKNOWN", "TGW_ATTACHMENT_TYPE_OPAQUE")
+def transit_connect() -> Row:
+    return attach(site("tgw-1"), attachment("att-x", "connect", "att-transport"), SITE)
+
+
+@case("BLOCKED", "TGW_ROUTE_WRONG_ATTACHMENT")
+def transit_summary_to_a_site() -> Row:
+    document = joined()
+    snapshot = document["snapshot"]
+    to_site = attachment("att-x", "vpn", "vpn-1")
+    snapshot["TransitGatewayAttachments"].append(to_site)
+    snapshot["VpnConnections"] = [vpn_row("TransitGatewayId", "tgw-1")]
+    snapshot["TgwRoutes"]["tgw-rtb-1"][1] = transit_route("10.0.0.0/8", to_site)
+    snapshot["TgwPropagations"]["tgw-rtb-1"][1] = "att-x"
+    return document
+
+
+@case("BLOCKED", "VGW_NOT_A_TRANSIT")
+def peering_summary_to_a_site() -> Row:
+    document = peered()
+    document["snapshot"] |= {name: tunnelled()["snapshot"][name] for name in ("VpnGateways", "VpnConnections")}
+    document["snapshot"]["RouteTables"][0]["Routes"][-1] = route("10.0.0.0/8", "vgw-1", propagated=True)
+    return document
+
+
+@case("REACHABLE", absent="NACL_EPHEMERAL_PARTIAL")
+def acl_denies_remote_desktop() -> Row:
+    return filtered(entry(10, "deny", "0.0.0.0/0", (3389, 3389)), entry(20, "allow", "0.0.0.0/0"))
+
+
+_LAPTOP = {"client": {"kind": "ip", "addr": "10.200.1.7", "family": 4}}
+
+
+@case("REACHABLE", "NAT_REWRITES_SOURCE")
+def client_vpn() -> Row:
+    return add_client_vpn(near()) | _LAPTOP
+
+
+@case("DEGRADED", "CVPN_NO_ROUTE")
+def client_vpn_route_for_one_subnet() -> Row:
+    document = add_client_vpn(peered(), vpc_id="vpc-c") | _LAPTOP
+    document["snapshot"]["ClientVpnRoutes"]["cvpn-1"].pop()
+    return document
+
+
+@case("REACHABLE", absent="NAT_REWRITES_SOURCE")
+def transit_client_vpn() -> Row:
+    return add_client_vpn(tunnelled_transit(), at_gateway=True) | _LAPTOP

@@ -37,6 +37,8 @@ _IDS = {
     NetworkKind.VPN_GATEWAYS: "VpnGatewayId",
     NetworkKind.DX_GATEWAYS: "directConnectGatewayId",
     NetworkKind.DX_ATTACHMENTS: "directConnectGatewayId",
+    NetworkKind.DX_ASSOCIATIONS: "directConnectGatewayId",
+    NetworkKind.CLIENT_VPNS: "ClientVpnEndpointId",
 }
 
 
@@ -113,7 +115,7 @@ class SnapshotNetwork:
                 )
             ),
         }
-        return rules[query.select_by]()
+        return query.kind is NetworkKind.CLIENT_VPNS or rules[query.select_by]()
 
     def _regions(self, kind: NetworkKind, row: Mapping[str, Any]) -> set[str]:
         """Where AWS shows an object: a peering in both regions, Direct Connect gateways in all, others in their own."""

@@ -22,14 +22,44 @@ def run_fixes(document: Document) -> list[str]:
     """Run all fixes of one answer in turn; returns their commands."""
     commands = [command for fix in fixes(document) for command in fix.split(" && ")]
     for command in commands:
-        _, _, verb, *words = shlex.split(command)
-        parameters = _parameters(words)
-        if verb.startswith("authorize-security-group-"):
-            _authorize(document, verb, parameters)
-        else:
-            _, edit = EC2_EDITS[_camel(verb)]
-            edit(document["snapshot"], parameters)
+        run_command(document, command)
     return commands
+
+
+def run_command(document: Document, command: str) -> None:
+    """Carry out one command, with the lab's code if the lab has it."""
+    snapshot = document["snapshot"]
+    _, _, verb, *words = shlex.split(command)
+    parameters = _parameters(words)
+    cidr = parameters.get("DestinationCidrBlock")
+    if verb.startswith("authorize-security-group-"):
+        _authorize(document, verb, parameters)
+    elif verb == "associate-transit-gateway-route-table":
+        association = {"TransitGatewayRouteTableId": parameters["TransitGatewayRouteTableId"]}
+        row(document, "TransitGatewayAttachments", parameters["TransitGatewayAttachmentId"])["Association"] = (
+            association
+        )
+    elif verb == "create-vpn-connection-route":
+        row(document, "VpnConnections", parameters["VpnConnectionId"])["Routes"].append({"DestinationCidrBlock": cidr})
+    elif verb == "create-client-vpn-route":
+        added = {"DestinationCidr": cidr, "TargetSubnet": parameters.get("TargetVpcSubnetId")}
+        snapshot["ClientVpnRoutes"][parameters["ClientVpnEndpointId"]].append(added)
+    elif verb == "update-direct-connect-gateway-association":
+        prefixes = [{"cidr": prefix} for prefix in re.findall(r"cidr=(\S+)", command)]
+        row(document, "DxAssociations", parameters["AssociationId"])["allowedPrefixesToDirectConnectGateway"] += (
+            prefixes
+        )
+    elif "AddSubnetIds" in parameters:
+        row(document, "TransitGatewayVpcAttachments", parameters["TransitGatewayAttachmentId"])["SubnetIds"].append(
+            parameters["AddSubnetIds"]
+        )
+    else:
+        for vpc in snapshot["Vpcs"]:
+            vpc["CidrBlock"] = vpc["CidrBlockAssociationSet"][0]["CidrBlock"]
+        for table_id in snapshot["TgwRoutes"]:
+            snapshot["TgwPropagations"].setdefault(table_id, [])
+        _, edit = EC2_EDITS[_camel(verb)]
+        edit(snapshot, parameters)
 
 
 def _authorize(document: Document, verb: str, parameters: dict[str, str]) -> None:

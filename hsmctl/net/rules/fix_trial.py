@@ -1,0 +1,109 @@
+"""Tries each fix on a copy of the snapshot, and withholds it unless it helps and harms nobody else.
+
+Every network fix passes `withhold_unsafe_fixes` before it is shown, so a rule need only propose one.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, replace
+from functools import cached_property
+
+from hsmctl.net.rules.cidr import Cidr
+from hsmctl.net.rules.finding import FindingCode, FixStep, NetFinding, NetVerdict, PairResult, aws_command
+from hsmctl.net.rules.fix_conflicts import find_conflicts
+from hsmctl.net.rules.fix_effects import EFFECTS, UNTRIED, FixCall
+from hsmctl.net.rules.snapshot import Snapshot
+from hsmctl.net.rules.vpn import describe_vpn
+
+_DETAILS = {
+    "--route-table-id": "ec2 describe-route-tables --route-table-ids",
+    "--network-acl-id": "ec2 describe-network-acls --network-acl-ids",
+    "--group-id": "ec2 describe-security-groups --group-ids",
+    "--transit-gateway-route-table-id": (
+        "ec2 search-transit-gateway-routes --filters Name=state,Values=active,blackhole"
+        " --transit-gateway-route-table-id"
+    ),
+    "--transit-gateway-attachment-id": "ec2 describe-transit-gateway-attachments --transit-gateway-attachment-ids",
+    "--vpc-peering-connection-id": "ec2 describe-vpc-peering-connections --vpc-peering-connection-ids",
+    "--vpn-gateway-id": "ec2 describe-vpn-gateways --vpn-gateway-ids",
+    "--client-vpn-endpoint-id": "ec2 describe-client-vpn-routes --client-vpn-endpoint-id",
+    "--association-id": "directconnect describe-direct-connect-gateway-associations --association-id",
+}
+"""By the option that names what a fix would change: the command that shows it instead."""
+_ONLY_ALLOWING = ("authorize-security-group-", "create-network-acl-entry")
+
+
+@dataclass(frozen=True, kw_only=True)
+class FixTrial:
+    """The results of one snapshot, and the means to check them again in another."""
+
+    snapshot: Snapshot
+    pairs: Sequence[PairResult]
+    check_again: Callable[[Snapshot, PairResult], PairResult]
+    client_ranges: Mapping[str, Cidr | None]
+    """By name, the addresses of each client; None for one that is named by an id."""
+
+    def withhold_unsafe_fixes(self) -> tuple[PairResult, ...]:
+        """Return the results, in which each fix that fails its trial is replaced by the reason."""
+        objections: dict[tuple[FixStep, ...], str] = {}
+        for pair in self.pairs:
+            for finding in pair.findings:
+                if finding.steps and finding.steps not in objections:
+                    objections[finding.steps] = self._objection(pair, finding)
+        if not any(objections.values()):
+            return tuple(self.pairs)
+        return tuple(
+            replace(
+                pair, findings=tuple(_withhold(finding, objections.get(finding.steps, "")) for finding in pair.findings)
+            )
+            for pair in self.pairs
+        )
+
+    def _objection(self, pair: PairResult, finding: NetFinding) -> str:
+        """Return why a fix must not be offered; empty if it may."""
+        client_range = self.client_ranges[pair.client]
+        calls = [FixCall.parse(step.preferred_command, client_range) for step in finding.steps]
+        if finding.only_shows_details or calls[0].verb in UNTRIED:
+            return ""
+        fixed = self.snapshot
+        for call in calls:
+            fixed = EFFECTS[call.verb](fixed, call)
+        conflict = next(find_conflicts(self.snapshot, fixed, client_range), "")
+        if conflict:
+            return conflict
+        if not _has_helped(pair, self.check_again(fixed, pair), finding):
+            return f"{calls[0].verb} would not repair this"
+        if calls[0].verb.startswith(_ONLY_ALLOWING):
+            return ""
+        for other in self._open_paths:
+            if self.check_again(fixed, other).verdict.rank > other.verdict.rank:
+                return f"{calls[0].verb} would harm the path from {other.client} to {other.hsm}"
+        return ""
+
+    @cached_property
+    def _open_paths(self) -> list[PairResult]:
+        """One result for each distinct way that is not blocked."""
+        open_pairs = (pair for pair in self.pairs if pair.verdict is not NetVerdict.BLOCKED)
+        return list({(pair.forward.hops[1:-1], pair.reply.hops[1:-1]): pair for pair in open_pairs}.values())
+
+
+def _has_helped(before: PairResult, after: PairResult, finding: NetFinding) -> bool:
+    """Return whether a finding with this fix is gone, or has moved on to its next fix, and no loop has come instead."""
+    new_codes = {other.code for other in after.findings} - {other.code for other in before.findings}
+    with_this_fix = {_identity(other) for other in before.findings if other.steps == finding.steps}
+    return FindingCode.RT_LOOP not in new_codes and not with_this_fix <= set(map(_identity, after.findings))
+
+
+def _identity(finding: NetFinding) -> object:
+    return finding.code, finding.sentence, tuple(step.command for step in finding.steps[:1])
+
+
+def _withhold(finding: NetFinding, objection: str) -> NetFinding:
+    if not objection:
+        return finding
+    call = FixCall.parse(finding.steps[0].command, None)
+    for option, command in _DETAILS.items():
+        if call[option]:
+            return finding.without_fix(objection, aws_command(*command.split(), call[option]))
+    return finding.without_fix(objection, describe_vpn(call["--vpn-connection-id"]))

@@ -1,0 +1,125 @@
+"""Answers the one question about a link out of AWS: does it serve this address?
+
+A link serves the addresses that it has routes for. If it has routes only for others, it leads to another network, and
+neither its state nor a fix may concern this client. A BGP link that is down has withdrawn its routes, and a gateway
+shows only the preferred route for a prefix, so the answer can be unknown.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from enum import StrEnum
+
+from hsmctl.net.rules.cidr import Address, Cidr
+from hsmctl.net.rules.direct_connect import VirtualInterface
+from hsmctl.net.rules.endpoint import Endpoint
+from hsmctl.net.rules.snapshot import Snapshot
+from hsmctl.net.rules.transit_gateway import Attachment, prefixes_by_attachment
+from hsmctl.net.rules.vpn import Vpn
+
+
+class Serves(StrEnum):
+    """Whether a link leads to an address."""
+
+    YES = "yes"
+    UNKNOWN = "unknown"
+    NO = "no"
+
+
+def link_serves(snapshot: Snapshot, link_id: str, gateway: Attachment | str, site: Endpoint) -> Serves:
+    """Return whether a VPN, a virtual interface or a Client VPN endpoint serves the address.
+
+    Args:
+        gateway: The transit gateway attachment at which the link ends, or the id of its virtual private gateway.
+    """
+    if site.client_vpn:
+        return Serves.YES if link_id == site.client_vpn else Serves.NO
+    own_answer = _by_own_routes(snapshot, link_id, site.address)
+    if own_answer is not None:
+        return own_answer
+    if isinstance(gateway, str):
+        return _by_propagated_routes(snapshot, link_id, gateway, site.address)
+    answer = _by_prefixes(attachment_prefixes(snapshot, gateway.id), site.address)
+    if gateway.kind == "client-vpn" and answer is Serves.UNKNOWN:
+        return Serves.NO  # it is no site's backup
+    return answer
+
+
+def attachment_prefixes(snapshot: Snapshot, attachment_id: str) -> set[Cidr]:
+    """Return the prefixes that any route table of its transit gateway sends to an attachment."""
+    tables = snapshot.transit_tables.values()
+    return {cidr for table in tables for cidr in prefixes_by_attachment(table).get(attachment_id, ())}
+
+
+def propagated_prefixes(snapshot: Snapshot, vgw_id: str) -> set[Cidr]:
+    """Return the prefixes that a virtual private gateway propagates, from all its links together."""
+    tables = {table.id: table for table in snapshot.tables.values()}
+    routes = (route for table in tables.values() for route in table.routes)
+    return {cidr for route in routes if route.propagated and route.target == vgw_id for cidr in route.cidrs}
+
+
+def stated_prefixes(snapshot: Snapshot, gateway_id: str) -> set[Cidr]:
+    """Return the prefixes that the links of a virtual private or Direct Connect gateway list themselves."""
+    prefixes = {cidr for vpn in _live_vpns(snapshot, gateway_id) for cidr in vpn.static_routes}
+    for interface in _live_interfaces(snapshot, gateway_id):
+        if interface.id in snapshot.vif_routes:
+            prefixes.update(snapshot.vif_routes[interface.id].accepted)
+    return prefixes
+
+
+def _by_prefixes(prefixes: Collection[Cidr], address: Address) -> Serves:
+    if any(cidr.holds(address) for cidr in prefixes):
+        return Serves.YES
+    return Serves.NO if prefixes else Serves.UNKNOWN
+
+
+def _by_own_routes(snapshot: Snapshot, link_id: str, address: Address) -> Serves | None:
+    """Return what the link's own description says; None if only its gateway's routes can tell."""
+    vpn = (snapshot.vpns or {}).get(link_id)
+    if vpn is not None:
+        if vpn.inside_family != address.family:
+            return Serves.NO
+        return _by_prefixes(vpn.static_routes, address) if vpn.static and vpn.vgw_id else None
+    interface = next((other for other in snapshot.virtual_interfaces or () if other.id == link_id), None)
+    if interface is None:
+        return None
+    if interface.peers and all(peer.family != address.family for peer in interface.peers):
+        return Serves.NO
+    if link_id in snapshot.vif_routes:
+        return _by_prefixes(snapshot.vif_routes[link_id].accepted, address)
+    return Serves.UNKNOWN if interface.is_down else None
+
+
+def _by_propagated_routes(snapshot: Snapshot, link_id: str, vgw_id: str, address: Address) -> Serves:
+    """Judge a BGP link of a virtual private gateway, whose propagated routes do not name their link.
+
+    The routes that no link lists itself come from the other working links. If these are VPNs that have accepted no more
+    routes than that, none of them announces anything else.
+    """
+    vpns = [vpn for vpn in _live_vpns(snapshot, vgw_id) if not vpn.static]
+    interface_ids = {interface.id for interface in _live_interfaces(snapshot, vgw_id)} - snapshot.vif_routes.keys()
+    possible_sources = interface_ids | {vpn.id for vpn in vpns}
+    if link_id not in possible_sources:
+        return Serves.UNKNOWN
+    propagated = propagated_prefixes(snapshot, vgw_id)
+    if _by_prefixes(propagated, address) is Serves.NO:
+        return Serves.NO
+    unclaimed = propagated - stated_prefixes(snapshot, vgw_id)
+    answer = _by_prefixes(unclaimed, address)
+    if answer is Serves.YES:
+        return answer if len(possible_sources) == 1 else Serves.UNKNOWN
+    accepted_count = sum(max(tunnel.accepted or 0 for tunnel in vpn.tunnels) for vpn in vpns)
+    if interface_ids or accepted_count > len(unclaimed):
+        return Serves.UNKNOWN
+    return answer
+
+
+def _live_vpns(snapshot: Snapshot, vgw_id: str) -> list[Vpn]:
+    return [vpn for vpn in (snapshot.vpns or {}).values() if vpn.vgw_id == vgw_id and vpn.is_up]
+
+
+def _live_interfaces(snapshot: Snapshot, gateway_id: str) -> list[VirtualInterface]:
+    associations = snapshot.dx_associations or ()
+    gateway_ids = {gateway_id, *(other.gateway_id for other in associations if other.associated_id == gateway_id)}
+    interfaces = snapshot.virtual_interfaces or ()
+    return [other for other in interfaces if (other.vgw_id or other.gateway_id) in gateway_ids and not other.is_down]

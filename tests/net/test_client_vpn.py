@@ -1,0 +1,127 @@
+"""Client VPN as a path: in a VPC, where it translates addresses, and at a transit gateway."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+from support.net.connectivity import ask, deciding, finding, row, scenario
+from support.net.net_cli import data_of, world_of
+from support.net.network_cases import SITE
+from support.net.network_rows import (
+    transit_route,
+)
+from support.net.network_world import SnapshotNetwork, collected
+from support.net.other_networks import PARTNER, USERS, add_client_vpn, admit
+from support.net.printed_commands import run_fixes
+from support.net.transit_rows import routes
+from support.screens.stage import staged
+from support.world import lab_context
+
+from hsmctl.base.settings.entries import ClientEntry
+from hsmctl.net.rules.aws_query import CLIENT_VPN_DETAILS, NetworkKind
+from hsmctl.net.rules.finding import FindingCode
+
+BOTH_KINDS = pytest.mark.parametrize("name", ["client-vpn", "transit-client-vpn"])
+FOR_ONE_GROUP = {"DestinationCidr": "10.0.0.0/20", "AccessAll": False}
+
+
+def rules(document):
+    return document["snapshot"]["ClientVpnAuthorizationRules"]["cvpn-1"]
+
+
+@BOTH_KINDS
+@pytest.mark.parametrize(
+    ("section", "change", "code"),
+    [
+        ("ClientVpnEndpoints", {"Status": {"Code": "pending-associate"}}, FindingCode.CVPN_STATE),
+        ("ClientVpnEndpoints", {"ClientConnectOptions": {"Enabled": True}}, FindingCode.CVPN_USERS_OPAQUE),
+        ("ClientVpnEndpoints", {"DevicePostureOptions": {"TrustProviders": [{}]}}, FindingCode.CVPN_USERS_OPAQUE),
+        ("ClientVpnAuthorizationRules", {"DestinationCidr": PARTNER}, FindingCode.CVPN_NOT_AUTHORIZED),
+        ("ClientVpnAuthorizationRules", {"Status": {"Code": "revoking"}}, FindingCode.CVPN_NOT_AUTHORIZED),
+        ("ClientVpnRoutes", {"DestinationCidr": PARTNER}, FindingCode.CVPN_NO_ROUTE),
+    ],
+)
+def test_state_authorization_and_routes_are_checked(name, section, change, code):
+    document = scenario(name)
+    rows = document["snapshot"][section]
+    (rows if isinstance(rows, list) else rows["cvpn-1"])[0].update(change)
+    assert deciding(ask(collected(document).document)) == {code}
+
+
+def test_the_longest_authorization_rule_decides():
+    document = scenario("client-vpn")
+    rules(document).append(FOR_ONE_GROUP)
+    assert ask(document).verdict == "unknown"
+    rules(document).append(FOR_ONE_GROUP | {"AccessAll": True})
+    assert ask(document).verdict == "reachable"
+
+
+@pytest.mark.parametrize("kind", CLIENT_VPN_DETAILS)
+def test_a_denied_read_is_unknown(kind):
+    document = scenario("client-vpn")
+    reader = SnapshotNetwork(document["snapshot"])
+    reader.denied = {kind}
+    assert ask(collected(document, reader).document).verdict == "unknown"
+
+
+def test_a_role_that_may_not_list_endpoints_is_told_so():
+    document = scenario("client-vpn")
+    reader = SnapshotNetwork(document["snapshot"])
+    reader.denied = {NetworkKind.CLIENT_VPNS}
+    gap = finding(ask(collected(document, reader).document), FindingCode.PERMISSION_GAP)
+    assert gap.action == "ec2:DescribeClientVpnEndpoints"
+
+
+@pytest.mark.parametrize(("group_name", "source"), [("vpn", "GroupId=sg-v"), ("default", "CidrIp=10.0.21.0/24")])
+def test_the_fix_names_the_endpoint_and_not_the_user(group_name, source):
+    document = scenario("client-vpn")
+    row(document, "SecurityGroups", "sg-v")["GroupName"] = group_name
+    row(document, "SecurityGroups", "sg-hsm")["IpPermissions"].pop()
+    assert "every authorized user of cvpn-1" in ask(admit(document, USERS)).primary.sentence
+    assert source in run_fixes(document)[0]
+    assert ask(document).verdict == "reachable"
+
+
+def test_replies_that_follow_a_summary_to_a_site_are_routed_back():
+    document = scenario("transit-client-vpn")
+    routes(document)[-1] = transit_route("10.0.0.0/8", row(document, "TransitGatewayAttachments", "att-x"))
+    assert ask(collected(document).document).verdict == "blocked"
+    assert USERS in run_fixes(document)[0]
+    assert ask(document).verdict == "reachable"
+
+
+def test_an_endpoint_of_an_unconnected_vpc_does_not_take_the_address_of_a_site():
+    document = add_client_vpn(scenario("vpn"), vpc_id="vpc-c")
+    row(document, "ClientVpnEndpoints", "cvpn-1")["ClientCidrBlock"] = SITE
+    assert ask(document).link == "VPN"
+
+
+@BOTH_KINDS
+def test_the_authorized_users_are_one_source_of_exposure(name):
+    document = scenario(name)
+    rules(document)[:] = [FOR_ONE_GROUP]
+    (source,) = data_of(document, "exposure", "eni-app", SITE)["sources"]
+    assert (source["name"], source["place"], source["verdict"]) == (USERS, "cvpn-1", "exposed")
+    assert data_of(document, "exposure", "eni-app", SITE, USERS)["verdict"] == "closed"
+    rules(document).clear()
+    assert data_of(document, "exposure", "eni-app", SITE)["verdict"] == "closed"
+
+
+def test_the_security_group_of_an_endpoint_registers_its_users():
+    assert data_of(scenario("client-vpn"), "exposure", "eni-app", "sg-v")["verdict"] == "closed"
+
+
+@BOTH_KINDS
+def test_the_endpoint_is_the_only_link_of_its_users(name):
+    links = data_of(scenario(name), "links", USERS)["links"]
+    assert [(link["kind"], link["state"]) for link in links] == [("client-vpn", "up")]
+
+
+async def test_the_network_screen_shows_the_endpoint():
+    document = scenario("client-vpn")
+    rules(document).clear()
+    context = replace(lab_context(), clients=(ClientEntry(name="laptops", source=USERS),))
+    async with staged(world_of(document).hsmctl(context), (120, 40)) as stage:
+        await stage.press("n")
+        await stage.sees_line("Client VPN", "cvpn-1", "not authorized")

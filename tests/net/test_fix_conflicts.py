@@ -1,0 +1,130 @@
+"""A fix that would take another network's route, denial or inspection is withheld, with the reason."""
+
+from __future__ import annotations
+
+import pytest
+from support.net import organization
+from support.net.connectivity import ask, row, scenario
+from support.net.network_cases import SITE, filtered
+from support.net.network_rows import (
+    ANYWHERE,
+    acl,
+    entry,
+    route,
+    transit_route,
+)
+from support.net.network_world import collected
+from support.net.other_networks import add_vpc
+from support.net.printed_commands import fixes, run_fixes
+from support.net.transit_rows import routes
+
+
+def objection(document):
+    """Why the first cause has no fix."""
+    cause = ask(collected(document).document).primary
+    assert cause.only_shows_details
+    return cause.sentence.partition("No fix is offered: ")[2]
+
+
+@pytest.mark.parametrize("name", ["peering", "transit"])
+def test_a_vpc_with_the_same_range_keeps_its_route(name):
+    assert objection(add_vpc(scenario(name), "10.1")).startswith("vpc-n also uses 10.1.11.5/32")
+
+
+def test_a_site_keeps_its_own_range_at_a_transit_gateway():
+    document = scenario("transit-summary-to-a-site")
+    assert "create-transit-gateway-route" in ask(document).primary.fix
+    routes(document)[1]["DestinationCidrBlock"] = "10.1.0.0/16"
+    assert objection(document).startswith("vpn-1 also uses")
+
+
+def test_a_site_keeps_its_own_range_at_a_virtual_private_gateway():
+    document = scenario("peering-summary-to-a-site")
+    assert "create-route" in ask(document).primary.fix
+    row(document, "RouteTables", "rtb-h")["Routes"][-1]["DestinationCidrBlock"] = "10.1.0.0/16"
+    assert "the network there would lose it" in objection(document)
+
+
+def test_a_dead_default_route_is_not_moved_to_a_peering():
+    document = scenario("peering")
+    row(document, "RouteTables", "rtb-c")["Routes"][-1] = route(ANYWHERE, "pcx-gone", "blackhole")
+    (command,) = run_fixes(document)
+    assert "create-route --route-table-id rtb-c --destination-cidr-block 10.0.0.0/16 " in command
+
+
+def test_a_live_default_route_is_not_moved_to_a_site():
+    document = scenario("transit-vpn") | {"client": {"kind": "cidr", "addr": ANYWHERE}}
+    row(document, "RouteTables", "rtb-h")["Routes"][-1] = route(ANYWHERE, "igw-1")
+    assert not any("replace-route" in fix for fix in fixes(document))
+
+
+def test_a_dead_firewall_is_not_bypassed():
+    document = scenario("peering")
+    row(document, "RouteTables", "rtb-c")["Routes"][-1] = route(ANYWHERE, "eni-gone", "blackhole")
+    assert "would bypass eni-gone" in objection(document)
+
+
+def test_an_inspection_vpc_is_not_bypassed():
+    document = organization.inspection_vpc().document
+    routes(document).append(transit_route("10.0.0.0/16", None))
+    assert "would bypass the inspection in vpc-fw" in objection(document)
+
+
+def test_a_spoke_is_associated_with_the_table_of_the_other_spokes():
+    document = organization.inspection_vpc().document
+    row(document, "TransitGatewayAttachments", "att-c")["Association"] = None
+    document["snapshot"]["TransitGatewayAttachments"].reverse()
+    assert "--transit-gateway-route-table-id tgw-rtb-1 " in ask(document).primary.fix
+
+
+def test_no_table_is_chosen_among_several_segments():
+    document = add_vpc(scenario("transit-association"))
+    row(document, "TransitGatewayAttachments", "att-n")["Association"]["TransitGatewayRouteTableId"] = "tgw-rtb-2"
+    assert ask(document).primary.only_shows_details
+
+
+def test_the_firewall_is_not_associated_with_the_table_that_leads_back_to_it():
+    document = organization.inspection_vpc().document
+    row(document, "TransitGatewayAttachments", "att-fw")["Association"] = None
+    assert "would not repair this" in objection(document)
+
+
+def test_a_denial_of_part_of_a_range_stays():
+    document = scenario("vpn") | {"client": {"kind": "cidr", "addr": SITE}}
+    row(document, "NetworkAcls", "acl-h")["Entries"].append(entry(50, "deny", "192.168.7.0/24"))
+    assert "rule 50, which denies only 192.168.7.0/24" in objection(document)
+
+
+def test_a_blackhole_route_for_part_of_a_range_stays():
+    document = scenario("transit-vpn") | {"client": {"kind": "cidr", "addr": SITE}}
+    routes(document).append(transit_route("192.168.7.0/24", None))
+    assert "would lift the blackhole route" in objection(document)
+
+
+@pytest.mark.parametrize(
+    ("number", "ports"), [(10, {"From=1024,To=65535"}), (90, {"From=1024,To=3388", "From=3390,To=65535"})]
+)
+def test_a_denied_service_stays_denied(number, ports):
+    document = filtered(entry(number, "deny", ANYWHERE, (3389, 3389)), entry(80, "deny", ANYWHERE))
+    assert {word for command in run_fixes(document) for word in command.split() if "From=" in word} == ports
+    assert ask(document).verdict == "reachable"
+
+
+def test_allowed_prefixes_of_two_transit_gateways_stay_apart():
+    document = scenario("transit-dx")
+    other = {
+        "associationId": "assoc-2",
+        "associatedGateway": {"id": "tgw-2"},
+        "allowedPrefixesToDirectConnectGateway": [{"cidr": "10.0.3.0/25"}],
+    }
+    document["snapshot"]["DxAssociations"].append(row(document, "DxAssociations", "assoc-1") | other)
+    assert "already announces 10.0.3.0/25 for tgw-2" in objection(document)
+
+
+def test_a_new_attachment_subnet_must_not_block_a_path_that_works():
+    document = scenario("transit-vpn")
+    row(document, "TransitGatewayVpcAttachments", "att-h")["SubnetIds"].pop()
+    row(document, "NetworkAcls", "acl-h")["Associations"].remove({"SubnetId": "sn-h3"})
+    only_the_site = [entry(100, "allow", ANYWHERE), entry(100, "allow", SITE, out=True)]
+    document["snapshot"]["NetworkAcls"].append(acl("acl-h3", "vpc-h", ["sn-h3"], only_the_site))
+    assert "would harm the path" in objection(document | {"hsm": document["hsms"][2]})
