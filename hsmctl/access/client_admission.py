@@ -31,8 +31,8 @@ from hsmctl.change.operations import Playbook, Runner
 from hsmctl.change.rules.impact import Impact
 from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.new_settings import NewSettings
-from hsmctl.change.rules.operation import OperationFailed, StepResults
-from hsmctl.change.rules.plan import Effect, Plan, Step
+from hsmctl.change.rules.operation import Operation, OperationFailed, StepResults
+from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step
 from hsmctl.change.rules.uses import Uses
 from hsmctl.cluster.admission import Admissions
 from hsmctl.cluster.io.security_groups import AwsClusterGroups, revoke_command
@@ -78,7 +78,9 @@ class ClientAdmissions(Service):
         setup_playbook = self.use(ClientSteps).playbook()
         own_runners: dict[str, Runner] = {
             AccessAction.ADMIT_HOST: Runner(self._admit, lambda _, __: None, impact=Impact.NONE),
-            AccessAction.REVOKE_HOST: Runner(self._revoke, lambda _, __: None, impact=Impact.REMOVES_ACCESS),
+            AccessAction.REVOKE_HOST: Runner(
+                self._revoke, lambda _, __: None, impact=Impact.REMOVES_ACCESS, checks=self._check_removal_again
+            ),
             AccessAction.CONNECT_HOST: Runner(self._connect, uses=_host_uses, impact=Impact.NONE),
         }
         return replace(setup_playbook, runners={**setup_playbook.runners, **own_runners})
@@ -159,6 +161,13 @@ class ClientAdmissions(Service):
         warnings.append("to use it for another cluster: " + Command("client configure", host, cluster=Blank("CLUSTER")))
         title = f"remove client {host} from {cluster.cluster_id}"
         return self.connection.plan("client", title, None, (step,), subject=f"client-{host}", warnings=tuple(warnings))
+
+    def _check_removal_again(self, steps: Sequence[Step], operation: Operation) -> tuple[Precondition, ...]:
+        """Refuse if no rule can be taken back any more, unless an earlier attempt may have done that."""
+        if operation.changed:
+            return ()
+        inputs = AdmissionInputs.of(steps[0].inputs)
+        return self.plan_remove(self.account.cluster(inputs.cluster), inputs.host).checks
 
     def _split_revocable_rules(self, cluster: Cluster, host: str) -> tuple[list[InboundRule], dict[InboundRule, str]]:
         """Return the host's rules that can be taken back, and why each of its other rules stays.

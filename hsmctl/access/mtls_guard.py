@@ -263,12 +263,19 @@ def _connectivity_preconditions(trusts: Sequence[HostTrust], policy: MtlsPolicy 
                 holds=False,
                 grade=Grade.INFERRED,
                 why="; ".join(f"{trust.host}: {trust.reason}" for trust in cut_off),
+                inputs={"hosts": " ".join(trust.host for trust in cut_off)},
                 fix="first set a certificate: " + certificate_command(cut_off[0].host),
             )
         )
     if doubts:
         why = "; ".join(f"{host}: {doubt}" for host, doubt in doubts.items())
         checks.append(
-            Precondition(what=f"{', '.join(doubts)} can connect afterwards", holds=True, unknown=True, why=why)
+            Precondition(
+                what=f"{', '.join(doubts)} can connect afterwards",
+                holds=True,
+                unknown=True,
+                why=why,
+                inputs={"hosts": " ".join(doubts)},
+            )
         )
     return tuple(checks)

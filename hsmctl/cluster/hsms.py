@@ -520,7 +520,12 @@ class Hsms(Service):
                 cluster = replace(cluster, hsms=staying)
             return self.use(SafetyChecks).counts(cluster)
 
-        yield from self._poll_until(compare, lambda counts: counts.holds, lambda counts: counts.why)
+        try:
+            yield from self._poll_until(compare, lambda counts: counts.holds, lambda counts: counts.why)
+        except Unreachable as error:
+            if "replaced" not in step.inputs and "allow_unequal" not in step.inputs:
+                error.hint += f"; if only the old HSM differs, resume the operation with {UNCHECKED_WAIVER} REASON"
+            raise
         return {}
 
     def _wait_backup(self, step: Step, results: StepResults) -> Wait[StepResults]:

@@ -102,7 +102,7 @@ class UpResumption(Service):
         return all(_created_id(record) in (None, *listed_ids) for record in creations)
 
     def with_host_checks(self, own_checks: Checks | None) -> Checks:
-        """Return the `checks` of a step that buys or initializes: its own, and those of the client host."""
+        """Return the `checks` of a step that begins, buys or initializes: its own, and those of the client host."""
 
         def checks(steps: Sequence[Step], operation: Operation) -> Iterator[Precondition]:
             yield from self._host_checks(operation)
@@ -127,7 +127,8 @@ class UpResumption(Service):
         `--allow-unreachable` waive them as they did at first.
         """
         steps = [record.step for record in operation.left]
-        if leaves_open_to_takeover(operation):
+        creates_or_initializes = any(step.action in (*_CREATIONS, ClusterAction.INITIALIZE) for step in steps)
+        if not creates_or_initializes or leaves_open_to_takeover(operation):
             return ()
         cluster = self._current_or_planned_cluster(operation)
         if cluster is None:

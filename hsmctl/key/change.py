@@ -461,8 +461,7 @@ class KeyChange(Service):
             self._find_other_unwrapper(search)
             token_identity = permanent_identity(replica, token)
         selected = [key for key in namesakes if (key.identity, key.material) in planned]
-        reason = next((check.waived for check in operation.plan.checks if check.waiver == "--now"), "")
-        return self._deletion_checks(selected, search.keys, token_identity, reason)
+        return self._deletion_checks(selected, search.keys, token_identity, waiver_reason="")
 
     def _check_change_again(self, steps: Sequence[Step], operation: Operation) -> tuple[Precondition, ...]:
         """Check the owners, copies and quorums of a cluster's keys again, and that disabling leaves a key no use."""

@@ -228,9 +228,10 @@ class KeyReplication(Service):
         conflicts = self.use(KeyProblems).label_conflicts(route.clone, identities, {key.reference for key in keys})
         return conflicts or missing_key_label_conflicts(route.clone, identities, on_clone, source.keys)
 
-    def _check_again(self, steps: Sequence[Step], _: Operation) -> Iterator[Precondition]:
+    def _check_again(self, _: Sequence[Step], operation: Operation) -> Iterator[Precondition]:
         """Check both clusters again for the keys that are still to be replicated."""
-        if steps[0].action != CloneAction.REPLICATE_KEYS:
+        steps = [record.step for record in operation.left if record.step.action == CloneAction.REPLICATE_KEYS]
+        if not steps:
             return
         routes = [Replication.of(step.inputs) for step in steps]
         route = routes[0]

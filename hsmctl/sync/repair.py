@@ -105,7 +105,9 @@ class KeyRepair(Service):
         """Return the runner of each kind of step. Every step can safely be repeated after a crash."""
         # A runner's second function tells after a crash whether the step happened; None runs it again.
         runners: dict[str, Runner] = {
-            RepairAction.HOLD: Runner(self._set_hold, self._existing_hold, impact=Impact.NONE),
+            RepairAction.HOLD: Runner(
+                self._set_hold, self._existing_hold, impact=Impact.NONE, checks=self._check_key_again
+            ),
             RepairAction.SET_ATTRIBUTE: Runner(
                 self._set_attribute, lambda _, __: None, impact=_attribute_impact, checks=self._check_key_again
             ),
@@ -119,8 +121,8 @@ class KeyRepair(Service):
         }
         return Playbook(runners, check_result=_report_differences)
 
-    def _check_key_again(self, steps: Sequence[Step], _: Operation) -> tuple[Precondition, ...]:
-        inputs = _KeyInputs.of(steps[0].inputs)
+    def _check_key_again(self, _: Sequence[Step], operation: Operation) -> tuple[Precondition, ...]:
+        inputs = _KeyInputs.of(operation.plan.steps[-1].inputs)
         access = AdminAccess(cluster_id=inputs.cluster_id, host=inputs.host)
         self._repairable_key(self.account.cluster(inputs.cluster_id), access, inputs.reference, inputs.crypto_user)
         return ()

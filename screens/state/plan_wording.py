@@ -34,6 +34,8 @@ CLIENTS_BOX = "Update the client hosts"
 _WAIVER_PHRASES = {
     "--now": "skip the wait",
     "--allow-degraded": "allow a degraded HSM",
+    "--allow-disconnected": "miss an HSM",
+    "--allow-last-unwrapper": "lose wrapped keys",
     "--allow-last-copy": "risk the last copy",
     "--allow-single-az": "allow a single AZ",
     "--allow-sources": "allow other sources",

@@ -113,7 +113,7 @@ class PlanActions:
     run_fix: Callable[[PlanFix, Callable[[Status], None]], Awaitable[None]]
     """Runs a fix to its end, and reports its progress."""
     check_again: Callable[[], Awaitable[PlanOffer]] | None = None
-    """Makes the plan anew; None for a plan that is resumed."""
+    """Makes the plan anew, or the checks of one that is resumed."""
     ask_settings: Callable[[Sequence[Command]], Awaitable[bool]] | None = None
     """Asks for the values of these `config set` commands, and returns whether any were saved."""
 

@@ -27,8 +27,7 @@ NEED_NO_HOLD = {
 NEED_NO_CONNECTIONS = {r"^cluster (up|activate)": "the cluster has one HSM until its first users exist"}
 READ_OTHERS_THEMSELVES = {
     "edit-client-addresses": "it edits only the entry of its cluster, as the file is then",
-    "install-ca": "it reads which clusters need the file",
-    "revoke-host": "it reads which hosts need the rule",
+    "install-customer-ca": "it reads which clusters need the file",
     "set-up-client": "it reads whether another cluster has the host",
     "set-up-other-client": "it reads whether another cluster has the host",
     "update-clients": "it writes only the entries that are the cluster's then",

@@ -7,7 +7,8 @@ from dataclasses import replace
 import pytest
 from change.test_every_impact import lose_an_hsm
 from support.changes import scenes
-from support.changes.meanwhile import connect, happen, interrupt
+from support.changes.failing_reads import Requests
+from support.changes.meanwhile import Pause, connect, happen, interrupt
 from support.changes.scenes import BACKUP, END, HOLD, REMOVE, REPLACE, Scene, run
 from support.command_run import hsmctl
 from support.world import CLUSTER, HSMS
@@ -210,9 +211,36 @@ def test_an_override_covers_only_the_risk_that_was_shown(changes, is_covered):
     assert shown.covers(replace(shown, **changes)) is is_covered
 
 
-def test_the_override_for_one_host_does_not_cover_another():
-    shown = Precondition(what="app1 can connect afterwards", holds=False, waiver="--allow-unreachable")
-    assert not shown.covers(replace(shown, what="app1, app2 can connect afterwards"))
+def test_the_override_for_one_host_does_not_cover_another(world):
+    scenes.certificates_on_hosts(world)
+    scenes.second_anchor(world)
+    del world.clients.shown["app2"]
+    resume = interrupt(world, f"mtls deregister 0x01 --allow-unreachable retired {END}")
+    happen(world, f"{resume} --dry-run")
+    scenes.certificates_on_hosts(world)
+    assert "app1, app2 could not connect" in run(world, resume).err
+
+
+def test_the_override_of_a_plan_still_applies_after_a_pause(tmp_path):
+    with Scene("", (*scenes.KMS_KEY, scenes.kms_key_used), scenes.with_kms).set_up(tmp_path / "world") as world:
+        happen(world, interrupt(world, f"{scenes.DELETE_KMS_KEY} --now test --allow-recent-use test"))
+
+
+def test_the_checks_are_repeated_if_another_operation_has_run_since_the_planning_began(world):
+    world.tokens.held[CLUSTER].append(scenes.usable("kek2", "unwrap"))
+    world.clock.sleep(-1)  # this journal dates every record NOW
+    overlap = Pause(lambda: happen(world, f"key delete kek2 --now test {END}"), seconds=1)
+    assert "only key here that can unwrap" in run(world, f"key delete kek --now test {END}", overlap).err
+
+
+def test_a_replacement_lists_the_keys_no_more_often_after_a_prompt(tmp_path):
+    listings = []
+    for seconds in (0, 120):
+        requests = Requests()
+        with Scene("", (scenes.hosts_follow,)).set_up(tmp_path / str(seconds)) as world:
+            run(world, REPLACE, Pause(list, seconds, requests))
+        listings.append(sum(request.name.endswith(".keys") for request in requests.answered))
+    assert listings == [4, 4]  # as two crypto users, for the plan and before the deletion
 
 
 def forget_request(world):

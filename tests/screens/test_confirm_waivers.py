@@ -9,6 +9,7 @@ from typing import Any, cast
 
 import click
 from hsmctl.screens.widgets.confirm_window import ConfirmWindow
+from support.changes.meanwhile import interrupt
 from support.screens.stage import Stage, staged
 from support.state.remembered import keep, said
 from support.world import CLUSTER, World, three_hsms
@@ -49,6 +50,23 @@ async def test_what_does_not_hold_is_waived_with_a_reason_that_the_journal_keeps
     plan = plan_from_record(cast("Mapping[str, Any]", started["plan"]))
     waived = {each.what: each.waived for step in plan.steps for each in step.preconditions}
     assert waived["no HSM is degraded or unhealthy"] == "maintenance 4711"
+
+
+async def test_a_resume_shows_the_check_that_fails_today_and_takes_its_reason(tmp_path: Path) -> None:
+    world = World()
+    world.folder = tmp_path
+    interrupt(world, "hsm add")
+    world.plane.held = _degraded(tmp_path)[0].plane.held
+    async with staged(world.hsmctl(folder=tmp_path), (80, 24)) as stage:
+        await stage.enter("arm")
+        await stage.press("x")
+        await stage.sees("Check and resume")
+        await stage.pilot.press("f")
+        await stage.sees_line("× An HSM is degraded")
+        assert _apply(stage).disabled
+        await stage.pilot.press(*"known", "enter")
+        await stage.settle()
+    assert len(world.plane.held[CLUSTER].hsms) == 4
 
 
 async def test_without_a_reason_or_with_blanks_nothing_starts(tmp_path: Path) -> None:

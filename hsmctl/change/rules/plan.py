@@ -8,6 +8,9 @@ noun, and give the noun's `Playbook` a runner for each action and a reader for e
 the playbook, also for `operation resume`. `inputs` holds everything a step needs, as text and never a secret: the
 journal stores the whole plan, and another process can resume it.
 
+The runner declares its `impact`, from which the guards follow, and the `checks` to repeat after a pause. A step stores
+what was asked, such as "add this account", and applies that to the state that it finds.
+
 A step must mean the same in that process, which can have another folder, other settings or another machine:
 
 - Store every path of this machine with `uses.absolute`, also inside a longer text, and choose defaults when planning.

@@ -108,13 +108,13 @@ class Precondition:
     def covers(self, later: Precondition) -> bool:
         """Return whether the reason that waived this failure also waives a later one.
 
-        It must be the same check with the same option, and must not have found further `keys` at risk.
+        It must have the same reader and option, and name no further `keys` or `hosts` at risk in its inputs.
         """
         if (self.key, self.waiver) != (later.key, later.waiver):
             return False
-        if not self.key:
-            return self.what == later.what
-        return {*later.inputs.get("keys", "").split()} <= {*self.inputs.get("keys", "").split()}
+        return all(
+            {*later.inputs.get(name, "").split()} <= {*self.inputs.get(name, "").split()} for name in ("keys", "hosts")
+        )
 
     def with_unchecked_keys_reason(self, reason: str) -> Precondition:
         """Return the precondition with a reason that lets a later deletion go on if keys cannot be checked then.

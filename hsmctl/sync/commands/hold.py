@@ -41,7 +41,7 @@ class HoldRow:
 @click.argument("cluster", type=CLUSTER_NAME)
 @click.option("--reason", required=True, help="Reason (logged).")
 def put(session: Session, cluster: str, reason: str) -> int:
-    """Put a cluster on hold, which blocks removing HSMs or keys, scaling down and migrating.
+    """Put a cluster on hold, which blocks removing HSMs, keys or backups, scaling down and migrating.
 
     Use it when an HSM may hold the only copy of a key.
     """

@@ -29,9 +29,11 @@ class _Intercepted:
 
 
 class Pause:
-    """Two minutes pass between the plan and its start, in which `happen` is called."""
+    """Time passes between the plan and its start, in which `happen` is called."""
 
-    def __init__(self, happen: Callable[[], object]) -> None:
+    def __init__(self, happen: Callable[[], object], seconds: float = 120, requests=None) -> None:
+        self._seconds = seconds
+        self._requests = requests
         self._happen = happen
         self.is_over = False
 
@@ -39,10 +41,12 @@ class Pause:
         def pause(*_):
             if not self.is_over:
                 self.is_over = True
-                connection.clock.sleep(120)
+                connection.clock.sleep(self._seconds)
                 self._happen()
 
         connection.locks = _Intercepted(connection.locks, "hold", pause)
+        if self._requests:
+            self._requests.watch(connection)
 
 
 class _Death:
