@@ -99,7 +99,11 @@ class UpSteps(Service):
                 create, run=partial(self._create_hsm, create.run), checks=with_host_checks(create.checks)
             ),
             UpAction.PROVIDE_PASSWORD: repeatable(
-                self._provide_password, uses=_step_uses, secrets=self._new_password_secrets, impact=Impact.NONE
+                self._provide_password,
+                uses=_step_uses,
+                secrets=self._new_password_secrets,
+                impact=Impact.NONE,
+                checks=with_host_checks(None),
             ),
             UpAction.ADMIT_CLIENT: repeatable(self._admit_clients, impact=Impact.NONE),
             UpAction.EXPORT_CSR: repeatable(
