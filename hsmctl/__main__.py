@@ -37,8 +37,7 @@ def main() -> None:
     sys.stdout = sys.stdout or Path(os.devnull).open("w")  # noqa: SIM115 (open until the process ends)
     sys.stderr = sys.stderr or Path(os.devnull).open("w")  # noqa: SIM115
     if isinstance(sys.stdout, io.TextIOWrapper):
-        # Characters that the terminal's encoding lacks are escaped instead of raising an error.
-        sys.stdout.reconfigure(errors="backslashreplace")
+        sys.stdout = _prepare_output(sys.stdout)
     _set_variables_for_unknown_user()
     gc.set_threshold(50_000)  # with the default of 700, collections take a tenth of the time of a long list
     try:
@@ -55,6 +54,18 @@ def main() -> None:
         # The reader closed the pipe: end by SIGPIPE, as Unix programs do.
         signal.signal(signal.SIGPIPE, signal.SIG_DFL)
         os.kill(os.getpid(), signal.SIGPIPE)
+
+
+def _prepare_output(stream: io.TextIOWrapper) -> io.TextIOWrapper:
+    """Return standard output such that it writes everything or fails, and escapes what its encoding lacks.
+
+    With PYTHONUNBUFFERED, Python silently drops the rest of a short write. A buffer for one line tries it again.
+    """
+    if stream.write_through:
+        buffer = io.BufferedWriter(io.FileIO(stream.fileno(), "w", closefd=False))
+        stream = io.TextIOWrapper(buffer, stream.encoding, line_buffering=True)
+    stream.reconfigure(errors="backslashreplace")
+    return stream
 
 
 def _exit(code: int) -> None:

@@ -1,83 +1,173 @@
-"""Translates a command in the style of aws or kubectl into the matching command of hsmctl.
+"""Translates a command in the words of aws, kubectl, cloudhsm-cli or OpenSSL into the matching command of hsmctl.
 
-Those tools put the verb first, as in `get clusters`, and hsmctl puts the noun first. `app/root.py` calls
-`meant_command` for an unknown command, and offers the result as "did you mean". Nothing is run.
+`usage_hints.py` offers the result as "did you mean". Nothing is run.
 """
 
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from itertools import takewhile
 
 import click
 
-_PHRASES: Mapping[str, str] = {
-    "config get contexts": "config get-contexts",
-    "config current context": "config show",
-    "config view": "config show",
-    "config list contexts": "config get-contexts",
-    "config list": "config show",
-    "config get": "config show",
-    "config set context": "config set",
-    "get contexts": "config get-contexts",
-    "use context": "config use-context",
-    "configure": "config setup",
-    "cluster info": "cluster show",
-    "get events": "timeline",
-    "events": "timeline",
-    "get logs": "timeline",
-    "logs": "timeline",
-    "log": "timeline",
-    "initialize cluster": "cluster init run",
-    "list tags": "cluster show",
-    "tag resource": "cluster tag",
-    "untag resource": "cluster untag",
-    "modify backup attributes": "backup retain",
-    "restore backup": "backup undelete",
-    "get resource policy": "backup show",
-    "put resource policy": "backup share",
-    "delete resource policy": "backup unshare",
-}
-"""The commands that differ by more than the order of their words, by the other tool's words."""
-_VERBS: Mapping[str, Sequence[str]] = {
-    "get": ("list",),
-    "describe": ("show", "list"),
-    "create": ("create", "add"),
-    "delete": ("delete", "remove"),
-    "rm": ("delete", "remove"),
-}
+
+def _by_guess(guesses_by_meaning: Mapping[str, str]) -> Mapping[str, str]:
+    return {guess: meaning for meaning, guesses in guesses_by_meaning.items() for guess in guesses.split(", ")}
+
+
+_TOOL_NAMES = ("aws", "cloudhsm", "cloudhsmv2", "cli", "kubectl", "openssl")
+_NOUNS = _by_guess(
+    {
+        "backup": "snapshot",
+        "client": "host",
+        "hsm": "node, instance, pod, replica, member, device",
+        "key": "crypto, keypair, secret, object",
+        "key cert": "cert, certificate",
+        "kms store": "keystore, store",
+        "lab": "emulator, simulator, softhsm, sandbox",
+        "net": "network, connectivity, connection, conn, reachability",
+        "operation": "op, job",
+        "posture": "compliance, security",
+        "status": "health, healthcheck",
+        "sync": "synchronization, replication, consistency",
+        "sync hold": "hold",
+        "timeline": "event, log",
+        "token": "slot",
+        "ui": "tui, gui, dashboard, console",
+    }
+)
+"""hsmctl's noun for another word, in the singular."""
+_PHRASES = _by_guess(
+    {
+        "backup drill": "backup test",
+        "backup retain": "backup modify",
+        "backup share": "put resource policy",
+        "backup show": "get resource policy",
+        "backup undelete": "backup restore",
+        "backup unshare": "delete resource policy",
+        "cluster activate": "activate",
+        "cluster capacity": "hsm top, cluster top",
+        "cluster init csr": "cluster csr, cluster get csr",
+        "cluster init run": "cluster initialize, cluster init, initialize",
+        "cluster scale": "scale, hsm scale, cluster resize",
+        "cluster show": "list tags, cluster tags",
+        "cluster tag": "tag resource, cluster label",
+        "cluster untag": "untag resource",
+        "cluster up": "cluster provision, cluster bootstrap, cluster deploy, cluster setup, cluster restore, provision",
+        "config get-contexts": "config get contexts, config list contexts, context list, list contexts, contexts",
+        "config set": "config set context",
+        "config setup": "configure, setup",
+        "config show": "config current context, config view, config list, config get",
+        "config use-context": "use context, config use, config switch",
+        "hsm list": "cluster hsm, hsm show, hsm describe, hsm info, hsm status",
+        "key bench": "speed, bench, benchmark, key benchmark",
+        "key copy": "key replicate",
+        "key csr": "req, csr, key req, key cert request",
+        "key decrypt": "decrypt",
+        "key encrypt": "encrypt, enc",
+        "key export": "key generate file, key public, key pubkey, key get public, get public key, pubkey",
+        "key generate": "genpkey, genrsa, genkey, keygen, ecparam",
+        "key mac": "hmac, mac, key hmac",
+        "key show": "key get, key attributes",
+        "key sign": "sign, dgst",
+        "key unwrap": "unwrap",
+        "key verify": "verify",
+        "key wrap": "wrap",
+        "net explain": "net, net check, net status, net diagnose, net debug, net trace, net path, net analyze, "
+        "net doctor, net verify, net show, net troubleshoot, cluster net, client net, hsm net, traceroute",
+        "net probe": "ping, probe, net test, net ping, hsm ping, cluster ping, client ping, connect test, s client",
+        "posture check": "audit, cluster audit, posture",
+        "status": "status, cluster status, cluster check, hsm check",
+        "sync check": "sync, sync status, sync verify, sync compare, sync show, key sync, key check, key compare, "
+        "key verify sync, key diff, key drift, key coverage, cluster sync, hsm sync, user sync",
+        "sync diff": "diff, hsm diff, hsm compare",
+        "sync repair": "key repair, key resync",
+        "timeline": "timeline, cluster timeline, hsm timeline, audit timeline",
+        "user change-password": "passwd, user passwd, user password, user reset password, user set password",
+        "user list": "user show, user describe",
+    }
+)
+"""The commands that differ by more than a synonym. The words have hsmctl's nouns, and the first two may be swapped."""
+_VERBS = _by_guess(
+    {
+        "list show status": "get, ls, list",
+        "show status": "describe, show, info, inspect, view, details",
+        "create add generate set": "create, add, new",
+        "generate": "gen",
+        "delete remove": "delete, remove, rm, del, destroy, terminate",
+        "modify set": "update, edit, patch, modify",
+        "check": "test, validate, scan, audit",
+        "status check": "status",
+        "repair fix": "repair, fix, heal",
+        "find": "search",
+        "copy": "cp",
+        "rename": "mv, relabel",
+    }
+)
 """For a verb of the other tools, the verbs of hsmctl to try, in order."""
+_READING_VERBS = ("get", "describe", "show", "list", "check")
 
 
 def meant_command(root: click.Group, arguments: Sequence[str]) -> str | None:
-    """Return the command for words such as `get clusters` or `describe-backups`; None if they suggest none.
+    """Return the command for words such as `get nodes` or `describe-backups`; None if they suggest none.
 
-    Hyphens count as spaces. The first of `_PHRASES` with which the words begin wins. Otherwise the first two words are
-    tried as verb and noun, and then as noun and verb.
+    Hyphens count as spaces, and noun and verb may come in either order. In `cluster add-hsm`, the later noun counts.
     """
-    words = [word for word in " ".join(arguments).replace("-", " ").split() if word not in ("aws", "cloudhsmv2")]
-    for phrase, command in _PHRASES.items():
-        if f"{' '.join(words)} ".startswith(f"{phrase} "):
-            return command
+    text = " ".join(takewhile(lambda word: not word.startswith("-"), arguments))
+    words = [word for word in text.lower().replace("-", " ").replace("_", " ").split() if word not in _TOOL_NAMES]
+    if not words:
+        return None
+    if words[0] == "cluster" and (command := _two_word_command(root, words[1:])):
+        return command
+    if command := _two_word_command(root, words):
+        return command
+    noun = _noun_of(root, words[0])
+    if noun == words[0] and noun in root.list_commands(click.Context(root)):
+        return None  # it is the verb that is unknown
+    if noun in _PHRASES or len(words) > 1:
+        return _PHRASES.get(noun)
+    return _command_of(root, [noun, "list"])
+
+
+def _two_word_command(root: click.Group, words: Sequence[str]) -> str | None:
+    """Return the command that at least two words lead to."""
     if len(words) < 2:
         return None
-    return _command_of(root, words[1], words[0]) or _command_of(root, words[0], words[1])
+    first, second, *rest = words
+    if first in ("describe", "show", "get") and second.endswith("s"):
+        first = "list"
+    nouns = [_noun_of(root, first), _noun_of(root, second)]
+    orders = [" ".join((*pair, *rest)).split() for pair in (nouns, reversed(nouns))]
+    for order in orders:
+        for length in (3, 2):
+            if command := _PHRASES.get(" ".join(order[:length])):
+                return command
+    return _command_of(root, orders[0]) or _command_of(root, orders[1])
 
 
-def _command_of(root: click.Group, typed_noun: str, typed_verb: str) -> str | None:
-    """Return hsmctl's command for a noun, which may be plural, and a verb; None if there is none.
+def _noun_of(root: click.Group, word: str) -> str:
+    """Return hsmctl's noun for a plural or a synonym, and any other word as it is."""
+    for form in (word, word.removesuffix("s")):
+        if form in root.list_commands(click.Context(root)):
+            return form
+        if form in _NOUNS:
+            return _NOUNS[form]
+    return word
 
-    A noun without verbs is a command by itself, and matches only a verb that reads: `get status` gives `status`. To
-    describe or show a plural is to list: `describe clusters` gives `cluster list`, but `describe cluster` gives
-    `cluster show`. Otherwise the first of the verb's translations in `_VERBS` that the noun has is taken; a verb that
-    is not in `_VERBS` is tried as typed.
-    """
+
+def _command_of(root: click.Group, words: Sequence[str]) -> str | None:
+    """Follow nouns and a verb down the command tree. A noun without verbs is a command by itself."""
     context = click.Context(root)
-    noun = root.get_command(context, typed_noun) or root.get_command(context, typed_noun.removesuffix("s"))
-    if not isinstance(noun, click.Group):
-        return noun.name if noun and typed_verb in ("get", "describe", "show") else None
-    if typed_verb in ("describe", "show") and typed_noun != noun.name:
-        typed_verb = "list"
-    for name in _VERBS.get(typed_verb, (typed_verb,)):
-        if verb := noun.get_command(context, name):
-            return f"{noun.name} {verb.name}"
-    return None
+    noun, *verbs = " ".join(words).split()
+    command = root.get_command(context, noun)
+    if command and not isinstance(command, click.Group):
+        return noun if verbs[0] in _READING_VERBS else None
+    path = [noun]
+    for verb in verbs:
+        if not isinstance(command, click.Group):
+            break
+        names = (verb, *_VERBS.get(verb, "").split())
+        command = next(filter(None, [command.get_command(context, name) for name in names]), None)
+        if command:
+            path.append(str(command.name))
+    return " ".join(path) if command else None

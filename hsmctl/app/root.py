@@ -13,7 +13,6 @@ import sys
 import textwrap
 from collections.abc import Callable, Mapping, Sequence
 from importlib import import_module
-from itertools import dropwhile
 
 import click
 from click.exceptions import NoArgsIsHelpError, NoSuchCommand, NoSuchOption
@@ -293,36 +292,19 @@ def _short_help() -> str:
 
 
 def to_usage_error(error: click.ClickException, arguments: Sequence[str] = ()) -> UsageError:
-    """Convert an error of click into a `UsageError`, with a suggestion if a word looks mistyped."""
+    """Convert an error of click into a `UsageError`, with what was meant if that is known."""
+    from hsmctl.app.usage_hints import usage_hint
+
     context = error.ctx if isinstance(error, click.UsageError) else None
     path = context.command_path if context else "hsmctl"
     message = error.message if isinstance(error, NoSuchOption | NoSuchCommand) else error.format_message()
     message = " ".join(map(str.strip, message.splitlines()))
-    suggestion = _suggest_correction(error, context, arguments)
+    hint = usage_hint(root, error, arguments) if isinstance(error, click.UsageError) else None
     return UsageError(
         path.removeprefix("hsmctl").strip() or "command line",
         f"{message[:1].lower()}{message[1:]}".rstrip("."),
-        f"did you mean {suggestion}?" if suggestion else f"{path} --help",
+        hint or f"{path} --help",
     )
-
-
-def _suggest_correction(
-    error: click.ClickException, context: click.Context | None, arguments: Sequence[str]
-) -> str | None:
-    """Return the option or command that was probably meant; None if there is no similar one."""
-    from difflib import get_close_matches
-
-    from hsmctl.app.other_tools import meant_command
-
-    if isinstance(error, NoSuchOption):
-        return next(iter(error.possibilities or ()), None)
-    if isinstance(error, NoSuchCommand) and context and isinstance(context.command, click.Group):
-        nouns = context.command_path.split()[1:]
-        rest = dropwhile(lambda word: word != error.command_name, arguments)
-        if command := meant_command(root, [*nouns, *rest]):
-            return f"hsmctl {command}"
-        return next(iter(get_close_matches(error.command_name, context.command.list_commands(context), 1)), None)
-    return None
 
 
 def _split_short_options(arguments: Sequence[str]) -> list[str]:
