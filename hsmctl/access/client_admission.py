@@ -20,7 +20,7 @@ from hsmctl.access.client_steps import CertificatePaths, ClientSteps
 from hsmctl.aws.cluster import Cluster, ClusterState
 from hsmctl.aws.cluster_section import own_section
 from hsmctl.base.command import Blank, Command
-from hsmctl.base.errors import Conflict, HsmctlError
+from hsmctl.base.errors import AlreadyExists, Conflict, HsmctlError
 from hsmctl.base.evidence import Ok
 from hsmctl.base.findings import FindingLevel
 from hsmctl.base.polling import Wait
@@ -121,7 +121,7 @@ class ClientAdmissions(Service):
         if cluster.state is ClusterState.UNINITIALIZED:
             untested = f"the connection is not tested, because {cluster_id} is not initialized yet"
             if not steps:
-                raise Conflict(
+                raise AlreadyExists(
                     f"{host} is set up already", untested, Command("cluster init status", cluster=cluster_id)
                 )
             warnings += (untested,)

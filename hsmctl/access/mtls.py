@@ -24,7 +24,7 @@ from hsmctl.access.admin_plans import AdminPlans
 from hsmctl.access.mtls_guard import MtlsGuard
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command
-from hsmctl.base.errors import Conflict, Denied, HsmctlError, Partial, Unreachable, UsageError, after_change
+from hsmctl.base.errors import Conflict, Denied, HsmctlError, NotFound, Partial, Unreachable, UsageError, after_change
 from hsmctl.base.polling import Wait
 from hsmctl.change.operations import Playbook, Runner
 from hsmctl.change.rules.impact import Impact
@@ -238,7 +238,7 @@ class MutualTls(AdminPlans):
         """
         certificates = {anchor.reference: anchor.certificate for anchor in self._read_anchors(cluster, access.host)}
         if reference not in certificates:
-            raise Conflict(
+            raise NotFound(
                 f"no trust anchor {reference}",
                 f"the cluster has: {', '.join(certificates) or 'none'}",
                 Command("mtls status", cluster=SAME_CLUSTER),

@@ -28,7 +28,7 @@ from hsmctl.access.user_settings import UserSettings
 from hsmctl.access.user_signing_keys import UserSigningKeys, enrolment_command, lost_access_results
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command
-from hsmctl.base.errors import Conflict, Denied, DeviceError, Partial, UsageError
+from hsmctl.base.errors import AlreadyExists, Conflict, Denied, DeviceError, Partial, UsageError
 from hsmctl.base.marks import Mark
 from hsmctl.base.polling import Wait
 from hsmctl.base.secret import Prompt, PromptKind, Secret
@@ -200,7 +200,7 @@ class UserAccounts(AdminPlans):
             user = users[name]
             why = f"role {user.role}, {user.problems or 'coverage full'}"
             fix = Command("user list", cluster=SAME_CLUSTER) if user.healthy else user.troubles[0].repair(name)
-            raise Conflict(f"user {name} exists", why, fix)
+            raise AlreadyExists(f"user {name} exists", why, fix)
         self.use(PasswordPlaces).check_sink(cluster, name, sink)
         inputs = CreationInputs(name=name, role=role)
         create = access.step(AccessAction.CREATE_USER, f"create {name} as {role}", Effect.CHANGE, inputs)
@@ -331,7 +331,7 @@ class UserAccounts(AdminPlans):
         inputs = CreationInputs.of(steps[0].inputs)
         if not inputs.current and not operation.changed and self._read_step_user(steps[0]):
             why = "it was created after the plan was made"
-            raise Conflict(f"user {inputs.name} exists", why, Command("user list", cluster=SAME_CLUSTER))
+            raise AlreadyExists(f"user {inputs.name} exists", why, Command("user list", cluster=SAME_CLUSTER))
         return ()
 
     def _check_deletion_again(self, steps: Sequence[Step], operation: Operation) -> tuple[Precondition, ...]:

@@ -142,7 +142,7 @@ def _two_word_command(root: click.Group, words: Sequence[str]) -> str | None:
         for length in (3, 2):
             if command := _PHRASES.get(" ".join(order[:length])):
                 return command
-    return _command_of(root, orders[0]) or _command_of(root, orders[1])
+    return next(filter(None, (_command_of(root, order) for order in (*orders, words))), None)
 
 
 def _noun_of(root: click.Group, word: str) -> str:

@@ -20,7 +20,7 @@ from hsmctl.aws.session import Aws, Caller, StsIdentity
 from hsmctl.base.clock import SystemClock
 from hsmctl.base.cluster_names import ClusterNames
 from hsmctl.base.command import Command
-from hsmctl.base.errors import Conflict, HsmctlError
+from hsmctl.base.errors import Conflict, HsmctlError, NotFound
 from hsmctl.base.evidence import Failed
 from hsmctl.base.fanout import fan_out as in_parallel
 from hsmctl.base.settings import Context
@@ -122,7 +122,7 @@ class Account:
         """Return the cluster with this id, or raise Conflict if the region has none."""
         clusters = self.describe_clusters([cluster_id])
         if not clusters:
-            raise Conflict(
+            raise NotFound(
                 f"{cluster_id} not found", f"no such cluster in {self.region}", Command("cluster list", cluster=None)
             )
         return clusters[0]
@@ -162,7 +162,7 @@ class Account:
         why = "it is in none of the regions" + (
             f"; could not read {list_names(sorted(unread_regions))}" if unread_regions else ""
         )
-        raise Conflict(
+        raise NotFound(
             f"{cluster_id} not found", why, Command("cluster list", cluster=None, options={"--regions": "all"})
         )
 
@@ -176,7 +176,7 @@ class Account:
         all_clusters = self.clusters()
         clusters = tuple(cluster for cluster in all_clusters if not cluster.is_temporary) or all_clusters
         if not clusters:
-            raise Conflict(
+            raise NotFound(
                 f"no cluster in {self.location()}",
                 "",
                 Command("cluster create", cluster=None) + ", or another --region",
@@ -209,7 +209,7 @@ class Account:
             return owners[0]
         if not owners and len(clusters) > 1:
             why = f"no cluster in {self.location()} has it"
-            raise Conflict(f"no HSM {hsm_name}", why, Command("hsm list", cluster=None))
+            raise NotFound(f"no HSM {hsm_name}", why, Command("hsm list", cluster=None))
         return self.cluster_or_only(None)
 
     def backups(self, cluster_id: str) -> tuple[Backup, ...]:

@@ -16,7 +16,7 @@ from ipaddress import ip_address
 
 from hsmctl.aws.iam_policy import DRILL_TAG
 from hsmctl.base.command import Command
-from hsmctl.base.errors import Conflict, ExitCode
+from hsmctl.base.errors import Conflict, ExitCode, NotFound
 from hsmctl.base.marks import Mark
 from hsmctl.base.scale import NagiosState, OpenScale
 
@@ -280,7 +280,7 @@ def find_cluster(text: str, clusters: Sequence[Cluster]) -> Cluster:
         ids = ", ".join(cluster.cluster_id for cluster in matches)
         raise Conflict(f"{len(matches)} clusters are named {text}", ids, "use the cluster ID")
     available = ids_and_names(clusters) or "none"
-    raise Conflict(f"no cluster {text}", f"available clusters: {available}", Command("cluster list", cluster=None))
+    raise NotFound(f"no cluster {text}", f"available clusters: {available}", Command("cluster list", cluster=None))
 
 
 def ids_and_names(clusters: Sequence[Cluster]) -> str:

@@ -9,6 +9,8 @@
     │   ├── PinRefused     the HSM refused a PIN: it is not tried again
     │   └── LoginBlocked   hsmctl did not try a PIN that was refused before
     ├── Conflict       5   not found, exists already, wrong state
+    │   ├── NotFound       what was named does not exist
+    │   ├── AlreadyExists  the name of what is to be created is in use
     │   ├── OtherCa        not the CA of the cluster
     │   └── NoCustomerCa   neither an option nor the context names the CA's file
     ├── Partial        6   some targets succeeded and some failed
@@ -50,6 +52,8 @@ class HsmctlError(Exception):
     """
 
     exit_code = ExitCode.UNKNOWN
+    reason: str | None = None
+    """A stable word by which scripts tell errors with one exit code apart."""
 
     def __init__(self, what: str, why: str = "", hint: str = "") -> None:
         super().__init__(what + ": " + why if why else what)
@@ -128,6 +132,18 @@ class Conflict(HsmctlError):
     """The object was not found, exists already, or is in the wrong state."""
 
     exit_code = ExitCode.CONFLICT
+
+
+class NotFound(Conflict):
+    """What was named does not exist."""
+
+    reason = "not_found"
+
+
+class AlreadyExists(Conflict):
+    """The name of what is to be created is in use."""
+
+    reason = "exists"
 
 
 class OtherCa(Conflict):

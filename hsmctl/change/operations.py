@@ -19,7 +19,7 @@ from hsmctl.aws.account import Account
 from hsmctl.aws.session import Caller
 from hsmctl.base.clock import Clock
 from hsmctl.base.command import Blank, Command
-from hsmctl.base.errors import Conflict, Denied, UsageError
+from hsmctl.base.errors import Conflict, Denied, NotFound, UsageError
 from hsmctl.base.text_format import list_numbers, shell_word
 from hsmctl.change.operation_run import OperationRun
 from hsmctl.change.playbook import Playbook as Playbook
@@ -196,7 +196,7 @@ class Operations:
                 "give a longer prefix of the ID",
             )
         why = "it is not in the journal"
-        raise Conflict(
+        raise NotFound(
             f"no operation {operation_id}", why, Command("operation list", cluster=None, options={"--all": True})
         )
 

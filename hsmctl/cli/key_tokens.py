@@ -14,7 +14,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from hsmctl.base.command import Command
-from hsmctl.base.errors import Conflict, UsageError
+from hsmctl.base.errors import NotFound, UsageError
 from hsmctl.base.settings.clients import client_host_names
 from hsmctl.cli.session import Session
 from hsmctl.token.replicas import missing_setting, no_token_error
@@ -58,7 +58,7 @@ def use_only_host(session: Session, host: str, replicas: Sequence[Replica], user
     connection = session.connection
     hosts = client_host_names(connection.context)
     if host not in hosts:
-        raise Conflict(
+        raise NotFound(
             f"no client host {host}",
             f"the context has: {', '.join(hosts) or 'none'}",
             Command("client list", cluster=None),

@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING, TextIO, TypeVar
 
 from hsmctl.base.cluster_names import ClusterNames
 from hsmctl.base.command import Command, ShellContext
-from hsmctl.base.errors import Conflict, ExitCode, HsmctlError
+from hsmctl.base.errors import Conflict, ExitCode, HsmctlError, NotFound
 from hsmctl.base.secret import Prompt, PromptKind, Secret, Source, SourceKind, is_stored, read_secret
 from hsmctl.base.settings import Context, ContextKind, Flags, Settings
 from hsmctl.base.settings.hints import FILE, PASSWORD_SOURCE, config_set, set_token
@@ -406,7 +406,7 @@ class Session:
                 tokens = connection.replicas.for_keys(connection.account.find_in_any_region(name))
                 replicas += [token for token in tokens if token.cluster_id]
         elif plain_names and not replicas:
-            raise Conflict(
+            raise NotFound(
                 f"no token {plain_names[0]}",
                 f"context {connection.context.name or 'without a name'} has no tokens",
                 "add it, with its PKCS#11 library: " + set_token(plain_names[0], module=FILE),
@@ -538,7 +538,7 @@ def replicas_named(replicas: Sequence[Replica], names: Sequence[str]) -> tuple[R
     replicas_by_name = {replica.name: replica for replica in replicas}
     for name in names:
         if name not in replicas_by_name:
-            raise Conflict(
+            raise NotFound(
                 f"no HSM or token {name}",
                 f"there are {', '.join(replicas_by_name) or 'none'}",
                 "use one of these names",

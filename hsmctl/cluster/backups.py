@@ -15,7 +15,7 @@ from datetime import timedelta
 from hsmctl.aws.cluster import Backup, BackupState, Cluster
 from hsmctl.aws.errors import CloudHsmRefusal
 from hsmctl.base.command import SAME_CLUSTER, AwsCommand, Blank, Command
-from hsmctl.base.errors import Conflict, HsmctlError, UsageError
+from hsmctl.base.errors import Conflict, HsmctlError, NotFound, UsageError
 from hsmctl.base.polling import Wait, poll_until
 from hsmctl.change.operations import Playbook, Runner
 from hsmctl.change.rules.impact import Impact
@@ -103,7 +103,7 @@ class Backups(Service):
         for backup in self.plane.backups():
             if backup.backup_id == backup_id:
                 return backup
-        raise Conflict(
+        raise NotFound(
             f"{backup_id} not found",
             f"no such backup in {self.plane.region}",
             Command("backup list", cluster=SAME_CLUSTER),

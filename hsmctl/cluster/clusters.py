@@ -19,7 +19,7 @@ from datetime import timedelta
 
 from hsmctl.aws.cluster import Backup, BackupState, Cluster, ClusterState, HsmState
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command
-from hsmctl.base.errors import Conflict, UsageError
+from hsmctl.base.errors import Conflict, NotFound, UsageError
 from hsmctl.base.evidence import Failed
 from hsmctl.base.fanout import fan_out
 from hsmctl.base.polling import Wait, poll_until
@@ -387,7 +387,7 @@ class Clusters(Service):
                 return backup
         if name.startswith("arn:"):
             return Backup(backup_id=name.rpartition("/")[2], state=BackupState.READY, arn=name)
-        raise Conflict(
+        raise NotFound(
             f"{name} not found", f"no such backup in {self.plane.region}", Command("backup list", cluster=SAME_CLUSTER)
         )
 

@@ -23,7 +23,7 @@ from typing import TypeVar
 from hsmctl.aws.cluster import Backup, Cluster, Hsm, HsmState
 from hsmctl.aws.metrics import Samples
 from hsmctl.base.command import Command
-from hsmctl.base.errors import Conflict, HsmctlError
+from hsmctl.base.errors import HsmctlError, NotFound
 from hsmctl.base.evidence import Failed, Ok, Outcome
 from hsmctl.base.progress import PROGRESS
 from hsmctl.base.text_format import pluralize
@@ -141,7 +141,7 @@ class SafetyChecks(Service):
         """
         clusters = self.plane.clusters([results["cluster_id"]])
         if not clusters:
-            raise Conflict(
+            raise NotFound(
                 f"{results['cluster_id']} not found",
                 "it existed when this was planned",
                 Command("cluster list", cluster=None),

@@ -9,7 +9,7 @@ from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from hsmctl.base.command import SAME_CLUSTER, Command
-from hsmctl.base.errors import Conflict
+from hsmctl.base.errors import Conflict, NotFound
 from hsmctl.base.settings.clusters import (
     ID_PREFIX,
 )
@@ -54,7 +54,7 @@ class ReplicaFinder:
             replicas = self.of_cluster(self._connection.account.cluster(cluster_id))
         replica = next((replica for replica in replicas if replica.name == name), None)
         if replica is None:
-            raise Conflict(
+            raise NotFound(
                 f"no HSM or token {name}",
                 "it existed when the plan was made",
                 Command("key list", cluster=SAME_CLUSTER),

@@ -23,7 +23,7 @@ from hsmctl.access.user import UserAccounts
 from hsmctl.aws.cluster import Cluster, ClusterState, HsmState
 from hsmctl.aws.errors import CloudHsmRefusal
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command, join_text
-from hsmctl.base.errors import Conflict, Denied, ExitCode, LoginBlocked, Partial, PinRefused, Unreachable
+from hsmctl.base.errors import AlreadyExists, Conflict, Denied, ExitCode, LoginBlocked, Partial, PinRefused, Unreachable
 from hsmctl.base.output_files import write_output
 from hsmctl.base.polling import Wait
 from hsmctl.change.operations import Playbook, Runner, check_preconditions
@@ -278,7 +278,7 @@ class UpSteps(Service):
         )
         if existing and (existing.coverage, existing.role) != (FULL, user.role):
             why = f"its role is {existing.role} and its coverage {existing.coverage}"
-            raise Conflict(
+            raise AlreadyExists(
                 f"user {user.name} exists",
                 why,
                 Command("user repair", user.name, cluster=SAME_CLUSTER, options={"--role": user.role}),

@@ -11,7 +11,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 
 from hsmctl.base.command import Command
-from hsmctl.base.errors import Conflict, HsmctlError, Interrupted
+from hsmctl.base.errors import HsmctlError, Interrupted, NotFound
 from hsmctl.base.evidence import Failed
 from hsmctl.base.fanout import fan_out
 from hsmctl.connection import Service
@@ -49,7 +49,7 @@ class IntegrationChecks(Service):
             if not names or integration.name in names
         }
         if not listing.unread and (missing := set(names) - {integration.name for integration in selected.values()}):
-            raise Conflict(
+            raise NotFound(
                 f"no integration {min(missing)}",
                 "it is not on any client host",
                 Command("integration list", cluster=None),

@@ -17,7 +17,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
 
-from hsmctl.base.errors import Conflict, UsageError
+from hsmctl.base.errors import AlreadyExists, Conflict, UsageError
 from hsmctl.base.findings import FindingLevel
 from hsmctl.base.output_files import check_outputs, write_output
 from hsmctl.base.time_limit import seconds_left
@@ -170,7 +170,9 @@ class KeyPlanner:
             return key
         key = self._find_key(integration, label)
         if key.algorithm != KEY_TYPES[key_type]:
-            raise Conflict(f"label {label} is already in use", f"that key is {key.algorithm}", "name a key with --key")
+            raise AlreadyExists(
+                f"label {label} is already in use", f"that key is {key.algorithm}", "name a key with --key"
+            )
         return key
 
     def _choose_certificate(self, integration: Integration, key: ServiceKey) -> ServiceKey:

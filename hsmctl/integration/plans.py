@@ -12,7 +12,7 @@ import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
-from hsmctl.base.errors import Conflict, UsageError
+from hsmctl.base.errors import AlreadyExists, Conflict, UsageError
 from hsmctl.base.findings import FindingLevel
 from hsmctl.base.polling import Wait
 from hsmctl.change.operations import Playbook, Runner
@@ -353,7 +353,7 @@ def _merge_options(options: IntegrationOptions, before: Integration | None) -> I
         new and new != old
         for new, old in ((options.product, integration.product), (unit, integration.unit), (home, integration.home))
     ):
-        raise Conflict(
+        raise AlreadyExists(
             f"{integration} exists", "its product, service and folder cannot be changed", integration.command("remove")
         )
     check_options_fit(options, integration.product)

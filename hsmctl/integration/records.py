@@ -12,7 +12,7 @@ from contextlib import suppress
 from dataclasses import dataclass, replace
 
 from hsmctl.base.command import Command
-from hsmctl.base.errors import Conflict, HsmctlError, UsageError
+from hsmctl.base.errors import Conflict, HsmctlError, NotFound, UsageError
 from hsmctl.base.evidence import Failed
 from hsmctl.base.fanout import fan_out
 from hsmctl.base.settings.hints import ADD_CLIENT
@@ -61,7 +61,7 @@ class IntegrationRecords(Service):
         by_name = {integration.name: integration for integration in self._read_host(self.choose_host(host))}
         if name not in by_name:
             why = f"{self.choose_host(host)} has {', '.join(by_name) or 'none'}"
-            raise Conflict(f"no integration {name}", why, Command("integration list", cluster=None))
+            raise NotFound(f"no integration {name}", why, Command("integration list", cluster=None))
         return by_name[name]
 
     def choose_host(self, host: str) -> str:

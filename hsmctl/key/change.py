@@ -23,7 +23,7 @@ from typing import NamedTuple
 
 from hsmctl.aws.cluster import Backup
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command, waive
-from hsmctl.base.errors import Conflict, HsmctlError, Interrupted, UsageError, after_change
+from hsmctl.base.errors import Conflict, HsmctlError, Interrupted, NotFound, UsageError, after_change
 from hsmctl.base.evidence import Grade
 from hsmctl.base.polling import Wait
 from hsmctl.base.text_format import list_names, pluralize, printable
@@ -537,7 +537,7 @@ class KeyChange(Service):
         selected = tuple(choose(listed.keys))
         if not selected:
             where = scope.cluster_id or listed.replica.name
-            raise Conflict("no matching key", f"no key on {where} matches", Command("key list", cluster=SAME_CLUSTER))
+            raise NotFound("no matching key", f"no key on {where} matches", Command("key list", cluster=SAME_CLUSTER))
         check_no_backing_key(selected)
         return listed._replace(chosen=selected)
 

@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING
 from hsmctl.agent.object_reader import usual_encoding
 from hsmctl.base.alarm import alarm, time_limit_error
 from hsmctl.base.command import SAME_CLUSTER, Command
-from hsmctl.base.errors import Conflict, DeviceError, HsmctlError
+from hsmctl.base.errors import DeviceError, HsmctlError, NotFound
 from hsmctl.base.pem import from_hex
 from hsmctl.base.text_format import list_names
 from hsmctl.connection import Service
@@ -139,7 +139,7 @@ def report_by_reference(session: CliSession, reference: str) -> ReportedKey:
     """
     reports, _ = session.keys({"key-reference": reference})
     if not reports:
-        raise Conflict(
+        raise NotFound(
             f"no key {reference}",
             "it was deleted after the plan was made",
             Command("key list", cluster=SAME_CLUSTER, options={"-o": "wide"}),

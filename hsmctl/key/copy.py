@@ -19,7 +19,7 @@ from contextlib import AbstractContextManager
 from dataclasses import dataclass
 
 from hsmctl.base.command import SAME_CLUSTER, Command
-from hsmctl.base.errors import Conflict, DeviceError
+from hsmctl.base.errors import Conflict, DeviceError, NotFound
 from hsmctl.base.evidence import Ok
 from hsmctl.base.polling import Wait
 from hsmctl.base.time_limit import seconds_left
@@ -133,7 +133,7 @@ class KeyCopy(Service):
         source_content, source_inputs = self._read_end(source, "from", lambda search: search.find_candidates(names))
         selected = tuple(choose(source_content.keys))
         if not selected:
-            raise Conflict("no key to copy", f"no key on {source.replica.name} matches", source.command("key list"))
+            raise NotFound("no key to copy", f"no key on {source.replica.name} matches", source.command("key list"))
         objects = (*selected, *public_keys_of(selected, source_content.keys))
 
         def find_namesakes(search: KeySearch) -> None:

@@ -21,7 +21,7 @@ from itertools import count
 from typing import TypeVar
 
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command
-from hsmctl.base.errors import Conflict, DeviceError, UsageError
+from hsmctl.base.errors import AlreadyExists, Conflict, DeviceError, UsageError
 from hsmctl.cluster.certificate_notes import CertificateNotes
 from hsmctl.connection import Service
 from hsmctl.key.cloudhsm_limits import CloudHsmLimits
@@ -312,7 +312,9 @@ def _check_certificate_label(
         hint = "choose another --label, or use --allow-duplicate"
         if stored.identity.key_id and stored.material and stored.material.digest == _fingerprint(template):
             hint = f"to join the key to it, add --id {stored.identity.key_id.hex()}"
-        raise Conflict(f"label {stored.identity} is already in use", f"{replica.name} has such a certificate", hint)
+        raise AlreadyExists(
+            f"label {stored.identity} is already in use", f"{replica.name} has such a certificate", hint
+        )
 
 
 def _fingerprint(certificate: Mapping[str, Value]) -> bytes:
@@ -344,7 +346,7 @@ def _check_same_pair(replica: Replica, token: Token, imported: Imported, wanted:
     for key in token.objects.find({"id": wanted.key_id}):
         if shown_public_key(token, key) not in (b"", imported.public_key):
             why = f"{replica.name} already uses it for the {key.identity.object_class} {key.identity}"
-            raise Conflict(
+            raise AlreadyExists(
                 f"id {wanted.key_id.hex()} is already in use",
                 f"{why}, and the file belongs to another private key",
                 "choose another --id",

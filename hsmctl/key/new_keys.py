@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command
-from hsmctl.base.errors import Conflict, DeviceError
+from hsmctl.base.errors import AlreadyExists, Conflict, DeviceError
 from hsmctl.connection import Connection
 from hsmctl.key.labels import LabelChecks
 from hsmctl.key.rules.import_templates import ImportOptions
@@ -119,4 +119,4 @@ def check_id_is_free(key_id: bytes, keys: Iterable[Key], replica: Replica) -> No
     for key in keys:
         if key.identity.key_id == key_id:
             why = f"{replica.name} has {key.algorithm} {key.identity}"
-            raise Conflict(f"id {key_id.hex()} is already in use", why, "choose another, or use --allow-duplicate")
+            raise AlreadyExists(f"id {key_id.hex()} is already in use", why, "choose another, or use --allow-duplicate")

@@ -22,7 +22,7 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from hsmctl.base.command import SAME_CLUSTER, Advice, Command, parts_of
-from hsmctl.base.errors import Conflict, Partial, UsageError
+from hsmctl.base.errors import Conflict, NotFound, Partial, UsageError
 from hsmctl.base.polling import Wait
 from hsmctl.base.secret import Prompt, PromptKind
 from hsmctl.base.settings.hints import ADD_CRYPTO_USER
@@ -140,7 +140,7 @@ class KeyReplication(Service):
         if choose:
             selected = rules.chosen_keys(visible, choose)
         if choose and not selected:
-            raise Conflict(
+            raise NotFound(
                 "no key to copy", f"no key on {route.source} matches", Command("key list", cluster=SAME_CLUSTER)
             )
         lacking = [key for key in selected if not rules.is_replicated(key, clone)]

@@ -14,7 +14,7 @@ from typing import Any
 
 from hsmctl.aws.key_store import KeyStore
 from hsmctl.base.command import Command
-from hsmctl.base.errors import Conflict, Denied, HsmctlError, Unreachable
+from hsmctl.base.errors import Denied, HsmctlError, NotFound, Unreachable
 from hsmctl.base.evidence import Failed, Ok, Outcome
 from hsmctl.base.fanout import fan_out
 from hsmctl.base.text_format import pluralize
@@ -59,7 +59,7 @@ class KmsKeyReader(Service):
         key = self._kms.describe(reference)
         if key is None:
             why = f"this account has none in {self.plane.region}"
-            raise Conflict(f"no KMS key {reference}", why, Command("kms key list", cluster=None))
+            raise NotFound(f"no KMS key {reference}", why, Command("kms key list", cluster=None))
         if reference.startswith("alias/"):
             return replace(key, aliases=(reference,))
         return key

@@ -21,7 +21,7 @@ from hsmctl.aws.errors import KmsStateRefusal
 from hsmctl.aws.iam_policy import REQUEST_TAG
 from hsmctl.aws.key_store import KeyStore
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command, waive
-from hsmctl.base.errors import Conflict, Unreachable
+from hsmctl.base.errors import AlreadyExists, Conflict, Unreachable
 from hsmctl.base.evidence import Ok
 from hsmctl.base.polling import Wait, poll_until
 from hsmctl.base.text_format import instant
@@ -134,7 +134,7 @@ class KmsKeys(Service):
         The key gets a random tag, by which a resumed operation recognizes it.
         """
         if new.alias and (existing_key_id := self._kms.aliases().get(new.alias)):
-            raise Conflict(f"{new.alias} exists", f"it is an alias of {existing_key_id}", "choose another alias")
+            raise AlreadyExists(f"{new.alias} exists", f"it is an alias of {existing_key_id}", "choose another alias")
         tagged_key_json = json.dumps(asdict(replace(new, tags={**new.tags, REQUEST_TAG: str(uuid.uuid4())})))
         says = f"create a KMS key ({new.spec}, {new.usage}) with {'your' if new.policy else 'the default'} key policy"
         alias_step = _make_step(

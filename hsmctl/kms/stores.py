@@ -24,7 +24,7 @@ from functools import partial
 from hsmctl.aws.cluster import Cluster
 from hsmctl.aws.key_store import KEY_STORE_ERRORS, KeyStore
 from hsmctl.base.command import Blank, Command, waive
-from hsmctl.base.errors import Conflict, HsmctlError, UsageError
+from hsmctl.base.errors import AlreadyExists, Conflict, HsmctlError, UsageError
 from hsmctl.base.polling import Wait, poll_until
 from hsmctl.base.secret import Prompt, PromptKind, Secret
 from hsmctl.base.text_format import instant
@@ -143,7 +143,7 @@ class KeyStores(Service):
         """
         check_store_name(name)
         if same_name := [store for store in self.connection.key_stores.all() if store.name == name]:
-            raise Conflict(
+            raise AlreadyExists(
                 f"key store {name} exists", f"it uses {same_name[0].cluster_id}", store_command("show", same_name[0])
             )
         facts = self._checks.facts(cluster, access.host)

@@ -9,7 +9,7 @@ from __future__ import annotations
 from getpass import getuser
 
 from hsmctl.base.command import Command
-from hsmctl.base.errors import Conflict, UsageError
+from hsmctl.base.errors import AlreadyExists, NotFound, UsageError
 from hsmctl.change.storage import Hold, HoldsUnread
 from hsmctl.connection import Service
 from hsmctl.state.recall import recall_if_readable
@@ -58,7 +58,7 @@ class ClusterHolds(Service):
             existing = self.connection.holds.of(cluster_id)
             if existing:
                 why = f"by {existing.set_by}: {existing.reason}"
-                raise Conflict(f"{cluster_id} is already on hold", why, Command("sync hold list", cluster=None))
+                raise AlreadyExists(f"{cluster_id} is already on hold", why, Command("sync hold list", cluster=None))
         hold = Hold(cluster_id=cluster_id, reason=reason, set_at=self.clock.now(), set_by=getuser())
         self.journal.append(
             HOLD_SET, {"cluster": cluster_id, "reason": reason, "for_keys": self._keys_differ(cluster_id)}
@@ -96,7 +96,7 @@ class ClusterHolds(Service):
         check_reason(reason)
         hold = self.connection.holds.of(cluster_id)
         if hold is None:
-            raise Conflict(
+            raise NotFound(
                 f"{cluster_id} is not on hold", "there is no hold to release", Command("sync hold list", cluster=None)
             )
         self.journal.append("hold-released", {"cluster": cluster_id, "reason": reason, "held_for": hold.reason})

@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING
 
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command
-from hsmctl.base.errors import Conflict, Denied, Partial, UsageError
+from hsmctl.base.errors import AlreadyExists, Conflict, Denied, Partial, UsageError
 from hsmctl.base.polling import Wait
 from hsmctl.change.operations import Playbook, Runner
 from hsmctl.change.rules.impact import Impact
@@ -378,7 +378,7 @@ def _check_label(session: CliSession, inputs: _AttributeInputs) -> None:
         for holder in holders:
             if holder.reference != key.reference and not may_share_label(as_key(key), as_key(holder)):
                 why = f"the {holder.object_class} {holder.reference} has it"
-                raise Conflict(f"label {inputs.value} is already in use", why, "choose another label")
+                raise AlreadyExists(f"label {inputs.value} is already in use", why, "choose another label")
 
 
 def _key_title(key: ReportedKey) -> str:

@@ -6,7 +6,7 @@ evaluated when the plan is made. To have it evaluated again before each step, th
 *playbook*, beside the functions that run the steps. A check without a key is repeated by the `checks` of its step's
 runner; `change/safety.py` says when.
 
-`inputs` is a dictionary of strings for the reader. It also carries flags: each of the four constants below is a name in
+`inputs` is a dictionary of strings for the reader. It also carries flags: each of the constants below is a name in
 it, whose presence marks a special kind of check. For example, `inputs={BY_HAND: "yes"}` marks a check whose fix
 bypasses hsmctl.
 
@@ -19,7 +19,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 
-from hsmctl.base.errors import Conflict
+from hsmctl.base.errors import AlreadyExists, Conflict
 from hsmctl.base.evidence import Grade
 from hsmctl.change.rules.interlock import REASON_INPUTS
 
@@ -27,6 +27,8 @@ WAITS_FOR = "waits_for"
 """The name of an input that marks a check which can take minutes; its value says what it waits for."""
 LIMIT = "limit"
 """The name of an input that marks a check which is always incomplete; its value says what is left out."""
+NAME_TAKEN = "name_taken"
+"""The name of an input that marks a check which fails because the name of a new object is in use."""
 BY_HAND = "by_hand"
 """The name of an input that marks a check whose fix is to make the change without hsmctl, and so without its checks."""
 ONLY_FOR_HSMCTL = "only_for_hsmctl"
@@ -103,7 +105,8 @@ class Precondition:
             Conflict: it is not met; the error says why and how to fix it.
         """
         if not self.met:
-            raise Conflict(self.refusal, self.why, self.fix)
+            kind = AlreadyExists if NAME_TAKEN in self.inputs else Conflict
+            raise kind(self.refusal, self.why, self.fix)
 
     def covers(self, later: Precondition) -> bool:
         """Return whether the reason that waived this failure also waives a later one.

@@ -19,7 +19,7 @@ from datetime import timedelta
 
 from hsmctl.aws.cluster import Cluster, ClusterState, Hsm, HsmState, check_may_create_hsm
 from hsmctl.base.command import Command
-from hsmctl.base.errors import Conflict, Partial
+from hsmctl.base.errors import Conflict, NotFound, Partial
 from hsmctl.base.text_format import pluralize
 from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.operation import OperationFailed, StepResults
@@ -350,7 +350,7 @@ def find_hsm(cluster: Cluster, name: str) -> Hsm:
         if name in (hsm.hsm_id, hsm.address, hsm.eni_id):
             return hsm
     hsm_ids = ", ".join(hsm.hsm_id for hsm in existing_hsms(cluster)) or "none"
-    raise Conflict(
+    raise NotFound(
         f"{cluster.cluster_id} has no HSM {name}",
         f"its HSMs: {hsm_ids}",
         Command("hsm list", cluster=cluster.cluster_id),

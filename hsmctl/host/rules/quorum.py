@@ -21,7 +21,7 @@ from typing import Any
 
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command, change_commands
 from hsmctl.base.documents import json_document, reading_fault
-from hsmctl.base.errors import Conflict, UsageError
+from hsmctl.base.errors import Conflict, NotFound, UsageError
 from hsmctl.base.findings import FindingLevel
 from hsmctl.base.text_format import pluralize
 from hsmctl.host.rules.user import ADMIN_NAME, HsmUser, Role
@@ -335,7 +335,7 @@ def check_value(users: Sequence[HsmUser], values: QuorumValues, service: QuorumT
         )
     if service not in values:
         services = ", ".join(values) or "none"
-        raise Conflict(f"no quorum service {service}", f"this cluster has: {services}", "choose one of these")
+        raise NotFound(f"no quorum service {service}", f"this cluster has: {services}", "choose one of these")
     approver_names = approvers(users)
     other_values = {name: number for name, number in values.items() if name != service}
     # The same approvers serve all services, so the spare must exist for the largest value.

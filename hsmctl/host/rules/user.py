@@ -14,7 +14,7 @@ from dataclasses import dataclass, field, replace
 from enum import StrEnum
 
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command
-from hsmctl.base.errors import Conflict, Denied, UsageError
+from hsmctl.base.errors import Conflict, Denied, NotFound, UsageError
 from hsmctl.base.marks import Mark
 
 FULL = "full"
@@ -171,7 +171,7 @@ def find(users: Sequence[HsmUser], name: str) -> HsmUser:
     for user in users:
         if user.name == name.lower():
             return user
-    raise Conflict(
+    raise NotFound(
         f"no user {name}", f"the cluster has: {', '.join(user.name for user in users) or 'none'}", _USER_LIST_COMMAND
     )
 

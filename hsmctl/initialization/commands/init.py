@@ -25,7 +25,7 @@ import click
 
 from hsmctl.aws.cluster import Cluster, is_id
 from hsmctl.base.command import SAME_CLUSTER, Command, advice_lines
-from hsmctl.base.errors import Conflict, ExitCode, UsageError
+from hsmctl.base.errors import ExitCode, NotFound, UsageError
 from hsmctl.base.marks import Mark
 from hsmctl.base.output_files import write_output
 from hsmctl.base.scale import NagiosState
@@ -204,7 +204,7 @@ def _parse_token_ca_options(session: Session, options: Mapping[str, str]) -> dic
         session.connection.replicas.token(token)
     elif token not in token_names:
         why = f"tokens of the context: {', '.join(token_names) or 'none'}; the name of a cluster works too"
-        raise Conflict(f"no token {options['ca_token']}", why, Command("config show", cluster=None))
+        raise NotFound(f"no token {options['ca_token']}", why, Command("config show", cluster=None))
     choice = {"ca": "token", "token": token, "key": options["ca_key"]}
     if "ca_cert" in options:
         choice["certificate"] = options["ca_cert"]
@@ -332,6 +332,7 @@ def csr(session: Session, cluster: str | None, out: Path | None, break_glass: st
     if out is not None:
         write_output(out, CSR_FILE, text.encode())
     row = CsrRow(cluster_id=selected.cluster_id, csr=text, csr_sha256=initialization.csr_sha256)
+    session.out.changed = True
     return session.show(CSR, row, region=selected.region)
 
 
@@ -348,6 +349,7 @@ def verify(session: Session, cluster: str | None, identity: dict[str, str], brea
     begin_change(session, ChangeOptions(break_glass=break_glass))
     selected = _select_cluster(session, cluster)
     session.connection.use(Initializations).verify(selected, identity, identity.get("skip", ""))
+    session.out.changed = True
     return _show_status(session, selected)
 
 
@@ -366,6 +368,7 @@ def sign(session: Session, cluster: str | None, authority: dict[str, str], break
     selected = _select_cluster(session, cluster)
     session.connection.use(Initializations).sign(selected, authority)
     settings = session.connection.use(NewClusterSettings).missing_settings(selected, authority=authority)
+    session.out.changed = True
     return _show_status(session, selected, (settings.advice,) if settings else ())
 
 

@@ -20,7 +20,7 @@ import click
 
 from hsmctl.aws.cluster import find_cluster, is_id
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command
-from hsmctl.base.errors import Conflict, ExitCode, UsageError
+from hsmctl.base.errors import Conflict, ExitCode, NotFound, UsageError
 from hsmctl.base.output_files import check_outputs
 from hsmctl.change.rules.event import Event
 from hsmctl.change.rules.plan import Plan
@@ -642,7 +642,7 @@ def _filter_keys(choice: TokenChoice, key_filter: KeyFilter, warnings: list[str]
         if not key_filter.may_select_keys_of(user):
             owners = [owner if owner.isidentifier() else Blank("USER") for owner in key_filter.owners]
             why = f"the filter names another owner, and the command acts as {user}"
-            raise Conflict("no matching key", why, choice.advice_to_act_as(owners))
+            raise NotFound("no matching key", why, choice.advice_to_act_as(owners))
     warnings += matches.warnings
     return sorted(matches.keys, key=lambda key: (key.identity.label, key.identity))
 

@@ -27,7 +27,7 @@ import click
 
 from hsmctl.aws.cluster import is_id
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command, OptionValue, fill_blank
-from hsmctl.base.errors import Conflict, DeviceError, HsmctlError, UsageError
+from hsmctl.base.errors import Conflict, DeviceError, HsmctlError, NotFound, UsageError
 from hsmctl.base.settings import Context
 from hsmctl.base.settings.entries import TokenEntry
 from hsmctl.base.settings.tokens import has_only_tokens, is_cluster_token
@@ -329,7 +329,7 @@ class TokenChoice:
             return replicas_named(session.replicas(self.cluster), [name])
         name = token_or_cluster(session, name)
         if not is_id(name) and any(client.name == name for client in context.clients):
-            raise Conflict(
+            raise NotFound(
                 f"no HSM or token {name}", f"{name} is a client host", f"use --client {name} instead of --on"
             )
         if is_id(name) and self.cluster in (None, name):

@@ -13,7 +13,7 @@ from enum import StrEnum
 
 from hsmctl.aws.key_store import KEY_STORE_ERRORS, KeyStore
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command, join_text
-from hsmctl.base.errors import Conflict, UsageError
+from hsmctl.base.errors import Conflict, NotFound, UsageError
 from hsmctl.base.text_format import pluralize
 from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.plan import Precondition
@@ -116,7 +116,7 @@ def choose_store(stores: Sequence[KeyStore], name: str | None) -> KeyStore:
     fix = Command("kms store list", cluster=None)
     if not stores:
         fix = Command("kms store create", Blank("NAME"), cluster=SAME_CLUSTER)
-    raise Conflict(f"no key store {name or ''}".strip(), why, fix)
+    raise NotFound(f"no key store {name or ''}".strip(), why, fix)
 
 
 def check_store_name(name: str) -> None:

@@ -17,7 +17,7 @@ import click
 from hsmctl.aws.cluster import Cluster, Hsm
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.documents import TooManyValues, json_document
-from hsmctl.base.errors import Conflict, UsageError
+from hsmctl.base.errors import NotFound, UsageError
 from hsmctl.base.settings.entries import ClientEntry
 from hsmctl.base.settings.hints import INSTANCE, set_client
 from hsmctl.base.text_file import LARGEST_DOCUMENT, read_text
@@ -284,5 +284,5 @@ def _find_hsm(inquiry: Inquiry, hsm_id: str) -> Hsm:
     if inquiry.asked:
         hsms_by_id[inquiry.asked.hsm_id] = inquiry.asked
     if hsm_id not in hsms_by_id:
-        raise Conflict(f"no HSM {hsm_id}", f"there are {', '.join(hsms_by_id)}", "--hsm ID")
+        raise NotFound(f"no HSM {hsm_id}", f"there are {', '.join(hsms_by_id)}", "--hsm ID")
     return hsms_by_id[hsm_id]

@@ -21,7 +21,7 @@ import click
 from hsmctl.aws.cluster import Cluster, ClusterState
 from hsmctl.base.alarm import stop_after
 from hsmctl.base.command import SAME_CLUSTER, Command
-from hsmctl.base.errors import Conflict, Denied, ExitCode, HsmctlError
+from hsmctl.base.errors import Conflict, Denied, ExitCode, HsmctlError, NotFound
 from hsmctl.base.evidence import Failed, Outcome
 from hsmctl.base.marks import Mark
 from hsmctl.base.scale import NagiosState
@@ -380,7 +380,7 @@ def _select_clients(session: Session, typed_clients: Sequence[str], cluster_id: 
             fix = "run the test there with --local, or name its SSH host: " + set_client(name, host=HOST)
             raise Conflict(f"cannot test from {name}", "hsmctl has no login there", fix)
         if name not in registered_names:
-            raise Conflict(
+            raise NotFound(
                 f"no client {name}",
                 f"the context has {', '.join(registered_names) or 'none'}",
                 "add it: " + set_client(name, host=HOST),

@@ -19,7 +19,7 @@ import click
 
 from hsmctl.aws.cluster import ClusterState
 from hsmctl.base.command import AwsCommand
-from hsmctl.base.errors import Conflict, ExitCode, HsmctlError, UsageError
+from hsmctl.base.errors import ExitCode, HsmctlError, NotFound, UsageError
 from hsmctl.base.json_encoding import json_text
 from hsmctl.base.output_files import STANDARD_OUTPUT, FileKind, write_output
 from hsmctl.base.settings.loader import load, selected_context
@@ -219,7 +219,7 @@ def _clusters_for_alarms(session: Session, topic_arn: str, names: Sequence[str])
     clusters = [account.cluster(session.cluster_id(name)) for name in names] or account.clusters()
     cluster_ids = sorted({cluster.cluster_id for cluster in clusters if cluster.state is not ClusterState.DELETED})
     if not cluster_ids:
-        raise Conflict(f"no cluster in {account.region}", "each alarm names one", "check --context and --region")
+        raise NotFound(f"no cluster in {account.region}", "each alarm names one", "check --context and --region")
     if len(cluster_ids) > MOST_CLUSTERS:
         raise UsageError("too many clusters", f"a template holds {MOST_CLUSTERS}", "choose some with --cluster")
     return cluster_ids

@@ -15,7 +15,7 @@ from functools import partial
 import click
 
 from hsmctl.base.command import Command, OptionValue, advice_lines
-from hsmctl.base.errors import Conflict, Denied, ExitCode, UsageError
+from hsmctl.base.errors import Conflict, Denied, ExitCode, NotFound, UsageError
 from hsmctl.base.fanout import run_within
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import instant, list_names, pluralize, shorten
@@ -165,7 +165,7 @@ def _exit_code(timeline: Timeline) -> ExitCode:
     errors = [source.error for source in aws_sources if source.error]
     has_events = bool(timeline.happenings) or any(source.found for source in aws_sources)
     if not has_events and any(isinstance(error, Conflict) for error in errors):
-        raise Conflict(
+        raise NotFound(
             f"{timeline.cluster_id} not found", "there are no events for it", Command("cluster list", cluster=None)
         )
     if len(errors) == len(aws_sources):

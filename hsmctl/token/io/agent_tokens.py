@@ -34,7 +34,7 @@ from hsmctl import __version__
 from hsmctl.agent.frame import LIMIT, LOGIN_LIMIT, PRIVATE_CONFIGURATION, PROTOCOL, Malformed, read_frame, write_frame
 from hsmctl.base.clock import Clock
 from hsmctl.base.command import SAME_CLUSTER, Command
-from hsmctl.base.errors import Conflict, DeviceError, PinRefused, TimedOut, Unreachable, UsageError, reason
+from hsmctl.base.errors import DeviceError, NotFound, PinRefused, TimedOut, Unreachable, UsageError, reason
 from hsmctl.base.progress import report_if_slow, track_listing, waiting_on
 from hsmctl.base.secret import Secret, redact
 from hsmctl.base.settings.hints import ADD_CLIENT
@@ -223,7 +223,7 @@ class Tokens:
             case ModuleAddress():
                 return open_module(address, self._locks, deadline, self._command, self._grace)
         if self._hosts is None:
-            raise Conflict(f"no client host {address.host}", "no client hosts are configured", ADD_CLIENT)
+            raise NotFound(f"no client host {address.host}", "no client hosts are configured", ADD_CLIENT)
         from hsmctl.token.io.remote_agent import open_remote  # reads a file of the agent
 
         return open_remote(address, self._hosts, deadline, self._python_of(address.host))

@@ -13,7 +13,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command
-from hsmctl.base.errors import Conflict, UsageError
+from hsmctl.base.errors import Conflict, NotFound, UsageError
 from hsmctl.base.text_format import shell_word
 from hsmctl.token.rules.key import CLASS_NUMBERS, LONGEST_LABEL, Key, ObjectClass, text
 from hsmctl.token.rules.key_pairs import JoinedBy, KeyGroup, distinct_keys, group_of
@@ -100,7 +100,7 @@ class KeyName:
         return is_match and self.uri.fits_fingerprint(key.material)
 
 
-class NoSuchKey(Conflict):
+class NoSuchKey(NotFound):
     """The user sees no usable key of this name. On a cluster, another crypto user may have one."""
 
     def __init__(self, what: str, why: str, hint: str, *, name: KeyName) -> None:
