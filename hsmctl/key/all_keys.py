@@ -263,7 +263,6 @@ def key_from_report(report: ReportedKey, lister: str) -> Key:
     return replace(
         key,
         owner=report.owner or lister,
-        reference=report.reference,
         material=token_fingerprint(report) or key.material,
         unknown=frozenset(name.replace("-", "_") for name in report.differing),
     )

@@ -706,6 +706,8 @@ class KeyChange(Service):
         def is_deleted(finding: StoredFinding) -> bool:
             if finding.key is None or finding.key.object_class not in ("", key.identity.object_class):
                 return False
+            if key.reference and finding.key.reference:
+                return finding.key.reference == key.reference
             return finding.key.label == text(key.identity.label)
 
         if cluster_id := replica.known_cluster_id:

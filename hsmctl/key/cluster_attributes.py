@@ -36,7 +36,8 @@ from hsmctl.key.labels import keys_with_labels
 from hsmctl.key.rules.change_steps import attributes_of_inputs, identity_after, key_of_inputs, value_as_text
 from hsmctl.key.rules.labels import label_conflicts, missing_key_label_conflicts
 from hsmctl.key.rules.share_checks import approval_checks, key_approvers, owner_checks
-from hsmctl.key.rules.sharing import Reports, referenced_key
+from hsmctl.key.rules.sharing import Reports
+from hsmctl.sync.rules.replicas.hsm_listings import as_key
 from hsmctl.token.rules.key import Identity, Key, text
 from hsmctl.token.rules.key_data import Value
 from hsmctl.token.rules.replica import Replica
@@ -97,7 +98,7 @@ class ClusterAttributes(Service):
         """Return whether cloudhsm-cli reports these values of a key for every HSM."""
         with self.use(ClusterKeys).session(replica, seconds_left()) as (_, session):
             report = report_by_reference(session, reference)
-        key = referenced_key(report)
+        key = as_key(report)
         has_flags = all((name in key.attributes) is value for name, value in wanted.items() if isinstance(value, bool))
         return has_flags and identity_after(key.identity, wanted) == key.identity and not _differing(report, wanted)
 
@@ -184,9 +185,9 @@ def _check_new_label(
     renamed = identity_after(identity, wanted)
     holders = [key for key in keys_with_labels(session, [renamed.label]) if key.token and key.reference != reference]
     if holders:
-        key = replace(referenced_key(report_by_reference(session, reference)), identity=renamed)
+        key = replace(as_key(report_by_reference(session, reference)), identity=renamed)
         failures = missing_key_label_conflicts(replica.cluster_id, [renamed], holders)
-        for failure in failures or label_conflicts([key], map(referenced_key, holders), replica.cluster_id):
+        for failure in failures or label_conflicts([key], map(as_key, holders), replica.cluster_id):
             failure.check()
 
 

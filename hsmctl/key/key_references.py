@@ -17,7 +17,8 @@ from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import INCONSISTENT
 from hsmctl.key.cluster_keys import ClusterKeys, has_fingerprint, reports_for, with_references
 from hsmctl.key.keys import Keys
-from hsmctl.key.rules.sharing import referenced_key, reported_identity
+from hsmctl.key.rules.sharing import reported_identity
+from hsmctl.sync.rules.replicas.hsm_listings import as_key
 from hsmctl.token.key_search import KeySearch
 from hsmctl.token.rules.key import Key
 from hsmctl.token.rules.key_name import KeyName, NoSuchKey
@@ -73,7 +74,7 @@ class KeyReferences(Service):
         if len({key.identity for key in matches}) != 1:
             raise _not_found_error(name, report, replica, len(matches))
         # Keys with the same name and fingerprint can still differ in their uses.
-        uses = referenced_key(report).attributes.intersection(USES)
+        uses = as_key(report).attributes.intersection(USES)
         key = max(matches, key=lambda match: match.attributes.intersection(USES) == uses)
         uri = Uri.parse(exact_uris(namesakes)(key))
         if "label" in report.differing and key.material:  # the next search may be answered by another HSM
@@ -87,7 +88,7 @@ def _is_label_unknown(report: ReportedKey) -> bool:
 
 
 def _find_without_label(search: KeySearch, report: ReportedKey) -> list[Key]:
-    candidates = search.find_like(referenced_key(report))
+    candidates = search.find_like(as_key(report))
     return [key for key in candidates if _is_label_unknown(report) or not key.identity.label]
 
 
@@ -99,7 +100,7 @@ def _may_be(report: ReportedKey, key: Key) -> bool:
         return has_fingerprint(report, key.material)
     if key.identity.key_id:
         return True
-    return report.coverage != INCONSISTENT and key.key_type == referenced_key(report).key_type
+    return report.coverage != INCONSISTENT and key.key_type == as_key(report).key_type
 
 
 def _not_found_error(name: KeyName, report: ReportedKey, replica: Replica, count: int) -> Conflict:

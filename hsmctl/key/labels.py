@@ -89,12 +89,14 @@ class LabelChecks(Service):
             return ()
         with ExitStack() as stack:
             session = session or stack.enter_context(closing(BackgroundSession(self.connection, replica)))
-            return self._check_with_cli(replica, session, keys)
+            return self._check_with_cli(replica, session, keys, {key.reference for key in new})
 
     def _check_with_cli(
-        self, replica: Replica, session: BackgroundSession, keys: Sequence[Identity]
+        self, replica: Replica, session: BackgroundSession, keys: Sequence[Identity], own: Collection[str]
     ) -> tuple[Precondition, ...]:
         """Ask cloudhsm-cli whether a key on only some HSMs has one of the labels of `keys`.
+
+        The keys with the key-references `own` are those that get the labels, and do not count.
 
         If cloudhsm-cli answers, each such key gives a failed precondition. Without one, the result is empty if the host
         is connected to every HSM. Otherwise it is *unknown*: the plan may go on, but does not show the check as passed.
@@ -123,7 +125,7 @@ class LabelChecks(Service):
             if (session.connected_hsms or 0) >= NEEDED_HSMS:  # with fewer, the availability check refuses every listing
                 check = Command("sync check", cluster=replica.cluster_id)
                 raise Conflict(f"cannot check that {statement}", str(error), check) from error
-        if failures := missing_key_label_conflicts(replica.cluster_id, keys, reports):
+        if failures := missing_key_label_conflicts(replica.cluster_id, keys, reports, own):
             return failures
         connected = session.connected_hsms or 0
         members = self.account.find_in_any_region(replica.cluster_id).member_count

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 from hsmctl.base.errors import UsageError
 from hsmctl.host.rules.cli_word import cli_label
 from hsmctl.host.rules.reported import ReportedKey
-from hsmctl.key.rules.sharing import referenced_key
+from hsmctl.sync.rules.replicas.hsm_listings import as_key
 from hsmctl.token.rules.key import CLASSES, KEY_TYPES, Key
 from hsmctl.token.rules.key_data import Template, Value
 
@@ -57,7 +57,7 @@ class ReportedSource:
         reports, _ = self._session.keys(key_filter)
         token_keys = {report.reference: report for report in reports if report.token}
         self.reports |= token_keys
-        return list(map(referenced_key, token_keys.values()))
+        return list(map(as_key, token_keys.values()))
 
 
 def _filter_value(name: str, value: Value) -> str:

@@ -356,7 +356,7 @@ class KeyRepair(Service):
 
 def _attribute_impact(step: Step) -> Impact:
     """Return the impact of a repair. An attribute with only one possible value can never get the other back."""
-    if len(REPAIRABLE[_AttributeInputs.of(step.inputs).name]) == 1:
+    if len(REPAIRABLE.get(_AttributeInputs.of(step.inputs).name, ())) == 1:
         return Impact.THROUGH_CLI | Impact.FINAL
     return Impact.THROUGH_CLI
 

@@ -380,3 +380,19 @@ def test_ctrl_c_before_and_after_the_request(cluster, line):
     assert ran.code == ExitCode.INTERRUPTED
     assert "fresh was created, but not checked on every HSM" in ran.err
     assert cluster.journal.written[-1]["kind"] in ("key-generated", "key-imported")
+
+
+def test_a_label_that_a_key_has_on_only_some_hsms_is_not_free(unchecked):
+    unchecked.hide()
+    present, hidden = unchecked.consoles.cluster.keys
+    unchecked.consoles.cluster.keys = (present, replace(hidden, coverage="full", differing=("label",)))
+    assert "0x7 has it on some HSMs" in unchecked.key(CREATING[0]).err
+
+
+def test_a_renaming_stops_if_an_unrelated_key_has_got_the_label(unchecked):
+    changes = unchecked.hsmctl(unchecked.context).use(KeyChange)
+    (step,) = changes.plan_rename(unchecked.scope(), list, b"gone", seconds=30).steps
+    unchecked.hide()
+    unchecked.consoles.cluster.keys = tuple(replace(key, coverage="full") for key in unchecked.consoles.cluster.keys)
+    with pytest.raises(Conflict, match="label gone is already in use"):
+        list(changes.runners[step.action].run(step, {"cluster_id": CLUSTER}))

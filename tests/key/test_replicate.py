@@ -7,7 +7,7 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
-from support.host.memory_clients import MemoryConsole
+from support.host.memory_clients import MemoryConsole, Stored
 from support.key.clones import CLONE, ME, Clones, key
 from support.key.missing_keys import missing, report
 from support.world import CLUSTER, HSMS, World
@@ -127,3 +127,30 @@ def test_a_resumed_replication_asks_the_clone_for_its_labels_again(clones: Clone
     ran = clones.run("operation", "resume", clones.run("operation", "list", "-o", "name").out.split()[0])
     assert "label b is in use by a missing key" in ran.err
     assert clones.sent == ["a"]
+
+
+def test_the_label_of_a_public_key_brings_the_whole_pair(clones: Clones) -> None:
+    private = key(1, "web-priv", object_class="private-key", check_value="0xab")
+    clones.cluster.keys = (private, key(2, "web", object_class="public-key", check_value="0xab"))
+    clones.copy("web")
+    assert sorted(clones.sent) == ["web", "web-priv"]
+
+
+@pytest.mark.parametrize("names", [(), ("web",)])
+def test_after_a_rotation_the_old_key_is_renamed_on_the_clone_first(clones: Clones, names: tuple[str, ...]) -> None:
+    clones.cluster.keys = (key(1, "retired"), key(2, "web"))
+    clones.clone.keys = (key(1, "web"),)
+    ran = clones.copy(*names)
+    assert "hsmctl key rename 0x1 retired" in ran.out + ran.err
+    assert clones.sent == []
+    clones.copy(*names, "--allow-duplicate")
+    assert clones.sent == ["web"]
+
+
+def test_a_conflict_with_an_unseen_key_is_not_advised_to_be_repeated(clones: Clones) -> None:
+    clones.clone.each(lambda users: users.update(alice=Stored("crypto-user", "hers")))
+    clones.cluster.keys = (key(1, "web"),)
+    clones.clone.keys = (key(1, "hers", "alice"),)
+    ran = clones.copy("web")
+    assert "a key of another crypto user probably has this key-reference" in ran.err
+    assert "run it again" not in ran.err

@@ -50,3 +50,11 @@ def test_a_rotation_stops_when_another_key_gets_its_label(world, monkeypatch, op
     ran = world.key(f"rotate {label} {option} {label}-2 --on alpha", code, f"another key has got the label {contested}")
     assert "Done" not in ran.out
     abandon_open_operations(world)
+
+
+def test_a_renaming_stops_when_another_key_gets_its_label(world, monkeypatch):
+    world.key("generate aes --label early")
+    spec = KeySpec(kind=KeyKind.EC, size="P-256", label=b"late", key_id=b"late")
+    interrupt_at(monkeypatch, "operation-started", None, lambda: world.real["alpha"].generate(spec))
+    world.key("rename early late", ExitCode.CONFLICT, "label late is already in use")
+    abandon_open_operations(world)

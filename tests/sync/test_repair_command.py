@@ -87,3 +87,11 @@ def test_nothing_else_is_touched(
     ran = repair(made, tmp_path, "kek", *words)
     assert (ran.code, says in ran.err, made.consoles.cluster.keys) == (code, True, (key,))
     assert hsmctl(made, "sync", "hold", "list", folder=tmp_path).out == ""
+
+
+def test_a_label_is_set_unless_an_unrelated_key_has_it(tmp_path: Path) -> None:
+    made = world(replace(KEY, label="", shared={}, differing=("label",)))
+    made.consoles.cluster.keys += (replace(KEY, reference="0x9", differing=(), attributes={"label": "taken"}),)
+    assert "already in use" in repair(made, tmp_path, REFERENCE, "--set", "label=taken").err
+    assert repair(made, tmp_path, REFERENCE, "--set", "label=free").code == ExitCode.OK
+    assert made.consoles.cluster.keys[0].label == "free"

@@ -220,11 +220,12 @@ def delete_step(key: Key, token: ChangedToken, name: str, only_on: str) -> Step:
         only_on: The token or HSM to name in the step because it has the only copy; empty otherwise.
     """
     where = f" on {only_on}" if only_on else ""
+    reference = {"reference": key.reference} if key.reference else {}
     return Step(
         action=KeyAction.DELETE_KEY,
         says=f"delete {key.identity.object_class} {name}{where}",
         effect=Effect.DESTROY,
-        inputs={**key_inputs(key), **token.inputs},
+        inputs={**key_inputs(key), **token.inputs, **reference},
         group=f"delete {kind_of(key)}{where}",
         key_label=key.title,
     )

@@ -83,12 +83,15 @@ def missing_key_label_conflicts(
     failures = {}
     for report in reports:
         holder = reported_identity(report)
-        # Skip what is no key, is on every HSM (`FULL`), or is only a session key (not `token`).
-        if holder is None or report.coverage == FULL or not report.token or report.reference in own:
+        # Skip what is no key, has the label on every HSM, or is only a session key (not `token`).
+        is_everywhere = report.coverage == FULL and "label" not in report.differing
+        if holder is None or is_everywhere or not report.token or report.reference in own:
             continue
         if any(_clashes(identity, holder) for identity in new):
             label = text(holder.label)
             why = f"cloudhsm-cli lists the {holder.object_class} {report.reference}, which is not on every HSM"
+            if report.coverage == FULL:
+                why = f"the {holder.object_class} {report.reference} has it on some HSMs"
             check = Command("sync check", cluster=cluster_id)
             failures[label] = label_in_use_failure(
                 label, why, "choose another label; to repair that key, start with " + check

@@ -23,7 +23,7 @@ from hsmctl.host.rules.quorum import approvals
 from hsmctl.host.rules.reported import ReportedKey, connected_hsms
 from hsmctl.host.rules.user import FULL, INCONSISTENT, HsmUser, Role
 from hsmctl.key.rules.labels import unrelated_holders
-from hsmctl.key.rules.sharing import referenced_key
+from hsmctl.sync.rules.replicas.hsm_listings import as_key
 from hsmctl.token.rules.key import Key, ObjectClass
 from hsmctl.token.rules.key_purpose import USES
 
@@ -67,7 +67,7 @@ def chosen_keys(keys: Sequence[ReportedKey], choose: Callable[[Sequence[Key]], S
     Args:
         choose: Applies the operator's selection. It takes PKCS#11 `Key`s, so the reports are converted for it.
     """
-    references = {key.reference for key in choose(list(map(referenced_key, keys)))}
+    references = {key.reference for key in choose(list(map(as_key, keys)))}
     selected = [key for key in keys if key.reference in references]
     pairs = {_pair_signature(key) for key in selected if key.object_class == ObjectClass.PRIVATE and key.check_value}
     return [key for key in keys if key.reference in references or (_is_public(key) and _pair_signature(key) in pairs)]
@@ -108,7 +108,7 @@ def obstacles(
     for holder in clone.keys.values():
         original = source.keys.get(holder.reference)
         if not allow_duplicate and (original is None or original.label != holder.label):
-            holders.setdefault(holder.label, []).append(referenced_key(holder))
+            holders.setdefault(holder.label, []).append(as_key(holder))
     failures = {}
     for key in keys:
         copy = clone.keys.get(key.reference)
@@ -120,7 +120,7 @@ def obstacles(
             fix = "change it on one of the clusters; hsmctl never overwrites a key"
             if commands := join_text("; ", _commands_to_match(key, copy, source, clone)):
                 fix = "change it there too: " + commands
-        elif not copy and (unrelated := unrelated_holders([referenced_key(key)], holders.get(key.label, ()))):
+        elif not copy and (unrelated := unrelated_holders([as_key(key)], holders.get(key.label, ()))):
             why = f"{clone.cluster_id} has another key with its label"
             renamings = (_rename_command(clone.keys[holder.reference], source, clone) for holder in unrelated)
             fix = "rename that key, and copy again: " + join_text("; ", renamings)

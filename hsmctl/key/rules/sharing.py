@@ -17,7 +17,6 @@ from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.key.rules.attribute_checks import SECRET_CLASSES, RuleCheck, RuleCheckResult, is_named_like_ca
 from hsmctl.key.rules.lint_rules import Broken, Doubt
 from hsmctl.key.rules.lost_uses import QUORUM_STOPS
-from hsmctl.sync.rules.replicas.hsm_listings import as_key
 from hsmctl.token.rules.key import Identity, Key, ObjectClass, text
 
 Reports = Mapping[Identity, Sequence[ReportedKey]]
@@ -46,11 +45,6 @@ def reports_of(keys: Iterable[ReportedKey]) -> Reports:
         if identity is not None:
             reports[identity].append(key)
     return reports
-
-
-def referenced_key(report: ReportedKey) -> Key:
-    """Return a reported key as a `Key` that has its key-reference."""
-    return replace(as_key(report), reference=report.reference)
 
 
 def reports_about(key: Key, reports: Reports) -> Sequence[ReportedKey]:

@@ -24,7 +24,7 @@ from hsmctl.base.errors import ExitCode
 from hsmctl.base.evidence import Failed
 from hsmctl.base.marks import Mark, Tone
 from hsmctl.base.scale import NagiosState
-from hsmctl.base.text_format import count_of_total, instant, pluralize, short_label, user_names
+from hsmctl.base.text_format import count_of_total, instant, list_names, pluralize, short_label, user_names
 from hsmctl.cli.table import Column, table
 from hsmctl.cli.view import Case, MonitoringResult, Page, View
 from hsmctl.state.rules.past_check import Cell
@@ -45,6 +45,7 @@ from hsmctl.sync.rules.replicas.remarks import remarks
 from hsmctl.sync.rules.result import ComparisonResult
 from hsmctl.sync.rules.verdict import SyncVerdict
 from hsmctl.token.rules.key import Identity, text
+from hsmctl.token.rules.key_name import name_with_reference
 from hsmctl.token.rules.replica import Reading
 
 _MOST_NAMED = 3
@@ -90,6 +91,8 @@ class DifferenceRow:
     """The attributes that differ."""
     renamed: str | None
     """The name of the same key on the replicas that lack this name."""
+    exact_names: tuple[str, ...] = ()
+    """The key-references or fingerprints of the keys that differ, if label and id do not identify them."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -305,6 +308,7 @@ def _difference_row(row: ComparedKey, replica_names: Sequence[str]) -> Differenc
         cells=dict(zip(replica_names, row.cells, strict=True)),
         drift=row.drift,
         renamed=renamed,
+        exact_names=row.exact_names,
     )
 
 
@@ -476,6 +480,8 @@ def _unproven_table(unproven: Sequence[UnprovenRow], page: Page) -> list[str]:
 
 
 def _key_name(row: DifferenceRow | UnprovenRow | ScarceRow) -> str:
+    if isinstance(row, DifferenceRow) and row.exact_names:
+        return name_with_reference(short_label(row.label), list_names(row.exact_names))
     return short_label(row.label) or f"id:{row.key_id.hex()}"
 
 

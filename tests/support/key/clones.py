@@ -13,7 +13,7 @@ from support.host.memory_clients import MemoryCluster, MemoryConsole, MemoryCons
 from support.world import CLUSTER, HSMS, World, three_hsms
 
 from hsmctl.aws.cluster import Certificates
-from hsmctl.base.errors import Unreachable
+from hsmctl.base.errors import Partial, Unreachable
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import Role
 from hsmctl.token.login import Login
@@ -77,6 +77,8 @@ class Clones(MemoryConsoles):
             (found,) = (each for each in self.cluster.keys if each.reference == reference)
             assert role is Role.ADMIN or login.user in found.owners
             assert {*found.owners, *found.shared} <= self.clone.users[HSMS[0]].keys()
+            if any(held.reference == reference and held.owners != found.owners for held in self.clone.keys):
+                raise Partial("key replicate", "Key replicate failed on 3 of 3 connections", "run it again")
             self.sent.append(found.label)
             if self.arrives:
                 self.clone.keys += (found,)

@@ -63,6 +63,26 @@ class ComparedKey:
         return _worst(self.cells)
 
     @property
+    def exact_names(self) -> tuple[str, ...]:
+        """The key-references, or else fingerprints, of the keys that differ, if label and id do not identify them."""
+        if self.shared == 1 and (self.identity.label or self.identity.key_id):
+            return ()
+        judged = (
+            holding for holding, cell in zip(self.holdings, self.cells, strict=False) if cell is not Cell.UNREADABLE
+        )
+        versions = [{(key.reference, key.material, key.attributes) for key in holding} for holding in judged]
+        names = set()
+        for version in set().union(*versions):
+            reference, material, _ = version
+            if all(version in held for held in versions):
+                continue
+            if reference:
+                names.add(reference)
+            elif material:
+                names.add(f"fingerprint:{material.digest.hex()[:16]}")
+        return tuple(sorted(names))
+
+    @property
     def agrees(self) -> bool:
         """Return whether every readable replica holds the same key with the same attributes."""
         return _judged_rank(self.worst) > Cell.HEALING.rank

@@ -127,6 +127,7 @@ def as_key(key: ReportedKey) -> Key:
         curve=_CURVES.get(curve, curve) or None,
         attributes=frozenset(name.replace("-", "_") for name, value in attributes.items() if value is True),
         material=_material(key),
+        reference=key.reference,
     )
 
 
