@@ -192,13 +192,14 @@ class SupervisorCalls:
 
         The request has the copy's `name`, its folder `out` (None for the lab's), and `user`: the Unix account `owner`
         that gets the files, and the `cluster_id` and `pin` of the crypto user. If that `pin` is empty, the copy gets
-        the PIN of the lab's crypto user, or a random one if that is too long for libp11.
+        the PIN of the lab's crypto user, or a random one if that is too long for libp11, or for another `crypto_user`.
         """
         order = CloneOrder(name=request["name"], out=request["out"], **request["user"])
-        password = self._password(CRYPTO_USER)
-        if len(f"{CRYPTO_USER}:{password}".encode()) > _LONGEST_PIN:
-            password = secrets.token_urlsafe(_PASSWORD_BYTES)
-        return self._fleet.cloner.clone_for(order, f"{CRYPTO_USER}:{password}").describe()
+        user = order.crypto_user or CRYPTO_USER
+        pin = f"{user}:{self._password(CRYPTO_USER)}"
+        if user != CRYPTO_USER or len(pin.encode()) > _LONGEST_PIN:
+            pin = f"{user}:{secrets.token_urlsafe(_PASSWORD_BYTES)}"[:_LONGEST_PIN]
+        return self._fleet.cloner.clone_for(order, pin).describe()
 
     def _password(self, user: str) -> str:
         """Return a user's password, and generate it on first use.

@@ -134,7 +134,9 @@ class CloneUser:
     """The program's account on this machine; empty for the account that runs the lab."""
     cluster_id: str = ""
     pin: str = field(default="", repr=False)
-    """The crypto user's PIN, as `user:password`; empty for the lab's own crypto user."""
+    """The crypto user's PIN, as `user:password`; empty to let the lab choose one."""
+    crypto_user: str = ""
+    """Whose keys to copy if there is no PIN; empty for the lab's own crypto user."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -146,6 +148,9 @@ class LabClone:
     folder: str
     env: Mapping[str, str]
     """Variables for the program: SOFTHSM2_CONF, and where to find the module, the token and the PIN."""
+    crypto_user: str
+    """The user whose own and shared keys it has."""
+    cluster_id: str
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

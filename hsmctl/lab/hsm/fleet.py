@@ -69,7 +69,7 @@ class Fleet:
         """Called with the id of a cluster after one of its HSMs is activated."""
         self.on_faulty_clone: Callable[[str, str], None] = lambda _origin, _clone: None
         """Called with both ids after an HSM was cloned from the one that the fault `clone-source` names."""
-        self.replicator = Replicator(self._folder, self._replication_targets, effects)
+        self.replicator = Replicator(self._folder, self._replication_targets, effects, self._copies)
         self.events = ProcessEvents(
             audit=audit,
             replicator=self.replicator,
@@ -251,14 +251,13 @@ class Fleet:
         return hsm
 
     def _replication_targets(self, hsm_id: str) -> list[str]:
-        """Return the replication targets of an HSM; a removed HSM has none.
+        """Return the other HSMs of an HSM's cluster; a removed HSM has none."""
+        return self.siblings(hsm_id) if hsm_id in self._hsms else []
 
-        They are the cluster's other HSMs and the key copies that were made for other programs.
-        """
+    def _copies(self, hsm_id: str) -> list[str]:
+        """Return the key copies that other programs have of an HSM's cluster."""
         hsm = self._hsms.get(hsm_id)
-        if hsm:
-            return [*self.siblings(hsm_id), *self._program_clones.names_in(hsm.place.cluster_id)]
-        return []
+        return self._program_clones.names_in(hsm.place.cluster_id) if hsm else []
 
     def _folder(self, replica: str) -> NodeFolder:
         """Return the folder of a replication target: a program's key copy or an HSM."""

@@ -200,6 +200,7 @@ def _delete(hsm: Administration, client: ClientLogin, args: Arguments) -> Answer
     for user in (key.owner, *key.sharers):
         # The supervisor logs and replicates the deletion. Number 0 means that no answer waits for that.
         hsm.node.send_event({"event": "destroyed", "user": user, "by": client.user, "names": [key.name], "number": 0})
+    hsm.node.report_edit(key.owner, [key])
     return {}
 
 
@@ -225,6 +226,7 @@ def _set_attribute(hsm: Administration, client: ClientLogin, args: Arguments) ->
         hsm.node.keyring.set_attributes(key, {name: value})
         hsm.node.lock.force_rescan()
     hsm.log_key_change(client, "modify", key.name)
+    hsm.node.report_edit(key.owner, [key])
     return {}
 
 
@@ -241,10 +243,12 @@ def _share(hsm: Administration, client: ClientLogin, args: Arguments) -> Answer:
             raise Refused("", "The key is shared with the maximum number of users")  # UNCONFIRMED wording
         if not args.get("is_new"):
             _check_approvals(hsm, client, key, MANAGEMENT, args)
-        for half in hsm.node.keyring.with_public_keys(key):
+        halves = hsm.node.keyring.with_public_keys(key)
+        for half in halves:
             hsm.node.keyring.share(half, user)
         hsm.node.lock.force_rescan()
     hsm.log_key_change(client, "share", key.name)
+    hsm.node.report_edit(key.owner, halves)
     return {}
 
 
@@ -253,10 +257,12 @@ def _unshare(hsm: Administration, client: ClientLogin, args: Arguments) -> Answe
         key = hsm.node.keyring.find_owned(str(args["reference"]), client.user)
         _check_can_be_shared(key)
         _check_approvals(hsm, client, key, MANAGEMENT, args)
-        for half in hsm.node.keyring.with_public_keys(key):
+        halves = hsm.node.keyring.with_public_keys(key)
+        for half in halves:
             hsm.node.keyring.unshare(half, str(args["username"]).lower())
         hsm.node.lock.force_rescan()
     hsm.log_key_change(client, "share", key.name)
+    hsm.node.report_edit(key.owner, halves)
     return {}
 
 
@@ -338,6 +344,7 @@ def _write(hsm: Administration, client: ClientLogin, args: Arguments) -> Answer:
         for name in key.sharers:
             keyring.share(key, name)
         hsm.node.lock.force_rescan()
+    hsm.node.report_edit(key.owner, [key])
     return {"reference": key.reference}
 
 

@@ -21,7 +21,7 @@ from hsmctl.lab.folder import NodeFolder, copy_administration
 from hsmctl.lab.folder_owner import lock_file
 from hsmctl.lab.hsm.crash_repair import quarantine_incomplete_pairs, repair_tokens
 from hsmctl.lab.hsm.key_index import HsmKeyIndex
-from hsmctl.lab.hsm.keyring import Keyring
+from hsmctl.lab.hsm.keyring import HsmKey, Keyring
 from hsmctl.lab.hsm.library import EmulatedLibrary
 from hsmctl.lab.hsm.limits import KeyLimits, check_size
 from hsmctl.lab.hsm.module_lock import ModuleLock, RestartLock
@@ -128,9 +128,18 @@ class Node:
     def end_sharing(self, user: str) -> None:
         """Unshare all keys from a user who is being deleted. What AWS does with them is UNCONFIRMED."""
         with self.lock:
-            for key in self.keyring.visible_keys(user):
+            keys = [key for key in self.keyring.visible_keys(user) if user in key.sharers]
+            for key in keys:
                 self.keyring.unshare(key, user)
             self.lock.force_rescan()
+        self.report_edit(user, keys)
+
+    def report_edit(self, user: str, keys: Iterable[HsmKey]) -> None:
+        """Report keys that cloudhsm-cli has changed on this HSM, and wait until programs' copies have followed."""
+        with self.lock:
+            number = self._outbox.next_number()
+            self.send_event({"event": "edited", "user": user, "names": [key.name for key in keys], "number": number})
+        self.wait_replicated(number)
 
     def add_token(self, user: str, reopeners: Iterable[Callable[[], None]]) -> None:
         """Create an empty token for a user; no connection may be in the middle of a request.

@@ -48,11 +48,15 @@ class Outbox:
         """The reports left by an earlier process, oldest first."""
         return tuple(self._read(path) for path in sorted(self._entries(), key=_number))
 
+    def next_number(self) -> int:
+        """Return the number for a new report."""
+        self._last_number += 1
+        return self._last_number
+
     def begin(self, user: str, *, destroys: bool = False) -> ChangeReport:
         """Write an entry before a call that may create or delete objects of a user; calls run one at a time."""
-        self._last_number += 1
         before = tuple(sorted(object_files(self._tokens / user))) if destroys else ()
-        return self._write(ChangeReport(self._last_number, user, destroys=destroys, before=before))
+        return self._write(ChangeReport(self.next_number(), user, destroys=destroys, before=before))
 
     def finish(self, entry: ChangeReport, names: tuple[str, ...]) -> ChangeReport:
         """Complete an entry after the call; an entry without changes is deleted."""

@@ -7,9 +7,8 @@ An event is a JSON object whose field `event` gives its kind. The kind `said` ca
 other kinds go to the audit log. Some of them also cause work. `activated` is passed on to the callback of that name.
 `token` announces the new token of a `user`, which is then filled with that user's keys.
 
-`created` and `destroyed` (the values of `ObjectChangeKind`) start replication, the copying of the change to the
-cluster's other HSMs. They have the `user`, the `names` of the object files, and a `number` by which the HSM is told the
-result.
+The values of `ObjectChangeKind` start replication. They have the `user`, the `names` of the object files, and a
+`number` by which the HSM is told the result.
 """
 
 from __future__ import annotations
@@ -98,12 +97,14 @@ class ProcessEvents:
         change = ObjectChange(
             hsm_id=hsm_id, kind=ObjectChangeKind(event["event"]), user=event["user"], names=tuple(event["names"])
         )
-        self.replicator.submit(change, partial(_acknowledge, process, event["number"]))
+        self.replicator.submit(change, partial(_acknowledge, process, change, event["number"]))
 
 
-def _acknowledge(process: NodeProcess, number: int, delivery: Delivery) -> None:
+def _acknowledge(process: NodeProcess, change: ObjectChange, number: int, delivery: Delivery) -> None:
     """Tell an HSM how far the change from its event `number` has come.
 
-    `SETTLED` means that all HSMs have the change; otherwise some are still waiting for it.
+    `SETTLED` means that all HSMs have the change; otherwise some are still waiting for it. An edit settles
+    nothing, because it overtakes the earlier changes that wait for an HSM.
     """
-    process.tell("replicated", number=number, settled=delivery is Delivery.SETTLED)
+    is_settled = delivery is Delivery.SETTLED and change.kind is not ObjectChangeKind.EDITED
+    process.tell("replicated", number=number, settled=is_settled)

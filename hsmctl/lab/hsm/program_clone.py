@@ -1,8 +1,8 @@
 """Gives other programs, such as a web server, a SoftHSM token with a copy of one lab user's keys.
 
 Only one process may use a SoftHSM folder, so other programs cannot open that of an emulated HSM. `Cloner` makes such a
-key copy (a "clone") on request, and `ProgramClones` keeps the list of them. Replication updates a copy like another
-HSM, but only in that direction: objects that a program creates in its copy stay there.
+key copy (a "clone") on request, and `ProgramClones` keeps the list of them. Replication updates a copy with every
+change, but only in that direction: objects that a program creates in its copy stay there.
 """
 
 from __future__ import annotations
@@ -42,6 +42,8 @@ class CloneOrder:
     """The cluster to copy from; empty for any."""
     pin: str = field(repr=False)
     """`user:password`, or empty for the lab's PIN. An existing copy with another PIN is recreated."""
+    crypto_user: str = ""
+    """For an order without a PIN: whose keys to copy; empty for those of an existing copy, or of the lab's user."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -84,6 +86,8 @@ class ProgramClone:
         return {
             "name": self.name,
             "folder": self.path,
+            "crypto_user": self.user,
+            "cluster_id": self.cluster_id,
             "env": {
                 "SOFTHSM2_CONF": str(folder.configuration),
                 "PKCS11_MODULE": str(module_path()),
@@ -177,6 +181,10 @@ class Cloner:
         clone = self.clones.get(order.name)
         if clone and order.pin and clone.path != order.out:
             raise Conflict(f"the lab has a copy {order.name}", f"it is in {clone.path}", "choose another name")
+        if clone and order.crypto_user not in ("", clone.user):
+            raise Conflict(
+                f"the lab has a copy {order.name}", f"it has the keys of {clone.user}", "choose another name"
+            )
         if clone and order.pin and not clone.serves(order):
             clone.remove()
         clone = self.clones.get(order.name) or self._make(order, pin)
@@ -205,7 +213,7 @@ class Cloner:
         for hsm in (candidate for candidate in self.hsms() if cluster_id in ("", candidate.place.cluster_id)):
             if hsm.folder.tokens.exists() and user in NodeRecord.read(hsm.folder).tokens:
                 return hsm
-        raise Conflict("no keys to copy", f"no HSM has a user {user}", "hsmctl lab up")
+        raise Conflict("no keys to copy", f"no HSM has a user {user}", "hsmctl --lab user list")
 
 
 def _account(order: CloneOrder) -> pwd.struct_passwd:

@@ -7,6 +7,8 @@ fault delays it.
 
 Pending changes are lost when the supervisor ends, but the HSM that reported them reports them again. Users are not
 replicated.
+
+The key copies of other programs are targets too. No delay applies to them, and they also get edits.
 """
 
 from __future__ import annotations
@@ -39,6 +41,8 @@ class ObjectChangeKind(StrEnum):
 
     CREATED = "created"
     DESTROYED = "destroyed"
+    EDITED = "edited"
+    """cloudhsm-cli has changed a key on this HSM. It does that on each HSM itself, so only programs' copies follow."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -120,7 +124,15 @@ class Replicator:
     cleared, and keeps such a copy from being sent back as a new key.
     """
 
-    def __init__(self, folders: Folders, siblings: Siblings, interference: Interference | None = None) -> None:
+    def __init__(
+        self,
+        folders: Folders,
+        siblings: Siblings,
+        interference: Interference | None = None,
+        copies: Siblings = lambda _: (),
+    ) -> None:
+        self._copies = copies
+        """Returns the programs' key copies of an HSM's cluster."""
         self._folders = folders
         self._siblings = siblings
         self._interference = interference or NoInterference()
@@ -165,12 +177,17 @@ class Replicator:
             {hsm_id: len(all_pending) for hsm_id, all_pending in list(self._waiting.items()) if all_pending}
         )
         for change in list(self._submitted):
-            counts.update(self._siblings(change.hsm_id))
+            counts.update(self._targets(change))
         return counts
 
     def close(self) -> None:
         """Finish the submitted changes that do not have to wait, then stop."""
         self._worker.shutdown()
+
+    def _targets(self, change: ObjectChange) -> Sequence[str]:
+        if change.kind is ObjectChangeKind.EDITED:
+            return self._copies(change.hsm_id)
+        return [*self._siblings(change.hsm_id), *self._copies(change.hsm_id)]
 
     def _replicate(self, change: ObjectChange, done: Done) -> None:
         """Queue a change for the other HSMs, apply it where possible, and tell `done` if it has to wait."""
@@ -179,7 +196,7 @@ class Replicator:
         names_to_replicate = tuple(
             name for name in change.names if keep_all or (change.hsm_id, name) not in self._delivered
         )
-        targets = sorted(self._siblings(change.hsm_id))
+        targets = sorted(self._targets(change))
         pending = _PendingChange(change, names_to_replicate, done, set(targets))
         for sibling in targets:
             self._waiting[sibling].append(pending)
@@ -204,10 +221,12 @@ class Replicator:
             delay_left = (
                 pending.sent + self._interference.replication_delay(pending.change.hsm_id, hsm_id) - time.monotonic()
             )
-            if delay_left > 0:
+            is_copy = hsm_id in self._copies(pending.change.hsm_id)
+            apply = self._update_copy if is_copy else self._apply
+            if delay_left > 0 and not is_copy:
                 waiting.append(pending)
                 retry_seconds = min(retry_seconds, delay_left)
-            elif self._apply(pending, hsm_id):
+            elif apply(pending, hsm_id):
                 self._locked.discard(hsm_id)
                 _mark_delivered(pending, hsm_id)
             else:
@@ -260,6 +279,25 @@ class Replicator:
                 return False
             except (OSError, IncompleteObject) as error:
                 _log.warning("%s of %s not replicated to %s: %s", name, change.hsm_id, hsm_id, error)
+        return True
+
+    def _update_copy(self, pending: _PendingChange, copy: str) -> bool:
+        """Give a program's copy the changed objects as its user now has them, whoever owns them; see `_apply`."""
+        change = pending.change
+        for target in self._folders(copy).tokens.glob("*/"):
+            source = self._folders(change.hsm_id).tokens / target.name
+            for name in change.names:
+                if change.kind is ObjectChangeKind.EDITED and self._interference.is_held(change.hsm_id, change, name):
+                    continue  # the other HSMs report the undamaged key
+                try:
+                    if (source / name).exists():
+                        copy_object(source, target, name)
+                    elif (target / name).exists():
+                        remove_object(target, name)
+                except TimeoutError:
+                    return False
+                except (OSError, IncompleteObject) as error:
+                    _log.warning("%s of %s not copied to %s: %s", name, change.hsm_id, copy, error)
         return True
 
 

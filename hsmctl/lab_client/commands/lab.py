@@ -112,17 +112,21 @@ def logs(session: Session) -> int:
     "clone-for", 'eval "$(hsmctl lab clone-for nginx)"', "hsmctl lab clone-for nginx --out /srv/hsm -o json", rare=True
 )
 @click.argument("name")
+@click.option("--crypto-user", metavar="NAME", default="", help="User whose keys the copy has. Default: ops_cu.")
 @click.option("--out", metavar="FOLDER", help="Folder for the copy. Default: in the lab's folder.")
 @click.option(
     "--owner", cls=Rare, metavar="USER", default="", help="Account that runs the program; needs --out and root."
 )
 @click.option("--as-token", is_flag=True, help="Print the copy as a token of the context NAME, in TOML.")
-def clone_for(session: Session, name: str, out: str | None, owner: str, *, as_token: bool) -> int:
+def clone_for(session: Session, name: str, crypto_user: str, out: str | None, owner: str, *, as_token: bool) -> int:
     """Copy the lab's keys for another program, such as nginx, and print the variables it needs.
 
-    A name that already has a copy keeps it.
+    The copy has the keys that one crypto user owns or that are shared with it, and follows their changes. A name that
+    already has a copy keeps it.
     """
-    clone = session.without_context.use(LabRunner).clone_for(name, out, CloneUser(owner=owner))
+    user = CloneUser(owner=owner, crypto_user=crypto_user.lower())
+    clone = session.without_context.use(LabRunner).clone_for(name, out, user)
+    session.out.say(f"{clone.name} has the keys of {clone.crypto_user} in {clone.cluster_id}")
     view = replace(CLONE, lines=_token_lines) if as_token else CLONE
     return session.show_local(view, clone, ContextKind.LAB)
 

@@ -89,7 +89,9 @@ class FakeLab:
         if not self.running:
             raise Conflict("the lab is down", "its HSMs have to run for this", "hsmctl lab up")
         place = folder or f"/tmp/lab/clones/{name}"
-        return LabClone(name=name, folder=place, env={"SOFTHSM2_CONF": f"{place}/softhsm2.conf", "PKCS11_TOKEN": name})
+        env = {"SOFTHSM2_CONF": f"{place}/softhsm2.conf", "PKCS11_TOKEN": name}
+        crypto_user = (user and user.crypto_user) or "ops_cu"
+        return LabClone(name=name, folder=place, env=env, crypto_user=crypto_user, cluster_id="cluster-a2b3c4d5e6f")
 
     def _node(self, cluster: Cluster, hsm: Hsm) -> LabNode:
         alive = self.running and hsm.hsm_id not in self.dead
