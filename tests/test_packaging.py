@@ -12,6 +12,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+from support.forked_runs import require
 from support.pasted_examples import LAB_WITHOUT_KEYS, examples, paste
 
 import hsmctl
@@ -115,6 +116,32 @@ def test_the_key_tasks_run_as_printed(reader_variables: dict[str, str], tmp_path
     blocks = examples((ROOT / "hsmctl" / "manual" / "key-tasks.md").read_text())
     assert blocks
     paste(blocks, reader_variables, tmp_path, LAB_WITHOUT_KEYS)
+
+
+def code_block(page: str, heading: str) -> str:
+    """The first block of code below a heading of the manual."""
+    section = (ROOT / "hsmctl" / "manual" / f"{page}.md").read_text().partition(f"# {heading}\n")[2]
+    return section.split("```")[1].partition("\n")[2]
+
+
+def run_strictly(script: str, variables: dict[str, str], folder: Path) -> str:
+    return subprocess.check_output(["bash", "-euo", "pipefail", "-c", script], env=variables, cwd=folder, text=True)
+
+
+@pytest.mark.time_limit(1200)
+def test_the_second_provisioning_changes_nothing(reader_variables: dict[str, str], tmp_path: Path) -> None:
+    require("jq", "jq")
+    context = code_block("lab", "Rehearse with an ordinary context").partition("hsmctl cluster up")[0]
+    recipe = code_block("output", "Provision from a script")
+    printed = run_strictly(f"unset AWS_ENDPOINT_URL\n{context}{recipe}{recipe}", reader_variables, tmp_path)
+    assert printed.split()[-8:] == 4 * ["true"] + 4 * ["false"]
+
+
+@pytest.mark.time_limit(1200)
+def test_an_application_is_tested_twice_against_two_labs(reader_variables: dict[str, str], tmp_path: Path) -> None:
+    (tmp_path / "test_app.py").write_text(code_block("lab", "Test your application"))
+    printed = run_strictly(2 * f"'{sys.executable}' -m pytest test_app.py\n", reader_variables, tmp_path)
+    assert printed.count("2 passed") == 2
 
 
 def test_the_wheel_holds_every_file_of_the_source_and_nothing_else(installed: Path) -> None:

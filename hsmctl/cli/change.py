@@ -26,6 +26,7 @@ from hsmctl.base.errors import Denied, ExitCode, HsmctlError, UsageError
 from hsmctl.base.text_format import clip_long_words, elapsed_text, shell_word
 from hsmctl.change.rules.client_options import ALLOW_STALE, ClientOptions
 from hsmctl.change.rules.event import Event, OperationFinished, OperationStarted, StepDone, StepProgress, StepStarted
+from hsmctl.change.rules.fulfilled import Fulfilled
 from hsmctl.change.rules.interlock import DISCONNECTED_WAIVER, SafetyCheck
 from hsmctl.change.rules.operation import OperationState
 from hsmctl.change.rules.plan import Plan, confirmation_reason, confirms
@@ -147,7 +148,7 @@ def completable(function: Callable[..., int]) -> Callable[..., int]:
 def run_change(
     session: Session,
     options: ChangeOptions,
-    make: Callable[[], Plan],
+    make: Callable[[], Plan | Fulfilled],
     finish: Callable[[Plan, Iterator[Event]], int] | None = None,
     *,
     reads_ahead: bool = False,
@@ -168,7 +169,7 @@ def run_change(
     Raises UsageError if the plan was not confirmed.
 
     Args:
-        make: Returns the plan.
+        make: Returns the plan, or what --if-missing has found.
         finish: Runs the operation and shows its result, for a command with its own kind of answer.
         reads_ahead: Whether to start at once the reads that the plan's warnings and safety checks need. Use it only if
             the plan is certain to concern a cluster.
@@ -177,6 +178,8 @@ def run_change(
     connection = session.connection
     began = connection.clock.now()
     plan = make()
+    if isinstance(plan, Fulfilled):
+        return _show_fulfilled(session, options, plan)
     if session.hand_over is not None:
         session.hand_over(plan)
         return ExitCode.OK
@@ -215,6 +218,17 @@ def run_change(
     finished = run_with_progress(session, events)
     warnings = settle_settings(session, plan, save=False)
     return session.show(CHANGE, change_result(session, finished, plan), region=plan.region, warnings=warnings)
+
+
+def _show_fulfilled(session: Session, options: ChangeOptions, fulfilled: Fulfilled) -> int:
+    """Give the usual answer without an operation. Only the settings may still need saving."""
+    plan = fulfilled.plan
+    session.out.cluster = plan.cluster_id or session.out.cluster
+    if options.dry_run:
+        return session.show(plan_view(plan, session.out.runnable), plan_document(plan), region=plan.region)
+    warnings = (*plan.warnings, *settle_settings(session, plan, save=options.save and session.hand_over is None))
+    change = CompletedChange(operation_id="", title=plan.title, target=plan.target, found=fulfilled.results)
+    return session.show(CHANGE, change, region=plan.region, warnings=warnings)
 
 
 def can_ask(options: ChangeOptions) -> bool:
@@ -270,6 +284,7 @@ def settle_settings(session: Session, plan: Plan, *, save: bool) -> tuple[str, .
     if not save:
         return (plan.settings.advice,)
     SavedContext.current(connection.settings, session.environ).save(plan.settings)
+    session.out.changed = True
     session.out.say(f"saved {plan.settings.about} in the context {connection.context.name}")
     return ()
 
@@ -283,6 +298,7 @@ def begin_change(session: Session, options: ChangeOptions, *, reads_ahead: bool 
     """Refuse a change that the context or the account does not allow, before a plan is made."""
     connection = session.connection
     connection.break_glass = options.break_glass
+    session.out.changed = False
     if not options.dry_run:
         connection.check_may_write()
     if reads_ahead:
@@ -331,6 +347,8 @@ def run_with_progress(
     try:
         for event in events:
             reporter.report_event(event)
+            if isinstance(event, StepStarted):
+                session.out.changed = True
             if isinstance(event, OperationFinished):
                 return event
     except KeyboardInterrupt:
@@ -385,8 +403,8 @@ class _ProgressReporter:
     def report_event(self, event: Event) -> None:
         """Print the line for one event of the operation, if it needs one.
 
-        A step that starts is printed with the number of its row in the displayed plan. A wait that shares the row of
-        its request has no number. With `headings`, those are printed instead of the steps.
+        A step that starts is named by the number of its row in the displayed plan, if that has several. With
+        `headings`, those are printed instead.
 
         A step has a `group` if it is about one of many keys. In a plan with too many such steps to list
         (`is_summarized`), they are only counted, as in "step 51 of 400".
@@ -407,7 +425,7 @@ class _ProgressReporter:
                 if self._skips_text:
                     self._report_step_count(number)
                 elif self.headings is None:
-                    self._say(f"  {self._row_numbers.get(number, ' ')} {step.says}")
+                    self._report_row(number)
                 elif number in self.headings:
                     self._say(f"  {self.headings[number]}")
             case StepProgress(_, text, elapsed, usual):
@@ -451,6 +469,10 @@ class _ProgressReporter:
             self.note_risk()
             self.session.out.say_risk()
             self._say(f"{why}; to continue: " + Command("operation resume", self.operation_id, cluster=None))
+
+    def _report_row(self, number: int) -> None:
+        if number in self._row_numbers and len(self._row_numbers) > 1:
+            self._say(f"  step {self._row_numbers[number]} of {len(self._row_numbers)}")
 
     def _report_step_count(self, number: int) -> None:
         if self._plan and number % _STEPS_PER_LINE == 1:

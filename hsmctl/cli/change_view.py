@@ -95,6 +95,7 @@ class CompletedChange:
     """A completed change."""
 
     operation_id: str
+    """Empty if --if-missing has found nothing to do."""
     title: str
     target: str
     found: Mapping[str, str]
@@ -257,6 +258,8 @@ def _dry_run_lines(plan: PlanShown, page: Page) -> Iterator[str]:
 
 
 def _how_to_apply(plan: PlanShown) -> str:
+    if plan.ready and not plan.steps:
+        return "Nothing was changed, and nothing needs to be"
     advice = "run it without --dry-run"
     if not plan.ready:
         advice = f"fix the failed checks, then {advice}"
@@ -316,7 +319,8 @@ def _change_lines(change: CompletedChange, _: Page) -> Iterator[str]:
     A step can suggest that command in its result "next". Numbers are dropped from the names of results, so that `hsm_1`
     and `hsm_2` are both shown as "hsm".
     """
-    yield f"{Mark.REPORTED.glyph} Done: {change.title}"
+    outcome = "Done" if change.operation_id else "Already done"
+    yield f"{Mark.REPORTED.glyph} {outcome}: {change.title}"
     results = dict(change.found)
     next_command = results.pop("next", "") or change.next  # a step's own suggestion replaces the general one
     for name, value in results.items():

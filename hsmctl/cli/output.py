@@ -93,6 +93,8 @@ class Output:
     """Returns the names of the clusters that are known so far."""
     risk: str = ""
     """A sentence about a danger that the command leaves behind; its answer or error begins with it."""
+    changed: bool | None = None
+    """Whether the command has changed anything; None if it is no change."""
     _has_said_risk: bool = False
 
     def check(self, *, may_check: bool) -> None:
@@ -146,7 +148,7 @@ class Output:
             case Format.JSON | Format.JSONL if self.query is not None:
                 self._write_matches(_compile_query(self.query)(json_value(document)))
             case Format.JSON:
-                self.write(json_text(envelope(view, document, origin, now, warnings)))
+                self.write(json_text(envelope(view, document, origin, now, warnings, code, changed=self.changed)))
             case Format.JSONL:
                 for element in view.items(document):
                     self.write(json.dumps(json_value(element)))
@@ -257,7 +259,13 @@ class Output:
             self._write_nagios_line(NagiosState.UNKNOWN, message, {}, lab=lab)
             return NagiosState.UNKNOWN
         if self.format in (Format.JSON, Format.JSONL):
-            fields = {"code": _error_code(error, code), "message": message, "hint": hint or None, "exit": int(code)}
+            fields = {
+                "code": _error_code(error, code),
+                "message": message,
+                "hint": hint or None,
+                "exit": int(code),
+                "reason": error.reason,
+            }
             self.stderr.write(json.dumps({"error": fields}) + "\n")
             return code
         self.say_risk()
@@ -378,9 +386,16 @@ def _escape_controls(line: str) -> str:
 
 
 def envelope(
-    view: View[T], document: T, origin: AnswerOrigin, now: datetime, warnings: tuple[str, ...]
+    view: View[T],
+    document: T,
+    origin: AnswerOrigin,
+    now: datetime,
+    warnings: tuple[str, ...],
+    code: int = ExitCode.OK,
+    *,
+    changed: bool | None = None,
 ) -> dict[str, object]:
-    """Return the JSON object that wraps an answer with its schema, time, origin and warnings."""
+    """Return the JSON object that wraps an answer with its schema, time, origin, warnings and outcome."""
     return {
         "schema": f"hsmctl/{view.schema}",
         "generated_at": now,
@@ -389,6 +404,8 @@ def envelope(
         "region": origin.region,
         "data": document,
         "warnings": warnings,
+        "exit": code,
+        "changed": changed,
     }
 
 

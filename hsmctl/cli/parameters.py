@@ -89,6 +89,11 @@ only_cluster_option = click.option(
 )
 
 
+if_missing_option = click.option(
+    "--if-missing", cls=Rare, is_flag=True, help="Succeed without a change if it exists as requested."
+)
+
+
 def overrides_check(parameter: click.Parameter) -> bool:
     """Return whether this is an option that overrides a safety check; such an option takes the reason as its value."""
     return isinstance(parameter, click.Option) and parameter.metavar == "REASON" and not parameter.required

@@ -47,7 +47,7 @@ def test_each_error_has_its_exit_code_and_its_form_in_each_format(error: HsmctlE
     document = hsmctl(Failing(error), "-o", "json", "cluster", "list")
     assert (document.code, document.out) == (code, "")
     assert json.loads(document.err) == {
-        "error": {"code": word, "message": "a thing: a reason", "hint": "a step", "exit": code}
+        "error": {"code": word, "message": "a thing: a reason", "hint": "a step", "exit": code, "reason": None}
     }
 
     monitored = hsmctl(Failing(error), "sync", "check", "-onagios")

@@ -36,7 +36,7 @@ def test_a_change_reports_progress_on_standard_error_and_prints_the_new_id(tmp_p
     ran = hsmctl(World(), "hsm", "add", "-o", "name", folder=tmp_path)
 
     assert (ran.code, ran.out) == (ExitCode.OK, "hsm-new00000003\n")
-    assert "  1 create an HSM in eu-central-1a" in ran.err.splitlines()
+    assert ran.err.count("\n  1 create an HSM in eu-central-1a") == 1
     assert "    hsm-new00000003 is CREATE_IN_PROGRESS" in ran.err.splitlines()
 
 
@@ -97,7 +97,8 @@ def test_a_resumed_step_runs_under_the_number_with_which_it_was_listed(tmp_path:
     lines = resumed(world, interrupted, tmp_path).err.splitlines()
 
     waiting_lines = [line for line in lines if line.endswith("wait until the HSM is ACTIVE")]
-    assert waiting_lines == ["  2 wait until the HSM is ACTIVE"] * 2
+    assert waiting_lines == ["  2 wait until the HSM is ACTIVE"]
+    assert "  step 2 of 2" in lines
 
 
 def test_ctrl_c_at_a_password_prompt_leaves_no_open_operation(tmp_path: Path) -> None:

@@ -104,7 +104,17 @@ def test_names_are_one_whole_id_a_line_even_on_a_narrow_terminal() -> None:
 def test_json_names_schema_environment_account_and_region() -> None:
     document = hsmctl(World(), "hsm", "list", "-o", "json").document
 
-    assert list(document) == ["schema", "generated_at", "environment", "account", "region", "data", "warnings"]
+    assert list(document) == [
+        "schema",
+        "generated_at",
+        "environment",
+        "account",
+        "region",
+        "data",
+        "warnings",
+        "exit",
+        "changed",
+    ]
     assert document["schema"] == "hsmctl/hsm.list@1"
     assert document["generated_at"] == "2026-11-23T02:10:00Z"
     assert (document["environment"], document["account"]) == ("lab", "111122223333")

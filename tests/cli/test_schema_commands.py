@@ -198,7 +198,9 @@ def test_the_answer_of_a_command_matches_its_schema(schema: str, world: Callable
     if schema in ("config.use-context@1", "config.get-contexts@1", "config.unset@1"):
         (tmp_path / "config.toml").write_text("[context.prod]\n")
     words = [word.format(folder=tmp_path) for word in COMMANDS[schema]]
-    document = hsmctl(here, "-o", "json", *words, folder=tmp_path).document
+    ran = hsmctl(here, "-o", "json", *words, folder=tmp_path)
+    document = ran.document
+    assert document["exit"] == ran.code
     assert document["schema"] == f"hsmctl/{schema}"
     validate(document, schema)
 

@@ -32,6 +32,8 @@ def view_schema(view: View[Any]) -> dict[str, object]:
         "region": _schema(str | None),
         "data": _schema(view.document),
         "warnings": _schema(tuple[str, ...]),
+        "exit": _schema(int),
+        "changed": {"type": ["boolean", "null"]},
     }
     return {"$schema": "https://json-schema.org/draft/2020-12/schema", "title": view.schema, **_object(envelope)}
 

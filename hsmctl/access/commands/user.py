@@ -18,11 +18,14 @@ from dataclasses import dataclass, replace
 import click
 
 from hsmctl.access.commands.quorum import KEY, client_option
+from hsmctl.access.existing_user import ExistingUser
 from hsmctl.access.user import UserAccounts, Users
 from hsmctl.base.command import Command
+from hsmctl.change.rules.fulfilled import Fulfilled
+from hsmctl.change.rules.plan import Plan
 from hsmctl.cli.admin_options import AdminOptions, admin_options
 from hsmctl.cli.change import ChangeOptions, changes, completable, run_change, saves_settings
-from hsmctl.cli.parameters import CLUSTER_NAME
+from hsmctl.cli.parameters import CLUSTER_NAME, if_missing_option
 from hsmctl.cli.problem_text import with_next_steps
 from hsmctl.cli.session import Session
 from hsmctl.cli.table import Column, table
@@ -52,6 +55,8 @@ class UserRow:
     role: str
     locked: str
     """true, false, inconsistent, or unknown."""
+    is_locked: bool | None
+    """Whether it is locked on any HSM; null if that is unknown."""
     mfa: str | None
     """The status of multi-factor authentication: enabled or inconsistent; null if off."""
     quorum: str | None
@@ -106,18 +111,26 @@ def list_users(session: Session, cluster: str | None, client: str | None) -> int
 @click.argument("name")
 @click.option("--role", type=_ROLES, required=True, help="Role of the user.")
 @_sink_option
+@if_missing_option
 @admin_options()
 @changes
 @saves_settings
-def create_user(session: Session, name: str, role: str, sink: str, reach: AdminOptions, options: ChangeOptions) -> int:
+def create_user(
+    session: Session, name: str, role: str, sink: str, reach: AdminOptions, options: ChangeOptions, *, if_missing: bool
+) -> int:
     """Create a user on every HSM. Passwords that the context does not name are asked for at the terminal.
 
     Refused while the client host is not connected to every HSM, or while an HSM is being added or removed: that HSM
     would never get the user.
     """
-    return run_change(
-        session, options, lambda: _user_accounts(session).plan_create(*reach.resolve(session), name, Role(role), sink)
-    )
+
+    def plan() -> Plan | Fulfilled:
+        request = (*reach.resolve(session), name, Role(role), sink)
+        if if_missing and (fulfilled := session.connection.use(ExistingUser).find(*request)):
+            return fulfilled
+        return _user_accounts(session).plan_create(*request)
+
+    return run_change(session, options, plan)
 
 
 @verb("delete", "hsmctl -c prod user delete bob --confirm d5e6f7")
@@ -246,6 +259,7 @@ def _user_row(user: HsmUser) -> UserRow:
         name=user.name,
         role=user.role,
         locked=user.locked,
+        is_locked={"true": True, "inconsistent": True, "false": False}.get(user.locked),
         mfa=user.mfa or None,
         quorum=user.quorum or None,
         coverage=user.coverage,

@@ -17,7 +17,7 @@ import click
 from hsmctl.app.commands.config_contexts import get_contexts
 from hsmctl.app.commands.config_set import set_values, unset
 from hsmctl.base.command import Command, advice_lines
-from hsmctl.base.errors import Conflict, ExitCode, UsageError, file_errors
+from hsmctl.base.errors import AlreadyExists, ExitCode, UsageError, file_errors
 from hsmctl.base.marks import Mark
 from hsmctl.base.private_files import write_private
 from hsmctl.base.secret import Source, SourceKind
@@ -527,7 +527,7 @@ def init(session: Session) -> int:
     from hsmctl.base.settings.editor import edit_config
 
     config_file = config_path(session.environ)
-    exists_error = Conflict(
+    exists_error = AlreadyExists(
         f"{config_file} exists", "an existing configuration is never overwritten", "hsmctl config check"
     )
     if config_file.exists() or config_file.is_symlink():
@@ -554,6 +554,7 @@ def init(session: Session) -> int:
         with file_errors(config_file, "written"):
             write_private(config_file, EXAMPLE.encode())
         session.out.say("created; uncomment the lines that you need, then run hsmctl config check")
+    session.out.changed = True
     return session.show_local(INIT, str(config_file))
 
 
@@ -580,6 +581,7 @@ def use_context(session: Session, name: str) -> int:
     shell_context = session.environ.get("HSMCTL_CONTEXT", name)
     if shell_context != name:
         session.out.say(f"warning: this shell still uses {shell_context}, because HSMCTL_CONTEXT is set")
+    session.out.changed = file.was_written
     return session.show_local(USE_CONTEXT, name)
 
 

@@ -79,6 +79,7 @@ def set_values(session: Session, words: tuple[str, ...], like: str, *, add: bool
     changed = ConfigChanged(
         path=str(file.path), context=context or None, set=tuple(settings), unset=tuple(file.removed)
     )
+    session.out.changed = file.was_written
     return session.show_local(SET, changed, warnings=tuple(file.warnings))
 
 
@@ -93,6 +94,7 @@ def unset(session: Session, keys: tuple[str, ...]) -> int:
             # A key that is in the file as typed is removed there, even if a section by id overrides it.
             file.unset(context, key if file.has(context, key) else sections.effective_key(key))
     changed = ConfigChanged(path=str(file.path), context=context or None, set=(), unset=tuple(file.removed))
+    session.out.changed = file.was_written
     return session.show_local(UNSET, changed, warnings=tuple(file.warnings))
 
 

@@ -44,6 +44,7 @@ def accept(session: Session, reason: str, break_glass: str) -> int:
     Holds and open operations can be missing afterwards: check them with your team.
     """
     session.connection.break_glass = break_glass
+    session.out.changed = True
     return _show(session, session.connection.use(Team).accept(reason))
 
 

@@ -183,7 +183,7 @@ def resume(session: Session, operation: str, options: ChangeOptions, **overrides
     elif one_way_steps((record.step for record in open_operation.left), playbook) and can_ask(options):
         confirm(plan.title, open_operation.confirmation, None)
     # The list above numbers every step, unlike a plan.
-    step_lines = {record.number: f"{record.number} {record.step.says}" for record in open_operation.left}
+    step_lines = {record.number: f"step {record.number} of {len(plan.steps)}" for record in open_operation.left}
     events = connection.operations.resume(
         open_operation.operation_id, playbook, confirmed=True, reviewed=checks, reasons=reasons
     )
@@ -219,6 +219,7 @@ def abandon(session: Session, operation: str, reason: str, break_glass: str, *, 
     # Warn if the cluster stays initialized but not activated: anyone who reaches it can set the admin's password.
     session.out.risk = takeover_warning_after(stored_operation)
     leftovers = leaves_behind(connection, stored_operation, ask_aws=True)
+    session.out.changed = True
     return session.show(SHOW, replace(document, left_behind=leftovers), region=stored_operation.plan.region)
 
 

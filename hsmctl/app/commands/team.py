@@ -61,6 +61,7 @@ def unlock(session: Session, target: str, reason: str, break_glass: str) -> int:
     after a minute.
     """
     session.connection.break_glass = break_glass
+    session.out.changed = True
     return session.show(UNLOCKED, session.connection.use(Team).unlock(target, reason))
 
 
@@ -73,6 +74,7 @@ def go_offline(session: Session, reason: str, break_glass: str) -> int:
     Tell your team first: locks and new holds of other machines are not seen. The records are sent when S3 answers.
     """
     session.connection.break_glass = break_glass
+    session.out.changed = True
     return session.show(OFFLINE, OfflinePermit(session.connection.use(Team).go_offline(reason)))
 
 

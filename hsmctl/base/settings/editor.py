@@ -58,6 +58,7 @@ class ConfigFile:
         """Problems that may fail later commands, such as a missing file. They are complete once the file is written."""
         self.removed: list[str] = []
         """The dotted keys that were removed, including those that conflicted with a newly set key."""
+        self.was_written = False
         self._text = TomlText(text)
         self._document = self._text.document()
         """The intended content. The edited text must parse to the same."""
@@ -426,6 +427,7 @@ def edit_config(path: Path, environ: Mapping[str, str] = os.environ) -> Iterator
         if file.text != original:
             file.warnings += _new_problems(ConfigFile(path, original), file, environ)
             _replace_file(path, target, data, mark + file.text.encode(encoding))
+            file.was_written = True
 
 
 def _check_value(key: SettingKey, value: object, path: Path) -> None:

@@ -13,6 +13,7 @@ from typing import Concatenate, ParamSpec
 from hsmctl.base.errors import HsmctlError, Partial
 from hsmctl.cli.session import Session
 from hsmctl.key.creation import follow_creation
+from hsmctl.token.rules.key import Key
 
 P = ParamSpec("P")
 
@@ -27,6 +28,7 @@ def creates_key(function: Callable[Concatenate[Session, P], int]) -> Callable[Co
 
     @functools.wraps(function)
     def call(session: Session, /, *values: P.args, **named: P.kwargs) -> int:
+        session.out.changed = True
         with follow_creation() as creation:
             try:
                 return function(session, *values, **named)
@@ -38,3 +40,9 @@ def creates_key(function: Callable[Concatenate[Session, P], int]) -> Callable[Co
                 raise
 
     return call
+
+
+def report_existing(session: Session, key: Key) -> None:
+    """Say that --if-missing has found the key."""
+    session.out.changed = False
+    session.out.say(f"{key.identity} exists as requested, so nothing is created")

@@ -188,6 +188,7 @@ def derive_secret(
     algorithm = f"hkdf {hkdf}" if hkdf else "ecdh"
     written = write_pieces(key, algorithm, out, [secret], secret=True)
     document = KeyDerived(key=key, algorithm=written.algorithm, written_to=written.written_to, bytes=written.bytes)
+    session.out.changed = False
     return session.show(DERIVED, document)
 
 

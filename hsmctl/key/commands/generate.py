@@ -18,20 +18,20 @@ import click
 from hsmctl.base.command import Command
 from hsmctl.base.errors import ExitCode
 from hsmctl.base.marks import Mark
-from hsmctl.cli.parameters import CLUSTER_NAME, Completed, Rare, crypto_user_option, timeout_option
+from hsmctl.cli.parameters import CLUSTER_NAME, Completed, Rare, crypto_user_option, if_missing_option, timeout_option
 from hsmctl.cli.session import Session
 from hsmctl.cli.verb import verb
 from hsmctl.cli.view import Page, View
 from hsmctl.key.cloudhsm_limits import CloudHsmLimits
 from hsmctl.key.commands.access_options import check_access, grant_access, sharing_lines, with_access_options
-from hsmctl.key.commands.creation_outcome import creates_key
+from hsmctl.key.commands.creation_outcome import creates_key, report_existing
 from hsmctl.key.commands.file_output import parse_hex
 from hsmctl.key.commands.key_table import KeyRow, KeySharing, key_row, key_table
 from hsmctl.key.commands.token_options import TokenChoice, break_glass_option, client_option
 from hsmctl.key.keys import CreatedKeys, Keys
 from hsmctl.key.rules.key_access import KeyAccess
 from hsmctl.sync.key_coverage import KeyPresence
-from hsmctl.token.rules.key import SIZES, KeyKind, KeySpec, ObjectClass, check_spec
+from hsmctl.token.rules.key import SIZES, Key, KeyKind, KeySpec, ObjectClass, check_spec
 from hsmctl.token.rules.key_purpose import (
     PURPOSE_WORDS,
     Purpose,
@@ -101,6 +101,7 @@ class KeyMade:
     metavar="HSM",
     help="Cluster, HSM or token on which to create the key.",
 )
+@if_missing_option
 @timeout_option(says="Time limit, also for the key to appear on every HSM.")
 @client_option
 @crypto_user_option
@@ -124,6 +125,7 @@ def generate_key(
     *,
     extractable: bool,
     allow_duplicate: bool,
+    if_missing: bool,
 ) -> int:
     """Create a key for one purpose, and check that every HSM has it."""
     kind_of_key = KeyKind(kind.lower())
@@ -136,12 +138,23 @@ def generate_key(
     choice = TokenChoice(session=session, cluster=cluster, name=replica, client=only_host, user=crypto_user)
     with choice.fill_key_in_hints(), choice.report_used_token():
         replicas = choice.whole_cluster()
-        # Refuse a key that CloudHSM's limits rule out, and sharing that cannot be granted, before anything is created.
-        session.connection.use(CloudHsmLimits).check(replicas, f"create {label}", lambda hsm: hsm.generate_limit(spec))
-        check_access(choice, access, spec.label, allow_duplicate=allow_duplicate)
-        created = session.connection.use(Keys).generate(
-            replicas, spec, seconds=choice.seconds, allow_duplicate=allow_duplicate, access=access
-        )
+        connection = session.connection
+        existing: tuple[Key, ...] = ()
+        if if_missing:
+            from hsmctl.key.existing_keys import ExistingKeys, check_no_duplicate  # slow to import
+
+            check_no_duplicate(allow_duplicate=allow_duplicate)
+            existing = connection.use(ExistingKeys).find_generated(replicas, spec, access, with_id=bool(key_id))
+        if existing:
+            report_existing(session, existing[0])
+            created = connection.use(Keys).wait_for_replicas(existing, replicas, seconds=choice.seconds)
+        else:
+            # Refuse what CloudHSM's limits rule out, and sharing that cannot be granted, before anything is created.
+            connection.use(CloudHsmLimits).check(replicas, f"create {label}", lambda hsm: hsm.generate_limit(spec))
+            check_access(choice, access, spec.label, allow_duplicate=allow_duplicate)
+            created = connection.use(Keys).generate(
+                replicas, spec, seconds=choice.seconds, allow_duplicate=allow_duplicate, access=access
+            )
         # The key to share is the secret key, or the private key of a pair: False sorts before True.
         key = min(created.keys, key=lambda half: half.identity.object_class is ObjectClass.PUBLIC)
         document = replace(created_document(created), sharing=grant_access(choice, key, access))

@@ -22,12 +22,12 @@ import click
 from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.base.marks import Mark
 from hsmctl.base.secret import Prompt, PromptKind, Secret, Source, SourceKind, read_secret
-from hsmctl.cli.parameters import Completed, Rare
+from hsmctl.cli.parameters import Completed, Rare, if_missing_option
 from hsmctl.cli.session import Session
-from hsmctl.cli.verb import verb
+from hsmctl.cli.verb import verb, was_typed
 from hsmctl.cli.view import Page, View
 from hsmctl.key.commands.access_options import check_access, grant_access, sharing_lines, with_access_options
-from hsmctl.key.commands.creation_outcome import creates_key
+from hsmctl.key.commands.creation_outcome import creates_key, report_existing
 from hsmctl.key.commands.file_input import read_all
 from hsmctl.key.commands.file_output import out_option, write_file, write_or_return, written_view
 from hsmctl.key.commands.generate import (
@@ -40,6 +40,7 @@ from hsmctl.key.commands.generate import (
 from hsmctl.key.commands.key_table import KeyRow, KeySharing, key_row, key_table
 from hsmctl.key.commands.token_options import TokenChoice, break_glass_option, with_token_options
 from hsmctl.key.commands.unused_options import warn_if_typed
+from hsmctl.key.existing_keys import ExistingKeys, check_no_duplicate
 from hsmctl.key.exporting import KeyExport
 from hsmctl.key.import_export import KeyImportExport
 from hsmctl.key.io.certificates import validity_warnings
@@ -170,6 +171,7 @@ def with_import_options(function: Callable[..., int]) -> Callable[..., int]:
 )
 @click.option("--kid", cls=Rare, metavar="ID", default="", help="Key to take from a JWK set.")
 @passphrase_option
+@if_missing_option
 @with_import_options
 @with_token_options
 @creates_key
@@ -183,6 +185,8 @@ def import_key(
     passphrase_file: Path | None,
     wanted: ImportOptions,
     break_glass: str,
+    *,
+    if_missing: bool,
 ) -> int:
     """Import a key or certificate from a file.
 
@@ -203,10 +207,17 @@ def import_key(
     elif imported.purpose and not wanted.purpose:
         wanted = replace(wanted, purpose=imported.purpose)
     check_change_allowed(session, choice, break_glass)
-    check_access(choice, wanted.access, wanted.label, allow_duplicate=wanted.allow_duplicate)
-    key, *certificates = session.connection.use(KeyImportExport).import_object(
-        choice.single_token(), imported, wanted, seconds=choice.seconds
-    )
+    use = session.connection.use
+    objects: tuple[Key, ...] = ()
+    if if_missing:
+        check_no_duplicate(allow_duplicate=wanted.allow_duplicate)
+        objects = use(ExistingKeys).find_imported(choice.single_token(), imported, wanted, with_id=was_typed("key_id"))
+    if objects:
+        report_existing(session, objects[0])
+    else:
+        check_access(choice, wanted.access, wanted.label, allow_duplicate=wanted.allow_duplicate)
+        objects = use(KeyImportExport).import_object(choice.single_token(), imported, wanted, seconds=choice.seconds)
+    key, *certificates = objects
     _warn_about_copies(session, imported)
     warnings = validity_warnings(imported, session.connection.clock.now())
     return show_imported(session, choice, IMPORTED, key, imported.says, wanted, certificates, warnings=warnings)

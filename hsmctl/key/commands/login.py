@@ -58,6 +58,7 @@ def reset(session: Session, user: str | None) -> int:
     Five wrong PINs lock the user on the HSMs. With shared state, the guard is cleared for the whole team.
     """
     cleared = _login_rows(session.local_state.use(RefusedLogins).reset(session.state_connection, user))
+    session.out.changed = bool(cleared)
     code = session.show_local(RESET, cleared)
     for cluster_or_token in dict.fromkeys(row.realm for row in cleared):
         if is_id(cluster_or_token):

@@ -124,7 +124,7 @@ class TokenChoice:
         try:
             yield
         except NoSuchKey as error:
-            explained = Conflict(error.what, error.why, error.hint)
+            explained: Conflict = NotFound(error.what, error.why, error.hint)
             with suppress(HsmctlError):
                 explained = self._error_naming_owners(error) or explained
             raise explained from error
@@ -164,7 +164,7 @@ class TokenChoice:
             return Conflict(error.what, why, self.advice_to_act_as(owners))
         if not_searched:
             why = f"{error.why}; the keys of {list_names(not_searched)} were not searched"
-            return Conflict(error.what, why, error.hint + "; or, " + self.advice_to_act_as(not_searched))
+            return NotFound(error.what, why, error.hint + "; or, " + self.advice_to_act_as(not_searched))
         return None
 
     def advice_to_act_as(self, users: Sequence[str]) -> str:

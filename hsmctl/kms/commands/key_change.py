@@ -17,15 +17,17 @@ import click
 
 from hsmctl.base.errors import UsageError
 from hsmctl.base.text_file import read_text
+from hsmctl.change.rules.fulfilled import Fulfilled
 from hsmctl.change.rules.plan import Plan
 from hsmctl.cli.change import ChangeOptions, changes, run_change
-from hsmctl.cli.parameters import Completed, Rare
+from hsmctl.cli.parameters import Completed, Rare, if_missing_option
 from hsmctl.cli.session import Session
 from hsmctl.cli.time_options import TimeOption
 from hsmctl.cli.verb import verb
 from hsmctl.cluster.commands.cluster_change import parse_tags
 from hsmctl.key.commands.token_options import TokenChoice, with_token_options
 from hsmctl.kms.commands.options import run_waived, store_argument, waiver
+from hsmctl.kms.existing import ExistingInKms
 from hsmctl.kms.key_import import KmsImport
 from hsmctl.kms.key_reading import KmsKeyReader
 from hsmctl.kms.keys import KmsKeys
@@ -66,11 +68,18 @@ def _new_key_options(function: Callable[..., int]) -> Callable[..., int]:
 @verb("create", "hsmctl -c prod kms key create orders --alias invoices")
 @store_argument
 @_new_key_options
+@if_missing_option
 @changes
-def create(session: Session, store: str | None, new: NewKmsKey, options: ChangeOptions) -> int:
+def create(session: Session, store: str | None, new: NewKmsKey, options: ChangeOptions, *, if_missing: bool) -> int:
     """Create a KMS key in a key store. Its AES-256 key is generated in the cluster and stays there."""
     use = session.connection.use
-    return run_change(session, options, lambda: use(KmsKeys).create(use(StoreChecks).find(store), new))
+
+    def plan() -> Plan | Fulfilled:
+        if if_missing and (fulfilled := use(ExistingInKms).find_key(store, new)):
+            return fulfilled
+        return use(KmsKeys).create(use(StoreChecks).find(store), new)
+
+    return run_change(session, options, plan)
 
 
 @verb(

@@ -10,6 +10,7 @@ from collections.abc import Callable, Mapping
 
 import click
 
+from hsmctl.change.rules.fulfilled import Fulfilled
 from hsmctl.change.rules.plan import Plan
 from hsmctl.cli.admin_options import AdminOptions
 from hsmctl.cli.change import ChangeOptions, run_change
@@ -42,7 +43,7 @@ def waiver(option: str) -> Callable[[Callable[..., int]], Callable[..., int]]:
 
 
 def run_waived(
-    session: Session, options: ChangeOptions, reasons: Mapping[str, str], make_plan: Callable[[], Plan]
+    session: Session, options: ChangeOptions, reasons: Mapping[str, str], make_plan: Callable[[], Plan | Fulfilled]
 ) -> int:
     """Plan and run a change, overriding each check whose waiver option was given a reason.
 
@@ -51,7 +52,12 @@ def run_waived(
         make_plan: The function that builds the plan.
     """
     by_option = {f"--{name.replace('_', '-')}": reason.strip() for name, reason in reasons.items()}
-    return run_change(session, options, lambda: make_plan().with_waivers(by_option))
+
+    def waived_plan() -> Plan | Fulfilled:
+        plan = make_plan()
+        return plan if isinstance(plan, Fulfilled) else plan.with_waivers(by_option)
+
+    return run_change(session, options, waived_plan)
 
 
 def admin_access(session: Session, admin_options: AdminOptions, cluster_id: str) -> AdminAccess:

@@ -11,13 +11,15 @@ from __future__ import annotations
 import click
 
 from hsmctl.base.errors import UsageError
+from hsmctl.change.rules.fulfilled import Fulfilled
 from hsmctl.change.rules.plan import Plan
 from hsmctl.cli.admin_options import AdminOptions, admin_options
 from hsmctl.cli.change import ChangeOptions, changes, run_change
-from hsmctl.cli.parameters import Completed, OrClusterId, Rare
+from hsmctl.cli.parameters import Completed, OrClusterId, Rare, if_missing_option
 from hsmctl.cli.session import Session
 from hsmctl.cli.verb import verb
 from hsmctl.kms.commands.options import admin_access, ca_option, client_option, run_waived, store_argument, waiver
+from hsmctl.kms.existing import ExistingInKms
 from hsmctl.kms.rules.store import KmsPassword
 from hsmctl.kms.store_checks import StoreChecks
 from hsmctl.kms.stores import KeyStores
@@ -33,20 +35,31 @@ _ask_password_option = click.option(
 @verb("create", "hsmctl --lab kms store create orders --dry-run", "hsmctl -c prod kms store create orders")
 @click.argument("name")
 @ca_option
+@if_missing_option
 @_ask_password_option
 @admin_options()
 @waiver("--allow-failure")
 @changes
 def create(
-    session: Session, name: str, ca: str, reach: AdminOptions, options: ChangeOptions, *, ask_password: bool, **why: str
+    session: Session,
+    name: str,
+    ca: str,
+    reach: AdminOptions,
+    options: ChangeOptions,
+    *,
+    ask_password: bool,
+    if_missing: bool,
+    **why: str,
 ) -> int:
     """Create a key store on a cluster, with its user kmsuser.
 
     An admin sets a random password for kmsuser. Only KMS gets it, unless the context says where it is kept.
     """
 
-    def plan() -> Plan:
+    def plan() -> Plan | Fulfilled:
         cluster = session.connection.account.cluster_or_only(reach.cluster)
+        if if_missing and (fulfilled := session.connection.use(ExistingInKms).find_store(name, cluster, ca)):
+            return fulfilled
         password = KmsPassword.ASK if ask_password else KmsPassword.NEW
         return session.connection.use(KeyStores).create(
             name, cluster, admin_access(session, reach, cluster.cluster_id), password, ca

@@ -45,6 +45,7 @@ def dismiss(session: Session, name: str, cluster: str | None, reason: str, break
     target = session.connection.account.cluster_or_only(cluster)
     problems = session.connection.use(Dismissals).dismiss(target, name, reason)
     dismissal = Dismissal(cluster_id=target.cluster_id, problems=problems, reason=reason)
+    session.out.changed = True
     return session.show(DISMISSED, dismissal, region=target.region)
 
 

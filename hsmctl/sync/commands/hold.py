@@ -45,6 +45,7 @@ def put(session: Session, cluster: str, reason: str) -> int:
 
     Use it when an HSM may hold the only copy of a key.
     """
+    session.out.changed = True
     return session.show_local(SET, _row(session.state_connection.use(ClusterHolds).put(cluster, reason)))
 
 
@@ -73,6 +74,7 @@ def _rows(holds: Iterable[Hold], only_cluster: str | None) -> tuple[HoldRow, ...
 @click.option("--reason", metavar="TEXT", required=True, help="Reason (logged).")
 def release(session: Session, cluster: str, reason: str) -> int:
     """Release the hold of a cluster."""
+    session.out.changed = True
     return session.show_local(RELEASED, _row(session.state_connection.use(ClusterHolds).release(cluster, reason)))
 
 

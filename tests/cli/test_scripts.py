@@ -1,0 +1,146 @@
+"""What a script relies on: --if-missing, and the fields that all JSON answers and errors have."""
+
+import json
+import subprocess
+import sys
+from dataclasses import replace
+
+import pytest
+from support.command_run import hsmctl
+from support.key.key_token import tool, working_in
+from support.kms.kms_world import KmsWorld
+from support.world import HSMS, World
+
+from hsmctl.base.errors import ExitCode
+
+
+@pytest.fixture(scope="module")
+def token(tmp_path_factory):
+    folder = tmp_path_factory.mktemp("token")
+    for number, name in enumerate(("first", "second")):
+        tool(folder, *f"openssl genpkey -algorithm EC -pkeyopt group:P-256 -out {name}.pem".split())
+        (folder / f"{name}.bin").write_bytes(bytes(range(200 + number, 232 + number)))
+    with working_in(folder, ("alpha",)) as world:
+        yield world
+
+
+@pytest.fixture
+def world(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    return KmsWorld(tmp_path)
+
+
+@pytest.mark.parametrize(
+    ("first", "other", "difference"),
+    [
+        ("generate AES --label a", "generate GENERIC --label a", "it is AES-256, not GENERIC 256"),
+        ("generate RSA --label b", "generate RSA --label b --size 3072", "it is RSA-2048"),
+        ("generate EC --label c", "generate EC --label c --size P-384", "it is EC P-256"),
+        ("generate AES --label d --for data", "generate AES --label d --for kek", "encrypt=true"),
+        ("generate ED25519 --label e", "generate ED25519 --label e --extractable", "extractable=false"),
+        ("generate GENERIC --label f --id 01", "generate GENERIC --label f --id 02", "the id 01"),
+        ("generate AES --label g", "generate AES --label g --share-with ann", "with whom it is shared"),
+        ("import first.pem --label h", "import second.pem --label h", "its value"),
+        ("import first.bin --kind aes --label i", "import second.bin --kind aes --label i", "its value"),
+        ("import first.bin --kind generic --label j", "import second.bin --kind generic --label j", "its value"),
+    ],
+)
+def test_a_key_is_created_once_and_another_is_refused(token, first, other, difference):
+    created = token.key(f"{first} --if-missing -o json").document
+    repeated = token.key(f"{first} --if-missing -o json").document
+    assert created["changed"] is True
+    assert repeated["changed"] is False
+    assert repeated["data"] == created["data"]
+    token.key(f"{other} --if-missing", ExitCode.CONFLICT, difference)
+
+
+@pytest.mark.parametrize("line", ["generate AES --label twice", "import first.bin --kind aes --label double"])
+def test_two_keys_with_the_label_are_refused(token, line):
+    token.key(line)
+    token.key(line + " -o json", ExitCode.CONFLICT, '"reason": "exists"')
+    token.key(f"{line} --allow-duplicate --if-missing", ExitCode.USAGE, "mutually exclusive")
+    token.key(f"{line} --allow-duplicate")
+    token.key(f"{line} --if-missing", ExitCode.CONFLICT, "that label")
+
+
+USER = "user create ann --role crypto-user --sink file:ann.password"
+STORE = "kms store create orders"
+KMS_KEY = "kms key create --alias invoices --tag team=a --description bills"
+
+
+@pytest.mark.parametrize("line", [USER, STORE, KMS_KEY])
+def test_a_repeated_creation_changes_nothing(world, line):
+    if line == KMS_KEY:
+        world.connected()
+    name = world.run(f"{line} --if-missing -o name").out
+    operations = world.data("operation list --all")
+    assert world.run(f"{line} --if-missing -o name").out == name
+    assert world.run(f"{line} --if-missing -o json").document["changed"] is False
+    assert world.data(f"{line} --if-missing --dry-run")["steps"] == []
+    assert world.data("operation list --all") == operations
+    assert '"reason": "exists"' in world.run(f"{line} -o json", ExitCode.CONFLICT).err
+
+
+@pytest.mark.parametrize(
+    ("option", "difference"),
+    [("--role admin", "role is crypto-user"), ("--sink file:none", "no password"), ("--sink file:wrong", "refused")],
+)
+def test_another_user_is_refused(world, tmp_path, option, difference):
+    (tmp_path / "wrong").touch(0o600)
+    (tmp_path / "wrong").write_text("Another4Password")
+    world.run(USER)
+    assert difference in world.run(f"{USER} {option} --if-missing", ExitCode.CONFLICT).err
+
+
+def test_a_user_that_an_hsm_lacks_is_refused(world):
+    world.run(USER)
+    del world.consoles.cluster.users[HSMS[0]]["ann"]
+    assert "not as requested" in world.run(f"{USER} --if-missing", ExitCode.CONFLICT).err
+
+
+def test_the_key_store_of_another_cluster_is_refused(world):
+    world.run(STORE)
+    world.put(replace(world.cluster, cluster_id="cluster-b3c4d5e6f7g"))
+    assert "it uses" in world.run(f"{STORE} cluster-b3c4d5e6f7g --if-missing", ExitCode.CONFLICT).err
+
+
+def test_another_kms_key_is_refused_with_every_difference(world):
+    world.connected()
+    world.run(KMS_KEY)
+    world.run("kms key disable invoices")
+    refusal = world.run(f"{KMS_KEY} --tag tier=1 --description x --if-missing", ExitCode.CONFLICT).err
+    assert "it lacks the tag tier=1; its state is Disabled; its description is 'bills'" in refusal
+
+
+@pytest.mark.parametrize(
+    "command",
+    ["cluster show", "hsm remove", "key show", "key delete", "user unlock", "operation show", "kms store show"],
+)
+def test_an_error_says_that_something_was_not_found(world, command):
+    refusal = world.run(f"{command} nothing -o json", ExitCode.CONFLICT).err
+    assert json.loads(refusal.splitlines()[-1])["error"]["reason"] == "not_found"
+
+
+@pytest.mark.parametrize(("line", "changed"), [("hsm add", True), ("hsm add --dry-run", False), ("hsm list", None)])
+def test_the_envelope_says_whether_anything_changed(line, changed):
+    assert hsmctl(World(), *line.split(), "--json").document["changed"] is changed
+
+
+def test_a_setting_that_has_the_value_is_no_change(tmp_path):
+    runs = [hsmctl(World(), "config", "set", "canary", "true", "--json", folder=tmp_path) for _ in range(2)]
+    assert [ran.document["changed"] for ran in runs] == [True, False]
+
+
+def test_only_a_locked_user_is_locked(world):
+    world.change_user(failures=9)
+    users = world.data("user list", ExitCode.NO)["users"]
+    assert [user["name"] for user in users if user["is_locked"] is not False] == ["kmsuser"]
+
+
+def test_a_change_prints_each_step_once(world):
+    assert world.run(USER).err.count("create ann as crypto-user") == 1
+
+
+def test_a_short_write_is_an_error_without_a_buffer(tmp_path):
+    command = ["bash", "-c", 'ulimit -f 1; "$0" -B -u -m hsmctl help output >page', sys.executable]
+    assert subprocess.run(command, cwd=tmp_path, check=False).returncode == ExitCode.UNKNOWN
