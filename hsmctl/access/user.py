@@ -62,6 +62,7 @@ from hsmctl.sync.evidence_check import EvidenceChecks
 from hsmctl.sync.key_listing import KeyListings
 from hsmctl.sync.rules.evidence.cluster_evidence import ClusterEvidence
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport, judge
+from hsmctl.sync.rules.key_listing import count_still_connected
 
 RECHECK_COVERAGE_AFTER = timedelta(minutes=15)
 """How long after a change the operator should check the coverage again. An HSM that is added in the meantime gets its
@@ -159,12 +160,14 @@ class UserAccounts(AdminPlans):
             Unreachable: no client host, or no HSM, answered.
         """
         with self.connection.console.open(cluster.cluster_id, host) as console:
+            hsms_before = console.hsms()
+            users = console.users()
             return Users(
                 cluster_id=cluster.cluster_id,
                 host=console.host,
                 active=len(cluster.active_hsms),
-                connected=len(console.hsms()),
-                users=console.users(),
+                connected=count_still_connected(hsms_before, console.hsms()),
+                users=users,
                 degraded=sum(hsm.is_degraded_member for hsm in cluster.hsms),
             )
 

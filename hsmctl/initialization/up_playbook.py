@@ -19,6 +19,7 @@ from pathlib import Path
 from hsmctl.access.client_setup import ClientSetups
 from hsmctl.access.client_steps import ClientSteps, install_ca_step
 from hsmctl.access.password_proofs import check_proved
+from hsmctl.access.recheck import Rechecks
 from hsmctl.access.user import UserAccounts
 from hsmctl.aws.cluster import Cluster, ClusterState, HsmState
 from hsmctl.aws.errors import CloudHsmRefusal
@@ -56,6 +57,7 @@ from hsmctl.initialization.up_resumption import UpResumption, switch_reason
 from hsmctl.key.admins import Admins
 from hsmctl.password.passwords import Passwords, place_uses
 from hsmctl.state.rules.initialization import ANCHOR
+from hsmctl.state.rules.observation import Topic
 from hsmctl.sync.checks import SyncChecks
 from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceKind, EvidenceLevel
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
@@ -331,6 +333,7 @@ class UpSteps(Service):
         cluster = self._cluster(results)
         host = Ending.of(step.inputs).host
         yield f"reading users and keys on {host}"
+        self.use(Rechecks).check(cluster.cluster_id, (Topic.CLIENT, Topic.ADDRESSES))  # found before it was set up
         levels = frozenset({EvidenceLevel.HOST, EvidenceLevel.LOGIN})
         lists_keys = len(cluster.active_hsms) > 1 or not _checks_availability(
             self.connection.clients.inspect(host), cluster

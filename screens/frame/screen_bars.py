@@ -21,6 +21,7 @@ from hsmctl.screens.state.command_list import (
     ACTIONS,
     ARM,
     ATTENTION,
+    CHECK,
     CLUSTER,
     DISARM,
     FLEET,
@@ -193,6 +194,8 @@ def _status_parts(screen: DataScreen, *, roomy: bool) -> Iterator[Part]:
         data_age = f"{age(session.connection.clock.now(), screen.data_time)} ago"
     if not app.every:
         yield Part(((f"paused {data_age}".strip(), TextRole.WARN),), PAUSE)
+    elif checks_state := max(member.checks_state for member in sessions.members):  # stopped before paused
+        yield Part(((f"checks {checks_state}", TextRole.WARN),), CHECK)
     elif data_age and roomy:
         yield Part(((f"updated {data_age}", TextRole.MUTED),), REFRESH, is_optional=True)
     elif data_age:
@@ -216,7 +219,7 @@ def _problem_summary(sessions: SessionGroup) -> Spans:
         return _token_state(sessions)
     if sessions.fleet.complete and any(session.has_unchecked_hosts for session in sessions.members):
         return sign(Mark.UNPROVEN), (" hosts not checked", TextRole.MUTED)
-    if sessions.fleet.complete:
+    if sessions.fleet.complete or sessions.fleet.old_checks & sessions.fleet.old_statuses:
         return _overall_state(sessions, "no problems")
     if sessions.fleet.loading:
         return sign(Mark.PENDING), (" checking", TextRole.MUTED)

@@ -161,12 +161,16 @@ class SessionApp(BaseApp[None]):
         self._start_worker(partial(self._refresh_sessions, afresh=afresh), "look")
 
     def refresh_automatically(self) -> None:
-        """Do the automatic refresh: read the data, and start the full checks that are due.
+        """Do the automatic refresh: read the data, and start the full checks that are due."""
+        self.look()
+        self._start_due_checks()
+
+    def _start_due_checks(self) -> None:
+        """Start the full checks that are due.
 
         Each session decides which of its clusters are due. The cluster that the operator is looking at, or the only
         one, may also get its first check unasked, so it is named to the session that it belongs to.
         """
-        self.look()
         shown_cluster = self.last_cluster
         clusters = self.sessions.fleet.clusters or ()
         if len(clusters) == 1:
@@ -217,14 +221,14 @@ class SessionApp(BaseApp[None]):
     def look_anew(self) -> None:
         """Read everything again, on all screens, because something was changed.
 
-        If a context's tokens were compared before (`token_check`), that comparison is repeated with the same options.
+        If a context's tokens were compared before (`token_check`), that comparison is repeated.
         It is not repeated after a refused login, because five wrong PINs lock a user.
         """
         for session in self.sessions.members:
             session.invalidate()
             check = session.fleet.token_check
             if check and not check.login_refused:  # the change may have made tokens differ, or repaired them
-                self.check_tokens(session, check.options)
+                self.check_tokens(session)
         self.look()
 
     def check(self, cluster: Cluster, options: CheckOptions | None = None) -> None:
@@ -333,7 +337,10 @@ class SessionApp(BaseApp[None]):
         await asyncio.gather(*(self._refresh_session(session, afresh=afresh) for session in self.sessions.members))
 
     async def _refresh_session(self, session: ContextSession, *, afresh: bool) -> None:
+        is_first_read = session.fleet.clusters is None
         await session.look()
+        if is_first_read and self.every:
+            self._start_due_checks()
         for cluster in session.due_checks():
             self.check(cluster)
         await asyncio.gather(session.refresh_status(afresh=afresh), session.read_unfinished())

@@ -30,7 +30,7 @@ from hsmctl.screens.state.signs import (
 from hsmctl.screens.state.sync_check import SyncCheck
 
 from hsmctl.aws.cluster import Cluster, Hsm, HsmState
-from hsmctl.base.marks import Mark
+from hsmctl.base.marks import Mark, Tone
 from hsmctl.state.rules.past_check import Cell
 from hsmctl.status.rules.problem import Cause, Problem, rank_problems
 from hsmctl.status.rules.region_problems import slow_aws_problem, unread_region_problem
@@ -109,6 +109,8 @@ def cluster_mark(cluster: Cluster, fleet: FleetState) -> Mark:
         observed_mark = NO_FINDING
     else:
         observed_mark = check_mark(check)
+    if observed_mark.tone is Tone.GOOD and not fleet.is_checked(cluster):  # too old, or without keys
+        observed_mark = Mark.PENDING if check.running else Mark.UNPROVEN
     if cluster.cluster_id not in fleet.statuses and rank(observed_mark) >= rank(Mark.PENDING):
         observed_mark = waiting_mark(fleet)
     return sign_of(everything, known_problems, observed_mark)
@@ -158,9 +160,18 @@ def _observed_hsm_mark(hsm: Hsm, cluster: Cluster, fleet: FleetState) -> Mark:
         # A client that reaches no HSM says nothing against this one.
         if hsm.hsm_id in cut_off_ids and len(cut_off_ids) < len(cluster.hsms):
             marks.append(problem.mark)
+        is_unlocated = problem.cause in (Cause.MISSING, Cause.CHANGING) and problem.sync_finding and not problem.hsms
+        if is_unlocated and _has_fewer_keys(hsm, cluster, fleet):
+            marks.append(max(problem.mark, Mark.ATTENTION, key=rank))
     if cluster.cluster_id not in fleet.statuses:
         marks.append(waiting_mark(fleet))
     return min(marks, key=rank)
+
+
+def _has_fewer_keys(hsm: Hsm, cluster: Cluster, fleet: FleetState) -> bool:
+    status = fleet.statuses.get(cluster.cluster_id)
+    counts = {row.hsm_id: row.keys for row in status.hsm_counts if row.keys is not None} if status else {}
+    return hsm.hsm_id in counts and counts[hsm.hsm_id] < max(counts.values())
 
 
 def worst_hsms_first(cluster: Cluster, fleet: FleetState) -> list[Hsm]:

@@ -150,6 +150,8 @@ def problem_word(worst: Problem) -> str:
     "repairing" if it has a repair with a title, and else "changing".
     """
     if worst.severity is StatusSeverity.CRITICAL:
+        if worst.cause is Cause.CLIENT_SETUP:  # its paths may all be open
+            return "critical"
         return _CRITICAL_WORD_BY_SCREEN.get(screen_of(worst), "critical")
     if worst.severity is StatusSeverity.PENDING and worst.remedy.repair and worst.remedy.repair.title:
         return "repairing"
@@ -254,6 +256,8 @@ def _area_mark(cluster: Cluster, fleet: FleetState, screen: str, topic: StatusTo
         marks.append(finding.mark)
     if topic is StatusTopic.REACH and status.facts and all(mark.tone is Tone.GOOD for mark in marks):
         marks += (probe.verdict.mark for probe in failed_probes(status.facts))
+    if topic is StatusTopic.USERS and cluster.cluster_id in fleet.old_checks:
+        marks.append(Mark.UNPROVEN)
     if not marks:
         return None
     return sign_of(area_subject(screen), known_problems, min(marks, key=rank))

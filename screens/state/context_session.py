@@ -89,6 +89,8 @@ _RECENT = timedelta(seconds=5)
 """Age up to which a check uses the clusters as they were last read."""
 _OLD_STATUS = timedelta(minutes=10)
 """The age from which the status is too old to show anything as healthy, as when the refresh is paused."""
+_OLD_CHECK = timedelta(minutes=10)
+"""The age from which a check of keys gives no tick, unless it is repeated less often because it takes long."""
 CHECK_EVERY = timedelta(seconds=60)
 """Age from which a lab cluster is checked again automatically."""
 
@@ -139,6 +141,8 @@ class ContextSession:
         """When the status last included networks and backups."""
         self._repeat_at: dict[str, datetime] = {}
         """By cluster id: when its checks are run again. A cluster that is being checked has no entry."""
+        self._intervals: dict[str, timedelta] = {}
+        """By cluster id: the time between two of its checks."""
         self._begun_ids: set[str] = set()
         """The ids of the clusters for which a check of everything was begun."""
         self._hosts_checked_ids: set[str] = set()
@@ -444,15 +448,13 @@ class ContextSession:
     async def check(self, cluster: Cluster, options: CheckOptions | None = None) -> None:
         """Run a sync check of the cluster, and publish its results as they arrive.
 
-        Without `options`, the previous options apply, and nothing happens if a check is already running. With
-        `options`, this waits for the running check. The option `deep`, which uses the keys, is not kept for later
-        checks.
+        Without `options`, nothing happens if a plain check is already running. Otherwise this waits for the running
+        check. Options hold for this check alone.
 
-        With `options.once`, no option is kept. Such a check is the suggested next step of a problem, and is listed in
-        `fleet.step_checks` so that the step shows as running. In the lab, a check during which the epoch rose is
-        repeated.
+        A check with `options.once` is the suggested next step of a problem, and is listed in `fleet.step_checks` so
+        that the step shows as running. In the lab, a check during which the epoch rose is repeated.
         """
-        if options is None and self.fleet.check(cluster).running:
+        if options is None and self.fleet.check(cluster).running and self.fleet.check(cluster).options is None:
             return
         step_ids = {cluster.cluster_id} if options and options.once else set()
         self._set_fleet(self.fleet._replace(step_checks=self.fleet.step_checks | step_ids))
@@ -462,7 +464,8 @@ class ContextSession:
         finally:
             self._set_fleet(self.fleet._replace(step_checks=self.fleet.step_checks - step_ids))
         if self.conveniences.free_reads and self._is_outdated(cluster.cluster_id):
-            await self.check(self.fleet.cluster(cluster.cluster_id) or cluster)
+            without_key_use = options and replace(options, deep=False)
+            await self.check(self.fleet.cluster(cluster.cluster_id) or cluster, without_key_use)
 
     async def check_everything(self, cluster: Cluster, options: CheckOptions | None = None) -> None:
         """Check keys, users and client hosts, as `status --all` does, and note when that is due again."""
@@ -470,9 +473,12 @@ class ContextSession:
         began = clock.now()
         self._repeat_at.pop(cluster.cluster_id, None)
         self._begun_ids.add(cluster.cluster_id)
-        await gather(self.check(cluster, options), self.check_hosts(cluster))
-        repeat_after = max(timedelta(seconds=_LIVE_EVERY), _REST_FACTOR * (clock.now() - began))
-        self._repeat_at[cluster.cluster_id] = began + repeat_after
+        try:
+            await gather(self.check(cluster, options), self.check_hosts(cluster))
+        finally:  # also if the operator has stopped waiting
+            repeat_after = max(timedelta(seconds=_LIVE_EVERY), _REST_FACTOR * (clock.now() - began))
+            self._repeat_at[cluster.cluster_id] = began + repeat_after
+            self._intervals[cluster.cluster_id] = repeat_after
 
     def clusters_due_for_full_check(self, shown: Cluster | None) -> list[Cluster]:
         """Return the clusters for which `check_everything` should now run without the user's request.
@@ -492,12 +498,20 @@ class ContextSession:
         if shown and not changing_ids and self._may_get_first_check(shown):
             due_ids.add(shown.cluster_id)
         clusters = [cluster for cluster in self.fleet.clusters or () if cluster.cluster_id in due_ids]
-        return [
-            cluster
-            for cluster in clusters
-            if cluster.state.in_service
-            and may_repeat_unasked(self.connection, cluster, needs_operator=self.fleet.check(cluster).needs_operator)
-        ]
+        return [cluster for cluster in clusters if cluster.state.in_service and self._may_repeat(cluster)]
+
+    def _may_repeat(self, cluster: Cluster) -> bool:
+        return may_repeat_unasked(self.connection, cluster, needs_operator=self.fleet.check(cluster).needs_operator)
+
+    @property
+    def checks_state(self) -> str:
+        """`stopped` or `paused` if checks that have begun are not being repeated; else empty."""
+        clusters = [cluster for cluster in self.fleet.clusters or () if cluster.cluster_id in self._repeat_at]
+        if not clusters or self.conveniences.free_reads:
+            return ""
+        if not all(map(self._may_repeat, clusters)):
+            return "stopped"
+        return "" if self.has_focus else "paused"
 
     def _may_get_first_check(self, cluster: Cluster) -> bool:
         """Return whether `check_everything` has never run for the cluster, and may log in without being asked to."""
@@ -562,9 +576,9 @@ class ContextSession:
 
         check = self.fleet.check(cluster)
         self._checks_to_repeat.discard(cluster.cluster_id)
-        if options and not options.once:
-            check = replace(check, options=replace(options, deep=False))  # later checks must not use the keys
-        check = replace(check, running=True)
+        if check.skips_keys:  # its results must not stand in for those of this check
+            check = check.without_results
+        check = replace(check, running=True, options=None if options and options.once else options)
         self._read_in[cluster.cluster_id] = self.epoch
         self._set_check(cluster, check)
         try:
@@ -572,7 +586,7 @@ class ContextSession:
             if self.fleet.unread_runs or not is_recent:  # with an old list of HSMs, a client host would seem outdated
                 await self._read_clusters()
                 cluster = self.fleet.cluster(cluster.cluster_id) or cluster
-            async for latest in run_check(self.connection, cluster, check, options or check.options or CheckOptions()):
+            async for latest in run_check(self.connection, cluster, check, options or CheckOptions()):
                 check = latest
                 if check.coverage or check.through_host:
                     check = replace(check, memory=await self._load_stored(cluster))
@@ -599,11 +613,9 @@ class ContextSession:
         if options is None and self.fleet.check(None).running:
             return
         async with self._checking_tokens:
-            check = replace(self.fleet.check(None), running=True)
-            if options:
-                check = replace(check, options=replace(options, deep=False))  # later checks must not use the keys
+            check = replace(self.fleet.check(None), running=True, options=options)
             self._set_fleet(self.fleet._replace(token_check=check))
-            request = replace(options or check.options or CheckOptions(), reads_tokens=True)
+            request = replace(options or CheckOptions(), reads_tokens=True)
             try:
                 async for latest in run_check(self.connection, None, check, request):
                     check = latest
@@ -737,9 +749,21 @@ class ContextSession:
         return check.ended is None or self.connection.clock.now() - check.ended >= CHECK_EVERY
 
     def notice_age(self) -> None:
-        """Publish the data again if the status has become too old to show anything as healthy."""
-        if self._old_statuses(self.fleet) != self.fleet.old_statuses:
-            self._set_fleet(self.fleet)
+        """Publish the data again if the status or a check has become too old to show anything as healthy."""
+        fleet = self.fleet
+        if self._old_statuses(fleet) != fleet.old_statuses or self._old_checks(fleet) != fleet.old_checks:
+            self._set_fleet(fleet)
+
+    def _old_checks(self, fleet: FleetState) -> frozenset[str]:
+        """Return the ids of the clusters whose last check of keys should have been repeated long ago."""
+        now = self.connection.clock.now()
+        old_ids = set()
+        for cluster in fleet.clusters or ():
+            checked_at = fleet.checked_at(cluster)
+            interval = self._intervals.get(cluster.cluster_id, timedelta())
+            if checked_at and now - checked_at > max(_OLD_CHECK, 2 * interval):
+                old_ids.add(cluster.cluster_id)
+        return frozenset(old_ids)
 
     def _old_statuses(self, fleet: FleetState) -> frozenset[str]:
         """Return the ids of all clusters if the status is too old or a read has failed; otherwise none."""
@@ -762,7 +786,7 @@ class ContextSession:
             fleet = fleet._replace(unfinished=tuple(work for work in fleet.unfinished if work.about not in running_ids))
         if fleet.clusters is not None:
             fleet = self._facts.judge(fleet, self.connection.context, self.connection.clock.now(), running_ids)
-        self.fleet = fleet._replace(old_statuses=self._old_statuses(fleet))
+        self.fleet = fleet._replace(old_statuses=self._old_statuses(fleet), old_checks=self._old_checks(fleet))
         self._publish(self.fleet)
 
     def _set_check(self, cluster: Cluster, check: SyncCheck) -> None:

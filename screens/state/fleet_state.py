@@ -73,6 +73,8 @@ class FleetState(NamedTuple):
     """Why the last read of the status failed."""
     old_statuses: frozenset[str] = frozenset()
     """The ids of the clusters whose status is too old for anything to count as healthy, or cannot be read again."""
+    old_checks: frozenset[str] = frozenset()
+    """The ids of the clusters whose last check of keys is too old for a tick."""
     unread: tuple[Problem, ...] = ()
     """Contexts and regions that could not be read, if several are shown together."""
     awaited: int = 0
@@ -133,16 +135,24 @@ class FleetState(NamedTuple):
         return self.checks.get(cluster.cluster_id, SyncCheck())
 
     def is_checked(self, cluster: Cluster) -> bool:
-        """Return whether the cluster's keys were checked since the UI opened.
+        """Return whether the cluster's keys were checked since the UI opened, and not too long ago."""
+        return self.checked_at(cluster) is not None and cluster.cluster_id not in self.old_checks
 
-        Either the UI's own check is complete and not outdated, whatever it found, or any command has since stored a
-        passed check that counted keys.
+    def checked_at(self, cluster: Cluster) -> datetime | None:
+        """Return when the cluster's keys were last checked since the UI opened; None if they were not.
+
+        The UI's own check counts if it is complete and not outdated, whatever it found. So does a passed check that any
+        command has stored, if it listed keys.
         """
-        if self.check(cluster).current.complete:
-            return True
+        times = []
+        check = self.check(cluster).current
+        if check.complete and check.at and not check.skips_keys:
+            times.append(check.at)
         facts = self.facts(cluster)
         stored = facts.last_check if facts else None
-        return bool(stored and stored.passed and stored.key_count and self.opened_at and stored.at > self.opened_at)
+        if stored and stored.passed and stored.key_count and self.opened_at and stored.at > self.opened_at:
+            times.append(stored.at)
+        return max(times, default=None)
 
     def facts(self, cluster: Cluster | None) -> Facts | None:
         """Return what the problems of a cluster were derived from, once its status was read."""
@@ -154,7 +164,7 @@ class FleetState(NamedTuple):
         """Return when the cluster's last recorded sync check ran, in whichever command; None unless it passed."""
         facts = self.facts(cluster)
         recorded = facts.last_check if facts else None
-        if recorded and recorded.passed:
+        if recorded and recorded.passed and (recorded.has_checked_keys or not self.check(cluster).skips_keys):
             return recorded.at
         return None
 

@@ -261,12 +261,12 @@ def read_reports(connection: Connection, listing: ReplicaListing) -> CliListing:
     login = connection.logins.get(listing.replica)
     began = connection.clock.now()
     with connection.console.open(cluster_id) as console:
-        connected = len(console.hsms())
         logins = listings.logins(cluster_id, console.users(), first=login)
         reported = listings.list_on_console(console, logins)
     # No crypto user could list keys, so raise the error of the token's own user.
     if not reported.listed_by:
         raise reported.errors[login.user.lower()]
+    connected = reported.connected or 0
     # Some users' keys were not listed. The total count of keys shows whether they have any.
     if reported.unlisted:
         reported = replace(reported, count=connection.use(AllKeyListings).count(listing))

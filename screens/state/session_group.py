@@ -201,6 +201,7 @@ class SessionGroup:
             problems=_merge_first_wins(fleet.problems for fleet in fleets),
             statuses=_merge_first_wins(fleet.statuses for fleet in fleets),
             old_statuses=frozenset().union(*(fleet.old_statuses for fleet in fleets)),
+            old_checks=frozenset().union(*(fleet.old_checks for fleet in fleets)),
             runs=tuple(sorted(chain.from_iterable(fleet.runs for fleet in fleets), key=lambda run: run.began)),
             awaited=sum(not fleet.answered for fleet in fleets),
             unread=tuple(self._unread_problems()),

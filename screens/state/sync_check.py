@@ -32,7 +32,7 @@ class CheckOptions(SyncRequest):
 
     in_background: bool = True
     once: bool = False
-    """Whether these options apply to this check only, so that later checks use the previous ones."""
+    """Whether the check is the next step of a problem, and was not typed."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -40,7 +40,7 @@ class SyncCheck:
     """The last check of a cluster, and the one that is running."""
 
     options: CheckOptions | None = None
-    """The options typed last, which later checks keep; None for those of a plain `sync check`."""
+    """The options that were typed for this check; None for a plain check, or a problem's step."""
     not_read: HsmctlError | None = None
     """Why single HSMs were not read through a client host, so that `coverage` was read instead."""
     through_host: bool = False
@@ -87,6 +87,11 @@ class SyncCheck:
         if self.report is None:
             return self.coverage is not None
         return len(self.report.readings) == len(self.replicas)
+
+    @property
+    def skips_keys(self) -> bool:
+        """Return whether the options asked for a check that lists no keys."""
+        return self.options is not None and self.options.via in ("control", "host")
 
     @property
     def login_refused(self) -> bool:

@@ -60,6 +60,14 @@ def test_a_file_that_two_clusters_share_is_not_replaced(tmp_path, verb, other_id
     assert f"uses it for {other_id}" in ran.out + ran.err
 
 
+@pytest.mark.parametrize("verb", ["install-ca", "fix", "add"])
+@pytest.mark.parametrize("installed", [OUR_CA.pem, ""], ids=["in the login's folder", "elsewhere"])
+def test_a_relative_path_is_reported_and_replaced(tmp_path, verb, installed):
+    host = SharedHost(tmp_path, (replace(OURS, ca_file="ca.crt"),), {"ca.crt": installed})
+    assert "ca.crt is relative" in hsmctl(host, "client", "check", "app1", "--cluster", CLUSTER).out
+    assert f"--hsm-ca-cert /customerCA-{CLUSTER}.crt" in host.run(verb, "--dry-run", "-o", "wide").out
+
+
 def test_a_host_of_another_cluster_gets_the_ca_only_with_the_addresses(tmp_path):
     host = SharedHost(tmp_path, (replace(THEIRS, cluster_id=""),), {"/ca": THEIR_CA.pem})
     assert "hsmctl client configure app1" in host.run("install-ca").err

@@ -6,8 +6,10 @@ from dataclasses import replace
 
 import pytest
 from hsmctl.screens.frame.session_app import AWS_EVERY
+from hsmctl.screens.state.cluster_verdict import area_marks, cluster_verdict
 from hsmctl.screens.state.context_session import ContextSession
 from hsmctl.screens.state.running_change import RunningChange
+from hsmctl.screens.state.sync_check import CheckOptions
 from support.command_run import hsmctl
 from support.net.probing_host import ProbingHost
 from support.screens.stage import NEVER, staged
@@ -25,6 +27,7 @@ from hsmctl.host.rules.probe import ProbeAnswer
 from hsmctl.net.io.aws_network import AwsNetwork
 from hsmctl.status.rules.problem import Cause
 from hsmctl.sync.rules.replicas.hsm_listings import as_key
+from hsmctl.token.io.pin_breaker import FileBreaker
 
 ALL_TABS = ("overview", "cluster", "key", "sync", "net", "user", "backups", "clients", "kms", "fleet")
 TABS_BY_TOPIC = {
@@ -334,10 +337,53 @@ async def test_only_the_shown_cluster_gets_a_first_check_and_a_refused_password_
     cluster = session.fleet.cluster(CLUSTER)
     assert session.clusters_due_for_full_check(None) == []
     assert session.clusters_due_for_full_check(cluster) == [cluster]
+    world.consoles.cluster.gate = FileBreaker(tmp_path, world.clock).gate
     await session.check_everything(cluster)
     world.clock.sleep(3600)
-    assert session.clusters_due_for_full_check(cluster) == []
+    assert session.clusters_due_for_full_check(cluster) == [cluster]  # the file may have been corrected
+    await session.check_everything(cluster)
     assert world.consoles.cluster.attempts == [USER]
+
+
+async def test_checks_stop_after_a_typed_password_is_refused_and_start_again_after_a_pass():
+    world = world_with_key()
+    healthy_users = dict(world.consoles.cluster.users[SICK])
+    FAULTS["user-password"](world)
+    session = await read_session(world)
+    cluster = session.fleet.cluster(CLUSTER)
+    await session.check_everything(cluster)
+    world.clock.sleep(200)
+    assert session.checks_state == "stopped"
+    assert session.clusters_due_for_full_check(cluster) == []
+    world.consoles.cluster.users[SICK] = healthy_users
+    await session.check(cluster)
+    assert session.checks_state == ""
+    assert session.clusters_due_for_full_check(cluster) == [session.fleet.cluster(CLUSTER)]
+
+
+async def test_the_ticks_of_paused_checks_age():
+    world = world_with_key()
+    session = await read_session(world)
+    cluster = session.fleet.cluster(CLUSTER)
+    await session.check_everything(cluster)
+    session.has_focus = False
+    assert session.checks_state == "paused"
+    assert cluster_verdict(cluster, session.fleet).word == "healthy"
+    world.clock.sleep(601)
+    await session.refresh_status()
+    assert cluster_verdict(cluster, session.fleet).word == "checked earlier"
+    doubtful_areas = [title for mark, title in area_marks(cluster, session.fleet) if mark.glyph == "?"]
+    assert doubtful_areas == ["Key sync", "Users"]
+
+
+async def test_a_check_without_keys_gives_no_tick_and_the_next_one_is_whole():
+    session = await read_session(world_with_key())
+    cluster = session.fleet.cluster(CLUSTER)
+    await session.check(cluster, CheckOptions(via="control"))
+    assert cluster_verdict(cluster, session.fleet).word == "not checked"
+    await session.check_everything(cluster)
+    assert session.fleet.check(cluster).coverage.evidence.keys
+    assert cluster_verdict(cluster, session.fleet).word == "healthy"
 
 
 async def test_a_first_check_is_not_begun_twice_or_during_a_change(tmp_path):

@@ -482,10 +482,10 @@ class KeyScreen(ClusterOrTokenScreen):
         """Run a sync check, with the options that were typed in `arguments`.
 
         A cluster's PKCS#11 token hides the individual HSMs. So if the context has both tokens and client hosts, and no
-        options were typed now or earlier, the check logs in with `cloudhsm-cli` (`--via login`) instead.
+        options were typed, the check logs in with `cloudhsm-cli` (`--via login`) instead.
         """
         context = self.session.connection.context
-        if self.cluster and context.tokens and context.clients and not (arguments or self.check.options):
+        if self.cluster and context.tokens and context.clients and not arguments:
             self.check_everything(self.cluster, CheckOptions(via=EvidenceLevel.LOGIN))
         else:
             super().action_check(arguments)

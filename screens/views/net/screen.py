@@ -512,6 +512,8 @@ class NetScreen(ClusterBaseScreen):
             self._show_activity("")
             self._redraw_matrix()
         await self.session.read_stored(cluster)
+        if any(problem.cause in (Cause.NOT_CONNECTED, Cause.CLIENT_SETUP) for problem in self.known_problems.problems):
+            await self.session.check_hosts(cluster)  # a host that could not connect may do so now
 
     def show(self) -> None:
         """Redraw if the stored probe results or the known problems have changed, for example by a test in a shell."""

@@ -72,7 +72,7 @@ from hsmctl.base.errors import HsmctlError
 from hsmctl.base.evidence import Ok
 from hsmctl.base.fix import NO_FIX, Fix
 from hsmctl.base.home_paths import expand_home
-from hsmctl.base.marks import Mark
+from hsmctl.base.marks import Mark, Tone
 from hsmctl.base.text_format import age, pluralize
 from hsmctl.state.rules.open_problems import ProblemStanding
 from hsmctl.status.rules.problem import Cause, Problem
@@ -505,6 +505,8 @@ class SyncScreen(ClusterOrTokenScreen):
             if self.fleet.is_checked(self.cluster):
                 mark = NO_FINDING
                 word = "passed"
+        elif check.at and mark.tone is Tone.GOOD and self._cluster_id in self.fleet.old_checks:
+            mark, word, sentence = earlier_check_verdict(check.at)
         mark, word, sentence = self.banner_verdict((mark, word, sentence))
         if check.running:
             note = "checking…"
