@@ -349,7 +349,11 @@ class KeyChange(Service):
             )
             for key in changed
         )
-        unchanged_halves = [half for half in other_halves(selected, keys) if attributes_of_half(half, wanted)]
+        unchanged_halves = [
+            half
+            for half in other_halves(selected, keys)
+            if attributes_of_half(half, wanted) not in ({}, {"label": half.identity.label})
+        ]
         warnings = (
             _lost_uses_warning(values_by_key),
             _trusted_key_advice(wanted) if replica.cluster_id else "",

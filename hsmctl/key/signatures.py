@@ -7,7 +7,6 @@ key is used only when the operator names it in a request.
 
 from __future__ import annotations
 
-import logging
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from itertools import chain
@@ -30,7 +29,6 @@ from hsmctl.token.rules.replica import Replica
 from hsmctl.token.rules.rsa_padding import SignatureForm, hash_size, signature_forms
 from hsmctl.token.token_opener import find_one
 
-_logger = logging.getLogger(__name__)
 _VERIFYING_CLASSES = (ObjectClass.PUBLIC, ObjectClass.SECRET, ObjectClass.PRIVATE)
 _MAX_EDDSA_BYTES = 4_000_000
 """Maximum bytes for EdDSA, which needs all data in one request."""
@@ -84,7 +82,7 @@ class KeySignatures(Service):
         with self.connection.token_opener.open_first(replicas, seconds) as (replica, token):
             # `options.signers` are the object classes to search, by default private and secret keys.
             key = find_one(token, name, options.signers, replica.name)
-            signing = _signing_method(options, key)
+            signing = options.method(key)
             token_input = _token_input(token, signing, parts, options)
             with explain_weak_hash(key, signing.hash), explain_refused_use(token, "sign", key, signing.mechanism):
                 if isinstance(token_input, bytes):
@@ -97,7 +95,7 @@ class KeySignatures(Service):
             key=key, replica=replica.name, algorithm=signing.algorithm, hash=signing.hash, signature=signature
         )
 
-    def why_invalid(
+    def verify(
         self,
         replicas: Sequence[Replica],
         name: KeyName,
@@ -106,8 +104,8 @@ class KeySignatures(Service):
         options: SignatureOptions,
         *,
         seconds: float,
-    ) -> str | None:
-        """Return why a signature, which may be hex or base64 text, is not valid for the data; None if it is valid.
+    ) -> tuple[Signing, str | None]:
+        """Return the method, and why a signature is not valid for the data, or None. It may be hex or base64 text.
 
         A signature of the wrong length is rejected without verifying it. For RSA, the public key also reveals the
         padding and hash with which the signature was made (`forms`). With `options.salt` set to "auto", the PSS salt
@@ -121,7 +119,7 @@ class KeySignatures(Service):
         signature = binary_of(signature)
         with self.connection.token_opener.open_first(replicas, seconds) as (replica, token):
             key = find_one(token, name, _VERIFYING_CLASSES, replica.name)
-            signing = _signing_method(options, key)
+            signing = options.method(key)
             token_input = _token_input(token, signing, parts, options)
             raw_signature = _raw_signature(key, signing, signature, der=options.der)
             size = _signature_size(key, signing)
@@ -131,29 +129,22 @@ class KeySignatures(Service):
                     why += " and is not valid ASN.1"
                 if size:
                     why += f"; {signing.algorithm} with this key gives {size}"
-                return why
+                return signing, why
             forms = _rsa_forms(token, key, raw_signature)
             if options.salt == "auto":
                 signing = _use_detected_salt(signing, forms)
             if _is_valid(token, key, signing, token_input, raw_signature):
-                return None
+                return signing, None
         if forms and _expected_form(signing) not in forms:
-            return f"it was made with other options: {forms[0].options}"
+            return signing, f"it was made with other options: {forms[0].options}"
         if forms:
-            return "the data differs from what was signed"
-        return "wrong key or hash, or the data or signature was modified"
+            return signing, "the data differs from what was signed"
+        return signing, "wrong key or hash, or the data or signature was modified"
 
     def _check_mask(self, replicas: Sequence[Replica], what: str, options: SignatureOptions) -> None:
         """Refuse a PSS mask hash (MGF1) that CloudHSM does not support, before the login."""
         pss = Mechanism(name="RSA_PKCS_PSS", hash=options.digest, mgf=options.mgf)
         self.use(CloudHsmLimits).check(replicas, what, lambda hsm: hsm.mechanism_limit(pss))
-
-
-def _signing_method(options: SignatureOptions, key: Key) -> Signing:
-    signing = options.method(key)
-    if options.is_digest_typed and signing.hash != options.digest:
-        _logger.warning("--hash has no effect with %s", f"{signing.algorithm} {signing.hash}".strip())
-    return signing
 
 
 def _is_valid(token: Token, key: Key, signing: Signing, token_input: bytes | Iterator[bytes], signature: bytes) -> bool:

@@ -42,8 +42,9 @@ from hsmctl.key.commands.import_export import (
     show_imported,
 )
 from hsmctl.key.commands.token_options import TokenChoice, break_glass_option, with_token_options
+from hsmctl.key.commands.unused_options import warn_if_typed
 from hsmctl.key.import_export import KeyImportExport
-from hsmctl.key.io.certificates import validity_warnings
+from hsmctl.key.io.certificates import is_signed_with_eddsa, validity_warnings
 from hsmctl.key.io.key_files import KeyFormats
 from hsmctl.key.rules.import_templates import ImportOptions
 from hsmctl.token.rules.key import text
@@ -135,6 +136,8 @@ def request_certificate(
     pem = session.connection.use(KeyCertificates).request(
         choice.single_token(name.uri), name, subject, digest, seconds=choice.seconds
     )
+    if is_signed_with_eddsa(pem):
+        warn_if_typed(session, ("digest",), "with eddsa")
     return session.show(
         REQUESTED, write_or_return(key, "csr", out, pem), warnings=_missing_san_warnings("request", subject)
     )
@@ -169,6 +172,8 @@ def sign_own_certificate(
     pem = session.connection.use(KeyCertificates).create_self_signed(
         choice.single_token(name.uri), name, subject, digest, days, ca=ca, seconds=choice.seconds
     )
+    if is_signed_with_eddsa(pem):
+        warn_if_typed(session, ("digest",), "with eddsa")
     warnings = () if ca else _missing_san_warnings("certificate", subject)
     return session.show(SELFSIGNED, write_or_return(key, "certificate", out, pem), warnings=warnings)
 

@@ -260,7 +260,7 @@ def set_attributes(
     if id_words:
         wanted["id"] = _new_id(id_words[-1])
     if TRUSTED not in wanted:
-        warn_if_typed(("admin", "admin_key"), "unless trusted is set")
+        warn_if_typed(session, ("admin", "admin_key"), "unless trusted is set")
 
     def plan() -> Plan:
         """Plan the change as the key's owner or, for `trusted` on a cluster, as an admin.

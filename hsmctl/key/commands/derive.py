@@ -173,12 +173,12 @@ def derive_secret(
             "cannot choose an output", "choose either a file or, with HKDF, a new key", "--out FILE, or --label NAME"
         )
     name = choice.key_name(key)
-    warn_if_typed(("key_id", "kind", "purpose", "allow_duplicate"), "with --out, which creates no key")
+    warn_if_typed(session, ("key_id", "kind", "purpose", "allow_duplicate"), "with --out, which creates no key")
     connection = session.connection
     replicas = choice.single_token(name.uri)
     connection.break_glass = break_glass
     if peer:
-        warn_if_typed(("bits",), "with --peer; the curve decides the length")
+        warn_if_typed(session, ("bits",), "with --peer; the curve decides the length")
         peer_key = KeyFormats().parse_peer(read_all(peer, "public key", choice.seconds))
         secret = connection.use(KeyDerive).agree(replicas, name, peer_key, seconds=choice.seconds)
     else:

@@ -60,7 +60,7 @@ def _cipher_options(function: Callable[..., int]) -> Callable[..., int]:
             **{name: typed.pop(name) for name in ("algorithm", "digest", "local_padding")},
         )
         if options.algorithm != "rsa-oaep":
-            warn_if_typed(("digest",), f"with {options.algorithm}")
+            warn_if_typed(session, ("digest",), f"with {options.algorithm}")
         return function(session, options=options, **typed)
 
     for option in _OPTIONS:

@@ -198,7 +198,7 @@ def import_key(
     passphrase = functools.cache(passphrase_reader(session, file, passphrase_file))
     imported = KeyFormats().parse(read_all(file, "key", choice.seconds), kind, passphrase, encoding=encoding, kid=kid)
     if not passphrase.cache_info().misses:
-        warn_if_typed(("passphrase_file",), "with a file that is not encrypted")
+        warn_if_typed(session, ("passphrase_file",), "with a file that is not encrypted")
     grants_use = any(value and name.rpartition(".")[2] in USES for name, value in (wanted.attributes or {}).items())
     if imported.purpose and not wanted.purpose and grants_use:
         session.out.say(

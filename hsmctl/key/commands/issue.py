@@ -22,6 +22,8 @@ from hsmctl.key.certificate_issuer import CertificateIssuer
 from hsmctl.key.commands.file_input import read_all
 from hsmctl.key.commands.file_output import out_option, write_or_return
 from hsmctl.key.commands.token_options import TokenChoice, with_token_options
+from hsmctl.key.commands.unused_options import warn_if_typed
+from hsmctl.key.io.certificates import is_signed_with_eddsa
 from hsmctl.key.rules.issuing import CertificateOrder, CertificateProfile
 from hsmctl.token.rules.key import text
 from hsmctl.token.rules.key_data import CertificateFacts
@@ -129,6 +131,8 @@ def issue_certificate(
     issued = session.connection.use(CertificateIssuer).issue(
         choice.single_token(name.uri), name, request, order, ca_file=ca_file, seconds=choice.seconds
     )
+    if is_signed_with_eddsa(issued.pem):
+        warn_if_typed(session, ("digest",), "with eddsa")
     pem = issued.chain if chain else issued.pem
     written = write_or_return(key, "certificate", out, pem)
     document = CertificateWritten(

@@ -22,13 +22,14 @@ from hsmctl.base.text_format import clip_long_words
 from hsmctl.cli.change import wait_with_progress
 from hsmctl.cli.parameters import Completed, Rare
 from hsmctl.cli.session import Session
-from hsmctl.cli.verb import verb, was_typed
+from hsmctl.cli.verb import verb
 from hsmctl.cli.view import Page, View
 from hsmctl.host.bundle_file import BUNDLE
 from hsmctl.key.commands.encrypt import mgf_option
 from hsmctl.key.commands.file_input import read_all, read_parts, streaming_time_limit
 from hsmctl.key.commands.file_output import NEW_PATH
 from hsmctl.key.commands.token_options import TokenChoice, with_token_options
+from hsmctl.key.commands.unused_options import warn_if_typed
 from hsmctl.key.rules.algorithm_options import SignatureOptions
 from hsmctl.key.signatures import KeySignatures
 from hsmctl.token.rules.algorithms import HASHES, SIGNING
@@ -73,9 +74,7 @@ def _signing_options(function: Callable[..., int]) -> Callable[..., int]:
     @functools.wraps(function)
     def call(session: Session, *, mgf: str | None, **typed: Any) -> int:  # noqa: ANN401 - click's values
         settings = {name: typed.pop(name) for name in ("algorithm", "digest", "prehashed", "der", "salt")}
-        return function(
-            session, options=SignatureOptions(mgf=mgf or "", is_digest_typed=was_typed("digest"), **settings), **typed
-        )
+        return function(session, options=SignatureOptions(mgf=mgf or "", **settings), **typed)
 
     for option in (
         mgf_option,
@@ -144,9 +143,7 @@ def mac_file(
     session: Session, choice: TokenChoice, key: str, file: str, out: Path | None, algorithm: str | None, digest: str
 ) -> int:
     """Compute the MAC of a file with a secret key. The whole file is sent to the cluster or token."""
-    options = SignatureOptions(
-        algorithm=algorithm, digest=digest, is_digest_typed=was_typed("digest"), signers=(ObjectClass.SECRET,)
-    )
+    options = SignatureOptions(algorithm=algorithm, digest=digest, signers=(ObjectClass.SECRET,))
     return _sign(session, choice, key, file, out, options)
 
 
@@ -173,9 +170,11 @@ def verify_file(
     replicas = choice.single_token(name.uri)
     seconds = streaming_time_limit(file, choice.seconds)
     signature_bytes = read_all(signature, "signature", choice.seconds)
-    why = session.connection.use(KeySignatures).why_invalid(
+    signing, why = session.connection.use(KeySignatures).verify(
         replicas, name, read_parts(file, seconds), signature_bytes, options, seconds=seconds
     )
+    if signing.hash != options.digest:
+        warn_if_typed(session, ("digest",), f"with {signing.algorithm} and this key")
     result = SignatureChecked(key=key, fits=why is None, why=why)
     code = ExitCode.OK if result.fits else ExitCode.NO
     return session.show(CHECKED, result, code=code)
@@ -202,6 +201,8 @@ def _sign(
         signed = wait_with_progress(session, signatures.sign(replicas, name, parts, options, bundle, seconds=seconds))
     else:
         signed = session.connection.use(KeySignatures).sign(replicas, name, parts, options, seconds=seconds)
+    if signed.hash != options.digest:
+        warn_if_typed(session, ("digest",), f"with {signed.algorithm} and this key")
     if out is not None:
         write_output(out, NEW_FILE, signed.signature)
     document = SignatureMade(

@@ -139,7 +139,7 @@ def wrap_key(
             error.hint += f"; for the public key in a file, use --to {shell_word(by)} instead of --by"
         raise
     if wrapped.algorithm not in RSA_WRAPS:
-        warn_if_typed(("digest",), f"with {wrapped.algorithm}")
+        warn_if_typed(session, ("digest",), f"with {wrapped.algorithm}")
     return session.show(WRAPPED, write_file(key, wrapped.algorithm, out, wrapped.data, secret=True))
 
 
@@ -217,7 +217,7 @@ def unwrap_key(
         choice.single_token(), data, unwrapping, options, KeyKind(kind), wanted, seconds=choice.seconds
     )
     if unwrapped.algorithm not in RSA_WRAPS:
-        warn_if_typed(("digest",), f"with {unwrapped.algorithm}")
+        warn_if_typed(session, ("digest",), f"with {unwrapped.algorithm}")
     source = f"{kind} under {unwrapped.algorithm}"
     # `measured` is the key with its size and check value, for a token that does not list those.
     return show_imported(

@@ -159,6 +159,13 @@ def self_signed_certificate(
     return builder.sign(key, own_signature_hash(key, hash_name)).public_bytes(serialization.Encoding.PEM)
 
 
+def is_signed_with_eddsa(pem: bytes) -> bool:
+    """Return whether a request or certificate that hsmctl has signed has a signature without a separate hash."""
+    if b"CERTIFICATE REQUEST" in pem:
+        return x509.load_pem_x509_csr(pem).signature_hash_algorithm is None
+    return x509.load_pem_x509_certificate(pem).signature_hash_algorithm is None
+
+
 def cluster_certificate(public: bytes, csr: str, anchor: str, sign: Sign, now: datetime) -> str:
     """Issue the certificate for a cluster's CSR under CloudHSM's rules for a CA, and return it as PEM.
 

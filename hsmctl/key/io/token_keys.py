@@ -6,7 +6,6 @@ value: they pass the data to `sign`, a function that has the token sign, and ver
 
 from __future__ import annotations
 
-import logging
 from typing import Any, NoReturn
 
 from cryptography.hazmat.primitives import hashes
@@ -16,8 +15,6 @@ from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.key.io.public_keys import HASH_CLASSES, is_valid_x509_signature, load_public_key
 from hsmctl.token.rules.key_data import Sign
-
-_logger = logging.getLogger(__name__)
 
 
 def key_on_token(public: bytes, sign: Sign) -> SigningKeyOnToken:
@@ -112,8 +109,6 @@ SigningKeyOnToken = _RsaKey | _EcKey | _EdwardsKey
 def signature_hash(key: SigningKeyOnToken, name: str = "") -> Any:  # noqa: ANN401 - cryptography's union has no name
     """Return the hash called `name`, by default one that fits the key; None for Ed25519, which has its own."""
     if isinstance(key, _EdwardsKey):
-        if name:
-            _logger.warning("--hash has no effect with eddsa")
         return None
     if name:
         return HASH_CLASSES[name]()

@@ -26,7 +26,6 @@ class SignatureOptions:
     algorithm: str | None = None
     """None for the default of the key's type."""
     digest: str = "sha256"
-    is_digest_typed: bool = False
     prehashed: bool = False
     """Whether the input is already the digest."""
     der: bool = False

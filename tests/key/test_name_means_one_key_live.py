@@ -1,0 +1,71 @@
+"""A name means one key on a cluster, where a key-reference names any key."""
+
+import json
+import re
+
+import pytest
+from support.forked_runs import hsmctl
+from support.key.key_sites import cluster_site
+from support.key.name_law import LABELLING_LINES, SHAPES, check_labelling, check_shape, run_every_verb
+from support.key.name_walk import walk
+
+from hsmctl.base.errors import ExitCode
+
+
+@pytest.fixture(scope="module")
+def site():
+    with cluster_site() as site:
+        yield site
+
+
+@pytest.mark.parametrize("shape", SHAPES)
+def test_every_verb_takes_the_named_key_or_refuses(site, shape):
+    check_shape(site, shape)
+
+
+@pytest.mark.parametrize("verb", sorted(LABELLING_LINES.keys() - {"derive"}))  # CloudHSM has no HKDF
+def test_no_verb_gives_the_label_of_an_unrelated_key(site, verb):
+    check_labelling(site, verb, "private" if verb == "import" else "public")
+
+
+def attributes(site, reference):
+    return site.application(f"key list --verbose --filter key-reference={reference}")["matched_keys"][0]["attributes"]
+
+
+def test_twins_without_a_fingerprint_are_told_apart_by_their_references(site):
+    line = "key generate-symmetric generic-secret --key-length-bytes 32 --label '' --attributes sign=true"
+    first, second = (site.application(line)["key"]["key-reference"] for _ in range(2))
+    site.key(f"disable {second}")
+    assert attributes(site, first)["sign"]
+    assert "no record" in site.key(f"enable {first}", (ExitCode.CONFLICT,)).err
+    assert f"key rename {second} NEW" in site.key(f"delete {second} --now test", (ExitCode.CONFLICT,)).err
+    findings = json.loads(site.key("lint --rule KY-08 -o json").out)["data"]["findings"]
+    assert {first, second} <= {finding["reference"] for finding in findings}
+    site.key(f"rename {second} webhook")
+    site.key("enable webhook")
+    assert attributes(site, second)["sign"]
+    assert first in site.key("list").out
+
+
+def test_a_label_that_differs_between_hsms_stops_no_verb_and_is_repaired(site):
+    site.plant("aes", "inconsistent")
+    bystanders = site.rows()
+    names = {kind: site.plant(kind, f"split-{kind}", f"whole-{kind}")[0] for kind in ("aes", "rsa", "ec")}
+    hsm = hsmctl("hsm list -o name").out.split()[-1]
+    for kind, reference in names.items():
+        hsmctl(f"lab fault inject key-missing --hsm {hsm} --key split-{kind}")
+        site.application(f"key set-attribute --filter key-reference={reference} --name label --value moved-{kind}")
+    hsmctl("lab fault clear --all")
+    run_every_verb(site, names, bystanders)
+    check = hsmctl(f"sync check {site.name} --via login", (ExitCode.NO,))
+    (repair,) = set(re.findall(rf"hsmctl (sync repair {names['ec']} .*)", check.text))
+    hsmctl(repair.replace("LABEL", "inconsistent"), (ExitCode.CONFLICT,), "already in use")
+    hsmctl(repair.replace("LABEL", "whole-ec"))
+    hsmctl(f"sync check {site.name} --via login")
+    hsmctl(f"sync hold release {site.name} --reason repaired")
+
+
+@pytest.mark.parametrize("seed", [1, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(2, 6))])
+def test_labels_work_after_any_sequence_of_changes(site, seed):
+    successes = walk(site, seed, steps=25)
+    assert successes["decrypt"] + successes["verify"]
