@@ -73,6 +73,17 @@ def test_one_report_has_three_changed_answers(lab):
     assert key_list["members"]["data.matched_keys[].key-info.owned-by"] == "list"
 
 
+@pytest.mark.parametrize("change", [{'"next_token"': '"continuation"'}, {"Enter password:": "PIN:"}])
+def test_other_pages_and_another_question_fail(lab, change):
+    change_answers(lab, change)
+    assert levels(report_of(lab, 1))["cli-keys"] == "bad"
+
+
+def test_users_that_are_json_members_are_not_named(lab):
+    change_answers(lab, {'"users": ': '"users": {"zebedee": "full"}, "entries": '})
+    assert "zebedee" not in json.dumps(report_of(lab, 1))
+
+
 def test_without_the_interactive_mode_the_rest_is_tested_with_single_commands(lab):
     set_lab_cli(lab, interactive="gives-up", largest_page=100)
     report = report_of(lab, 1)

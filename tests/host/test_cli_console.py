@@ -122,6 +122,14 @@ def test_a_single_command_is_given_the_new_password_at_its_prompts(host: Host) -
     }
 
 
+def test_a_single_command_activates_a_cluster(host: Host) -> None:
+    host.state.write_text("")
+    with cli_trial(CliMode.SINGLE), host.consoles().open(host.name, CLUSTER) as console:
+        console.activate(Secret(FRESH))
+    assert host.state.read_text() == f"admin:{FRESH}\n"
+    assert json.loads((host.folder / "single").read_text()) == {"words": ["cluster", "activate"], "pin": None}
+
+
 def test_a_label_with_spaces_is_one_word(console: CliConsole, host: Host) -> None:
     with console.login(ADMIN, Role.ADMIN) as session:
         keys, _ = session.keys({"label": "my key (prod)", "class": "secret-key"})

@@ -37,3 +37,10 @@ def test_from_an_empty_home_to_a_repaired_key_and_a_signature():
         (rehearsed.folder / "message").write_text("signed without a dialogue")
         hsmctl("key sign jwt-sign-002 message --out signature --context prod")
         hsmctl("key verify jwt-sign-002 message --signature signature --context prod")
+
+
+def test_passwords_are_set_and_tested_with_single_commands():
+    with rehearsal("--hsms 2 --seed-keys 0 --delay 0") as rehearsed:
+        (rehearsed.installation("app1").etc / "lab.json").write_text(json.dumps({"interactive": "gives-up"}))
+        hsmctl("user create ann --role admin --sink file:ann --save", says="a login works")
+        hsmctl("user change-password ops_cu", says="a login works")

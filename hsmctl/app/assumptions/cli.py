@@ -54,6 +54,7 @@ _WITHOUT_LOGIN = (
     "quorum token-sign list",
     "cluster mtls list-trust-anchors",
 )
+_OTHER_PAGES = "key list does not continue on a second page as documented"
 _TOKEN_PAUSE_SECONDS = 2.0
 _CLIENT_CHECK = Command("client check", cluster=SAME_CLUSTER)
 _NO_CLI = not_tested("cloudhsm-cli did not answer; see cli-interactive")
@@ -252,18 +253,16 @@ class CliAssumptions:
         if surprises := transcript.surprises([_KEY_LIST]):
             return wrong("; ".join(surprises))
         if any(isinstance(error, UsageError) and "starting-token" in error.why for error in listing.errors.values()):
-            return wrong("key list does not continue with --starting-token")
+            return wrong(_OTHER_PAGES)
         if not listing.listed_by:
             return self._explain_empty(listing)
         keys = listing.keys
         if not keys:
             return not_tested("no keys are visible to the crypto users")
+        if not self._do_pages_continue(self._mode, listing.listed_by[0]):
+            return wrong(_OTHER_PAGES)
         if listing.missed_keys:
             says = f"key list returned {len(keys):,} of {len(keys) + listing.missed_keys:,} keys"
-            with cli_trial(self._mode, transcript):
-                second_listing = self._connection.use(KeyListings).list(self._cluster, self._host)
-            if second_listing.missed_keys and len(second_listing.keys) == len(keys):
-                return wrong(f"{says} twice, so its pages work differently")
             return Tested(FindingLevel.WARN, says, "try again; if no keys are being created or deleted: " + BUG_REPORT)
         self.listing = listing
         scope = listing.scope
@@ -271,6 +270,16 @@ class CliAssumptions:
         if not scope.complete:
             says += f"; the keys of {pluralize(len(scope.unlisted_users), 'crypto user')} were not listed"
         return Tested(FindingLevel.OK, says, scope.fix, detail=scope.line)
+
+    def _do_pages_continue(self, mode: CliMode, user: str) -> bool:
+        """Test the paging of `key list`, which a listing of a few keys does not need."""
+        login = self._connection.logins.get(self._cluster_id, user)
+        with (
+            cli_trial(mode),  # the transcript expects the members of --verbose
+            self._connection.console.open(self._cluster_id, self._host) as console,
+            console.login(login, Role.CRYPTO_USER) as session,
+        ):
+            return session.do_pages_continue() or session.do_pages_continue()  # a new key can shift a page
 
     def _explain_empty(self, listing: ClusterKeyListing) -> Tested:
         """Return why no user has listed keys, or raise the error of the first user that tried.

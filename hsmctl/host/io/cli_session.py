@@ -274,6 +274,18 @@ class CliSession:
             return len(self.keys(verbose=False)[0])
         return pages.total
 
+    def do_pages_continue(self) -> bool:
+        """Return whether a page of one key leads to a page with another, if there are more keys."""
+        line = "key list --max-items 1"
+        pages = read.KeyPages()
+        next_page = pages.take(self._ask_about_keys(line))
+        if next_page is not None:
+            try:
+                pages.take(self._ask_about_keys(f"{line} --starting-token {next_page}"))
+            except UsageError:
+                return False
+        return len(pages.entries) >= min(2, pages.total or 0)
+
     def reference_pem(self, reference: str, encoding: str = "reference-pem") -> str:
         """Return the file by which OpenSSL's engine and provider find a private key; it holds no secret."""
         path = self._files.new_temporary_path()

@@ -61,7 +61,7 @@ def listing() -> dict[str, object]:
         }
         for name in names()
     ]
-    return {"users": entries}
+    return {"users": entries or [{"username": "admin", "role": "unactivated-admin"}]}
 
 
 def obey(words: list[str]) -> None:
@@ -69,6 +69,10 @@ def obey(words: list[str]) -> None:
     value = dict(pairwise(words))
     if words[:2] == ["user", "list"]:
         said(listing())
+    elif words == ["cluster", "activate"]:
+        first, second = asked("Enter password:", hidden=True), asked("Confirm password:", hidden=True)
+        STATE.write_text(f"admin:{first}\n")
+        said("Cluster activation successful", failed=first != second)
     elif words[0] == "cluster":
         said({"hsms": [{}, {}], "mtls-enforcement-level": "none"})
     elif words[0] == "login":

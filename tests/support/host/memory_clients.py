@@ -259,6 +259,9 @@ class MemorySession:
         found = tuple(key for key, values in listed if all(values.get(k) == v for k, v in wanted))
         return found, len(found)
 
+    def do_pages_continue(self) -> bool:
+        return True
+
     def count_keys(self) -> int:
         return len(self.keys()[0])
 
