@@ -374,7 +374,8 @@ def _allow_prefix(acl: Acl, prefix: Cidr, address: Address, ports: PortRange, *,
     direction_option = "--egress" if egress else "--ingress"
     cidr_option = "--cidr-block" if prefix.family == 4 else "--ipv6-cidr-block"
     steps = []
-    for first, last in reversed(reduce(subtract, later_services, union((ports,)))):
+    spans = reduce(subtract, later_services, union((ports,)))
+    for first, last in reversed(spans):
         command = aws_command(
             *("ec2", "create-network-acl-entry", "--network-acl-id", acl.id, direction_option),
             *("--protocol", "tcp", "--rule-action", "allow"),

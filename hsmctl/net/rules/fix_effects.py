@@ -135,8 +135,9 @@ def _change_route(snapshot: Snapshot, call: FixCall) -> Snapshot:
 def _propagate_vgw(snapshot: Snapshot, call: FixCall) -> Snapshot:
     table = _route_table(snapshot, call)
     vgw_id = call["--gateway-id"]
-    cidrs = propagated_prefixes(snapshot, vgw_id) or {call.client_range, *stated_prefixes(snapshot, vgw_id)}
-    route = _new_route(filter(None, cidrs), TargetKind.VPN_GATEWAY, vgw_id, propagated=True)
+    assumed = [cidr for cidr in (call.client_range, *stated_prefixes(snapshot, vgw_id)) if cidr]
+    cidrs = propagated_prefixes(snapshot, vgw_id) or set(assumed)
+    route = _new_route(cidrs, TargetKind.VPN_GATEWAY, vgw_id, propagated=True)
     return _with_routes(snapshot, replace(table, propagating=(*table.propagating, vgw_id)), [*table.routes, route])
 
 
