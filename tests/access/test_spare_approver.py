@@ -90,7 +90,7 @@ def test_an_unlocked_approver_gets_mfa_and_the_registration_back(world, verb, mf
     assert world.user("bob").healthy
     assert world.user("bob").mfa == "enabled"
     assert world.user("bob").approves
-    assert ("bob" in world.cluster.attempts) is not mfa_registers
+    assert world.cluster.attempts.count("bob") == (1 if mfa_registers else 2)  # the last tests the password
 
 
 @pytest.mark.parametrize("name", ["admin", "bob"])
