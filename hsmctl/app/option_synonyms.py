@@ -24,10 +24,14 @@ SYNONYMS: Mapping[tuple[str, ...], Mapping[str, str]] = {
     },
     ("hsm",): {"--count": _COUNT, "HSM|HSMS": "hsm hsm-id id name node eni-ip"},
     ("backup",): {"BACKUP|--backup": "backup backup-id id", "--to": "destination-region to-region destination"},
+    ("cluster list",): {"hsmctl cluster show CLUSTER": "cluster cluster-id cluster-ids name"},
     ("sync check",): {"--replica": "hsm hsms hsm-id node nodes", "hsmctl sync watch": "watch w follow"},
     ("sync check", "sync diff"): {"hsmctl sync repair": "fix repair"},
     ("status", "cluster list", "hsm list"): {"hsmctl ui": "watch w"},
-    ("net",): {"--client": "from source src instance instance-id source-ip cidr", "--hsm": "to target destination"},
+    ("net",): {
+        "--client": "from source src instance instance-id source-ip cidr subnet subnet-id",
+        "--hsm": "to target destination",
+    },
     ("key generate",): {
         "KIND": _KEY_TYPE,
         "--size": "bits length key-size key-length key-length-bytes modulus-size-bits modulus-bits curve pkeyopt",
@@ -48,7 +52,7 @@ SYNONYMS: Mapping[tuple[str, ...], Mapping[str, str]] = {
     ("key wrap", "key unwrap"): {"--by": "with wrapping-key unwrapping-key wrap-key kek wrapping-filter"},
     ("key",): {
         "KEY|KEYS|TERMS": f"{_KEY_NAME} key-filter",
-        "FILE": "in input infile input-file file f path data data-path message",
+        "FILE": "in input infile input-file file f path data data-path message plaintext ciphertext",
         "--algorithm": "mechanism alg algo signing-algorithm encryption-algorithm cipher",
         "--hash": "digest hash-function md sha256 sha384 sha512",
         "--signature": "sig sigfile signature-file signature-path",

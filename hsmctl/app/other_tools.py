@@ -66,20 +66,27 @@ _PHRASES = _by_guess(
         "key decrypt": "decrypt",
         "key encrypt": "encrypt, enc",
         "key export": "key generate file, key public, key pubkey, key get public, get public key, pubkey",
-        "key generate": "genpkey, genrsa, genkey, keygen, ecparam",
+        "key generate": "generate, genpkey, genrsa, genkey, keygen, ecparam",
         "key mac": "hmac, mac, key hmac",
         "key show": "key get, key attributes",
+        "key selfsign": "key self sign",
         "key sign": "sign, dgst",
         "key unwrap": "unwrap",
         "key verify": "verify",
         "key wrap": "wrap",
-        "net explain": "net, net check, net status, net diagnose, net debug, net trace, net path, net analyze, "
-        "net doctor, net verify, net show, net troubleshoot, cluster net, client net, hsm net, traceroute",
-        "net probe": "ping, probe, net test, net ping, hsm ping, cluster ping, client ping, connect test, s client",
+        "kms key create": "kms create key",
+        "kms key list": "kms list keys",
+        "kms store create": "kms create custom",
+        "net explain": "net, net connectivity, net reachability, net vpc, net check, net status, net diagnose, "
+        "net debug, net trace, net path, net analyze, net doctor, net verify, net show, net troubleshoot, "
+        "cluster net, client net, hsm net, traceroute",
+        "net probe": "ping, probe, connect, net test, net ping, hsm ping, cluster ping, client ping, connect test, "
+        "s client",
         "posture check": "audit, cluster audit, posture",
         "status": "status, cluster status, cluster check, hsm check",
-        "sync check": "sync, sync status, sync verify, sync compare, sync show, key sync, key check, key compare, "
-        "key verify sync, key diff, key drift, key coverage, cluster sync, hsm sync, user sync",
+        "sync check": "sync, drift, sync status, sync verify, sync compare, sync show, key sync, key check, "
+        "key compare, verify keys, key verify sync, key diff, key drift, key coverage, cluster sync, hsm sync, "
+        "user sync",
         "sync diff": "diff, hsm diff, hsm compare",
         "sync repair": "key repair, key resync",
         "timeline": "timeline, cluster timeline, hsm timeline, audit timeline",
@@ -124,8 +131,10 @@ def meant_command(root: click.Group, arguments: Sequence[str]) -> str | None:
     noun = _noun_of(root, words[0])
     if noun == words[0] and noun in root.list_commands(click.Context(root)):
         return None  # it is the verb that is unknown
-    if noun in _PHRASES or len(words) > 1:
-        return _PHRASES.get(noun)
+    if noun in _PHRASES:
+        return _PHRASES[noun]
+    if len(words) > 1:
+        return f"{noun} --help" if noun != words[0] else None
     return _command_of(root, [noun, "list"])
 
 
@@ -138,7 +147,7 @@ def _two_word_command(root: click.Group, words: Sequence[str]) -> str | None:
         first = "list"
     nouns = [_noun_of(root, first), _noun_of(root, second)]
     orders = [" ".join((*pair, *rest)).split() for pair in (nouns, reversed(nouns))]
-    for order in orders:
+    for order in (words, *orders):
         for length in (3, 2):
             if command := _PHRASES.get(" ".join(order[:length])):
                 return command

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Sequence
-from itertools import dropwhile
+from itertools import dropwhile, pairwise
 
 import click
 from click.exceptions import NoSuchCommand, NoSuchOption
@@ -18,6 +18,9 @@ from hsmctl.cli.parameters import current_names
 
 _SHORT_WORD = 4
 """Up to this length, another letter gives another word, as in `role` and `rule`."""
+_EXTRA_ARGUMENTS = {"cluster create": "--name", "cluster scale": "--to"}
+"""By command, the option for what people give as one argument too many."""
+_KEY_TYPES = {"HMAC": "GENERIC --for hmac", "GENERIC-SECRET": "GENERIC", "ECDSA": "EC", "ECC": "EC"}
 
 
 def usage_hint(root: click.Group, error: click.UsageError, arguments: Sequence[str]) -> str | None:
@@ -28,15 +31,35 @@ def usage_hint(root: click.Group, error: click.UsageError, arguments: Sequence[s
     if isinstance(error, NoSuchCommand):
         return _command_hint(root, context, error.command_name, arguments)
     if isinstance(error, NoSuchOption):
-        return _option_hint(context, _whole_option(error.option_name, arguments))
+        option = _whole_option(error.option_name, arguments)
+        return _option_hint(context, option) or _position_hint(root, context, option)
     parameter = error.param.name if isinstance(error, click.BadParameter) and error.param else None
-    if parameter == "output" and (option := _whole_option("-o", arguments)).startswith("-out"):
-        return _option_hint(context, option)
+    if parameter == "output":
+        return _output_hint(context, arguments)
     if parameter == "kind" and context.command.name == "generate":
         return _key_type_hint(arguments)
-    if type(error) is click.UsageError and context.command_path.split()[1:] == ["cluster", "create"]:
-        # An extra argument is the only error for which click has no subclass.
-        return _option_hint(context, "--name")
+    command = context.command_path.partition(" ")[2]
+    # An extra argument is the only error for which click has no subclass.
+    if type(error) is click.UsageError and command in _EXTRA_ARGUMENTS:
+        return _option_hint(context, _EXTRA_ARGUMENTS[command])
+    return None
+
+
+def _position_hint(root: click.Group, context: click.Context, option: str) -> str | None:
+    """Return the hint for a common option that stands before the verb."""
+    is_common = option in ("--cluster", "--cluster-id") or any(option in shared.opts for shared in root.params)
+    if is_common and isinstance(context.command, click.Group):
+        return f"put {option} after the verb; see {context.command_path} --help"
+    return None
+
+
+def _output_hint(context: click.Context, arguments: Sequence[str]) -> str | None:
+    """Return the hint for a file that was given to -o, or for OpenSSL's -out, which click reads as `-o ut`."""
+    for option, value in pairwise(arguments):
+        if option.startswith("-out"):
+            return _option_hint(context, option)
+        if option in ("-o", "--output") and "." in value and "=" not in value:
+            return _option_hint(context, "--out")
     return None
 
 
@@ -85,8 +108,10 @@ def _option_hint(context: click.Context, option: str) -> str | None:
 
 
 def _key_type_hint(arguments: Sequence[str]) -> str | None:
-    """Return the hint for a type and a size in one word, such as `rsa:3072`, `AES_256` or `ec-p256`."""
+    """Return the hint for another name of a key type, such as `hmac`, `rsa:3072` or `ec-p256`."""
     for word in map(str.upper, arguments):
+        if word in _KEY_TYPES:
+            return f"did you mean {_KEY_TYPES[word]}?"
         if match := re.fullmatch(r"(AES|RSA)[-_:]?(\d+)", word):
             return f"did you mean {match[1]} --size {match[2]}?"
         if match := re.fullmatch(r"(?:EC\D*|P-?)(224|256|384|521)", word):

@@ -55,6 +55,13 @@ key sign a -in b => give FILE without -in
 key sign a b -out c => --out?
 key generate AES --lable a => --label?
 user create --username ann => give NAME without --username
+cluster scale orders 4 => --to?
+verify keys => hsmctl sync check?
+node drain a => hsmctl hsm --help?
+kms create-key => hsmctl kms key create?
+key --lab list => put --lab after the verb
+key sign a b --output b.sig => --out?
+key generate hmac --label a => GENERIC --for hmac?
 net explain --from app1 => --client?
 """
 UNKNOWN = (
