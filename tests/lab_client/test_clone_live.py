@@ -32,5 +32,5 @@ def test_a_copy_follows_sharing_labels_attributes_and_deletions():
         assert "encrypt" not in objects_after("key set invoices encrypt=false")
         assert "invoices" not in objects_after("key unshare invoices --with billing")
         assert "orders" in objects_after(f"{generate} --share-with billing")
-        assert "orders" not in objects_after("key delete orders --now unused --confirm orders")
+        assert "orders" not in objects_after(f"key delete orders --now unused --confirm {clone['cluster_id'][-6:]}")
         assert "keys of billing" in hsmctl("lab clone-for app --crypto-user ops_cu", [5]).err
