@@ -21,6 +21,7 @@ from hsmctl.access.admin_plans import AdminPlans
 from hsmctl.access.user_signing_keys import UserSigningKeys
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.command import SAME_CLUSTER, Command
+from hsmctl.base.errors import Partial, after_change
 from hsmctl.base.polling import Wait
 from hsmctl.change.operations import Playbook, Runner
 from hsmctl.change.rules.impact import Impact
@@ -228,6 +229,10 @@ class Quorums(AdminPlans):
             session.set_quorum_value(inputs.service, inputs.value, approval)
 
         yield from self.use(Admins).act(step, QuorumTopic.QUORUM, act)
+        with after_change("the quorum was set"):
+            is_set = self._find_value_set(step, {}) is not None
+        if not is_set:
+            raise Partial(step.says, "an HSM still has another value", Command("quorum status", cluster=SAME_CLUSTER))
         return inputs.results
 
     def _find_value_set(self, step: Step, _: StepResults) -> StepResults | None:

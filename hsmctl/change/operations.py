@@ -94,6 +94,10 @@ class Operations:
 
         Raises Conflict or Denied if it cannot be resumed with this account, region, files, hosts or tokens.
         """
+        if where := self.running_by(operation):  # its lock will refuse a second run
+            running = Precondition(what=f"not checked, because it is running {where}", holds=True, unknown=True)
+            steps = tuple(replace(step, preconditions=()) for step in operation.plan.steps)
+            return replace(operation.plan, steps=steps, preconditions=(running,))
         self.account.forget_answers()
         self._verify_caller(operation.plan)
         self._check_region(operation.plan)

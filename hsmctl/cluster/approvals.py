@@ -139,7 +139,7 @@ class Approvals(Service):
             yield f"{pluralize(needed, 'approver')} must sign: " + command
             signed = yield from self._wait_for_signatures(request.path, bundle)
             if len(signed.signers) >= needed:
-                yield AfterPause("approved; repeating the safety checks")
+                yield AfterPause("approved")
                 if self.clock.now() < bundle.expires_at:
                     return signed.token
             yield f"the quorum token expired with {len(signed.signers)} of {needed} signatures; sign the new one"

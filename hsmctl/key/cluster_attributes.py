@@ -175,6 +175,8 @@ class ClusterAttributes(Service):
                     key_reference=reference,
                 )
                 approval = yield from self.use(Approvals).collect(session, request, needed, approvers)
+                if checks_label:
+                    _check_new_label(session, replica, reference, identity, wanted)
                 session.set_attribute(reference, name.replace("_", "-"), _cli_value(name, value), approval)
 
 

@@ -56,7 +56,6 @@ from hsmctl.sync.rules.last_copy import (
     unlisted_owners,
     user_remains,
     why_incomplete,
-    with_earlier_waiver,
     without_outdated_holders,
 )
 
@@ -116,7 +115,7 @@ class RemovalCheck(Service):
         risks = RemovalRisks()
         if has_keys(cluster):
             risks = self._risks(cluster, inputs.leaving)
-        return with_earlier_waiver(no_last_copy(cluster.cluster_id, risks, inputs), planned)
+        return no_last_copy(cluster.cluster_id, risks, inputs)
 
     def _risks(self, cluster: Cluster, hsm_ids: Collection[str]) -> RemovalRisks:
         """Return what the removal of these HSMs can destroy."""

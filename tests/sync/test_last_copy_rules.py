@@ -40,7 +40,6 @@ from hsmctl.sync.rules.last_copy import (
     unlisted_copies,
     user_remains,
     why_incomplete,
-    with_earlier_waiver,
     without_outdated_holders,
 )
 
@@ -242,10 +241,6 @@ UNLISTED_COPY = CopyAtRisk(A, "it has missed a key", is_unlisted=True)
 
 def refusal(*copies, **details):
     return no_last_copy(CLUSTER, RemovalRisks(copies=copies, **details), LastCopyInputs(leaving=(A,)))
-
-
-def test_a_refusal_during_an_operation_that_had_no_waiver_says_how_to_resume():
-    assert with_earlier_waiver(refusal(failure="no answer"), refusal()).fix.startswith("resume when")
 
 
 @pytest.mark.parametrize("copy", [KEY_COPY, CopyAtRisk("", "fewer users", is_user=True)], ids=["key", "counted user"])

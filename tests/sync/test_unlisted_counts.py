@@ -9,7 +9,7 @@ from support.world import CLUSTER, HSMS, NOW
 from hsmctl.aws.metrics import Sample
 from hsmctl.state.rules.observation import Observation, Scope, SeenKey, StoredFinding, keys_of
 from hsmctl.state.rules.open_problems import OpenProblem
-from hsmctl.sync.rules.last_copy import CopyAtRisk, LastCopyInputs, RemovalRisks, no_last_copy, with_earlier_waiver
+from hsmctl.sync.rules.last_copy import CopyAtRisk, LastCopyInputs, RemovalRisks, no_last_copy
 from hsmctl.sync.rules.unlisted_counts import UnlistedCounts, compare_unlisted
 
 A, B, C = HSMS
@@ -83,4 +83,4 @@ def test_an_override_covers_only_the_surplus_that_the_plan_showed(accepted, is_m
         risks = RemovalRisks(copies=(CopyAtRisk(A, "", is_unlisted=True, surplus=surplus),))
         return no_last_copy(CLUSTER, risks, LastCopyInputs(leaving=(A,)))
 
-    assert with_earlier_waiver(check(2), check(accepted).waived_by("a test")).met is is_met
+    assert check(accepted).covers(check(2)) is is_met

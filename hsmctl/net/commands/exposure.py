@@ -128,26 +128,6 @@ def exposure(
     return loaded.show(session, EXPOSURE, document, document.exit)
 
 
-def list_exposed_sources(session: Session, cluster: str) -> tuple[str, ...]:
-    """Return the names of the unregistered sources that the network configuration lets reach the HSMs.
-
-    If something could not be checked, a sentence about the first such gap and a count of the others follow the names.
-
-    Raises HsmctlError if the network cannot be read.
-    """
-    loaded, members_known = _from_aws(
-        session, options.NetOptions(cluster=cluster, typed_clients=(), ports=None, file=None)
-    )
-    inquiry = loaded.inquiry
-    registered = Registered(clients=inquiry.clients, hsms=inquiry.hsms)
-    exposed = find_exposure(inquiry.snapshot, registered, tuple(PORTS), members_known=members_known)
-    sources = [access.source.name for access in exposed.opened]
-    gaps = [gap.sentence.removesuffix(".") for gap in exposed.gaps]
-    if len(gaps) > 1:
-        return *sources, gaps[0], f"and {len(gaps) - 1} more could not be checked"
-    return *sources, *gaps
-
-
 def _from_file(net_options: options.NetOptions) -> tuple[options.LoadedInquiry, bool]:
     """Load a snapshot file; also return whether it lists all members of the allowed security groups.
 

@@ -432,19 +432,6 @@ def _append_unlisted_owners(why: str, risks: RemovalRisks) -> str:
     return join_text("; ", (why, f"the keys of {printable(', '.join(sorted(risks.unlisted_owners)))} were not listed"))
 
 
-def with_earlier_waiver(repeated: Precondition, planned: Precondition) -> Precondition:
-    """Return the check as `repeated` before a deletion, with the waiver of the `planned` one if that still fits.
-
-    It fits if every key and user that is at risk now was named in the plan.
-    """
-    if repeated.met:
-        return repeated
-    accepted_keys = {*LastCopyInputs.of(planned.inputs).keys}
-    if planned.waived and {*LastCopyInputs.of(repeated.inputs).keys} <= accepted_keys:
-        return repeated.waived_by(planned.waived)
-    return repeated
-
-
 def _stored_name(copy: CopyAtRisk) -> str:
     """Return the name by which a plan remembers that the operator has accepted this risk."""
     name = quote(copy.name, safe="", errors="replace")
