@@ -98,8 +98,8 @@ LATE_SCENES = (
 )
 """As in the other scenes, the last change of the world is the cause of the refusal."""
 NOT_LATE = {
-    r"^(backup delete .*: only in|key delete data: disabled|key rotate .*: kek)": "see LATE_SCENES",
-    r"^(mtls deregister .*: not connect|sync repair|quorum set|user (create|unlock) ann|cluster create)": "see LATE_SCENES",
+    r"^(backup delete .*: only in|key delete data: disabled|key rotate .*: kek|cluster create)": "see LATE_SCENES",
+    r"^(mtls deregister .*: not connect|sync repair|quorum set|user (create|unlock) ann)": "see LATE_SCENES",
     r"^hsm replace": "keys are listed again only before the deletion, which test_present.py refuses",
     r"^mtls enforce: may reach": "this world's network can never be read",
     r"^user create .*hsm/admin": "the settings, which name that place, are read once",
@@ -108,7 +108,7 @@ NOT_LATE = {
 NOT_REPEATED = {
     r"^cluster-\w+ is \w+$": "each step names the states that allow it",
     r"^the (CA is|cluster's certificate is|trust anchor issued|manifest's signature)": "the plan has it, or its digest",
-    r"^(HSM keys are not copied|the context identifies|from .* to )|over PKCS#11$": "each step checks its token's identity",
+    r"^(HSM keys are not copied|the context identifies|from .* to )|over PKCS#11$": "each step identifies its token",
     r"^(the label .* is free|no other site|only files written)": "the step itself checks it, right before its change",
     r"reaches the HSM$|can log in to|can be wrapped$|can load the library$": "otherwise the step fails without harm",
     r"has not been used for": "it is repeated, but with the KMS key's id in place of its alias",
