@@ -151,7 +151,12 @@ class UpResumption(Service):
             SWITCH_CLIENT: switch_reason(operation.plan),
             ALLOW_UNREACHABLE: ending.allow_unreachable or "",
         }
-        return plan.with_waivers(waiver_reasons).preconditions
+        new_doubts = (
+            Precondition(what=f"{ending.host} reaches the HSMs", holds=True, unknown=True, why=warning)
+            for warning in cli_and_network_checks.warnings
+            if warning not in operation.plan.warnings
+        )
+        return (*plan.with_waivers(waiver_reasons).preconditions, *new_doubts)
 
     def _is_signed_anew(self, operation: Operation, cluster: Cluster) -> bool:
         """Return whether the signing step's offline CA has issued another certificate than the stored one."""

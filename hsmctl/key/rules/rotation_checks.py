@@ -92,11 +92,13 @@ def still_same_users(planned: Precondition, old: ReportedKey, new: ReportedKey) 
     """
     with_new_key = {*new.owners, *(user for user, coverage in new.shared.items() if coverage == FULL)}
     left_out = sorted({*old.owners, *old.shared} - with_new_key)
+    if not left_out:
+        return replace(planned, holds=True, unknown=False, why="")
     return replace(
         planned,
-        holds=not left_out,
+        holds=False,
         unknown=False,
-        why=f"it is not shared with {', '.join(left_out)}" if left_out else "",
+        why=f"it is not shared with {', '.join(left_out)}",
         fix="abandon the operation, run "
         + Command("key share", new.reference, cluster=SAME_CLUSTER, options={"--with": tuple(left_out)})
         + ", then disable the old key",
