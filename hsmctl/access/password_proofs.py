@@ -27,7 +27,8 @@ from hsmctl.host.rules.quorum import QuorumTopic
 from hsmctl.host.rules.user import Role, find
 from hsmctl.key.admins import AdminAction, Admins
 from hsmctl.password.passwords import FROM_CONTEXT, Passwords
-from hsmctl.token.login import Login, reset_command
+from hsmctl.token.login import Login
+from hsmctl.token.rules.login_advice import reset_command
 
 SETTING_ACTIONS = (
     AccessAction.CREATE_USER,

@@ -34,7 +34,8 @@ from hsmctl.state.io.state_copy import StateCopy
 from hsmctl.state.local_logins import LOCKOUT_RISK, LocalLogins
 from hsmctl.state.rules.check_file import CHECKS
 from hsmctl.token.io.pin_breaker import FRESH_SECONDS, FileBreaker
-from hsmctl.token.login import Login, RefusedLogin, reset_command, unknown_refusal
+from hsmctl.token.login import Login, RefusedLogin
+from hsmctl.token.rules.login_advice import reset_command, unknown_refusal
 from hsmctl.token.rules.replica import Replica
 
 _FOLDER = f"{CHECKS}logins/"

@@ -9,7 +9,6 @@ from __future__ import annotations
 from dataclasses import dataclass
 from datetime import datetime
 
-from hsmctl.base.command import Command
 from hsmctl.base.secret import Secret
 
 
@@ -40,14 +39,3 @@ class RefusedLogin:
     """Whether another PIN of the user has been accepted or set since."""
     unknown_message: str = ""
     """What the login failed with, if hsmctl does not know that message."""
-
-
-def reset_command(user: str) -> Command:
-    """Return the command that lets hsmctl try a user's refused passwords again."""
-    return Command("login reset", *filter(None, [user]), cluster=None)
-
-
-def unknown_refusal(user: str, message: str) -> tuple[str, str, str]:
-    """Return the three texts of the error for a login that has failed with an unknown message."""
-    why = f'a login failed with "{message}"; that may mean a wrong password, so hsmctl does not retry it'
-    return f"user {user}", why, "if the password is right: " + reset_command(user)

@@ -68,7 +68,8 @@ from hsmctl.host.rules.client_check import CLI, CLI_FOLDER, ClientConfiguration,
 from hsmctl.host.rules.mtls import Anchor
 from hsmctl.host.rules.quorum import QuorumToken
 from hsmctl.host.rules.user import UNACTIVATED, HsmInfo, HsmUser, Role, check_may_log_in, find
-from hsmctl.token.login import Login, unknown_refusal
+from hsmctl.token.login import Login
+from hsmctl.token.rules.login_advice import unknown_refusal
 from hsmctl.token.rules.replica import Replica
 
 if TYPE_CHECKING:

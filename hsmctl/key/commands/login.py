@@ -22,7 +22,8 @@ from hsmctl.cli.table import Column
 from hsmctl.cli.verb import Noun, verb
 from hsmctl.cli.view import Page, View, list_view
 from hsmctl.key.refused_logins import RefusedLogins
-from hsmctl.token.login import RefusedLogin, unknown_refusal
+from hsmctl.token.login import RefusedLogin
+from hsmctl.token.rules.login_advice import unknown_refusal
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -36,7 +36,7 @@ from hsmctl.sync.rules.next_steps import (
 )
 from hsmctl.sync.rules.repair_list import Repair, checklist_of_steps, repair_of_finding, repair_of_hsm
 from hsmctl.sync.rules.situation import Situation
-from hsmctl.token.login import reset_command
+from hsmctl.token.rules.login_advice import reset_command
 
 
 def add_steps(problems: Sequence[Problem], facts: Facts) -> list[Problem]:

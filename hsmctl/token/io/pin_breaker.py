@@ -30,7 +30,8 @@ from hsmctl.base.documents import json_document, reading_fault
 from hsmctl.base.errors import Conflict, Denied, LoginBlocked, PinRefused, Unreachable
 from hsmctl.base.private_files import private_folder, set_aside, write_private
 from hsmctl.base.text_format import instant
-from hsmctl.token.login import Login, RefusedLogin, unknown_refusal
+from hsmctl.token.login import Login, RefusedLogin
+from hsmctl.token.rules.login_advice import unknown_refusal
 from hsmctl.token.rules.replica import Replica
 
 VERSION = 1

@@ -47,7 +47,7 @@ from hsmctl.sync.rules.evidence.count_history import CountHistory
 from hsmctl.sync.rules.evidence.key_findings import key_findings
 from hsmctl.sync.rules.evidence.key_location import KeyLocator
 from hsmctl.sync.rules.evidence.user_findings import missed_clue, user_findings
-from hsmctl.token.login import reset_command
+from hsmctl.token.rules.login_advice import reset_command
 
 _FEWEST_APPROVERS = 3
 """The approvers that a quorum needs: two for the smallest quorum, and one spare."""
