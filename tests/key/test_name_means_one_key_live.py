@@ -11,6 +11,8 @@ from support.key.name_walk import walk
 
 from hsmctl.base.errors import ExitCode
 
+pytestmark = pytest.mark.time_limit(900)  # a test runs up to a hundred commands
+
 
 @pytest.fixture(scope="module")
 def site():

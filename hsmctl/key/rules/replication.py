@@ -107,7 +107,7 @@ def obstacles(
     holders: dict[str, list[Key]] = {}
     for holder in clone.keys.values():
         original = source.keys.get(holder.reference)
-        if not allow_duplicate and (original is None or original.label != holder.label):
+        if holder.label and not allow_duplicate and (original is None or original.label != holder.label):
             holders.setdefault(holder.label, []).append(as_key(holder))
     failures = {}
     for key in keys:
