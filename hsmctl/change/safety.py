@@ -18,6 +18,7 @@ from hsmctl.change.rules.impact import Impact, guards_of
 from hsmctl.change.rules.interlock import AWAITS_COUNTS, LAST_COPY_WAIVER, SafetyCheck
 from hsmctl.change.rules.operation import Operation, StepRecord, StepResults
 from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step
+from hsmctl.change.rules.plan_checks import SHOWS_LOSS
 
 _logger = logging.getLogger(__name__)
 
@@ -52,7 +53,7 @@ def one_way_steps(steps: Iterable[Step], playbook: Playbook) -> list[Step]:
 
 def with_resuming_advice(check: Precondition, operation_id: str) -> Precondition:
     """Say that the override of a failed check belongs to `operation resume`; repeating the command could buy twice."""
-    if check.met or not check.waiver:
+    if check.met or not check.waiver or SHOWS_LOSS in check.inputs:
         return check
     resume = Command("operation resume", operation_id, cluster=None, options={check.waiver: Blank("REASON")})
     return replace(check, fix=check.fix + "; to override it: " + resume)

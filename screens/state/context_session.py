@@ -396,6 +396,7 @@ class ContextSession:
 
     async def _read_clusters(self) -> None:
         try:
+            asked_at = self.connection.clock.now()  # the answer may lack a change that ends meanwhile
             previous_seconds = self._last_answer_seconds
             account, region, clusters, self._last_answer_seconds = await call(self._read_account_and_clusters)
             slow_twice = min(previous_seconds, self._last_answer_seconds) >= SLOW_SECONDS
@@ -404,7 +405,7 @@ class ContextSession:
             if self.fleet.error and not isinstance(self.fleet.error, Unreachable):
                 self._reread_after_sign_in()
             fleet = self.fleet._replace(account=account, region=region, clusters=clusters, error=None)
-            self._set_fleet(fleet._replace(read_at=self.connection.clock.now(), slow_seconds=slow_seconds))
+            self._set_fleet(fleet._replace(read_at=asked_at, slow_seconds=slow_seconds))
         except HsmctlError as error:
             self._set_fleet(self.fleet._replace(error=error))
 

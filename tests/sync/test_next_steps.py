@@ -173,6 +173,12 @@ def test_beside_a_key_store_the_counts_decide_on_the_removal(extra_keys, advice)
     assert advice in f"{step.says} {step.command}"
 
 
+@pytest.mark.parametrize("hsms", [(GOOD, FAULTY), (GOOD, FAULTY, NEW)], ids=["before the purchase", "after it"])
+def test_beside_a_key_store_a_failed_reading_is_no_dead_end(hsms):
+    beside = replace(CHECKED, at=NOW - 2 * MINUTE, scope=Scope(), details={UNLISTED_OWNERS: ["kmsuser"]})
+    assert due(beside, missing(holders=()), UNREADABLE, hsms=hsms) == {"sync evidence", "each-hsm"}
+
+
 def test_beside_a_key_store_the_counts_get_time_after_a_purchase():
     assert due_beside_key_store([], replace(BOUGHT, ended=NOW)).title.startswith("Check again at")
 

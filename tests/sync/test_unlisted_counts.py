@@ -7,6 +7,7 @@ import pytest
 from support.world import CLUSTER, HSMS, NOW
 
 from hsmctl.aws.metrics import Sample
+from hsmctl.change.safety import with_resuming_advice
 from hsmctl.state.rules.observation import Observation, Scope, SeenKey, StoredFinding, keys_of
 from hsmctl.state.rules.open_problems import OpenProblem
 from hsmctl.sync.rules.last_copy import CopyAtRisk, LastCopyInputs, RemovalRisks, no_last_copy
@@ -84,3 +85,9 @@ def test_an_override_covers_only_the_surplus_that_the_plan_showed(accepted, is_m
         return no_last_copy(CLUSTER, risks, LastCopyInputs(leaving=(A,)))
 
     assert check(accepted).covers(check(2)) is is_met
+
+
+def test_no_override_is_advised_for_a_surplus():
+    risks = RemovalRisks(copies=(CopyAtRisk(A, "", is_unlisted=True, surplus=1),))
+    check = no_last_copy(CLUSTER, risks, LastCopyInputs(leaving=(A,)))
+    assert "--allow" not in with_resuming_advice(check, "OP1").fix

@@ -358,11 +358,12 @@ class _MissingKeyAdvice:
         They buy no HSM, since the removal would be refused.
         """
         situation = self._situation
-        if obstacle := self._why_reading_is_useless():
+        obstacle = self._why_reading_is_useless()
+        if obstacle and not self._may_read_again():
             return _mark_due(hold, wait, _support_step(situation, obstacle))
         read = _read_each_hsm_step(situation, "Read each HSM")
         read = replace(read, says="The one that lacks the key can then be replaced.")
-        return _with_choice(hold, wait, _support_step(situation), read)
+        return _with_choice(hold, wait, _support_step(situation, obstacle), read)
 
     def _steps_after_purchase(self, hold: NextStep, earlier_steps: Steps, verify: NextStep, removal: Steps) -> Steps:
         """Return the steps once a replacement has joined: verify it, and then remove the faulty HSM.
@@ -387,6 +388,8 @@ class _MissingKeyAdvice:
                 return _mark_due(hold, *earlier_steps, replace(verify, done=True), step)
             return _mark_due(replace(hold, done=True), *earlier_steps, replace(verify, done=True), *removal)
         obstacle = self._why_reading_is_useless()
+        if self._may_read_again():
+            return *_mark_due(hold, *earlier_steps, _support_step(situation, obstacle)), replace(verify, due=hold.done)
         if (situation.reading_failure or not self._is_listed) and self._last_checked_at() < counts_settled_at:
             verify = _check_later_step(
                 counts_settled_at, situation, "The counts can then show whether the new HSM has the key."
@@ -454,6 +457,10 @@ class _MissingKeyAdvice:
             for problem in self._key_problems
             for hsm in self._remaining_hsms
         )
+
+    def _may_read_again(self) -> bool:
+        """Return whether a failed reading is offered again: beside a key store, counts can never replace it."""
+        return self._is_listed and self._situation.lists_all_but_kms and bool(self._situation.reading_failure)
 
     def _why_reading_is_useless(self) -> str:
         """Return why reading each HSM again would not help; empty if it may.
