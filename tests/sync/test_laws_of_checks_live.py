@@ -55,7 +55,7 @@ def test_an_hsm_that_drops_out_takes_no_problem_with_it(faulty_hsm, last_read, m
     assert check("", CliMode.INTERACTIVE).code == 1
     ended = check("--require-keys", mode, fail_once)
     status = hsmctl("status", ANY)
-    (fault_id,) = data("lab fault list", "faults[?kind=='node-down'].fault_id")
+    fault_id = data("lab fault list", "faults[-1].fault_id")
     hsmctl(f"lab fault clear {fault_id}")
     assert ended.code in (1, 6), ended.text
     assert KEY in status.out
