@@ -11,7 +11,7 @@ _CLUSTER_NAME = "name cluster-name"
 _USER = "user username user-name"
 
 SYNONYMS: Mapping[tuple[str, ...], Mapping[str, str]] = {
-    ("cluster create",): {"hsmctl cluster up NAME --hsms N": f"{_CLUSTER_NAME} {_COUNT}"},
+    ("cluster create",): {"cluster up NAME --hsms N": f"{_CLUSTER_NAME} {_COUNT}"},
     ("cluster create", "cluster up"): {"--subnet": "az azs zone zones availability-zone availability-zones vpc vpc-id"},
     ("cluster up", "lab up"): {"--hsms": _COUNT},
     ("cluster scale",): {"--to": _COUNT},
@@ -22,16 +22,18 @@ SYNONYMS: Mapping[tuple[str, ...], Mapping[str, str]] = {
         "--for": "state",
         "CLUSTER|NAME": f"{_CLUSTER_NAME} id",
     },
+    ("cluster activate",): {"--sink": "password password-file password-stdin"},
     ("hsm",): {"--count": _COUNT, "HSM|HSMS": "hsm hsm-id id name node eni-ip"},
     ("backup",): {"BACKUP|--backup": "backup backup-id id", "--to": "destination-region to-region destination"},
-    ("cluster list",): {"hsmctl cluster show CLUSTER": "cluster cluster-id cluster-ids name"},
-    ("sync check",): {"--replica": "hsm hsms hsm-id node nodes", "hsmctl sync watch": "watch w follow"},
-    ("sync check", "sync diff"): {"hsmctl sync repair": "fix repair"},
-    ("status", "cluster list", "hsm list"): {"hsmctl ui": "watch w"},
+    ("cluster list",): {"cluster show CLUSTER": "cluster cluster-id cluster-ids name"},
+    ("sync check",): {"--replica": "hsm hsms hsm-id node nodes", "sync watch": "watch w follow"},
+    ("sync check", "sync diff"): {"sync repair": "fix repair"},
+    ("status", "cluster list", "hsm list"): {"ui": "watch w"},
     ("net",): {
         "--client": "from source src instance instance-id source-ip cidr subnet subnet-id",
         "--hsm": "to target destination",
     },
+    ("client check",): {"HOSTS": "client host instance instance-id"},
     ("key generate",): {
         "KIND": _KEY_TYPE,
         "--size": "bits length key-size key-length key-length-bytes modulus-size-bits modulus-bits curve pkeyopt",
@@ -48,7 +50,7 @@ SYNONYMS: Mapping[tuple[str, ...], Mapping[str, str]] = {
     ("key share", "key unshare"): {"--with": f"{_USER} to"},
     ("key copy",): {"--from": "source source-cluster-id", "--to": "target destination destination-cluster-id"},
     ("key export", "key cert export"): {"--format": "outform encoding"},
-    ("key export",): {"hsmctl key export KEY": "public pubout public-key"},
+    ("key export",): {"key export KEY": "public pubout public-key"},
     ("key wrap", "key unwrap"): {"--by": "with wrapping-key unwrapping-key wrap-key kek wrapping-filter"},
     ("key",): {
         "KEY|KEYS|TERMS": f"{_KEY_NAME} key-filter",

@@ -45,6 +45,7 @@ _PHRASES = _by_guess(
         "backup show": "get resource policy",
         "backup undelete": "backup restore",
         "backup unshare": "delete resource policy",
+        "client check": "client diagnose, client doctor, client troubleshoot",
         "cluster activate": "activate",
         "cluster capacity": "hsm top, cluster top",
         "cluster init csr": "cluster csr, cluster get csr",
@@ -85,9 +86,9 @@ _PHRASES = _by_guess(
         "posture check": "audit, cluster audit, posture",
         "status": "status, cluster status, cluster check, hsm check",
         "sync check": "sync, drift, sync status, sync verify, sync compare, sync show, key sync, key check, "
-        "key compare, verify keys, key verify sync, key diff, key drift, key coverage, cluster sync, hsm sync, "
+        "key compare, verify keys, key verify sync, key drift, key coverage, cluster sync, hsm sync, "
         "user sync",
-        "sync diff": "diff, hsm diff, hsm compare",
+        "sync diff": "diff, key diff, cluster diff, cluster compare, hsm diff, hsm compare",
         "sync repair": "key repair, key resync",
         "timeline": "timeline, cluster timeline, hsm timeline, audit timeline",
         "user change-password": "passwd, user passwd, user password, user reset password, user set password",

@@ -14,6 +14,7 @@ from click.exceptions import NoSuchCommand, NoSuchOption
 
 from hsmctl.app.option_synonyms import meanings_of
 from hsmctl.app.other_tools import meant_command
+from hsmctl.base.command import Command
 from hsmctl.cli.parameters import current_names
 
 _SHORT_WORD = 4
@@ -94,7 +95,9 @@ def _option_hint(context: click.Context, option: str) -> str | None:
     }
     path = " ".join((*context.command_path.split()[1:-1], str(context.command.name)))
     for meaning in (f"--{guess}", *meanings_of(path, guess), guess.upper()):
-        if meaning.split(" ")[0] in (*names, "hsmctl"):
+        if meaning[:1].islower():
+            return "did you mean " + Command(meaning, cluster=None) + "?"
+        if meaning.split(" ")[0] in names:
             return f"did you mean {meaning}?"
         if meaning in arguments:
             placeholder = arguments[meaning].make_metavar(context).strip("[].")

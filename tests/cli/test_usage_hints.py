@@ -62,6 +62,10 @@ kms create-key => hsmctl kms key create?
 key --lab list => put --lab after the verb
 key sign a b --output b.sig => --out?
 key generate hmac --label a => GENERIC --for hmac?
+key diff --source a --target b => hsmctl sync diff?
+client diagnose => hsmctl client check?
+client check --instance-id a => give HOSTS without
+cluster activate --password-stdin => --sink?
 net explain --from app1 => --client?
 """
 UNKNOWN = (
@@ -90,4 +94,4 @@ def test_every_meaning_exists_and_is_no_override(commands):
     parameters = [parameter for verb in verbs for parameter in verb.get_params(click.Context(verb))]
     names = {name.upper() for parameter in parameters if not overrides_check(parameter) for name in parameter.opts}
     meanings = {meaning.split()[0].upper() for meanings in SYNONYMS[commands] for meaning in meanings.split("|")}
-    assert meanings - names <= {"HSMCTL"}
+    assert meanings - names <= {path.split()[0].upper() for path, _, _ in EVERY}
