@@ -283,6 +283,7 @@ class OperationRun:
         """
         step = record.step
         began = self.clock.now()
+        are_checks_slow = False
         while True:
             try:
                 text = next(run)
@@ -290,8 +291,13 @@ class OperationRun:
                 return dict(end.value or {})
             yield StepProgress(record.number, text, self.clock.now() - began, step.usual)
             if isinstance(text, AfterPause):
-                self.checks.note_pause()
+                if are_checks_slow:  # every further quorum token would expire during them too
+                    _logger.warning("only the quick safety checks are repeated; the others would outlast the approval")
+                else:
+                    self.checks.note_pause()
+                checks_began = self.clock.monotonic()
                 self._check(record, results, {})
+                are_checks_slow |= self.clock.monotonic() - checks_began > _CHECKS_VALID.total_seconds()
             if expires and self.clock.now() > expires:
                 why = "the safety checks are out of date, for example because this machine slept"
                 raise Unreachable(

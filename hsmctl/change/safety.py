@@ -32,7 +32,8 @@ def guarded_plan(plan: Plan, playbook: Playbook) -> Plan:
             for guard, number in _guards_with_last_step(plan, playbook):
                 result = readers[guard.key](guard, {})
                 step = steps[number - 1]
-                if guard.key == SafetyCheck.CONNECTED and step.preconditions:  # beside the other checks of its host
+                # Scripts find a guard beside its step's other checks, but in the plan if that deletes HSMs.
+                if step.preconditions and "hsm" not in step.inputs:
                     steps[number - 1] = replace(step, preconditions=(result, *step.preconditions))
                 else:
                     guards.append(result)
@@ -60,21 +61,22 @@ def with_resuming_advice(check: Precondition, operation_id: str) -> Precondition
 
 
 def _guards_with_last_step(plan: Plan, playbook: Playbook) -> list[tuple[Precondition, int]]:
-    """Return each guard of a plan once, with the number of the last step that needs it.
-
-    A guard can be overridden only if the same command can complete every change of the plan.
-    """
-    impacts = [playbook.impact(step) for step in plan.steps]
-    is_completable = all(
-        Impact.COMPLETABLE in impact
-        for step, impact in zip(plan.steps, impacts, strict=True)
-        if step.effect is not Effect.WAIT
-    )
+    """Return each guard of a plan once, with the number of the last step that needs it."""
+    can_finish_later = bool(_ways_to_finish(plan, playbook))
     guards = {}
-    for number, (step, impact) in enumerate(zip(plan.steps, impacts, strict=True), 1):
-        for guard in guards_of(step, impact if is_completable else impact & ~Impact.COMPLETABLE, plan):
+    for number, step in enumerate(plan.steps, 1):
+        for guard in guards_of(step, playbook.impact(step), plan, can_finish_later=can_finish_later):
             guards[guard.key, *guard.inputs.values()] = guard, number
     return list(guards.values())
+
+
+def _ways_to_finish(plan: Plan, playbook: Playbook) -> Impact:
+    """Return the ways in which every change of a plan can be brought to an HSM that it has missed."""
+    ways = Impact.COMPLETABLE | Impact.REPAIRABLE
+    for step in plan.steps:
+        if step.effect is not Effect.WAIT:
+            ways &= playbook.impact(step)
+    return ways
 
 
 class OperationChecks:
@@ -151,7 +153,7 @@ class OperationChecks:
         """Raise Partial if the finished operation may have missed an HSM."""
         if check := self._lost_connection:
             fix: str = "when the host reaches every HSM, run the same command again"
-            if not check.waiver:
+            if Impact.COMPLETABLE not in _ways_to_finish(self._plan, self._playbook):
                 fix = "when the host reaches every HSM: " + Command("sync check", cluster=check.inputs["cluster_id"])
             raise Partial("the change is known to be only on the connected HSMs", f"{check.refusal}: {check.why}", fix)
 
@@ -192,7 +194,10 @@ class OperationChecks:
             raise
         except Conflict as error:
             what = f"step {record.number} can run"
-            yield Precondition(what=what, problem=error.what, holds=False, why=error.why, fix=error.hint)
+            options = {"--reason": Blank("TEXT")}
+            abandon = Command("operation abandon", operation.operation_id, cluster=None, options=options)
+            fix = error.hint + "; to close the operation: " + abandon
+            yield Precondition(what=what, problem=error.what, holds=False, why=error.why, fix=fix)
         except HsmctlError as error:
             what = f"step {record.number} is checked when it starts"
             yield Precondition(what=what, holds=True, unknown=True, why=f"could not check it now: {error}")

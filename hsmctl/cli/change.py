@@ -135,7 +135,7 @@ def saves_settings(function: Callable[..., int]) -> Callable[..., int]:
 
 
 def completable(function: Callable[..., int]) -> Callable[..., int]:
-    """Add the override for an outage to a command that can be repeated to finish its work; use it below `@changes`."""
+    """Add the override for an outage to a command whose work can be finished later; use it below `@changes`."""
 
     @functools.wraps(function)
     def call(*values: object, options: ChangeOptions, allow_disconnected: str, **named: object) -> int:
@@ -513,7 +513,7 @@ OVERRIDES: Mapping[str, str] = {
     "--allow-degraded": "Allow although an HSM is degraded or unhealthy.",
     "--allow-old-backup": "Allow without a recent READY backup.",
     "--allow-no-backup": "Allow although no READY backup remains.",
-    DISCONNECTED_WAIVER: "Change only the HSMs that the client host reaches; repeat the command later.",
+    DISCONNECTED_WAIVER: "Change only the HSMs that the client host reaches; finish the change later.",
     "--allow-sources": "Allow although unregistered hosts may reach the HSMs.",
     "--allow-failure": "Allow although KMS will probably fail to connect.",
     "--allow-recent-use": "Allow although the KMS key was used recently.",

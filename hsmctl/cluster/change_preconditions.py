@@ -4,11 +4,10 @@ The plans in `access/` describe their change in `ChangeEffects` and get the matc
 `ChangePreconditions`. Each precondition has a key, by which its *reader* is found: the function that checks it again
 before a step runs. The `…_uses` functions name the hosts, files and settings that such a step needs.
 
-A client host reads and changes only the HSMs that it is connected to. The engine adds the guard for that,
-which is read here. For users and policies the host's
-configuration must name exactly the HSMs that AWS lists. No HSM may be in the process of being added or removed: a
-new HSM gets its users from an earlier snapshot and would permanently miss the change (reported in
-RadiumGu/pix-proxy-samples).
+A client host reads and changes only the HSMs that it is connected to. The engine adds the guard for that, which is read
+here. For users and policies the host's configuration must name exactly the HSMs that AWS lists. No HSM may be in the
+process of being added or removed: a new HSM gets its users from an earlier snapshot and would permanently miss the
+change (reported in RadiumGu/pix-proxy-samples).
 """
 
 from __future__ import annotations

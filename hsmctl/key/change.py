@@ -896,7 +896,7 @@ _IRREVERSIBLE_VALUES = {
 def _deletion_impact(step: Step) -> Impact:
     impact = Impact.FINAL | Impact.DELETES
     if step.inputs.get("through_host"):
-        impact |= Impact.THROUGH_LIBRARY
+        impact |= Impact.THROUGH_LIBRARY | Impact.REPAIRABLE
     return impact
 
 
@@ -907,6 +907,8 @@ def _change_impact(step: Step) -> Impact:
         impact |= Impact.THROUGH_CLI
     if wanted.keys().isdisjoint({"label", "id"}):  # under a new name, the same command would not find the key
         impact |= Impact.COMPLETABLE
+    elif "id" not in wanted:
+        impact |= Impact.REPAIRABLE
     if any(_IRREVERSIBLE_VALUES.get(name) is value for name, value in wanted.items()):
         impact |= Impact.FINAL
     return impact

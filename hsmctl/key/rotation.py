@@ -394,14 +394,14 @@ class KeyRotation(Service):
             look=self._results_if_created,
             before=self._check_claim,
             uses=token_uses,
-            impact=Impact.NONE,
+            impact=Impact.REPAIRABLE,
         )
         renaming = Runner(
             run=self._rename,
             look=self._results_if_renamed,
             before=self._check_claim,
             uses=change_uses,
-            impact=Impact.THROUGH_CLI,
+            impact=Impact.THROUGH_CLI | Impact.REPAIRABLE,
         )
         changing = replace(self.use(KeyChange).runners[KeyAction.CHANGE_KEY], before=self._check_claim)
         return {

@@ -1,6 +1,7 @@
 """Single changes whose world changes under them: outages, prompts, approvals, and resuming with today's facts."""
 
 import io
+import json
 import sys
 from dataclasses import replace
 
@@ -13,6 +14,7 @@ from support.changes.scenes import BACKUP, END, HOLD, REMOVE, REPLACE, Scene, ru
 from support.command_run import hsmctl
 from support.world import CLUSTER, HSMS
 
+from hsmctl.app.plans import playbook_of
 from hsmctl.base.errors import ExitCode
 from hsmctl.change.rules.plan import Precondition
 from hsmctl.cluster.backups import Backups
@@ -113,7 +115,84 @@ def test_uses_that_an_hsm_has_missed_are_changed_by_the_same_command(world, line
     assert not world.consoles.cluster.keys[0].differing
 
 
-@pytest.mark.parametrize("line", ["key rename data new", "key rotate data --label new --disable-old"])
+@pytest.mark.parametrize(
+    ("line", "labels", "advice"),
+    [
+        ("key disable data", {b"data", b"kek"}, "run the same command again"),
+        (f"key delete data --now leaked {END}", {b"kek"}, "every HSM: hsmctl sync check"),
+        ("key rename data new", {b"new", b"kek"}, "every HSM: hsmctl sync check"),
+        ("key rotate data --rename-old old", {b"data", b"old", b"kek"}, "every HSM: hsmctl sync check"),
+    ],
+)
+def test_a_key_is_changed_in_an_outage_with_the_override(world, line, labels, advice):
+    lose_an_hsm(world)
+    assert "--allow-disconnected" in run(world, line).err
+    ran = run(world, f"{line} --allow-disconnected outage")
+    assert ran.code == ExitCode.PARTIAL, ran.err
+    assert advice in ran.err
+    assert {key.identity.label for key in world.tokens.held[CLUSTER]} == labels
+
+
+def test_a_rotation_that_an_outage_has_interrupted_is_resumed_with_the_override(world):
+    resume = interrupt(world, "key rotate data --rename-old old", number=4)
+    lose_an_hsm(world)
+    assert run(world, f"{resume} --allow-disconnected outage").code == ExitCode.PARTIAL
+    assert not connect(world).operations.all()[-1].left
+
+
+def test_a_resume_that_has_become_impossible_says_how_to_close_the_operation(world):
+    resume = interrupt(world, f"user delete ann {END}")
+    for users in world.consoles.cluster.users.values():
+        del users["ann"]
+    assert "hsmctl operation abandon" in run(world, resume).err
+
+
+def test_checks_that_outlast_a_quorum_token_do_not_use_up_every_token(world):
+    scenes.quorum_of_two(world)
+    sleep = world.clock.sleep
+    approvals = []
+
+    def approve(_seconds):
+        bundle = FileBundles().read("approve.json")
+        for name in "bc":
+            bundle = bundle.with_signature(name, "admin", b"signature")
+        FileBundles().write("approve.json", bundle)
+        approvals.append(bundle)
+
+    def check_slowly(_steps, _operation):
+        sleep(11 * 60)
+        return ()
+
+    interrupt(world, f"user delete ann --bundle approve.json {END}")
+    world.clock.sleep = approve
+    connection = connect(world)
+    playbook = playbook_of(connection, "user")
+    runners = {action: replace(runner, checks=check_slowly) for action, runner in playbook.runners.items()}
+    operation_id = connection.operations.all()[-1].operation_id
+    list(connection.operations.resume(operation_id, replace(playbook, runners=runners), confirmed=True))
+    assert len(approvals) == 2
+
+
+def test_the_hold_of_a_cluster_deletion_is_the_first_check_of_its_step(world):
+    scenes.without_hsms(world)
+    plan = json.loads(run(world, "cluster delete --dry-run -o json").out)["data"]
+    assert "on hold" in plan["steps"][0]["preconditions"][0]["what"]
+
+
+def test_the_hold_of_an_hsm_removal_is_the_first_check_of_the_plan(world):
+    plan = json.loads(run(world, f"{REMOVE} --dry-run -o json").out)["data"]
+    assert "on hold" in plan["preconditions"][0]["what"]
+
+
+def test_an_override_that_was_stored_without_its_hosts_still_applies(world):
+    scenes.certificates_on_hosts(world)
+    scenes.second_anchor(world)
+    resume = interrupt(world, f"mtls deregister 0x01 --allow-unreachable retired {END}")
+    del world.journal.written[-1]["plan"].preconditions[-1].inputs["hosts"]
+    happen(world, resume)
+
+
+@pytest.mark.parametrize("line", ["key set data id=0a", "key rotate data --label new --disable-old"])
 def test_a_change_that_cannot_be_completed_later_has_no_override(world, line):
     lose_an_hsm(world)
     ran = run(world, line)

@@ -25,6 +25,8 @@ class Impact(Flag):
     """The same with the PKCS#11 library, on a host that need not have cloudhsm-cli."""
     COMPLETABLE = auto()
     """If it misses an HSM, the same command completes it later. So it may be allowed in an outage."""
+    REPAIRABLE = auto()
+    """If it misses an HSM, `sync check` finds that and says how to finish. So it may be allowed in an outage."""
     FINAL = auto()
     """It cannot be undone. The plan says so, and a person is asked."""
     DELETES = auto()
@@ -35,7 +37,7 @@ class Impact(Flag):
     """It takes trust or access away. The runner's `checks`, or the step itself, read who depends on that."""
 
 
-def guards_of(step: Step, impact: Impact, plan: Plan) -> list[Precondition]:
+def guards_of(step: Step, impact: Impact, plan: Plan, *, can_finish_later: bool) -> list[Precondition]:
     """Return the guards that a step needs, without results; their readers supply those.
 
     A guard is about the cluster and the host in the step's inputs `cluster_id` and `host`. Without these it is about
@@ -54,7 +56,7 @@ def guards_of(step: Step, impact: Impact, plan: Plan) -> list[Precondition]:
             inputs[IF_READABLE] = "yes"
         if plan.noun == "user" and any(REPAIR in check.inputs for check in plan.preconditions):
             inputs[REPAIR] = "yes"
-        waiver = DISCONNECTED_WAIVER if Impact.COMPLETABLE in impact else ""
+        waiver = DISCONNECTED_WAIVER if can_finish_later else ""
         what = "the client host is connected to all HSMs"
         guards.append(Precondition(key=SafetyCheck.CONNECTED, what=what, holds=False, inputs=inputs, waiver=waiver))
     return guards

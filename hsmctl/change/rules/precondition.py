@@ -115,9 +115,9 @@ class Precondition:
         """
         if (self.key, self.waiver) != (later.key, later.waiver):
             return False
-        return all(
-            {*later.inputs.get(name, "").split()} <= {*self.inputs.get(name, "").split()} for name in ("keys", "hosts")
-        )
+        # Earlier versions named the hosts only in `why`.
+        risks = ("keys",) if self.why == later.why else ("keys", "hosts")
+        return all({*later.inputs.get(name, "").split()} <= {*self.inputs.get(name, "").split()} for name in risks)
 
     def with_unchecked_keys_reason(self, reason: str) -> Precondition:
         """Return the precondition with a reason that lets a later deletion go on if keys cannot be checked then.

@@ -113,6 +113,7 @@ def _add_key_selection(function: Callable[..., int]) -> Callable[..., int]:
 )
 @click.option(LAST_UNWRAPPER_WAIVER, metavar="REASON", default="", help=OVERRIDES[LAST_UNWRAPPER_WAIVER])
 @changes
+@completable
 @with_token_options
 def delete_keys(
     session: Session,
@@ -295,6 +296,7 @@ def set_attributes(
 @_pair_option
 @_bundle_option
 @changes
+@completable
 @with_token_options
 def rename_key(
     session: Session,
@@ -450,6 +452,7 @@ def copy_keys(
 @allow_duplicate_option
 @_bundle_option
 @changes
+@completable
 @with_token_options
 def rotate_key(
     session: Session,

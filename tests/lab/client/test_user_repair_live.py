@@ -11,6 +11,7 @@ from pathlib import Path
 
 import pytest
 from support.access.approval_files import write_key
+from support.cluster.plan_world import guarded
 from support.initialization import certificates
 from support.lab.live_lab import SECONDS, LiveLab
 
@@ -176,7 +177,7 @@ def test_an_outdated_client_configuration_is_found_before_any_change(lab: RealLa
     cluster, client = lab.live.cluster(), lab.hsmctl.use(ClientSetups)
     injected = lab.live.program.inject(LabFault(name="client-stale", hsm=lab.live.hsms()[0].hsm_id), None)
     plan = lab.hsmctl.use(UserAccounts).plan_create(cluster, lab.way, "bob", Role.CRYPTO_USER)
-    assert {each.key for each in plan.unmet} == {"every-hsm-connected", "addresses-configured"}
+    assert {each.key for each in guarded(lab.hsmctl, plan).unmet} == {"every-hsm-connected", "addresses-configured"}
     assert lab.verdict() is SyncVerdict.INCOMPLETE
     lab.carry_out(client.plan_configure(cluster, "app1"))
     assert lab.verdict() is SyncVerdict.NO_DIFFERENCE_SEEN
