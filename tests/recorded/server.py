@@ -5,6 +5,7 @@ with one line on standard output. It works with any version of hsmctl, because i
 """
 
 import atexit
+import ctypes
 import functools
 import gc
 import importlib
@@ -100,10 +101,16 @@ def become(request: dict[str, Any], stdin: int, stdout: int, stderr: int) -> Non
     sys.stderr = open(2, "w", encoding="utf-8", closefd=False)  # noqa: SIM115
 
 
+def pidfd_open(pid: int) -> int:
+    """A descriptor that becomes readable when a child ends. Some builds of Python have no os.pidfd_open."""
+    system_call = 434
+    return ctypes.CDLL(None).syscall(system_call, pid, 0)
+
+
 def watch(pid: int, request: dict[str, Any], master: int | None, err: BinaryIO) -> int | None:
     """Type each line when it is asked for, and wait for the end; the exit code, or None if the time was up."""
     deadline = time.monotonic() + request["seconds"]
-    lines, asked, ended = list(request["typed"]), 0, os.pidfd_open(pid)
+    lines, asked, ended = list(request["typed"]), 0, pidfd_open(pid)
     try:
         while not select.select([ended], [], [], 0.02 if lines else max(0, deadline - time.monotonic()))[0]:
             if time.monotonic() >= deadline:

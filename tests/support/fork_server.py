@@ -5,6 +5,7 @@
 """
 
 import atexit
+import ctypes
 import fcntl
 import gc
 import importlib
@@ -39,6 +40,10 @@ IMPORTS = {
 """What the server of each program imports. The first is the program itself."""
 MOTO = ("ec2", "s3", "iam", "sts", "logs", "cloudwatch", "secretsmanager", "ssm")
 """The services that the server of supervisors imports, if enough labs will start to be worth those seconds."""
+_PIDFD_SEND_SIGNAL = 424
+_PIDFD_OPEN = 434
+_syscall = ctypes.CDLL(None).syscall
+"""Some builds of Python have no functions for these two system calls."""
 
 STAND_IN = """#!{folder}/interpreter -IS
 import _signal, _socket, marshal, posix, sys
@@ -89,7 +94,7 @@ class _ForkedHsm:
             server.connect(str(Path(command[0]).with_name("hsm")))
             socket.send_fds(server, [request], [commands[0], answers[1], 2])
             self.pid = int(server.recv(16))
-            self._process = os.fdopen(os.pidfd_open(self.pid), "rb")
+            self._process = os.fdopen(_syscall(_PIDFD_OPEN, self.pid, 0), "rb")
         os.close(commands[0])
         os.close(answers[1])
 
@@ -103,8 +108,7 @@ class _ForkedHsm:
         raise subprocess.TimeoutExpired("hsm", seconds)
 
     def send_signal(self, number: int) -> None:
-        with suppress(ProcessLookupError):
-            signal.pidfd_send_signal(self._process.fileno(), number)
+        _syscall(_PIDFD_SEND_SIGNAL, self._process.fileno(), number, None, 0)
 
     def kill(self) -> None:
         self.send_signal(signal.SIGKILL)

@@ -167,7 +167,7 @@ def _leave_pytest() -> None:
 
 def _watch(child: int, terminal: int, operator: Operator | None, deadline: float) -> str:
     """Answer questions until the child has ended; returns what the terminal showed."""
-    shown, process = b"", os.pidfd_open(child)
+    shown, process = b"", server.pidfd_open(child)
     has_quit = False
     try:
         while terminal in (ready := select.select([terminal, process], [], [], max(0, deadline - time.monotonic()))[0]):

@@ -241,7 +241,7 @@ def test_a_second_process_cannot_use_the_folder(running: Running) -> None:
 
 
 def test_a_frozen_owner_is_ended_and_the_folder_is_free(running: Running, monkeypatch) -> None:
-    monkeypatch.delattr(os, "pidfd_open")
+    monkeypatch.delattr(os, "pidfd_open", raising=False)
     held = NodeFolder(running.folder.path).lock
     process = running.process
     os.kill(process.pid, signal.SIGSTOP)
