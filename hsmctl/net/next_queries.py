@@ -108,7 +108,7 @@ class _Round:
 
     def _query_platform(self, interface: Interface, region: str) -> None:
         """Ask for a client's instance, which decides its reply ports: beside the ACLs, or later if they need it."""
-        if not interface.instance_id or self._ends.members:
+        if self._ends.members or not interface.instance_id or interface.instance_id in (self._snapshot.instances or {}):
             return
         is_free = not self._snapshot.acls and interface.owner_id in ("", self._snapshot.account)
         if is_free or self._platform_matters:
@@ -257,7 +257,15 @@ class _Round:
             if subnet.id == client.name:
                 self._needed.add_vpc(subnet.vpc_id, region)
             elif client.cidr is not None and not self._ends.members and any(map(client.cidr.overlaps, subnet.cidrs)):
-                self._needed.add(NetworkKind.INTERFACES, region, SelectBy.BY_SUBNET, subnet.id)
+                self._query_hosts(subnet)
+
+    def _query_hosts(self, subnet: Subnet) -> bool:
+        """Ask for a subnet's interfaces, and at once for its instances if the ACLs need their platforms."""
+        region = self._region(subnet.vpc_id)
+        is_new = self._needed.add(NetworkKind.INTERFACES, region, SelectBy.BY_SUBNET, subnet.id)
+        if is_new and self._platform_matters and not self._ends.members:
+            self._needed.add(NetworkKind.INSTANCES, region, SelectBy.BY_SUBNET, subnet.id)
+        return is_new
 
     def _query_node(self, interface: Interface, region: str) -> None:
         """Ask for all interfaces of a Kubernetes pod's node, and the primary interface's security groups.
@@ -326,8 +334,7 @@ class _Round:
         any_new = False
         for subnet in self._snapshot.subnets.values():
             if client.address is not None and any(cidr.holds(client.address) for cidr in subnet.cidrs):
-                region = self._region(subnet.vpc_id)
-                any_new |= self._needed.add(NetworkKind.INTERFACES, region, SelectBy.BY_SUBNET, subnet.id)
+                any_new |= self._query_hosts(subnet)
         return any_new
 
     def _regions_behind(self, vpc_id: str, kind: TargetKind, target: str) -> Iterator[str]:

@@ -7,10 +7,11 @@ import json
 import pytest
 from support.command_run import hsmctl
 from support.net import organization as set_ups
+from support.net.collected_networks import answers
 from support.net.connectivity import row, scenario
 from support.net.network_cases import by_group
-from support.net.network_rows import allowed, denied
-from support.net.network_world import cluster_of
+from support.net.network_rows import ANYWHERE, allowed, denied, entry
+from support.net.network_world import SnapshotNetwork, cluster_of, collector
 from support.net.organization import EVERYWHERE, NETWORK, SPOKE, Organization
 from support.world import connected
 
@@ -296,6 +297,22 @@ def test_one_account_costs_few_requests_and_rounds_whatever_access_the_context_g
     connection.use(NetCollector).collect(ends, shared_answers=counter)
     assert other_accounts(organization) == set()
     assert (organization.calls, len(counter.starts)) == (calls, rounds)
+
+
+@pytest.mark.parametrize(("client", "rounds"), [("10.0.11.0/24", 3), ("subnet-app", 2), ("eni-app", 2)])
+def test_the_platform_of_a_client_in_the_vpc_costs_no_round(client, rounds):
+    document = json.loads(json.dumps(scenario("same-vpc")).replace("sn-app", "subnet-app"))
+    host = row(document, "NetworkInterfaces", "eni-app")
+    host |= {"Attachment": {"InstanceId": "i-app"}, "Groups": [{"GroupId": "sg-hsm"}], "OwnerId": ""}
+    instance = {"InstanceId": "i-app", "SubnetId": "subnet-app", "PlatformDetails": "Linux/UNIX"}
+    document["snapshot"]["Instances"] = [instance]
+    row(document, "NetworkAcls", "acl-h")["Entries"].append(entry(5, "deny", ANYWHERE, (10_000, 30_000), out=True))
+    reader = SnapshotNetwork(document["snapshot"])
+    counter = RoundCounter(reader)
+    ends = Endpoints(cluster=cluster_of(document), clients=(parse_client(client),))
+    collection = collector(reader).collect(ends, shared_answers=counter)
+    assert {pair.verdict for pair in answers(collection.document)} == {"reachable"}
+    assert len(counter.starts) == rounds
 
 
 class RoundCounter(dict):

@@ -231,6 +231,20 @@ def test_other_failures_are_not_denials(reader: AwsNetwork, ec2: Stubber, code: 
     assert code in answer.why
 
 
+@pytest.mark.parametrize(
+    ("kind", "code", "outcome"),
+    [
+        (NetworkKind.CLIENT_VPNS, "InvalidAction", NetworkAnswer),
+        (NetworkKind.CLIENT_VPNS, "UnsupportedOperation", NetworkAnswer),
+        (NetworkKind.CLIENT_VPNS, "RequestLimitExceeded", NetworkFailure),
+        (NetworkKind.SUBNETS, "InvalidAction", NetworkFailure),
+    ],
+)
+def test_a_region_without_client_vpn_has_no_endpoints(reader, ec2, kind, code, outcome) -> None:
+    ec2.add_client_error(operation(OPERATIONS[kind]), code, "not here", 400)
+    assert isinstance(reader.read(query(kind, SelectBy.BY_VPC, "vpc-1")), outcome)
+
+
 def test_an_incomplete_answer_is_unreadable(reader: AwsNetwork, ec2: Stubber) -> None:
     wanted = query(NetworkKind.TRANSIT_ROUTES, SelectBy.BY_ID, "tgw-rtb-1")
     more: Document = {"Routes": [{"DestinationCidrBlock": "10.0.0.0/8"}], "AdditionalRoutesAvailable": True}

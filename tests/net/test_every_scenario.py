@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 from support.net.collected_networks import answers, collect
 from support.net.connectivity import NAMES, Document, row, scenario
+from support.net.network_cases import SITE
 from support.net.network_rows import group
 from support.net.network_world import SnapshotNetwork, collected
 from support.net.other_networks import PARTNER, add_client_vpn, add_partner, add_vpc
@@ -39,6 +40,18 @@ def test_an_unrelated_site_or_vpc_changes_no_verdict(name: str) -> None:
         if "client-vpn" not in name:
             add_client_vpn(document, at_gateway=name.startswith("transit"))
         assert verdicts(document) == alone
+
+
+@pytest.mark.parametrize("name", [name for name in NAMES if name not in IN_A_VPC])
+def test_a_working_bgp_site_changes_no_verdict(name: str) -> None:
+    document = scenario(name)
+    if name in ("vpn-without-a-static-route", "dx-without-bgp"):  # AWS withdraws a route that no link has
+        routes = row(document, "RouteTables", "rtb-h")["Routes"]
+        routes[:] = [route for route in routes if route.get("DestinationCidrBlock") != SITE]
+    if name == "dx-narrow-prefix":  # only the interface's own routes show which link brings the site's
+        document["snapshot"]["VifRoutes"]["dxvif-1"] = [{"cidr": SITE, "routeDirection": "accepted"}]
+    alone = verdicts(document)
+    assert verdicts(add_partner(document, static=False)) == alone
 
 
 @pytest.mark.parametrize("name", IN_A_VPC)

@@ -239,7 +239,7 @@ def _table(document: NetExposure, page: Page) -> list[str]:
         Column(title="SOURCE", cell=lambda row: row.name),
         Column(title="INSTANCE", cell=lambda row: row.instance_id or ""),
         Column(title="ADDRESS", cell=lambda row: row.address or ""),
-        Column(title="PLACE", cell=_place_cell, shrinks=True),
+        Column(title="SUBNET", cell=_place_cell, shrinks=True),
         Column(title="HSMS", cell=lambda row: str(len(row.hsms)), right=True),
         Column(title="PORTS", cell=lambda row: " ".join(map(str, row.ports))),
         Column(title="ALLOWED BY", cell=lambda row: " ".join(row.let_in_by), wide=True),

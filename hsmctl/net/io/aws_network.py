@@ -26,6 +26,8 @@ if TYPE_CHECKING:
     from botocore.client import BaseClient
 
 _PAGE_TOKEN_NAMES = ("NextToken", "nextToken")
+_NOT_OFFERED = ("InvalidAction", "UnsupportedOperation")
+"""EC2's error codes for a feature that a region does not have."""
 _INSTANCE_FIELDS = frozenset({"InstanceId", "Tags", "Key", "Value", "State", "Name", "Platform"})
 
 
@@ -96,6 +98,8 @@ class AwsNetwork(Service):
             rows = tuple(row for request in requests for row in self._rows(client, operation, request))
         except HsmctlError as error:
             why = str(error).partition(" Encoded authorization failure message")[0]
+            if query.kind is NetworkKind.CLIENT_VPNS and any(code in why for code in _NOT_OFFERED):
+                return NetworkAnswer(rows=(), fetched_at=self.clock.now())
             return NetworkFailure(action=operation.action, why=why, denied=isinstance(error, IamDenial))
         return NetworkAnswer(rows=rows, fetched_at=self.clock.now())
 

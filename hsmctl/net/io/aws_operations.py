@@ -157,7 +157,7 @@ OPERATIONS: Mapping[NetworkKind, AwsOperation] = {
     NetworkKind.INSTANCES: AwsOperation(
         operation="DescribeInstances",
         rows=("Reservations", "Instances"),
-        ask={SelectBy.BY_ID: _by_filters("instance-id")},
+        ask={SelectBy.BY_ID: _by_filters("instance-id"), SelectBy.BY_SUBNET: _by_filters("subnet-id")},
         fixed=_WITH_MANAGED,
         kept=_fields("InstanceId State Name Platform PlatformDetails"),
     ),

@@ -49,7 +49,7 @@ class FixTrial:
         objections: dict[tuple[FixStep, ...], str] = {}
         for pair in self.pairs:
             for finding in pair.findings:
-                if finding.steps and finding.steps not in objections:
+                if finding.steps and finding.steps not in objections and not finding.only_shows_details:
                     objections[finding.steps] = self._objection(pair, finding)
         if not any(objections.values()):
             return tuple(self.pairs)
@@ -64,7 +64,7 @@ class FixTrial:
         """Return why a fix must not be offered; empty if it may."""
         client_range = self.client_ranges[pair.client]
         calls = [FixCall.parse(step.preferred_command, client_range) for step in finding.steps]
-        if finding.only_shows_details or calls[0].verb in UNTRIED:
+        if calls[0].verb in UNTRIED:
             return ""
         fixed = self.snapshot
         for call in calls:

@@ -42,7 +42,13 @@ from hsmctl.net.rules.route import RouteTable
 from hsmctl.net.rules.served_ranges import Serves, link_serves, propagated_prefixes
 from hsmctl.net.rules.snapshot import Snapshot
 from hsmctl.net.rules.transit_findings import check_state, no_route_finding, no_table_finding
-from hsmctl.net.rules.transit_gateway import SITE_KINDS, Attachment, TransitRoute, choose_route, prefixes_by_attachment
+from hsmctl.net.rules.transit_gateway import (
+    SITE_KINDS,
+    Attachment,
+    TransitRoute,
+    attachments_towards,
+    choose_route,
+)
 from hsmctl.net.rules.vpn import describe_vpn
 
 _WITHOUT_ROUTES = frozenset(
@@ -296,7 +302,7 @@ def backup_attachments(
     Such an attachment has a wider route there, or propagates to the table. If the propagations were not read, every
     attachment is taken to propagate (transit gateway guide, "Route evaluation order").
     """
-    routed = prefixes_by_attachment(snapshot.transit_tables[table_id])
+    routed_ids = attachments_towards(snapshot.transit_tables[table_id], site)
     in_use = {attachment_id for attachment_id, _, _ in route.attachments}
     propagating = (snapshot.propagations or {}).get(table_id)
     backups = []
@@ -304,7 +310,7 @@ def backup_attachments(
         if attachment.kind not in SITE_KINDS or attachment.id in in_use:
             continue
         propagates = propagating is None or attachment.id in propagating
-        has_wider_route = any(cidr.holds(site) for cidr in routed.get(attachment.id, ()))
+        has_wider_route = attachment.id in routed_ids
         if has_wider_route or (propagates and not has_static_routing(snapshot, attachment)):
             backups.append(attachment)
     return tuple(backups)

@@ -14,7 +14,7 @@ from hsmctl.net.rules.cidr import Address, Cidr
 from hsmctl.net.rules.direct_connect import VirtualInterface
 from hsmctl.net.rules.endpoint import Endpoint
 from hsmctl.net.rules.snapshot import Snapshot
-from hsmctl.net.rules.transit_gateway import Attachment, prefixes_by_attachment
+from hsmctl.net.rules.transit_gateway import Attachment, attachments_towards, prefixes_by_attachment
 from hsmctl.net.rules.vpn import Vpn
 
 
@@ -39,7 +39,7 @@ def link_serves(snapshot: Snapshot, link_id: str, gateway: Attachment | str, sit
         return own_answer
     if isinstance(gateway, str):
         return _by_propagated_routes(snapshot, link_id, gateway, site.address)
-    answer = _by_prefixes(attachment_prefixes(snapshot, gateway.id), site.address)
+    answer = _by_transit_routes(snapshot, gateway.id, site.address)
     if gateway.kind == "client-vpn" and answer is Serves.UNKNOWN:
         return Serves.NO  # it is no site's backup
     return answer
@@ -71,6 +71,13 @@ def _by_prefixes(prefixes: Collection[Cidr], address: Address) -> Serves:
     if any(cidr.holds(address) for cidr in prefixes):
         return Serves.YES
     return Serves.NO if prefixes else Serves.UNKNOWN
+
+
+def _by_transit_routes(snapshot: Snapshot, attachment_id: str, address: Address) -> Serves:
+    tables = [table for table in snapshot.transit_tables.values() if attachment_id in prefixes_by_attachment(table)]
+    if any(attachment_id in attachments_towards(table, address) for table in tables):
+        return Serves.YES
+    return Serves.NO if tables else Serves.UNKNOWN
 
 
 def _by_own_routes(snapshot: Snapshot, link_id: str, address: Address) -> Serves | None:

@@ -182,6 +182,11 @@ def prefixes_by_attachment(table: TransitTable) -> Mapping[str, Sequence[Cidr]]:
     return prefixes
 
 
+def attachments_towards(table: TransitTable, address: Address) -> set[str]:
+    """Return the ids of the attachments that have a route for the address, whether or not it is the best one."""
+    return {attachment_id for _, route in table.matches(address) for attachment_id, _, _ in route.attachments}
+
+
 def missing_lists(rows: Iterable[Row], lists: PrefixLists) -> tuple[str, ...]:
     """Return the ids of the prefix lists that these routes need and that were not read."""
     return tuple(list_id for list_id in map(_destination_list, rows) if list_id and list_id not in lists)
