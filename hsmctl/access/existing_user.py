@@ -38,7 +38,11 @@ class ExistingUser(Service):
             raise Conflict(f"cannot check user {name} on every HSM", why, Command("client check", cluster=SAME_CLUSTER))
         self.use(PasswordPlaces).check_sink(cluster, name, sink)
         place = self.use(Passwords).place(name, sink, cluster)
-        results = {"coverage": user.coverage, PASSWORD_TEST: self._test_password(cluster, access, user, place)}
+        results = {
+            "user": name,
+            "coverage": user.coverage,
+            PASSWORD_TEST: self._test_password(cluster, access, user, place),
+        }
         plan = self.connection.plan("user", f"create user {name}", cluster, ())
         if place or role is Role.CRYPTO_USER:
             plan = replace(plan, settings=self.use(UserSettings).settings_after_creation(cluster, name, place))

@@ -28,8 +28,9 @@ from hsmctl.change.rules.client_options import ALLOW_STALE, ClientOptions
 from hsmctl.change.rules.event import Event, OperationFinished, OperationStarted, StepDone, StepProgress, StepStarted
 from hsmctl.change.rules.fulfilled import Fulfilled
 from hsmctl.change.rules.interlock import DISCONNECTED_WAIVER, SafetyCheck
+from hsmctl.change.rules.new_settings import SAVE_SETTINGS
 from hsmctl.change.rules.operation import OperationState
-from hsmctl.change.rules.plan import Plan, confirmation_reason, confirms
+from hsmctl.change.rules.plan import Effect, Plan, confirmation_reason, confirms
 from hsmctl.change.rules.plan_rows import plan_rows
 from hsmctl.change.rules.plan_summary import is_summarized, summarize_plan
 from hsmctl.cli.change_view import (
@@ -227,7 +228,8 @@ def _show_fulfilled(session: Session, options: ChangeOptions, fulfilled: Fulfill
     if options.dry_run:
         return session.show(plan_view(plan, session.out.runnable), plan_document(plan), region=plan.region)
     warnings = (*plan.warnings, *settle_settings(session, plan, save=options.save and session.hand_over is None))
-    change = CompletedChange(operation_id="", title=plan.title, target=plan.target, found=fulfilled.results)
+    found = {"cluster_id": plan.cluster_id, **fulfilled.results} if plan.cluster_id else fulfilled.results
+    change = CompletedChange(operation_id="", title=plan.title, target=plan.target, found=found)
     return session.show(CHANGE, change, region=plan.region, warnings=warnings)
 
 
@@ -344,11 +346,16 @@ def run_with_progress(
         headings: Lines to show instead of the steps, by the number of the step that each precedes.
     """
     reporter = _ProgressReporter(session, headings)
+    is_redundant = False
     try:
         for event in events:
             reporter.report_event(event)
+            if isinstance(event, OperationStarted):
+                is_redundant = event.plan.is_redundant
             if isinstance(event, StepStarted):
-                session.out.changed = True
+                writes = event.step.effect is not Effect.WAIT and not is_redundant
+                if writes or event.step.action == SAVE_SETTINGS:
+                    session.out.changed = True
             if isinstance(event, OperationFinished):
                 return event
     except KeyboardInterrupt:

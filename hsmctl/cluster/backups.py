@@ -241,7 +241,8 @@ class Backups(Service):
         step = _step(BackupAction.RETAIN_BACKUP, says, backup, "cloudhsm:ModifyBackupAttributes")
         retention = _RetentionInputs(backup=backup.backup_id, for_ever=str(for_ever).lower())
         step = replace(step, inputs={**step.inputs, **retention.stored()})
-        return self._plan(f"{verb} {backup.backup_id}", backup, (step,), warnings=warnings)
+        plan = self._plan(f"{verb} {backup.backup_id}", backup, (step,), warnings=warnings)
+        return replace(plan, is_redundant=backup.never_expires == for_ever)
 
     def plan_share(self, backup: Backup, accounts: Sequence[str]) -> Plan:
         """Share the backup with more accounts, so that they can restore it.
@@ -261,7 +262,8 @@ class Backups(Service):
             "to make it appear in the other accounts' lists, run: "
             + AwsCommand("ram promote-resource-share-created-from-policy --resource-share-arn ARN"),
         )
-        return self._sharing_plan(f"share {backup.backup_id}", backup, all_accounts, warnings, add=tuple(accounts))
+        plan = self._sharing_plan(f"share {backup.backup_id}", backup, all_accounts, warnings, add=tuple(accounts))
+        return replace(plan, is_redundant={*accounts} <= {*shared_with(policy)})
 
     def plan_unshare(self, backup: Backup, accounts: Sequence[str]) -> Plan:
         """Stop sharing the backup with these accounts, or with all if none is given.

@@ -232,7 +232,8 @@ class Clusters(Service):
             permissions=("cloudhsm:ModifyCluster",),
         )
         title = f"keep the backups of {cluster.cluster_id} for {days} days"
-        return self.connection.plan("cluster", title, cluster, (step,), warnings=warnings)
+        plan = self.connection.plan("cluster", title, cluster, (step,), warnings=warnings)
+        return replace(plan, is_redundant=days == cluster.backup_retention_days)
 
     def plan_migrate(self, cluster: Cluster, hsm_type: str, waivers: Waivers) -> Plan:
         """Plan to migrate all HSMs to another type; a change to hsm1.medium is a rollback.
@@ -306,6 +307,7 @@ class Clusters(Service):
             permissions=("cloudhsm:TagResource",),
         )
         plan = self.connection.plan("cluster", f"tag {cluster.cluster_id}", cluster, (step,))
+        plan = replace(plan, is_redundant=tags.items() <= cluster.tags.items())
         return self.use(SectionChanges).add_renaming(plan, cluster, {**cluster.tags, **tags})
 
     def plan_untag(self, cluster: Cluster, names: Sequence[str]) -> Plan:
@@ -317,6 +319,7 @@ class Clusters(Service):
             permissions=("cloudhsm:UntagResource",),
         )
         plan = self.connection.plan("cluster", f"untag {cluster.cluster_id}", cluster, (step,))
+        plan = replace(plan, is_redundant=cluster.tags.keys().isdisjoint(names))
         kept_tags = {name: value for name, value in cluster.tags.items() if name not in names}
         return self.use(SectionChanges).add_renaming(plan, cluster, kept_tags)
 

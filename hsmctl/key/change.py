@@ -363,6 +363,7 @@ class KeyChange(Service):
         if isinstance(label := wanted.get("label"), bytes) and not all(map(_is_certificate, changed)):
             check_can_rename_to(replica, label)
         plan = self._attribute_plan(f"change {_count_or_name(changed)}", scope, replica, steps, *warnings)
+        plan = replace(plan, is_redundant=self._has_values(replica, values_by_key, seconds))
         if "label" not in wanted or not all(check.met for check in plan.preconditions):
             return plan
         plan = replace(plan, steps=with_label_checks(plan.steps, allow_duplicate=scope.allow_duplicate))
@@ -496,6 +497,17 @@ class KeyChange(Service):
             if new_uses and namesakes[key.identity, key.material] == 1:
                 why = f"since the plan was made, it has gained: {', '.join(sorted(new_uses))}"
                 raise Conflict(f"{key.identity} was not disabled", why, PLAN_AGAIN)
+
+    def _has_values(
+        self, replica: Replica, values_by_key: Mapping[Key, Mapping[str, bool | bytes]], seconds: float
+    ) -> bool:
+        """Return whether the keys have these values already, and no HSM is known to disagree."""
+        for key, values in values_by_key.items():
+            flags = {name: value for name, value in values.items() if isinstance(value, bool)}
+            has_flags = all(name not in key.unknown and (name in key.attributes) == flags[name] for name in flags)
+            if not has_flags or identity_after(key.identity, values) != key.identity:
+                return False
+        return all(report and not report.differing for report in self._reports(replica, [*values_by_key], seconds))
 
     def _differing_uses(self, replica: Replica, keys: Sequence[Key], seconds: float) -> dict[Key, frozenset[str]]:
         """Return the uses that keys have on only some HSMs, as after a change in an outage. PKCS#11 shows one HSM."""

@@ -30,6 +30,7 @@ from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step
 from hsmctl.cluster.certificate_notes import CertificateNotes
 from hsmctl.connection import Service
 from hsmctl.key.cloudhsm_limits import CloudHsmLimits
+from hsmctl.key.existing_keys import check_existing_copy
 from hsmctl.key.key_pairs import public_key_of
 from hsmctl.key.labels import LabelChecks
 from hsmctl.key.new_keys import reject_new_key, remove_excess_rights
@@ -120,6 +121,7 @@ class KeyCopy(Service):
         account: str,
         *,
         allow_duplicate: bool = False,
+        if_missing: bool = False,
     ) -> Plan:
         """Plan to copy keys and the public keys that belong to them.
 
@@ -145,7 +147,13 @@ class KeyCopy(Service):
         if not allow_duplicate:
             label_checks = self._label_checks(objects, source, target, target_content.keys)
         name_for = plan_names(source_content.keys)
-        steps = (copy_step(key, name_for(key), source, target, source_inputs | target_inputs) for key in objects)
+        copies = [
+            (key, copy_step(key, name_for(key), source, target, source_inputs | target_inputs)) for key in objects
+        ]
+        if if_missing:
+            copies = [(key, step) for key, step in copies if not self._has_copy(step, key, target_content)]
+        missing = [key for key, _ in copies]
+        steps = (step for _, step in copies)
         noun = "objects" if len(objects) > 1 else "object"
         return Plan(
             title=self.use(PlannedTokens).title(f"copy {len(objects)} {noun} to {target.replica.name}", source.replica),
@@ -166,7 +174,7 @@ class KeyCopy(Service):
                 *check_token_takes(objects, target, target_content.facts),
                 *check_copyable(objects, source_content.keys, source),
                 *check_cloudhsm_takes(objects, self.use(CloudHsmLimits).limits_of(target.replica)),
-                *check_keys(objects, target_content.keys, source),
+                *check_keys(missing, target_content.keys, source),
                 *label_checks,
             ),
             warnings=tuple(
@@ -174,6 +182,18 @@ class KeyCopy(Service):
                 for key in other_halves(objects, source_content.keys)
             ),
         )
+
+    def _has_copy(self, step: Step, original: Key, target: TokenContent) -> bool:
+        """Return whether the target has exactly one object of this name; raise AlreadyExists if that differs."""
+        copies = [key for key in target.keys if key.identity == original.identity]
+        if len(copies) != 1:
+            return False
+        is_same = same_fingerprint(original, copies[0])
+        if is_same is None and original.identity.object_class in SECRET:
+            is_same = self._compare(step, original).same
+        template = copy_template(original, to_cloudhsm=target.facts.is_cloudhsm)
+        check_existing_copy(copies[0], template, has_value=bool(is_same))
+        return True
 
     def _label_checks(
         self, objects: Sequence[Key], source: CopyEnd, target: CopyEnd, on_target: Sequence[Key]

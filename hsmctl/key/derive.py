@@ -18,6 +18,7 @@ from hsmctl.base.errors import DeviceError, UsageError
 from hsmctl.connection import Service
 from hsmctl.key.cloudhsm_limits import CloudHsmLimits
 from hsmctl.key.creation import track_creation_request
+from hsmctl.key.existing_keys import ExistingKeys, source_digest
 from hsmctl.key.io.key_files import KeyFormats
 from hsmctl.key.new_keys import check_name_is_free, remove_excess_rights
 from hsmctl.key.refusals import explain_refused_use
@@ -133,6 +134,26 @@ class KeyDerive(Service):
 
         return self.connection.token_opener.change(replicas, seconds, expand_on_token)
 
+    def find_derived(
+        self,
+        replicas: Sequence[Replica],
+        name: KeyName,
+        mechanism: Mechanism,
+        kind: KeyKind,
+        bits: int,
+        wanted: ImportOptions,
+        *,
+        with_id: bool,
+    ) -> Key | None:
+        """Return the key that `derive_key` would create if it exists; raise AlreadyExists if it differs."""
+        existing_keys = self.use(ExistingKeys)
+
+        def has_value(replica: Replica, token: Token, key: Key) -> bool:
+            base_key = find_one(token, name, (ObjectClass.SECRET,), replica.name)
+            return existing_keys.was_made_from(replicas, key, source_digest(base_key, mechanism, b"%d" % bits))
+
+        return existing_keys.find_computed(replicas, kind, wanted, has_value, with_id=with_id)
+
     def derive_key(
         self,
         replicas: Sequence[Replica],
@@ -169,6 +190,7 @@ class KeyDerive(Service):
             check_name_is_free(self.connection, token, replica, wanted, ObjectClass.SECRET)
             key = find_one(token, name, (ObjectClass.SECRET,), replica.name)
             fields = {"on": replica.name, "label": wanted.label, "id": wanted.key_id, "by": str(key.identity)}
+            fields["made_from"] = source_digest(key, mechanism, b"%d" % bits)
             self.journal.append("key-derive", {**fields, "mechanism": mechanism.name, "break_glass": break_glass})
             what = f"{replica.name} does not support HKDF"
             with track_creation_request(wanted.label), explain_unsupported(token, what, [mechanism.name], DERIVES):

@@ -134,6 +134,16 @@ class KeyImportExport(Service):
 
         return self.connection.token_opener.change(replicas, seconds, import_on_token)
 
+    def has_chain(
+        self, replicas: Sequence[Replica], imported: Imported, wanted: ImportOptions, *, seconds: float
+    ) -> bool:
+        """Return whether `import_chain` has nothing to store."""
+
+        def has_all(_: Replica, token: Token) -> bool:
+            return all(_find_stored_certificate(token, part) for part in certificate_templates(imported, wanted))
+
+        return self.connection.token_opener.read(replicas, seconds, has_all)
+
     def import_chain(
         self, replicas: Sequence[Replica], imported: Imported, wanted: ImportOptions, *, seconds: float
     ) -> tuple[Key, ...]:

@@ -108,9 +108,11 @@ class KeyShare(Service):
         else:
             what = pluralize(len(shareable), "key")
         title = f"{wanted.verb} {what} with {', '.join(wanted.users)}"
-        return self.use(KeyChange).make_plan(
+        plan = self.use(KeyChange).make_plan(
             title, scope, replica, steps, (*preconditions, *clashes.failures, *host_obstacles), clashes.warnings
         )
+        is_redundant = all(is_as_wanted(key, user, shared=wanted.shared) for user in wanted.users for key in reports)
+        return replace(plan, is_redundant=is_redundant)
 
     def _label_clashes(self, cluster_id: str, keys: Sequence[ReportedKey], users: Sequence[str]) -> LabelClashes:
         labels = {user: {key.label for key in keys if user not in key.shared} for user in users}

@@ -4,7 +4,7 @@ A key is wrapped either with another key of the same token, or for a *partner*, 
 token temporarily. The public methods take `replicas`, the HSMs or tokens to try in turn; `name` names the key to wrap,
 and `by` the wrapping or unwrapping key.
 
-All three methods work alike. Before any login, `CloudHsmLimits.check` refuses what CloudHSM is known not to support,
+The three changes work alike. Before any login, `CloudHsmLimits.check` refuses what CloudHSM is known not to support,
 which a `Limit` describes. `check_may_write` refuses if the settings forbid changes, and returns the reason that the
 operator gave with --break-glass to override their protection, if any. `token_opener.change` then logs in and calls the
 nested function, which records the operation in the journal, hsmctl's log of changes, before it runs it.
@@ -22,11 +22,13 @@ from hsmctl.base.pem import binary_of
 from hsmctl.connection import Service
 from hsmctl.key.cloudhsm_limits import CloudHsmLimits
 from hsmctl.key.creation import track_creation_request
+from hsmctl.key.existing_keys import ExistingKeys, source_digest
 from hsmctl.key.key_pairs import has_public_key, shown_public_key
 from hsmctl.key.new_key_access import NewKeyAccess
 from hsmctl.key.new_keys import check_name_is_free, reject_new_key, remove_excess_rights
 from hsmctl.key.refusals import SAME_MASK_HINT, explain_missing_trust, explain_refused_use, missing_attributes_error
 from hsmctl.key.rules.algorithm_options import check_key_type
+from hsmctl.key.rules.copy_rules import same_fingerprint
 from hsmctl.key.rules.import_templates import KEY_TYPE_NUMBERS, ImportOptions, import_attributes, import_template
 from hsmctl.key.rules.labels import future_keys, label_conflicts
 from hsmctl.key.rules.wrap_options import WrapOptions, rsa_block_size
@@ -40,7 +42,7 @@ from hsmctl.token.rules.key import CLASS_NUMBERS, Key, KeyKind, ObjectClass
 from hsmctl.token.rules.key_data import Imported
 from hsmctl.token.rules.key_name import KeyName
 from hsmctl.token.rules.key_pairs import group_of
-from hsmctl.token.rules.key_purpose import Purpose
+from hsmctl.token.rules.key_purpose import POSSIBLE_USES, Purpose
 from hsmctl.token.rules.mechanism import Mechanism
 from hsmctl.token.rules.replica import Replica
 from hsmctl.token.token_opener import find_one
@@ -148,6 +150,37 @@ class KeyWrapping(Service):
 
         return self.connection.token_opener.change(replicas, seconds, wrap_on_token)
 
+    def find_unwrapped(
+        self,
+        replicas: Sequence[Replica],
+        data: bytes,
+        by: KeyName,
+        options: WrapOptions,
+        kind: KeyKind,
+        wanted: ImportOptions,
+        *,
+        with_id: bool,
+    ) -> UnwrappedKey | None:
+        """Return the key that `unwrap` would create if it exists; raise AlreadyExists if it differs."""
+        content = options.iv + binary_of(data)
+        existing_keys = self.use(ExistingKeys)
+        found: UnwrappedKey | None = None
+
+        def has_value(replica: Replica, token: Token, key: Key) -> bool:
+            nonlocal found
+            unwrapping = find_one(token, by, _SECRET_CLASSES, replica.name)
+            algorithm = options.algorithm_to_unwrap(content, unwrapping)
+            mechanism = options.mechanism(algorithm)
+            measured = with_size_and_check_value(token, key, unpadded_bytes(mechanism, kind, content))
+            found = UnwrappedKey(key=key, measured=measured, algorithm=algorithm)
+            if key.material:
+                trial = _trial_unwrap(token, unwrapping, mechanism, content, kind, key.identity.object_class)
+                if (is_same := same_fingerprint(key, trial)) is not None:
+                    return is_same
+            return existing_keys.was_made_from(replicas, key, source_digest(unwrapping, mechanism, content))
+
+        return found if existing_keys.find_computed(replicas, kind, wanted, has_value, with_id=with_id) else None
+
     def unwrap(
         self,
         replicas: Sequence[Replica],
@@ -233,6 +266,7 @@ class KeyWrapping(Service):
             mechanism = options.mechanism(algorithm)
             check_key_type(unwrapping, mechanism.name.removeprefix("CLOUDHSM_"))
             fields = {"on": replica.name, "label": wanted.label, "id": wanted.key_id, "by": str(unwrapping.identity)}
+            fields["made_from"] = source_digest(unwrapping, mechanism, content)
             self.journal.append("key-unwrap", {**fields, "mechanism": mechanism.name, "break_glass": break_glass})
             unpadded_length = unpadded_bytes(mechanism, kind, content)
             warnings = () if unpadded_length is None else check_no_padding(token, unwrapping, content, kind)
@@ -246,6 +280,22 @@ class KeyWrapping(Service):
 def public_digest(partner: Imported) -> str:
     """Return the SHA-256 of a public key in DER, as hex; its owner can compute the same with OpenSSL."""
     return hashlib.sha256(partner.public_key).hexdigest()
+
+
+def _trial_unwrap(
+    token: Token, by: Key, mechanism: Mechanism, content: bytes, kind: KeyKind, object_class: ObjectClass
+) -> Key:
+    """Unwrap a file into a session key that has no uses, to learn its fingerprint."""
+    template = {
+        "class": CLASS_NUMBERS[object_class],
+        "key_type": KEY_TYPE_NUMBERS[kind],
+        **import_attributes(kind, object_class, ImportOptions(label=b"", key_id=b"")),
+        **dict.fromkeys(POSSIBLE_USES[object_class], False),
+        "token": False,
+    }
+    token_mechanism, wrapped = parse_wrapped_file(mechanism_for_token(token.objects.describe(), mechanism), content)
+    with explain_refused_use(token, "unwrap", by, token_mechanism):
+        return token.uses.unwrap(by, wrapped, token_mechanism, template)
 
 
 def _check_label(replica: Replica, token: Token, key: Key) -> None:

@@ -11,7 +11,7 @@ from support.key.key_token import tool, working_in
 from support.kms.kms_world import KmsWorld
 from support.world import HSMS, World
 
-from hsmctl.base.errors import ExitCode
+from hsmctl.base.errors import ExitCode, Unreachable
 
 
 @pytest.fixture(scope="module")
@@ -21,6 +21,13 @@ def token(tmp_path_factory):
         tool(folder, *f"openssl genpkey -algorithm EC -pkeyopt group:P-256 -out {name}.pem".split())
         (folder / f"{name}.bin").write_bytes(bytes(range(200 + number, 232 + number)))
     with working_in(folder, ("alpha",)) as world:
+        world.key("generate AES --label kek --for kek")
+        for name in ("first", "second"):
+            tool(folder, *f"openssl req -x509 -key {name}.pem -subj /CN={name} -out {name}.crt".split())
+            world.key(f"import {name}.bin --kind generic --label {name}-mac --extractable")
+            world.key(f"generate RSA --label {name}-rsa --extractable")
+            world.key(f"wrap {name}-mac --by kek --out {name}.secret")
+            world.key(f"wrap {name}-rsa --by kek --out {name}.rsa")
         yield world
 
 
@@ -43,6 +50,11 @@ def world(tmp_path, monkeypatch):
         ("import first.pem --label h", "import second.pem --label h", "its value"),
         ("import first.bin --kind aes --label i", "import second.bin --kind aes --label i", "its value"),
         ("import first.bin --kind generic --label j", "import second.bin --kind generic --label j", "its value"),
+        ("cert import second.crt --label k --chain", "cert import first.crt --label k", "its value"),
+        *(
+            (f"unwrap first.{rest} --by kek", f"unwrap second.{rest} --by kek", "its value")
+            for rest in ("secret --kind aes --label l", "secret --kind generic --label m", "rsa --kind rsa --label n")
+        ),
     ],
 )
 def test_a_key_is_created_once_and_another_is_refused(token, first, other, difference):
@@ -61,6 +73,63 @@ def test_two_keys_with_the_label_are_refused(token, line):
     token.key(f"{line} --allow-duplicate --if-missing", ExitCode.USAGE, "mutually exclusive")
     token.key(f"{line} --allow-duplicate")
     token.key(f"{line} --if-missing", ExitCode.CONFLICT, "that label")
+
+
+@pytest.mark.parametrize(("kind", "use"), [("generic", "sign"), ("generic", "verify"), ("aes", "encrypt")])
+def test_a_secret_without_a_check_value_is_compared_by_using_it(token, kind, use):
+    options = f"--kind {kind} --label {use} --attr {use}=true --if-missing"
+    token.key(f"unwrap first.secret --by kek {options}")
+    token.key(f"import first.bin {options}", says="exists as requested")
+    token.key(f"import second.bin {options}", ExitCode.CONFLICT, "its value")
+
+
+@pytest.mark.parametrize("value", ["verify=false", "id=0abc"])
+def test_an_attribute_that_has_the_value_is_no_change(token, value):
+    runs = [token.key(f"set second-mac {value} -o json") for _ in range(2)]
+    assert [ran.document["changed"] for ran in runs] == [True, False]
+
+
+def test_a_trial_unwrap_leaves_no_key(token):
+    before = token.key("list -o name").out
+    token.key("unwrap first.rsa --by kek --kind rsa --label first-rsa --extractable --if-missing")
+    assert token.key("list -o name").out == before
+
+
+def test_a_generated_key_is_not_the_unwrapped_one_whose_name_it_took(token):
+    line = "unwrap first.secret --by kek --kind aes --label reused --id 77 --if-missing"
+    token.key(line)
+    objects = token.real["alpha"].objects
+    objects.destroy(*objects.find({"label": b"reused"}))
+    token.key("generate AES --label reused --id 77")
+    token.key(line, ExitCode.CONFLICT, "its value")
+
+
+def test_halves_of_two_pairs_are_refused(token):
+    token.key("export second-rsa --out second.pub")
+    token.key("unwrap first.rsa --by kek --kind rsa --label halves")
+    token.key("import second.pub --label halves --allow-duplicate")
+    token.key("generate RSA --label halves --if-missing", ExitCode.CONFLICT, "no pair")
+
+
+def test_the_certificate_of_a_file_must_be_stored(token):
+    (token.folder / "both.pem").write_bytes(tool(token.folder, "cat", "first.pem", "first.crt"))
+    token.key("import first.pem --label site")
+    token.key("import both.pem --label site --if-missing", ExitCode.CONFLICT, "is not stored")
+    runs = [token.key("cert import first.crt --key site --chain -o json") for _ in range(2)]
+    assert [ran.document["changed"] for ran in runs] == [True, False]
+    token.key("import both.pem --label site --if-missing")
+
+
+def test_only_missing_keys_are_copied(tmp_path):
+    with working_in(tmp_path, ("alpha", "beta")) as tokens:
+        for words in ("AES --label a", "EC --label b", "AES --label c --id 0c"):
+            tokens.key(f"generate {words} --extractable --on alpha")
+        copy = "copy --from alpha --to beta --confirm beta -o json"
+        runs = [tokens.key(f"{copy} {keys} --if-missing") for keys in ("a", "a b", "a b")]
+        assert [ran.document["changed"] for ran in runs] == [True, True, False]
+        tokens.key(f"{copy} a", ExitCode.CONFLICT, '"reason": "exists"')
+        tokens.key("generate AES --label c --id 0c --on beta")
+        tokens.key(f"{copy} c --if-missing", ExitCode.CONFLICT, "extractable=false; its value")
 
 
 USER = "user create ann --role crypto-user --sink file:ann.password"
@@ -96,6 +165,28 @@ def test_a_user_that_an_hsm_lacks_is_refused(world):
     world.run(USER)
     del world.consoles.cluster.users[HSMS[0]]["ann"]
     assert "not as requested" in world.run(f"{USER} --if-missing", ExitCode.CONFLICT).err
+
+
+def test_a_user_is_not_confirmed_through_a_host_that_misses_an_hsm(world):
+    world.run(USER)
+    world.consoles.cluster.connected -= {HSMS[2]}
+    assert "2 of 3 HSMs" in world.run(f"{USER} --if-missing", ExitCode.CONFLICT).err
+
+
+@pytest.mark.parametrize("line", [USER, STORE, KMS_KEY])
+def test_a_repeated_creation_has_the_same_results(world, line):
+    if line == KMS_KEY:
+        world.connected()
+    created = world.data(line)["found"]
+    facts = {name: value for name, value in created.items() if name not in ("next", "look_again_at")}
+    assert world.data(f"{line} --if-missing")["found"].items() >= facts.items()
+
+
+@pytest.mark.parametrize("words", ["tag lab a=b", "untag lab old", "modify lab --retention 200"])
+def test_a_value_that_a_cluster_has_is_no_change(world, words):
+    world.run("cluster tag lab old=1")
+    runs = [world.run(f"cluster {words} -o json") for _ in range(2)]
+    assert [ran.document["changed"] for ran in runs] == [True, False]
 
 
 def test_the_key_store_of_another_cluster_is_refused(world):
@@ -144,3 +235,15 @@ def test_a_change_prints_each_step_once(world):
 def test_a_short_write_is_an_error_without_a_buffer(tmp_path):
     command = ["bash", "-c", 'ulimit -f 1; "$0" -B -u -m hsmctl help output >page', sys.executable]
     assert subprocess.run(command, cwd=tmp_path, check=False).returncode == ExitCode.UNKNOWN
+
+
+def test_a_run_that_only_waits_is_no_change(world, monkeypatch):
+    def time_out(_):
+        raise Unreachable("the time is over")
+
+    world.run(STORE)
+    with monkeypatch.context() as patch:
+        patch.setattr(world.clock, "sleep", time_out)
+        world.run("kms store connect", ExitCode.UNKNOWN)
+    operation = world.hsmctl().operations.all()[-1]
+    assert world.run(f"operation resume {operation.operation_id} -o json").document["changed"] is False

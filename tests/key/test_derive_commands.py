@@ -54,3 +54,13 @@ def test_what_makes_no_sense_is_refused_before_anything_is_used(words: tuple[str
     world = World([aes("master")])
     assert hsmctl(world, "key", "derive", "master", *words).code == ExitCode.USAGE
     assert world.journal.written == []
+
+
+@pytest.mark.parametrize("option", ["--info=other", "--salt=01", "--bits=128", "--hkdf=sha384", "--kind=generic"])
+def test_a_key_is_derived_once_and_another_is_refused(option: str) -> None:
+    world = World()
+    words = (*HKDF, "--label", "tenant-42", "--if-missing", "--json")
+    runs = [hsmctl(world, *words, context=VAULT) for _ in range(2)]
+    assert runs[1].code == ExitCode.OK, runs[1].err
+    assert [ran.document["changed"] for ran in runs] == [True, False]
+    assert "not as requested" in hsmctl(world, *words, option, context=VAULT).err

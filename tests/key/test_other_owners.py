@@ -271,3 +271,23 @@ def test_one_console_serves_a_whole_reading(world, tmp_path, monkeypatch, line):
     monkeypatch.setattr(world.consoles, "open", lambda *where: opened.append(where) or open_console(*where))
     assert run(world, tmp_path, line, *BOTH).code == ExitCode.OK
     assert len(opened) == 1
+
+
+@pytest.mark.parametrize(
+    ("fields", "option", "difference"),
+    [
+        ({"differing": ("encrypt",)}, "", "the HSMs disagree about its encrypt"),
+        ({"owners": {"billing": "full"}, "shared": {"crypto_user": "full"}}, "", "it belongs to billing"),
+        ({"use_quorum": 2}, "", "its use quorum is 2"),
+        ({}, "--share-with billing", "it is not shared with billing"),
+    ],
+)
+def test_an_existing_key_with_other_access_is_not_as_requested(world, tmp_path, fields, option, difference):
+    hold_keys(world, replace(OWN, **fields))
+    attributes = frozenset({"encrypt", "decrypt", "sensitive", "private"})
+    world.tokens.held[CLUSTER] = [replace(usable(OWN), attributes=attributes)]
+    assert difference in run(world, tmp_path, f"key generate aes --label tls --for data --if-missing {option}").err
+
+
+def test_unsharing_a_key_that_is_not_shared_is_no_change(world, tmp_path):
+    assert run(world, tmp_path, "key unshare tls --with billing --json").document["changed"] is False

@@ -111,3 +111,19 @@ def test_a_key_policy_must_allow_its_own_change(world, token):
     policy = world.folder / "policy.json"
     policy.write_text('{"Statement": [{"Effect": "Allow", "Principal": "*", "Action": "kms:Decrypt"}]}')
     assert "kms:PutKeyPolicy" in world.run(f"kms key import --from own --expires never --policy {policy}", 5).err
+
+
+@pytest.mark.parametrize(("kind", "size", "purpose"), [(KeyKind.AES, "256", ""), (KeyKind.EC, "P-256", "--for sign")])
+def test_a_key_is_imported_once_and_another_is_refused(world, token, kind, size, purpose):
+    generate(token, f"once-{kind}", kind, size)
+    generate(token, f"second-{kind}", kind, size)
+    line = f"kms key import --from once-{kind} --alias once --expires 20d {purpose} --if-missing"
+    created = world.data(line)["found"]
+    world.clock.sleep(DAY)
+    repeated = world.run(f"{line} -o json").document
+    assert repeated["changed"] is False
+    assert repeated["data"]["found"]["arn"] == created["arn"]
+    assert "nor the journal" in world.run(f"{line} --from second-{kind}", 5).err
+    assert "its expiry" in world.run(f"{line} --expires never", 5).err
+    assert "its expiry" in world.run(f"{line} --expires 2d", 5).err
+    assert "mutually exclusive" in world.run(f"{line} --into once", 2).err

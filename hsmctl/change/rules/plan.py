@@ -114,6 +114,8 @@ class Plan:
     """What each name that its steps use referred to at the start, such as the address of `client web1`."""
     settings: NewSettings | None = None
     """The change of hsmctl's configuration that should follow the plan; see `change/saving.py`."""
+    is_redundant: bool = False
+    """Whether everything that its steps set had the wanted value when it was made."""
 
     @property
     def target(self) -> str:
@@ -250,6 +252,7 @@ def plan_from_record(record: Mapping[str, Any]) -> Plan:
         warnings=tuple(record.get("warnings", ())),
         meanings={name: str(meaning) for name, meaning in dict(record.get("meanings", {})).items()},
         settings=NewSettings.from_record(record.get("settings")),
+        is_redundant=bool(record.get("is_redundant")),
     )
 
 

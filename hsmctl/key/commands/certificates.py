@@ -25,13 +25,13 @@ from hsmctl.base.command import Command
 from hsmctl.base.errors import UsageError
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import pluralize, short_label
-from hsmctl.cli.parameters import Completed, Rare
+from hsmctl.cli.parameters import Completed, Rare, if_missing_option
 from hsmctl.cli.session import Session
 from hsmctl.cli.table import Column, table
 from hsmctl.cli.verb import Noun, verb
 from hsmctl.cli.view import Page, View
 from hsmctl.key.certificates import KeyCertificates
-from hsmctl.key.commands.creation_outcome import creates_key
+from hsmctl.key.commands.creation_outcome import creates_key, report_existing
 from hsmctl.key.commands.file_input import read_all
 from hsmctl.key.commands.file_output import out_option, write_or_return, written_view
 from hsmctl.key.commands.import_export import (
@@ -43,11 +43,12 @@ from hsmctl.key.commands.import_export import (
 )
 from hsmctl.key.commands.token_options import TokenChoice, break_glass_option, with_token_options
 from hsmctl.key.commands.unused_options import warn_if_typed
+from hsmctl.key.existing_keys import ExistingKeys, check_no_duplicate
 from hsmctl.key.import_export import KeyImportExport
 from hsmctl.key.io.certificates import is_signed_with_eddsa, validity_warnings
 from hsmctl.key.io.key_files import KeyFormats
 from hsmctl.key.rules.import_templates import ImportOptions
-from hsmctl.token.rules.key import text
+from hsmctl.token.rules.key import Key, text
 from hsmctl.token.rules.key_data import CertificateSubject, Imported
 from hsmctl.token.rules.key_name import KeyName
 from hsmctl.token.rules.replica import Replica
@@ -197,6 +198,7 @@ def _missing_san_warnings(what: str, subject: CertificateSubject) -> tuple[str, 
 @click.option(
     "--allow-duplicate", cls=Rare, is_flag=True, help="Store the certificate even if its label is already in use."
 )
+@if_missing_option
 @passphrase_option
 @break_glass_option
 @with_token_options
@@ -212,6 +214,7 @@ def import_certificate(
     *,
     chain: bool,
     allow_duplicate: bool,
+    if_missing: bool,
 ) -> int:
     """Store a certificate in a cluster or token. CloudHSM needs certificate storage (hsm2m only, 60 for each cluster).
 
@@ -249,6 +252,15 @@ def import_certificate(
     importer = connection.use(KeyImportExport)
     if chain:
         certificate = certificate_with_chain
+    existing: tuple[Key, ...] = ()
+    if if_missing:
+        check_no_duplicate(allow_duplicate=allow_duplicate)
+        existing = connection.use(ExistingKeys).find_imported(replicas, certificate, import_options, with_id=bool(key))
+    if existing:
+        stored, *issuers = existing
+        report_existing(session, stored)
+    elif chain:
+        session.out.changed = not importer.has_chain(replicas, certificate, import_options, seconds=choice.seconds)
         stored, *issuers = importer.import_chain(replicas, certificate, import_options, seconds=choice.seconds)
     else:
         stored, *issuers = importer.import_object(replicas, certificate, import_options, seconds=choice.seconds)

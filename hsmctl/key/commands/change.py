@@ -23,6 +23,7 @@ from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import Conflict, ExitCode, NotFound, UsageError
 from hsmctl.base.output_files import check_outputs
 from hsmctl.change.rules.event import Event
+from hsmctl.change.rules.fulfilled import Fulfilled
 from hsmctl.change.rules.plan import Plan
 from hsmctl.change.rules.uses import absolute
 from hsmctl.cli.admin_options import AdminOptions, admin_key_option
@@ -37,7 +38,7 @@ from hsmctl.cli.change import (
 )
 from hsmctl.cli.change_view import CHANGE
 from hsmctl.cli.key_tokens import token_or_cluster, use_only_host
-from hsmctl.cli.parameters import CLUSTER_NAME, Completed, Rare, crypto_user_option
+from hsmctl.cli.parameters import CLUSTER_NAME, Completed, Rare, crypto_user_option, if_missing_option
 from hsmctl.cli.session import Session, replicas_named
 from hsmctl.cli.verb import verb
 from hsmctl.cluster.backups import Backups
@@ -50,6 +51,7 @@ from hsmctl.key.commands.key_filter import KeyFilter
 from hsmctl.key.commands.token_options import TokenChoice, allow_duplicate_option, token_name, with_token_options
 from hsmctl.key.commands.unused_options import warn_if_typed
 from hsmctl.key.copy import KeyCopy
+from hsmctl.key.existing_keys import check_no_duplicate
 from hsmctl.key.replication import KeyLeftOut, KeyReplication, Replication
 from hsmctl.key.rotation import KeyRotation
 from hsmctl.key.rules.copy_rules import CopyEnd
@@ -353,6 +355,7 @@ def rename_key(
     show_default=True,
     help="With --replicate: admin who replicates users, and keys of other users.",
 )
+@if_missing_option
 @allow_duplicate_option
 @crypto_user_option
 @changes
@@ -369,6 +372,7 @@ def copy_keys(
     crypto_user: str,
     *,
     replicate: bool,
+    if_missing: bool,
     allow_duplicate: bool,
 ) -> int:
     """Copy keys to an unrelated cluster or token, or with --replicate to a clone of their cluster.
@@ -380,6 +384,8 @@ def copy_keys(
     --replicate also copies keys that are not extractable, after the users that own or share them. The clone can be in
     another region. Without KEY or --filter it copies all keys that the clone lacks; exit 6 if some were left out.
     """
+    if if_missing:
+        check_no_duplicate(allow_duplicate=allow_duplicate)
     source = token_or_cluster(session, source)
     target = token_or_cluster(session, target)
     choice = TokenChoice(session=session, cluster=cluster, name=source)
@@ -421,7 +427,7 @@ def copy_keys(
     # Called only to refuse key URIs that name another token.
     _apply_uri_token(choice, selection.names)
 
-    def plan() -> Plan:
+    def plan() -> Plan | Fulfilled:
         source_end = _copy_end(session, source, cluster, crypto_user)
         target_end = _copy_end(session, target, cluster, crypto_user)
         account = ""
@@ -429,11 +435,18 @@ def copy_keys(
             account = session.connection.account.caller().account
         elif crypto_user:
             raise UsageError("cannot use --crypto-user", "neither token names a cluster", "leave it out")
-        return selection.with_warnings(
+        copying = selection.with_warnings(
             session.connection.use(KeyCopy).plan(
-                source_end, target_end, selection.names, selection.pick, account, allow_duplicate=allow_duplicate
+                source_end,
+                target_end,
+                selection.names,
+                selection.pick,
+                account,
+                allow_duplicate=allow_duplicate,
+                if_missing=if_missing,
             )
         )
+        return copying if copying.steps or copying.unmet else Fulfilled(copying, {})
 
     with choice.explain_missing_key(), choice.explain_quorum_errors():
         return run_change(session, options, plan)

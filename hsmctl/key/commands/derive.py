@@ -20,11 +20,11 @@ import click
 
 from hsmctl.base.errors import UsageError
 from hsmctl.base.marks import Mark
-from hsmctl.cli.parameters import Completed, Rare
+from hsmctl.cli.parameters import Completed, Rare, if_missing_option
 from hsmctl.cli.session import Session
 from hsmctl.cli.verb import verb
 from hsmctl.cli.view import Page, View
-from hsmctl.key.commands.creation_outcome import creates_key
+from hsmctl.key.commands.creation_outcome import creates_key, report_existing
 from hsmctl.key.commands.file_input import read_all
 from hsmctl.key.commands.file_output import SECRET_PATH, parse_hex, write_pieces
 from hsmctl.key.commands.generate import coverage_lines, creation_exit_code, parse_id, parse_purpose
@@ -44,7 +44,7 @@ from hsmctl.key.rules.algorithm_options import only_for
 from hsmctl.key.rules.import_templates import ImportOptions
 from hsmctl.sync.key_coverage import KeyPresence
 from hsmctl.token.rules.algorithms import HASHES
-from hsmctl.token.rules.key import Key, KeyKind
+from hsmctl.token.rules.key import KeyKind
 from hsmctl.token.rules.key_purpose import PURPOSE_WORDS
 from hsmctl.token.rules.mechanism import Mechanism
 
@@ -83,6 +83,7 @@ class _NewKeyOptions:
     purpose: str | None
     break_glass: str
     allow_duplicate: bool
+    if_missing: bool
 
 
 @verb(
@@ -125,6 +126,7 @@ class _NewKeyOptions:
     type=click.Choice(list(PURPOSE_WORDS)),
     help="Purpose of the new key; it permits nothing else.",
 )
+@if_missing_option
 @allow_duplicate_option
 @break_glass_option
 @with_token_options
@@ -145,6 +147,7 @@ def derive_secret(
     break_glass: str,
     *,
     allow_duplicate: bool,
+    if_missing: bool,
 ) -> int:
     """Derive a secret with ECDH or HKDF. The result is a file or, with HKDF, a new key.
 
@@ -166,6 +169,7 @@ def derive_secret(
             purpose=purpose,
             break_glass=break_glass,
             allow_duplicate=allow_duplicate,
+            if_missing=if_missing,
         )
         return _derive_key(session, choice, key, mechanism, bits, key_options)
     if out is None or label:
@@ -173,7 +177,9 @@ def derive_secret(
             "cannot choose an output", "choose either a file or, with HKDF, a new key", "--out FILE, or --label NAME"
         )
     name = choice.key_name(key)
-    warn_if_typed(session, ("key_id", "kind", "purpose", "allow_duplicate"), "with --out, which creates no key")
+    warn_if_typed(
+        session, ("key_id", "kind", "purpose", "allow_duplicate", "if_missing"), "with --out, which creates no key"
+    )
     connection = session.connection
     replicas = choice.single_token(name.uri)
     connection.break_glass = break_glass
@@ -208,15 +214,13 @@ def _derive_key(
         purpose=parse_purpose(new.purpose),
     )
     name = choice.key_name(key)
-    new_key: Key = session.connection.use(KeyDerive).derive_key(
-        choice.single_token(name.uri),
-        name,
-        mechanism,
-        new.kind,
-        8 * _bits_to_bytes(bits),
-        import_options,
-        seconds=choice.seconds,
-    )
+    service = session.connection.use(KeyDerive)
+    request = (choice.single_token(name.uri), name, mechanism, new.kind, 8 * _bits_to_bytes(bits), import_options)
+    new_key = service.find_derived(*request, with_id=bool(new.key_id)) if new.if_missing else None
+    if new_key:
+        report_existing(session, new_key)
+    else:
+        new_key = service.derive_key(*request, seconds=choice.seconds)
     created = session.connection.use(Keys).wait_for_replicas(
         (new_key,), choice.whole_cluster(name.uri), seconds=choice.seconds
     )

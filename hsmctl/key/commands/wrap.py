@@ -22,12 +22,12 @@ import click
 
 from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.base.text_format import shell_word
-from hsmctl.cli.parameters import Completed, Rare
+from hsmctl.cli.parameters import Completed, Rare, if_missing_option
 from hsmctl.cli.session import Session
 from hsmctl.cli.verb import verb, was_typed
 from hsmctl.cli.view import Page
 from hsmctl.key.commands.access_options import check_access
-from hsmctl.key.commands.creation_outcome import creates_key
+from hsmctl.key.commands.creation_outcome import creates_key, report_existing
 from hsmctl.key.commands.encrypt import aad_option, mgf_option, oaep_label_option
 from hsmctl.key.commands.file_input import read_all
 from hsmctl.key.commands.file_output import SECRET_PATH, parse_hex, write_file, written_view
@@ -194,6 +194,7 @@ def _unwrap_instructions(wrapped: WrappedKey, options: WrapOptions, file: Path) 
 @click.option("--kind", type=click.Choice(_UNWRAP_KINDS), required=True, help="Type of the wrapped key.")
 @click.option("--iv", cls=Rare, metavar="HEX", default="", help="IV of aes-gcm, if the file does not begin with it.")
 @_wrap_options
+@if_missing_option
 @with_import_options
 @with_token_options
 @creates_key
@@ -206,16 +207,22 @@ def unwrap_key(
     options: WrapOptions,
     wanted: ImportOptions,
     break_glass: str,
+    *,
+    if_missing: bool,
 ) -> int:
     """Import a wrapped key. It becomes sensitive, and extractable only with --extractable."""
     check_change_allowed(session, choice, break_glass)
     data = read_all(file, "wrapped key", choice.seconds)
     unwrapping = choice.key_name(by)
     choice = choice.narrow_to_uri(unwrapping.uri)
-    check_access(choice, wanted.access, wanted.label, allow_duplicate=wanted.allow_duplicate)
-    unwrapped = session.connection.use(KeyWrapping).unwrap(
-        choice.single_token(), data, unwrapping, options, KeyKind(kind), wanted, seconds=choice.seconds
-    )
+    wrapping = session.connection.use(KeyWrapping)
+    request = (choice.single_token(), data, unwrapping, options, KeyKind(kind), wanted)
+    unwrapped = wrapping.find_unwrapped(*request, with_id=was_typed("key_id")) if if_missing else None
+    if unwrapped:
+        report_existing(session, unwrapped.key)
+    else:
+        check_access(choice, wanted.access, wanted.label, allow_duplicate=wanted.allow_duplicate)
+        unwrapped = wrapping.unwrap(*request, seconds=choice.seconds)
     if unwrapped.algorithm not in RSA_WRAPS:
         warn_if_typed(session, ("digest",), f"with {unwrapped.algorithm}")
     source = f"{kind} under {unwrapped.algorithm}"

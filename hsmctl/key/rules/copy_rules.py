@@ -20,6 +20,7 @@ from hsmctl.base.command import SAME_CLUSTER, Blank, Command, OptionValue
 from hsmctl.base.evidence import Ok
 from hsmctl.base.settings.hints import set_token
 from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step
+from hsmctl.change.rules.precondition import NAME_TAKEN
 from hsmctl.key.rules.change_steps import KeyAction, TokenInputs, key_inputs, kind_of
 from hsmctl.key.rules.labels import unrelated_holders
 from hsmctl.key.rules.rights import restrictions_of
@@ -184,7 +185,8 @@ def check_keys(keys: Sequence[Key], target_keys: Sequence[Key], source: CopyEnd)
     for key in keys:
         if key.identity in names_in_use:
             why = "the target already has an object with this class, id and label"
-            failures.append(replace(_not_copyable(key, why), what=f"{key.identity} does not exist on the target"))
+            what = f"{key.identity} does not exist on the target"
+            failures.append(replace(_not_copyable(key, why), what=what, inputs={NAME_TAKEN: "yes"}))
         if key.identity.object_class not in SECRET:
             continue
         if "extractable" not in key.attributes:

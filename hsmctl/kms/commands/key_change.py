@@ -92,6 +92,7 @@ def create(session: Session, store: str | None, new: NewKmsKey, options: ChangeO
 @click.option("--into", metavar="KMS_KEY", help="Import into this KMS key, to renew it. Default: a new KMS key.")
 @click.option("--for", "purpose", type=click.Choice(list(USAGES)), help="Purpose in KMS. Default: as on the HSM.")
 @_new_key_options
+@if_missing_option
 @with_token_options
 @changes
 def import_key(
@@ -103,23 +104,29 @@ def import_key(
     new: NewKmsKey,
     choice: TokenChoice,
     options: ChangeOptions,
+    *,
+    if_missing: bool,
 ) -> int:
     """Import an extractable key of an HSM into KMS. The HSM wraps it, and only KMS can unwrap it.
 
     AES-256, HMAC, RSA and EC keys can be imported. No key store is needed. KMS has its own format for AES ciphertexts,
     so KMS and the HSM cannot decrypt each other's data, even with the same key.
     """
+    if into is not None and if_missing:
+        raise UsageError("--if-missing and --into", "they are mutually exclusive", "give only one")
     if into is not None and (purpose or new != NewKmsKey()):
         raise UsageError("--into", "--for, --alias, --description, --policy and --tag are for new keys", "omit them")
     use = session.connection.use
     name = choice.key_name(key)
     expiry = _parse_expiry(expires, session.connection.clock.now())
 
-    def plan() -> Plan:
+    def plan() -> Plan | Fulfilled:
         target = None if into is None else use(KmsKeyReader).find(into)
         source = use(KmsImport).source(choice.single_token(name.uri), name, choice.seconds)
         if target:
             return use(KmsImport).plan_import_into(source, target, expiry)
+        if if_missing and (fulfilled := use(ExistingInKms).find_imported(source, new, purpose, expiry)):
+            return fulfilled
         return use(KmsImport).plan_import_into_new(source, new, purpose, expiry)
 
     return run_change(session, options, plan)
