@@ -12,6 +12,7 @@ from contextlib import contextmanager, suppress
 from dataclasses import dataclass, replace
 
 from hsmctl.access.actions import AccessAction
+from hsmctl.access.proof_result import LOGIN_WORKS, PASSWORD_TEST
 from hsmctl.access.user_inputs import CreationInputs, RoleInputs, UserInputs
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import Conflict, Denied, HsmctlError, Interrupted, LoginBlocked, Partial, PinError, UsageError
@@ -37,7 +38,6 @@ SETTING_ACTIONS = (
     AccessAction.REMOVE_MFA,
 )
 """The steps of user plans that set a password."""
-PASSWORD_TEST = "password_test"  # noqa: S105 - the name of a step result
 _REFUSAL = "login_refusal"
 _UNEXPLAINED = "failed"
 _NOT_COMPARED = "a login works; not tested whether the applications have this password"
@@ -136,7 +136,7 @@ class PasswordProofs(Service):
             return {PASSWORD_TEST: f"not tested: {error}"}
         if inputs.keeps_password and not is_everywhere and password != tested_password:
             return {PASSWORD_TEST: _NOT_COMPARED}
-        return {PASSWORD_TEST: "a login works"}
+        return {PASSWORD_TEST: LOGIN_WORKS}
 
     def log_in(self, access: AdminAccess, login: Login, mfa_key: str = "", *, everywhere: bool = False) -> bool:
         """Log a user in and out; raises the errors of `CliConsole.login`.

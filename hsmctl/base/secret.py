@@ -251,7 +251,9 @@ class Source:
     @property
     def may_ask(self) -> bool:
         """Whether reading it may open a dialog of another program, for example to unlock a password manager."""
-        return self.kind in (SourceKind.KEYRING, SourceKind.COMMAND) and self.file is None
+        if self.kind is SourceKind.COMMAND:
+            return Path(self.where[0]).name not in ("cat", "printenv")
+        return self.kind is SourceKind.KEYRING
 
     @property
     def in_aws(self) -> bool:

@@ -4,8 +4,8 @@ Five failed logins lock a user, and a `FileBreaker` guards only one machine. So 
 bucket, and the others wait for the answer. After a refusal they do not try that value.
 
 The bucket has one object for each cluster, user and source of a password. It lies below `checks/`, where even the
-viewer role may write. A refused value is known there by its version in AWS, or else by a checksum that is too short to
-confirm a guess. Nothing is derived from any other password.
+viewer role may write. A refused value is known there by its version in AWS, or else by a checksum that one in 4,096
+guesses fits. Nothing is derived from any other password.
 """
 
 from __future__ import annotations
@@ -46,6 +46,7 @@ _TRIES = 10
 _CHECKSUM_DIGITS = 3
 """One in 4,096 passwords has the same checksum as a refused one, and needs `login reset`."""
 _CHECKSUM_ROUNDS = 100_000
+_CHECKSUM_SALT = b"hsmctl refused password"
 _ANY_VALUE = ""
 """Stands for the value in a refusal by an earlier release, which did not say which value it was."""
 _NOT_SHARED = "passwords that were refused on other machines may be tried again"
@@ -84,7 +85,8 @@ class _SharedLogin:
         """Return what tells a refused password from the other values of its source."""
         if password.version:
             return password.version
-        digest = pbkdf2_hmac("sha256", password.reveal().encode(), self.key.encode(), _CHECKSUM_ROUNDS)
+        # With a salt for each cluster or source, the checksums of one password would add up to a long one.
+        digest = pbkdf2_hmac("sha256", password.reveal().encode(), _CHECKSUM_SALT, _CHECKSUM_ROUNDS)
         return digest.hex()[:_CHECKSUM_DIGITS]
 
     def blocks(self, password: Secret) -> bool:
@@ -223,12 +225,12 @@ class SharedLogins(LocalLogins):
 
         Args:
             has_worked: Whether the source has worked on this machine. Another machine's login that hangs then takes
-                only half of the time.
+                only half of the time, and a bucket that does not answer is asked only once.
         """
         half_time = (self._clock.monotonic() + deadline) / 2
         while True:
             try:
-                stored = self._get(attempt)
+                stored = self._bucket.get(attempt.key) if has_worked else self._get(attempt)
                 last = _parse(stored) or attempt
                 if last.blocks(login.password) or (_ANY_VALUE in last.refused and not has_worked):
                     login.password.was_refused = True

@@ -130,7 +130,7 @@ class PeriodicSyncChecks(Service):
         if named_users and not stored_users:
             raise UsageError(f"the password of {named_users[0]} is not stored", "an exporter cannot ask for it")
         # The set of all `EvidenceLevel`s asks for every kind of evidence.
-        with new_round():
+        with new_round(is_unattended=True):
             self.use(SyncChecks).check_cluster(cluster, frozenset(EvidenceLevel), deadline=deadline, may_prompt=False)
         for user in named_users:
             if user not in stored_users:

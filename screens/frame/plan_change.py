@@ -29,6 +29,7 @@ from hsmctl.screens.state.session_group import context_name
 from hsmctl.screens.state.shared_forms import APPROVE
 from textual.worker import WorkerError
 
+from hsmctl.access.proof_result import LOGIN_WORKS, PASSWORD_TEST
 from hsmctl.app.plan_secrets import PlanSecrets, RefusedAnswer, SecretQuestion
 from hsmctl.app.plans import client_choice, playbook_of, with_warnings
 from hsmctl.base.errors import HsmctlError
@@ -412,5 +413,8 @@ def _notify_result(app: SessionApp, run: RunningChange) -> None:
         result = f"{run.risk}. {result}"
     if run.error is not None or run.risk:
         app.notify(result, title=capital(run.title), severity="error", markup=False, timeout=15)
+    elif run.results.get(PASSWORD_TEST, LOGIN_WORKS) != LOGIN_WORKS:
+        doubt = f"The password is set; {run.results[PASSWORD_TEST]}"
+        app.notify(doubt, title=capital(run.title), severity="warning", markup=False, timeout=15)
     else:
         app.notify(result, title=capital(run.title), markup=False)

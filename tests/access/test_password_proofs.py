@@ -1,19 +1,24 @@
 """No step that sets a password ends as a plain success with a mistyped or outdated one."""
 
+import os
 import re
 from dataclasses import replace
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
+from hsmctl.screens.frame.plan_change import _notify_result
+from hsmctl.screens.state.running_change import RunningChange
 from support.access.approval_files import write_key
 from support.access.vault import Vault
 from support.command_run import hsmctl
 from support.host.memory_clients import ADMIN_PASSWORD, Stored
 from support.world import CLUSTER, HSMS
 
-from hsmctl.access.password_proofs import PASSWORD_TEST, SETTING_ACTIONS
+from hsmctl.access.password_proofs import SETTING_ACTIONS
+from hsmctl.access.proof_result import PASSWORD_TEST
 from hsmctl.base.errors import ExitCode
-from hsmctl.base.secret import Secret
+from hsmctl.base.secret import Secret, Source, SourceKind
 
 RIGHT = "the right one"
 WRONG = "the rihgt one"
@@ -120,6 +125,29 @@ def test_an_outdated_password_is_never_a_plain_success(operator, scene, is_store
     assert ("not tested" in ran.out) is (ran.code == ExitCode.OK)
     assert (WRONG in operator.passwords) is (ran.code != ExitCode.DENIED)
     assert operator.hsms.attempts.count("ann") == 1
+
+
+@pytest.mark.parametrize("scene", ["missing", "enrol"])
+def test_a_script_pipes_the_current_password_once(operator, scene):
+    reader, writer = os.pipe()
+    os.write(writer, RIGHT.encode())
+    os.close(writer)
+    passwords = {**operator.context.passwords, "ann": Source(SourceKind.FD, (str(reader),))}
+    operator.context = replace(operator.context, passwords=passwords)
+    operator.entries = (WRONG,)
+    ran = operator.play(scene)
+    os.close(reader)
+    assert WORKS in ran.out, ran.err
+
+
+@pytest.mark.parametrize(("scene", "says"), [("missing", "Done"), ("unlock", "not tested"), ("remove", "not tested")])
+def test_the_ui_says_what_was_not_tested(operator, scene, says):
+    operator.play(scene)
+    operation = operator.operation
+    notices = []
+    app = SimpleNamespace(notify=lambda text, **_: notices.append(text))
+    _notify_result(app, RunningChange(plan=operation.plan, began=operation.started_at, results=operation.found))
+    assert says in notices[0]
 
 
 def test_the_advice_mends_a_password_that_differs_between_hsms(operator):

@@ -111,6 +111,38 @@ async def test_a_rotation_during_a_round_costs_the_team_one_login_and_needs_no_r
     await team.assert_round_passes()
 
 
+def unattended_rounds(team, front_end):
+    connection = team.connect(front_end)
+    if front_end == "watch":
+        target = KnownTarget(connection, team.plane.held[CLUSTER])
+        yield from repeat_check(lambda: connection.use(SyncChecks).check(target, SyncRequest()), team.clock, every=60)
+    while True:
+        yield list(connection.use(PeriodicSyncChecks).run_due(timedelta(0), team.clock.monotonic() + 600))
+
+
+@pytest.mark.parametrize("front_end", ["watch", "exporter"])
+def test_a_source_that_may_ask_is_read_again_only_after_a_refusal(team, front_end):
+    dialogs = team.folder / "dialogs"
+    command = ("sh", "-c", 'echo opened >>"$0"; cat "$1"', str(dialogs), str(team.password))
+    team.context = replace(team.context, password=Source(SourceKind.COMMAND, command))
+    rounds = unattended_rounds(team, front_end)
+    next(rounds)
+    next(rounds)
+    assert dialogs.read_text() == "opened\n"
+    team.change_on_hsms()
+    team.password.write_text(NEW)
+    next(rounds)
+    team.consoles.cluster.attempts.clear()
+    next(rounds)
+    assert team.consoles.cluster.attempts == [USER]
+    assert dialogs.read_text() == "opened\n" * 2
+
+
+@pytest.mark.parametrize("command", [("printenv", "PIN"), ("/bin/cat", "pin")])
+def test_reading_a_variable_or_a_file_opens_no_dialog(command):
+    assert not Source(SourceKind.COMMAND, command).may_ask
+
+
 async def test_the_ui_keeps_checking_after_a_stored_password_was_refused(team):
     ui = await team.open_ui("ann")
     team.change_on_hsms()

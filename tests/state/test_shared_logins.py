@@ -164,6 +164,30 @@ def test_only_a_short_checksum_of_a_refused_password_is_shared_and_a_viewer_may_
     assert document | {"id": ""} == shared
 
 
+def test_more_refusals_of_a_password_reveal_no_more_of_it(team):
+    team.log_in("a")
+    team.log_in("b", "stale", Source(SourceKind.FILE, ("/run/copy",)))
+    first, second = (json.loads(body)["refused"] for body, *_ in team.bucket.objects.values())
+    assert first == second
+
+
+def test_a_password_that_has_worked_waits_only_once_for_a_silent_bucket(team):
+    connection = team.hsmctl(team.context, folder=team.folder)
+    gate = login_gate(connection, connection.breaker)
+    replica = Replica(name="app1", cluster_id=CLUSTER)
+    login = Login("ops", Secret("current"))
+    login.password.source = FILE
+
+    def time_out(_):
+        team.clock.sleep(10)
+        raise Unreachable("s3", "timed out")
+
+    with gate(replica, login, 30):
+        team.bucket.get = time_out
+    with gate(replica, login, 30):
+        assert team.clock.monotonic() == 10
+
+
 def test_a_file_beside_the_configuration_is_one_source_in_every_workspace(team, monkeypatch):
     results = []
     for job in "ab":

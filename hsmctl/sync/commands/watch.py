@@ -244,7 +244,7 @@ def repeat_check(
     while count is None or count > 0:
         began = clock.monotonic()
         try:
-            with new_round():
+            with new_round(is_unattended=True):
                 result = check()
         except HsmctlError as error:
             if str(error) != last_error:
