@@ -7,7 +7,7 @@ from contextlib import contextmanager
 from dataclasses import replace
 
 from hsmctl.base.errors import HsmctlError
-from hsmctl.base.fanout import Failed, Ok
+from hsmctl.base.evidence import Failed, Ok
 from hsmctl.change.playbook import Reader
 from hsmctl.change.rules.interlock import SafetyCheck
 from hsmctl.change.rules.operation import StepResults

@@ -206,7 +206,7 @@ def _integration_from_json(raw: Mapping[str, Any]) -> Integration:
     keys = tuple(ServiceKey(**_dataclass_values(ServiceKey, raw_key)) for raw_key in raw["keys"])
     if not NAME.fullmatch(raw["name"]) or not all(key.identity.label for key in keys):
         raise ValueError("its name or the label of a key is invalid")
-    converted = {
+    converted: dict[str, Any] = {
         "product": Product(raw["product"]),
         "library": HsmLibrary(raw["library"]),
         "keys": keys,

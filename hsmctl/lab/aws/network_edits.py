@@ -313,8 +313,8 @@ DIRECT_CONNECT_EDITS: Mapping[str, Edit] = {"UpdateDirectConnectGatewayAssociati
 def _find_row(document: Document, section: str, id_member: str, parameters: Parameters) -> Row:
     """Return the row of a section whose `id_member` equals the parameter of that name, or raise AwsError."""
     identifier = _require_parameter(parameters, id_member)
-    row: Row
-    for row in document[section]:
+    rows: list[Row] = document[section]
+    for row in rows:
         if row[id_member] == identifier:
             return row
     raise AwsError(f"Invalid{id_member.removesuffix('Id')}ID.NotFound", f"The ID '{identifier}' does not exist")

@@ -91,7 +91,8 @@ def _runs_a_command(folder: Path) -> bool:
     command = [*configure(folder, f'SetEnv HOME="{folder}"'), "-i"]
     client_end, server_end = socket.socketpair()
     with server_end:
-        server = subprocess.Popen(command, stdin=server_end, stdout=server_end, stderr=subprocess.DEVNULL)  # noqa: S603
+        descriptor = server_end.fileno()
+        server = subprocess.Popen(command, stdin=descriptor, stdout=descriptor, stderr=subprocess.DEVNULL)  # noqa: S603
     with server, client_end, paramiko.Transport(client_end) as transport:
         transport.banner_timeout = _LOGIN_SECONDS
         try:

@@ -132,7 +132,7 @@ def distinct_keys(objects: Iterable[Key]) -> list[KeyGroup]:
 
     Different public keys that could each belong to one private key count as single keys.
     """
-    groups = []
+    groups: list[KeyGroup] = []
     for group in group_pairs(key for key in objects if key.identity.object_class in HALVES):
         if len({public.material for public in group.public}) > 1:
             groups += map(KeyGroup, (group.key, *group.public))
