@@ -41,6 +41,7 @@ def test_no_key_slips_between_pages(page_size, rounds):
 
     pages, _ = listing(keys, page_size, change)
     assert pages.entries.keys() >= {*keys} & {*numbered(45)}
+    assert pages.missed == 0
 
 
 @pytest.mark.parametrize("change", [lambda keys: keys.pop(0), lambda keys: keys.insert(0, f"new {len(keys)}")])
@@ -49,6 +50,16 @@ def test_a_few_changes_cost_no_page_and_leave_no_doubt(change):
     pages, reads = listing(keys, 1000, lambda: change(keys))
     assert reads == 3
     assert pages.missed == 0
+
+
+def test_a_key_that_is_created_among_the_repeated_ones_leaves_no_doubt():
+    keys = numbered(1500)
+
+    def create():
+        keys.insert(995, "among the repeated keys")
+        keys.insert(0, "on the first page")
+
+    assert listing(keys, 1000, create)[0].missed == 0
 
 
 def test_tokens_that_are_no_offsets_are_followed():

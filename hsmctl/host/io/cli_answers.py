@@ -357,6 +357,7 @@ class KeyPages:
         """The listed keys, by key-reference. A key that is listed twice counts once."""
         self.total: int | None = None
         """The total number of keys on the last page."""
+        self._last_page: Collection[str] = ()
         self._start = 0
         self._overlap = 0
         self._pages_without_news = 0
@@ -381,13 +382,15 @@ class KeyPages:
         self.total = total
         if self._start and self._overlap and next(iter(page), None) not in self.entries:
             return self._step_back(deleted)
-        repeated = [reference for reference in self.entries if reference in page]
-        if repeated != list(page)[: len(repeated)]:
+        repeated = [reference for reference in page if reference in self._last_page]
+        if repeated != [reference for reference in self._last_page if reference in page]:
             self._are_all_joined = False
         if deleted and not self._overlap:
             self._may_have_slipped = True
+        has_news = not page.keys() <= self.entries.keys()
         self.entries |= page
-        return self._next_token(answer.members.get("next_token"), len(page), has_news=len(page) > len(repeated))
+        self._last_page = page.keys()
+        return self._next_token(answer.members.get("next_token"), len(page), has_news=has_news)
 
     def _next_token(self, token: object, page_size: int, *, has_news: bool) -> str | None:
         """Return where to go on after a page that named this token."""
