@@ -67,6 +67,9 @@ def choose_sources(context: Context, request: SyncRequest, cluster_id: str | Non
         return Sources(levels=frozenset(all_levels), each_hsm=True, other_tokens=other_tokens)
     if not request.reads_tokens:
         return plain
+    if not (request.client or has_client_host(context) or context.conveniences.hsms_are_tokens):
+        # The plain check can read only the counts here, and asks for a client host. The options need none.
+        plain = replace(plain, levels=plain.levels & {EvidenceLevel.CONTROL})
     if cluster_id and not cluster_tokens(context, cluster_id):  # tokens that agree say nothing about this cluster
         return Sources(levels=plain.levels, compares=True, other_tokens=plain.all_tokens)
     return replace(plain, compares=True)
