@@ -616,7 +616,8 @@ class ContextSession:
         async with self._checking_tokens:
             check = replace(self.fleet.check(None), running=True, options=options)
             self._set_fleet(self.fleet._replace(token_check=check))
-            request = replace(options or CheckOptions(), reads_tokens=True)
+            names = tuple(token.name for token in self.connection.context.tokens)  # so that no cluster is read
+            request = replace(options or CheckOptions(), names=names, reads_tokens=True)
             try:
                 async for latest in run_check(self.connection, None, check, request):
                     check = latest

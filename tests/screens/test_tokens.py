@@ -105,6 +105,16 @@ async def test_a_token_stands_beside_the_clusters_also_when_aws_does_not_answer(
         await stage.sees("prod › dev", "db-kek-000")
 
 
+async def test_tokens_beside_clusters_are_compared_without_aws() -> None:
+    world, _ = without_aws()
+    world.plane.error = Unreachable("cannot reach CloudHSM", "timed out")
+    context = Context(name="prod", tokens=(DEV, SPARE), clusters=(CLUSTER,))
+    session = ContextSession(world.hsmctl(context), lambda _: None)
+    await session.check_tokens()
+    assert session.fleet.token_check.error is None
+    assert session.fleet.token_check.report.differences
+
+
 async def test_a_pin_that_one_token_refused_is_not_tried_on_another(tmp_path: Path) -> None:
     pin = tmp_path / "pin"
     pin.write_text("123456")
