@@ -27,6 +27,7 @@ from hsmctl.cluster.rules.hsm_steps import HsmDeletion
 from hsmctl.host.rules.client_check import UNCONFIGURED, ClientConfiguration, Component, ConfiguredCluster
 from hsmctl.initialization.leftovers import GroupLeftovers
 from hsmctl.initialization.rules.host_use import OtherUse, addresses_must_be_of_cluster, sign_of_use
+from hsmctl.state.rules.open_problems import unclosed_problems
 
 BACKUP = "backup-q2w3e4r5t6y"
 RESTORE = ("cluster", "up", "copy", "--from-backup", BACKUP)
@@ -185,6 +186,22 @@ def test_the_hosts_of_a_parked_cluster_are_its_own(region: Region) -> None:
     assert region.planned_hosts(*UP) == {"app1", "app2", "app3"}
     region.clients.ca = ""
     assert "app1 is configured for another cluster" in region.run(*UP).err
+
+
+def test_what_was_wrong_with_a_host_before_its_setup_is_closed(region: Region) -> None:
+    region.run(*UP)
+    (cluster_id,) = region.plane.held
+
+    def problems() -> list[str]:
+        """A cluster in memory has no real certificate, so no CA is ever its own."""
+        found = unclosed_problems(region.history.memory(cluster_id).observations)
+        return [problem.finding.says for problem in found if "is not the cluster's CA" not in problem.finding.says]
+
+    region.clients.hosts["app1"] = FREE
+    region.run("client", "check", "app1")
+    assert problems()
+    assert region.run(*UP).code == 0
+    assert problems() == []
 
 
 def test_outdated_addresses_are_a_clusters_own_only_if_no_other_can_be_meant() -> None:

@@ -80,6 +80,10 @@ def _lose(world: FaultyWorld, *names: str) -> None:
     world.consoles.cluster.connected -= set(names)
 
 
+def _refused(world: FaultyWorld) -> None:
+    _lose(world, SICK)
+
+
 def _down(world: FaultyWorld) -> None:
     _lose(world, SICK)
     world.estate.sick.add(SICK)
@@ -191,6 +195,8 @@ def _nothing(_: FaultyWorld) -> None:
     """The fault shows in no door: it is over, slow, or about something that they do not read."""
 
 
+_key_missing = _key(0.0, coverage="inconsistent")
+_throttled = _cloud(THROTTLED)
 ALL = HSMS[1:]
 """The memory's client host is always connected to one HSM, so that cloudhsm-cli starts."""
 FAULTS: dict[str, Fault] = {
@@ -208,12 +214,12 @@ FAULTS: dict[str, Fault] = {
     "backup-key-missing": _nothing,
     "backup-damaged": _nothing,
     "csr-swapped": _nothing,
-    "key-missing": _key(0.0, coverage="inconsistent"),
+    "key-missing": _key_missing,
     "key-different": _key(None, differing=("check-value",)),
     "key-attribute": _key(None, differing=("extractable",)),
     "key-sole": _key(2.0, coverage="inconsistent"),
     "replication-slow": lambda world: world.estate.keys.update({SICK: (*[1.0] * 19, 0.0)}),
-    "replication-cut": _key(0.0, coverage="inconsistent"),
+    "replication-cut": _key_missing,
     "user-missing": lambda world: world.consoles.cluster.users[SICK].pop(USER),
     "user-locked": _user(failures=5),
     "user-role": _user(role="admin"),
@@ -228,12 +234,12 @@ FAULTS: dict[str, Fault] = {
     "client-strict-hash": _nothing,
     "client-stale": _stale,
     "client-ca": _other_ca,
-    "certificate-wrong": lambda world: _lose(world, SICK),
-    "certificate-expired": lambda world: _lose(world, SICK),
-    "cloud-throttled": _cloud(THROTTLED),
-    "cloud-failing": _cloud(THROTTLED),
+    "certificate-wrong": _refused,
+    "certificate-expired": _refused,
+    "cloud-throttled": _throttled,
+    "cloud-failing": _throttled,
     "cloud-slow": _nothing,
-    "region-down": _cloud(THROTTLED),
+    "region-down": _throttled,
     "region-denied": _cloud(Denied("cloudhsm:DescribeClusters denied", "by a service control policy")),
     "zone-unsupported": _nothing,
     "interfaces-many": _nothing,
@@ -264,5 +270,5 @@ FAULTS: dict[str, Fault] = {
     "net-tunnels": _network("vpn-without-tunnels", *ALL),
     "net-bgp": _network("dx-without-bgp", *ALL),
     "net-prefixes": _network("dx-narrow-prefix", *ALL),
-    "net-certificate": lambda world: _lose(world, SICK),
+    "net-certificate": _refused,
 }

@@ -75,9 +75,14 @@ def lab_fault(name):
 
 UNNOTICED = FAULTS["backup-taken"]
 """What stands for the faults that change nothing which a check reads."""
-NOTICED_FAULTS = {name: lab_fault(name) for name in KINDS if FAULTS[name] is not UNNOTICED} | {"admin": lock_admin}
+NAME_BY_EFFECT = {FAULTS[name]: name for name in sorted(KINDS, reverse=True) if FAULTS[name] is not UNNOTICED}
+"""Faults that do the same to the world in memory are tried once."""
+NOTICED_FAULTS = {name: lab_fault(name) for name in NAME_BY_EFFECT.values()} | {"admin": lock_admin}
 APPLICATIONS = {"key deleted": delete_key, "keys replaced": replace_keys}
-EVENTS = NOTICED_FAULTS | APPLICATIONS
+LOST_CONNECTIONS = {name: lab_fault(name) for name in ("net-route", "net-zone-detached")}
+"""A running command keeps the network that it began with, so these faults differ only in the HSMs that are lost."""
+OTHER_FAULTS = {name: fault for name, fault in NOTICED_FAULTS.items() if not name.startswith("net-")}
+EVENTS = OTHER_FAULTS | LOST_CONNECTIONS | APPLICATIONS
 DIFFERENCES = {KEY: lab_fault("key-different"), "admin": lock_admin}
 """Differences that no count shows, by the name of their problem."""
 
@@ -165,11 +170,11 @@ def test_a_pass_covers_only_what_was_seen(difference, event, mode, tmp_path):
 @both_modes
 @pytest.mark.parametrize("line", ["sync check --via host", "status --host", "status --all", "user list"])
 def test_no_command_closes_a_problem_on_an_hsm_that_has_dropped_out(line, mode, tmp_path):
-    assert_none_wrong(*wrong_reads(line, "admin", "certificate-wrong", tmp_path, mode))
+    assert_none_wrong(*wrong_reads(line, "admin", "certificate-expired", tmp_path, mode))
 
 
 @both_modes
-@pytest.mark.parametrize("event", ["certificate-wrong", *APPLICATIONS])
+@pytest.mark.parametrize("event", ["certificate-expired", *APPLICATIONS])
 def test_a_removal_never_overlooks_a_last_copy(event, mode, tmp_path):
     line = f"hsm remove {SICK} --dry-run"
     healthy = CliWorld(tmp_path, mode)
