@@ -213,7 +213,9 @@ class ServiceKeys:
 
     def key_name(self, text: str) -> KeyName:
         """Parse a key name from the command line, which may also be a key reference of cloudhsm-cli."""
-        return self._user_connection.use(KeyReferences).resolve(self.replicas, KeyName.parse(text), seconds_left())
+        references = self._user_connection.use(KeyReferences)
+        name = references.resolve(self.replicas, KeyName.parse(text), seconds_left())
+        return replace(name, belong_to_others=lambda keys: references.belong_to_others(self.replicas[0], keys))
 
     def describe_token(self) -> TokenFacts:
         """Log in, and return the token's information, such as its label and slot."""

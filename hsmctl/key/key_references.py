@@ -12,6 +12,7 @@ from functools import partial
 
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict, HsmctlError
+from hsmctl.base.time_limit import seconds_left
 from hsmctl.connection import Service
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import INCONSISTENT
@@ -50,6 +51,14 @@ class KeyReferences(Service):
         """Return the keys with their key-references."""
         with self.use(ClusterKeys).session(replica, seconds) as (_, session):
             return with_references(keys, reports_for(session, keys))
+
+    def belong_to_others(self, replica: Replica, keys: Sequence[Key]) -> bool:
+        """Return whether cloudhsm-cli reports another crypto user as the owner of each key."""
+        if not (replica.cluster_id and self.connection.host_names(replica.cluster_id)):
+            return False
+        user = self.connection.logins.get(replica).user.lower()
+        reports = self.use(ClusterKeys).reports(replica, keys, seconds_left())
+        return all(report and report.owner.lower() not in ("", user) for report in reports)
 
     def _resolve(self, name: KeyName, seconds: float, replica: Replica, search: KeySearch) -> KeyName:
         """Ask cloudhsm-cli for the key with the reference, and find the same key on the token `replica`."""

@@ -89,3 +89,10 @@ def test_a_doubled_label_is_neither_copied_nor_taken_over(site):
     assert "already in use" in site.key("copy --filter web", (ExitCode.CONFLICT,)).err
     assert "already in use" in site.key(f"rotate {name} --rename-old retired", (ExitCode.CONFLICT,)).err
     site.key(f"rotate {name} --rename-old retired --allow-duplicate")
+
+
+@pytest.mark.parametrize(("kind", "warns"), [("aes", True), ("ec", False)])
+def test_a_needless_pair_option_gets_a_warning(site, kind, warns):
+    site.plant(kind, "web")
+    ran = site.key("disable web --pair")
+    assert ("--pair has no effect" in ran.out + ran.err) is warns

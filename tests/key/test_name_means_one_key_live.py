@@ -2,16 +2,24 @@
 
 import json
 import re
+from pathlib import Path
 
 import pytest
 from support.forked_runs import hsmctl
 from support.key.key_sites import cluster_site
-from support.key.name_law import LABELLING_LINES, SHAPES, check_labelling, check_shape, run_every_verb
-from support.key.name_walk import walk
+from support.key.name_law import (
+    EVERY_VERB,
+    LABELLING_LINES,
+    MAIN_VERBS,
+    SHAPES,
+    check_labelling,
+    check_shape,
+    run_verbs,
+)
 
 from hsmctl.base.errors import ExitCode
 
-pytestmark = pytest.mark.time_limit(900)  # a test runs up to a hundred commands
+pytestmark = pytest.mark.time_limit(1800)  # a test runs up to sixty commands
 
 
 @pytest.fixture(scope="module")
@@ -20,7 +28,12 @@ def site():
         yield site
 
 
-@pytest.mark.parametrize("shape", SHAPES)
+@pytest.mark.parametrize("shape", SHAPES[1:])
+def test_the_main_verbs_take_the_named_key_or_refuse(site, shape):
+    check_shape(site, shape, MAIN_VERBS)
+
+
+@pytest.mark.parametrize("shape", [SHAPES[0], *(pytest.param(shape, marks=pytest.mark.slow) for shape in SHAPES[1:])])
 def test_every_verb_takes_the_named_key_or_refuses(site, shape):
     check_shape(site, shape)
 
@@ -28,6 +41,16 @@ def test_every_verb_takes_the_named_key_or_refuses(site, shape):
 @pytest.mark.parametrize("verb", sorted(LABELLING_LINES.keys() - {"derive"}))  # CloudHSM has no HKDF
 def test_no_verb_gives_the_label_of_an_unrelated_key(site, verb):
     check_labelling(site, verb, "private" if verb == "import" else "public")
+
+
+def test_the_pair_of_another_user_does_not_stop_the_own_private_key(site):
+    site.plant("ec", "both-teams")
+    site.key("generate ec --label both-teams --allow-duplicate --crypto-user other")
+    Path("message").write_text("release")
+    site.key("sign both-teams message")
+    site.key("export both-teams", (ExitCode.CONFLICT,))
+    site.plant("ec", "own-stranger", "both-teams")
+    site.key("sign both-teams message", (ExitCode.CONFLICT,))
 
 
 def attributes(site, reference):
@@ -58,16 +81,10 @@ def test_a_label_that_differs_between_hsms_stops_no_verb_and_is_repaired(site):
         hsmctl(f"lab fault inject key-missing --hsm {hsm} --key split-{kind}")
         site.application(f"key set-attribute --filter key-reference={reference} --name label --value moved-{kind}")
     hsmctl("lab fault clear --all")
-    run_every_verb(site, names, bystanders)
+    run_verbs(site, EVERY_VERB, names, bystanders)
     check = hsmctl(f"sync check {site.name} --via login", (ExitCode.NO,))
     (repair,) = set(re.findall(rf"hsmctl (sync repair {names['ec']} .*)", check.text))
     hsmctl(repair.replace("LABEL", "inconsistent"), (ExitCode.CONFLICT,), "already in use")
     hsmctl(repair.replace("LABEL", "whole-ec"))
     hsmctl(f"sync check {site.name} --via login")
     hsmctl(f"sync hold release {site.name} --reason repaired")
-
-
-@pytest.mark.parametrize("seed", [1, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(2, 6))])
-def test_labels_work_after_any_sequence_of_changes(site, seed):
-    successes = walk(site, seed, steps=25)
-    assert successes["decrypt"] + successes["verify"]

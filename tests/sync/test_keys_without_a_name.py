@@ -7,6 +7,7 @@ from support.command_run import hsmctl
 from support.key.clones import key
 from support.world import World
 
+from hsmctl.base.errors import ExitCode
 from hsmctl.sync.rules.replicas.compared_key import compare_key
 from hsmctl.sync.rules.replicas.hsm_listings import as_key
 
@@ -25,3 +26,11 @@ def test_a_comparison_names_the_one_of_several_namesakes_that_differs(label, ref
     missing = replace(as_key(key(0x22, label)), reference=reference)
     row = compare_key(missing.identity, [(everywhere, missing), (everywhere,), None], frozenset())
     assert row.exact_names == (name,)
+
+
+def test_the_label_that_also_stands_for_differing_labels_passes_with_a_note(tmp_path):
+    world = World()
+    world.consoles.cluster.keys = (key(0x22, "inconsistent"),)
+    check = hsmctl(world, "sync", "check", "--via", "login", folder=tmp_path)
+    assert "key rename 0x22 NEW" in check.out
+    assert check.code == ExitCode.OK

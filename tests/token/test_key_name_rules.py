@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from random import Random
 
 import pytest
@@ -201,3 +202,21 @@ def test_other_names_get_no_spelling(written: str) -> None:
     with pytest.raises(Conflict) as refused:
         choose(KeyName.parse(written), [])
     assert refused.value.hint == "hsmctl key list"
+
+
+STRANGER = key(PUBLIC, key_id=b"\x02", digest=b"\x11\x22\x33")
+
+
+def test_the_public_key_of_another_user_does_not_hide_a_private_key() -> None:
+    name = replace(KeyName.parse("tls"), belong_to_others=lambda keys: keys == [STRANGER])
+    assert choose(name, (STRANGER, *PAIR), (PRIVATE,)) == PAIR[1]
+
+
+@pytest.mark.parametrize(
+    ("own_keys", "classes", "is_foreign"),
+    [(PAIR, (PRIVATE,), False), (PAIR, (PUBLIC, PRIVATE), True), ((*PAIR, key(SECRET)), (PRIVATE,), True)],
+)
+def test_a_namesake_that_could_be_meant_stays_ambiguous(own_keys, classes, is_foreign) -> None:
+    name = replace(KeyName.parse("tls"), belong_to_others=lambda _: is_foreign)
+    with pytest.raises(Conflict, match="objects match"):
+        choose(name, (STRANGER, *own_keys), classes)

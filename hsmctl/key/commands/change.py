@@ -88,7 +88,7 @@ class _Selection:
     names: Sequence[KeyName]
     """The key names that the operator typed; empty if --filter is used."""
     warnings: list[str] = field(default_factory=list)
-    """Filled when `pick` runs: warnings about keys that were skipped because the filter could not judge them."""
+    """Filled when `pick` runs: warnings about keys that the filter could not judge, or a needless --pair."""
 
     def with_warnings(self, plan: Plan) -> Plan:
         return replace(plan, warnings=(*self.warnings, *plan.warnings))
@@ -630,7 +630,7 @@ def _choose_keys(
     else:
         pick = partial(_filter_keys, choice, KeyFilter(choice, terms, for_change=True), warnings)
     if pair:
-        pick = _include_other_halves(pick)
+        pick = _include_other_halves(pick, warnings)
     return _Selection(pick, key_names, warnings)
 
 
@@ -663,11 +663,13 @@ def _filter_keys(choice: TokenChoice, key_filter: KeyFilter, warnings: list[str]
     return sorted(matches.keys, key=lambda key: (key.identity.label, key.identity))
 
 
-def _include_other_halves(pick: ChooseKeys) -> ChooseKeys:
+def _include_other_halves(pick: ChooseKeys, warnings: list[str]) -> ChooseKeys:
     """Extend `pick` to select both halves of each pair. It then raises Conflict if a half cannot be identified."""
 
     def pick_pairs(keys: Sequence[Key]) -> list[Key]:
         selected = pick(keys)
+        if {key.identity.object_class for key in selected} == {ObjectClass.SECRET}:
+            warnings.append("--pair has no effect on a secret key")
         for key in with_unknown_half(selected, keys):
             why = "nothing shows which keys form the pair"
             raise Conflict(f"cannot find the other half of {key.identity}", why, "name both halves, without --pair")

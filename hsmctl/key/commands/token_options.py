@@ -38,6 +38,7 @@ from hsmctl.cli.parameters import CLUSTER_NAME, Completed, Rare, crypto_user_opt
 from hsmctl.cli.session import Session, replicas_named
 from hsmctl.token.replicas import cluster_tokens, missing_setting, with_crypto_user
 from hsmctl.token.rules.cloudhsm import is_cloudhsm
+from hsmctl.token.rules.key import Key
 from hsmctl.token.rules.key_name import AmbiguousName, KeyName, NoSuchKey
 from hsmctl.token.rules.pkcs11_uri import SCHEME, Uri
 from hsmctl.token.rules.replica import Replica
@@ -98,8 +99,14 @@ class TokenChoice:
             from hsmctl.key.key_references import KeyReferences  # slow to import, and rarely needed
 
             name = self.session.connection.use(KeyReferences).resolve(self.replicas(), name, self.seconds)
+        name = replace(name, belong_to_others=functools.partial(self._belong_to_others, name.uri))
         self.names.append(name)
         return name
+
+    def _belong_to_others(self, uri: Uri, keys: Sequence[Key]) -> bool:
+        from hsmctl.key.key_references import KeyReferences  # slow to import, and rarely needed
+
+        return self.session.connection.use(KeyReferences).belong_to_others(self.replicas(uri)[0], keys)
 
     @contextmanager
     def explain_quorum_errors(self) -> Iterator[None]:

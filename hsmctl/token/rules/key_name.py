@@ -9,7 +9,7 @@ stands for the other, if a command needs that.
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command
@@ -35,6 +35,8 @@ class KeyName:
     """The attributes that the name asks for. Every form of name is converted to a URI."""
     referenced: Key | None = None
     """The key that a key-reference was found to mean."""
+    belong_to_others: Callable[[Sequence[Key]], bool] | None = field(default=None, compare=False)
+    """Tells whether other crypto users own all of these keys. It is asked only if the name would be ambiguous."""
 
     @classmethod
     def parse(cls, text: str) -> KeyName:
@@ -155,9 +157,7 @@ def choose(name: KeyName, keys: Sequence[Key], classes: Sequence[ObjectClass] = 
     candidates = [key for key in matches if key.identity.object_class not in HALVES]
     # A command that wants a certificate above all, and finds one, does not depend on the keys of that name.
     if matched_keys and not (classes and _of_best_class(candidates, classes[:1])):
-        group, *unrelated = distinct_keys(matched_keys)
-        if unrelated:
-            raise AmbiguousName(name, matched_keys)
+        group = _only_group(name, matched_keys, classes)
         if needs_other_half(name, matches, classes):
             group = group_of(group.key, keys)
         candidates += _usable_halves(group, classes)
@@ -172,6 +172,23 @@ def choose(name: KeyName, keys: Sequence[Key], classes: Sequence[ObjectClass] = 
     if name.referenced and name.fits(usable[0]):
         return replace(usable[0], reference=name.reference)
     return usable[0]
+
+
+def _only_group(name: KeyName, keys: Sequence[Key], classes: Sequence[ObjectClass]) -> KeyGroup:
+    """Return the one pair or single key that `keys` are, or raise AmbiguousName.
+
+    A crypto user sees the public keys of all others, and cannot rename them. So they do not count if the command takes
+    a private or secret key.
+    """
+    groups = distinct_keys(keys)
+    if len(groups) == 1:
+        return groups[0]
+    lone_public_keys = [group.key for group in groups if group.key.identity.object_class is ObjectClass.PUBLIC]
+    remaining = [group for group in groups if group.key not in lone_public_keys]
+    takes_remaining = len(remaining) == 1 and _of_best_class(keys, classes) == [remaining[0].key]
+    if takes_remaining and name.belong_to_others and name.belong_to_others(lone_public_keys):
+        return remaining[0]
+    raise AmbiguousName(name, keys)
 
 
 def _of_best_class(keys: Sequence[Key], classes: Sequence[ObjectClass]) -> list[Key]:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import secrets
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 from support.key.key_sites import ClusterSite, Site
@@ -42,6 +42,8 @@ LINES = {
     "delete": "{rsa} --pair --now test",
 }
 """The arguments of each verb, in an order that works. `old` names the files of earlier lines."""
+EVERY_VERB = tuple(LINES)
+MAIN_VERBS = ("export", "sign", "encrypt", "decrypt", "rename", "delete")
 LABELLING_LINES = {
     "generate": "aes --label {label}",
     "import": "peer.pem --label {label}",
@@ -54,14 +56,14 @@ LABELLING_LINES = {
 SHAPES = ("no label", "doubled, with quotes", "halves with two labels", "unrelated halves")
 
 
-def check_shape(site: Site, shape: str) -> None:
-    """Plant keys of this shape beside others with the same labels, and run every verb on them."""
+def check_shape(site: Site, shape: str, verbs: Sequence[str] = EVERY_VERB) -> None:
+    """Plant keys of this shape beside others with the same labels, and run the verbs on them."""
     labels = {kind: f"{kind}-{secrets.token_hex(3)}" for kind in ("aes", "rsa", "ec")}
     if shape == "halves with two labels":
         bystanders = site.rows()
         for kind, label in labels.items():
             site.plant(kind, label if kind == "aes" else f"{label}-signer", label)
-        run_every_verb(site, labels, bystanders)
+        run_verbs(site, verbs, labels, bystanders)
         return
     if shape == "no label":
         labels = dict.fromkeys(labels, "")
@@ -78,16 +80,21 @@ def check_shape(site: Site, shape: str) -> None:
         names[kind] = site.plant(
             kind, label, f"own-{label}" if (shape, kind) == ("unrelated halves", "rsa") else label
         )[0]
-    run_every_verb(site, names, bystanders, {kind: f"'{label}'" for kind, label in labels.items() if label})
+    run_verbs(site, verbs, names, bystanders, {kind: f"'{label}'" for kind, label in labels.items() if label})
 
 
-def run_every_verb(
-    site: Site, names: Mapping[str, str], bystanders: list[dict], ambiguous: Mapping[str, str] | None = None
+def run_verbs(
+    site: Site,
+    verbs: Sequence[str],
+    names: Mapping[str, str],
+    bystanders: list[dict],
+    ambiguous: Mapping[str, str] | None = None,
 ) -> None:
     """Each verb refuses the `ambiguous` names, works with `names`, and changes none of the `bystanders`."""
     _write_inputs()
     stem = f"file-{secrets.token_hex(3)}"
-    for verb, line in LINES.items():
+    for verb in verbs:
+        line = LINES[verb]
         if "share" in verb and not isinstance(site, ClusterSite):
             continue
         if ambiguous:

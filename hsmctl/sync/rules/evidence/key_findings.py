@@ -297,6 +297,11 @@ def _present_key_finding(key: ReportedKey, evidence: ClusterEvidence) -> SyncFin
         return _repairable_key_finding(key, users, evidence)
     if key.coverage == UNKNOWN:
         return _base_finding(key, evidence, "was listed without its coverage", SyncSeverity.UNSEEN)
+    if key.label == INCONSISTENT:
+        says = f"should be renamed: {_CLI} prints that word for labels that differ between HSMs"
+        options = {"--crypto-user": key.owner}
+        rename = Command("key rename", key.reference, Blank("NEW"), cluster=evidence.cluster_id, options=options)
+        return replace(_base_finding(key, evidence, says, SyncSeverity.NOTE), repair=rename)
     return None
 
 

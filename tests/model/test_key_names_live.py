@@ -1,0 +1,13 @@
+"""The random walk over the labels of keys, on a cluster."""
+
+import pytest
+from support.key.key_sites import cluster_site
+from support.key.name_walk import walk
+
+
+@pytest.mark.time_limit(1800)  # about a hundred commands
+@pytest.mark.parametrize("seed", [1, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(2, 6))])
+def test_labels_work_after_any_sequence_of_changes(seed):
+    with cluster_site() as site:
+        successes = walk(site, seed, steps=25)
+    assert successes["decrypt"] + successes["verify"]
