@@ -305,6 +305,53 @@ def test_at_most_one_hsm_is_bought():
     assert due(hsms=(GOOD, FAILED), hold=None, bought=(BOUGHT,)) == {"sync evidence"}
 
 
+def later_additions(kind, lacking, *looks, hsms=(GOOD, FAULTY, NEW), bought=(), for_keys=True):
+    """The `hsm add` that is due for a key or a gap in the counts, first found after NEW had joined."""
+    finding = SyncFinding(
+        kind,
+        KEY_METRIC,
+        "is behind",
+        SyncSeverity.DRIFT,
+        EvidenceLevel.CONTROL,
+        cause=LASTING_GAP,
+        hsms=(lacking.hsm_id,),
+        since=NOW - 16 * MINUTE,
+    )
+    if kind is EvidenceKind.KEY:
+        finding = replace(finding, name="later", cause="missing", first_hsms=tuple(hsm.hsm_id for hsm in hsms))
+    situation = Situation(
+        cluster=replace(three_hsms(), hsms=hsms),
+        now=NOW,
+        hold=HOLD,
+        observations=(*looks, CHECKED),
+        actions=EarlierActions(purchases=bought, is_hold_for_keys=for_keys),
+    )
+    (advised,) = with_next_steps([finding], situation)
+    return [step.command for step in advised.steps if step.due and step.command.verb == "hsm add"]
+
+
+@pytest.mark.parametrize("kind", [EvidenceKind.KEY, EvidenceKind.COUNT])
+@pytest.mark.parametrize("lacking", [FAULTY, NEW], ids=["old", "new"])
+@pytest.mark.parametrize(("looks", "bought"), [((missing(),), ()), ((), (BOUGHT,))], ids=["problem", "journal"])
+def test_a_later_finding_of_the_same_repair_buys_no_second_hsm(kind, lacking, looks, bought):
+    assert not later_additions(kind, lacking, *looks, bought=bought)
+
+
+def test_an_hsm_that_was_added_for_something_else_is_no_replacement():
+    key = EvidenceKind.KEY
+    assert later_additions(key, GOOD, missing(holders=(GOOD, NEW), read=True), bought=(BOUGHT,))
+    assert later_additions(key, FAULTY, missing(holders=(NEW,), read=True), hsms=(FAULTY, NEW))
+    assert later_additions(key, FAULTY, bought=(BOUGHT,), for_keys=False)
+    assert later_additions(key, FAULTY, bought=(replace(BOUGHT, began=HOLD.set_at - MINUTE),))
+    assert later_additions(key, FAULTY, bought=(replace(BOUGHT, beside=(FAULTY.hsm_id, "hsm-gone")),))
+
+
+def test_of_two_faulty_hsms_only_the_one_without_a_replacement_gets_one():
+    problems = judged(missing((FAULTY, GOOD), (NEW,), read=True), hsms=(GOOD, FAULTY, NEW), bought=(BOUGHT,))
+    (add,) = (step for problem in problems for step in problem.remedy.steps if step.title.startswith("Add"))
+    assert add.title == f"Add an HSM in {GOOD.zone}"
+
+
 def test_a_key_that_nothing_can_show_is_handed_on():
     guessed = missing(holders=())
     assert due(guessed) == {"sync evidence", "each-hsm"}

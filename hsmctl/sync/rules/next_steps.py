@@ -234,7 +234,8 @@ class _MissingKeyAdvice:
         faulty ones. `_key_problems` are the stored open problems which say that a key of this name is not on every HSM.
 
         `_original_ids` are the HSMs that the cluster had when the problem was first found (`first_hsms`). A gap in the
-        counts does not store those, so for it they are the present HSMs that were not ordered for it.
+        counts does not store those, so for it they are the present HSMs that were not ordered for it. An HSM that
+        was added for an earlier problem of the same repair is never among them.
         """
         self._finding = finding
         self._situation = situation
@@ -247,9 +248,11 @@ class _MissingKeyAdvice:
             for problem in situation.problems
             if problem.finding.key and problem.finding.name == finding.name and problem.finding.is_partial
         ]
+        self._added_ids = situation.added_for_repair(self._faulty_ids)
         self._purchases = list(filter(self._was_bought_for_problem, situation.actions.purchases))
         present_ids = {hsm.hsm_id for hsm in situation.cluster.hsms}
         self._original_ids = {*finding.first_hsms} or present_ids - {purchase.hsm_id for purchase in self._purchases}
+        self._original_ids -= self._added_ids
         self._joined_ids = present_ids - self._original_ids
         self._unlisted = situation.unlisted_counts(self._faulty_ids)
         self._relies_on_counts = situation.lists_all_but_kms and not self._unlisted.doubt
@@ -304,7 +307,7 @@ class _MissingKeyAdvice:
             return self._locating_steps(hold, wait)
         if self._unlisted.surplus:
             return _mark_due(hold, wait, _listing_step(situation, self._faulty_ids))
-        add = _add_hsm_step(situation, self._faulty_ids, "AWS does not prescribe this.")
+        add = _add_hsm_step(situation, self._ids_to_replace(), "AWS does not prescribe this.")
         removal = self._removal_steps()
         if self._has_replacement():
             joined_zones = [hsm.zone for hsm in situation.cluster.hsms if hsm.hsm_id in self._joined_ids]
@@ -322,6 +325,16 @@ class _MissingKeyAdvice:
         return _with_choice(
             hold, wait, _support_step(situation), add, verify, *(replace(step, done=False) for step in removal)
         )
+
+    def _ids_to_replace(self) -> Sequence[str]:
+        """Return the faulty HSMs; if only some of them have a replacement, the others."""
+        if not self._joined_ids or self._has_replacement():
+            return self._faulty_ids
+        hsms = self._situation.cluster.hsms
+        joined_zones = {hsm.zone for hsm in hsms if hsm.hsm_id in self._joined_ids}
+        served_ids = {hsm.hsm_id for hsm in hsms if hsm.zone in joined_zones}
+        shortfall = len(self._original_ids) - len(self._remaining_hsms)
+        return sorted(self._faulty_ids, key=lambda hsm_id: hsm_id in served_ids)[:shortfall]
 
     def _removal_steps(self) -> Steps:
         """Return the steps of the removal, with the override that it needs beside a key store.
@@ -348,7 +361,7 @@ class _MissingKeyAdvice:
         """
         situation = self._situation
         first_choice = _listing_step(situation, self._faulty_ids)
-        cost = _cost_sentence(situation, len(self._faulty_ids))
+        cost = _cost_sentence(situation, len(self._ids_to_replace()))
         says = f"Then only {LAST_COPY_WAIVER} removes {some_hsms(self._faulty_ids)}. {cost}"
         return _with_choice(hold, wait, first_choice, replace(add, says=says))
 
@@ -424,6 +437,8 @@ class _MissingKeyAdvice:
         without the faulty HSMs (`has_spare`).
         """
         situation = self._situation
+        if purchase.hsm_id in self._added_ids:
+            return True
         if self._finding.first_hsms:
             return purchase.began >= self._since and purchase.hsm_id not in self._finding.first_hsms
         # Counts are read for an hour only, so their gap can be older than it seems.

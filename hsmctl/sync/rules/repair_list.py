@@ -238,6 +238,7 @@ class _MissingKeyRows:
         hsms = situation.cluster.hsms
         bought_ids = {purchase.hsm_id for purchase in situation.actions.purchases if purchase.began >= self._since}
         original_ids = {*finding.first_hsms} or {hsm.hsm_id for hsm in hsms} - bought_ids
+        original_ids -= situation.added_for_repair(finding.hsms)
         self._joined_hsms = [hsm for hsm in hsms if hsm.hsm_id not in original_ids]
         self._removed_ids = next(
             (

@@ -35,6 +35,7 @@ from hsmctl.host.rules.user import KMS_USER
 from hsmctl.state.rules.observation import RECENT, Method, Observation
 from hsmctl.state.rules.open_problems import OpenProblem, open_problems
 from hsmctl.sync.rules.evidence.cluster_evidence import ClusterEvidence
+from hsmctl.sync.rules.evidence.stored_findings import from_details
 from hsmctl.sync.rules.last_copy import is_at_risk, uneven_copies
 from hsmctl.sync.rules.unlisted_counts import UnlistedCounts, compare_unlisted
 from hsmctl.sync.rules.unlisted_owners import last_unlisted_owners
@@ -211,6 +212,39 @@ class Situation:
     def remaining_hsms(self, leaving: Collection[str]) -> list[Hsm]:
         """Return the ACTIVE, healthy HSMs that would remain without the `leaving` ones."""
         return [hsm for hsm in self.cluster.active_hsms if hsm.hsm_id not in (*leaving, *self.unhealthy)]
+
+    def added_for_repair(self, faulty: Collection[str]) -> set[str]:
+        """Return the HSMs that a repair under way has added, if it replaces or has added one of the `faulty` ones.
+
+        One new HSM serves every key that the old one lacks, also those found later. Both the open problems and the
+        orders during the hold show it, because either may be missing. One that fills a gone HSM's place is left out.
+        """
+        present_ids = {hsm.hsm_id for hsm in self.cluster.hsms}
+        added_ids: set[str] = set()
+        for lacking_ids, first_ids in self._key_repairs:
+            joined_ids = present_ids.difference(first_ids)
+            if present_ids.issuperset(first_ids) and {*lacking_ids, *joined_ids}.intersection(faulty):
+                added_ids |= joined_ids
+        if self.hold and self.actions.is_hold_for_keys:
+            for purchase in self.actions.purchases:
+                is_extra = purchase.began >= self.hold.set_at and present_ids.issuperset(purchase.beside)
+                if is_extra and {purchase.hsm_id, *purchase.beside}.intersection(faulty):
+                    added_ids.add(purchase.hsm_id)
+        return added_ids
+
+    @cached_property
+    def _key_repairs(self) -> set[tuple[tuple[str, ...], tuple[str, ...]]]:
+        """For the missing keys: the HSMs that lack one, and those that the cluster had when that was found."""
+        findings = (
+            from_details(problem.finding.details)
+            for problem in self.problems
+            if problem.finding.key and problem.finding.is_partial and not problem.vanished_in
+        )
+        return {
+            (finding.hsms or finding.named_before, finding.first_hsms)
+            for finding in findings
+            if finding and finding.first_hsms
+        }
 
     def has_spare(self, leaving: Collection[str]) -> bool:
         """Return whether the `leaving` HSMs need no replacement.
