@@ -299,7 +299,7 @@ def plan_lines(plan: Plan, wording: PlanWording, width: int) -> Iterator[Spans]:
     yield from warning_lines(plan.warnings, width)
     yield from permission_lines(plan, width)
     if checks := checks_of(plan):
-        yield from ((), heading("Checks", "when it was planned"), *check_lines(map(wording.check, checks), width))
+        yield from ((), heading("Checks when it was planned"), *check_lines(map(wording.check, checks), width))
 
 
 def _check_mark(check: Precondition) -> Mark:
