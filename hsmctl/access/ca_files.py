@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 
 from hsmctl.access.client_checks import cluster_entries
+from hsmctl.aws.cluster import ClusterState
 from hsmctl.base.certificate_signatures import is_issued_by, parse_certificates
 from hsmctl.base.command import Command
 from hsmctl.base.errors import Conflict
@@ -32,13 +33,15 @@ class CaFiles(Service):
 
     def check_replaceable(self, state: ClientState, cluster_id: str, path: str, pem: str, *, switches: bool) -> None:
         """Raise Conflict if another cluster would lose its CA when `pem` is written to `path`."""
-        uses = [use for use in self._uses(state, cluster_id, switches=switches) if use.ca_file == path]
+        real_path = state.ca_links.get(path, (path,))[0]  # a link is replaced itself, and its target stays
+        changed_paths = {path, *(other for other, places in state.ca_links.items() if real_path in places)}
+        uses = [use for use in self._uses(state, cluster_id, switches=switches) if use.ca_file in changed_paths]
         own_configurations = ", ".join(use.configuration for use in uses if use.cluster_id == cluster_id)
         fix = "to switch the host to this cluster first: " + Command("client configure", state.host, cluster=cluster_id)
         if own_configurations:
             fix = f"in {own_configurations}, set hsm_ca_file of {cluster_id} to a new path; then run this again"
         for use in uses:
-            if use.cluster_id != cluster_id and self._loses_ca(use.cluster_id, state.ca_files[path], pem):
+            if use.cluster_id != cluster_id and self._loses_ca(use.cluster_id, state.ca_files[use.ca_file], pem):
                 why = f"{use.configuration} uses it for {use.cluster_id}, which the host could no longer connect to"
                 raise Conflict(f"cannot replace {path} on {state.host}", why, fix)
 
@@ -58,7 +61,10 @@ class CaFiles(Service):
         """Return whether only the old text has a cluster's CA. Any may be that of a cluster in another region."""
         old_cas = parse_certificates(old_pem)
         new_cas = parse_certificates(new_pem)
-        issued = {cluster.cluster_id: cluster.certificates.cluster for cluster in self.account.describe_clusters()}
+        clusters = self.account.describe_clusters()
+        if any(cluster.cluster_id == cluster_id and cluster.state is ClusterState.DELETED for cluster in clusters):
+            return False
+        issued = {cluster.cluster_id: cluster.certificates.cluster for cluster in clusters}
         certificates = parse_certificates(issued.get(cluster_id) or "")
         if not certificates:
             return not set(old_cas) <= set(new_cas)

@@ -1,5 +1,6 @@
 """Installing one cluster's CA on a host never takes another cluster's away."""
 
+import subprocess
 from dataclasses import replace
 
 import pytest
@@ -7,8 +8,9 @@ from support.command_run import hsmctl
 from support.initialization.certificates import root
 from support.world import CLUSTER, NOW, World, three_hsms
 
-from hsmctl.aws.cluster import Certificates
+from hsmctl.aws.cluster import Certificates, ClusterState
 from hsmctl.base.errors import ExitCode
+from hsmctl.host.io.client_setup import follow_links
 from hsmctl.host.rules.client_check import ClientConfiguration, ClientState, Component, ConfiguredCluster
 
 OTHER = "cluster-b2b3c4d5e6f"
@@ -24,6 +26,7 @@ class SharedHost(World):
         self.folder = folder
         self.entries = entries
         self.files = files
+        self.links = {}
         self.plane.held[CLUSTER] = replace(three_hsms(), certificates=certificates_of(OUR_CA))
         other_hsm = replace(three_hsms().hsms[0], hsm_id="hsm-zzzzzzzzzzz", address="10.9.9.9")
         other = replace(three_hsms(), cluster_id=OTHER, hsms=(other_hsm,), tags={})
@@ -34,7 +37,7 @@ class SharedHost(World):
 
     def inspect(self, host):
         component = Component(name="cli", path="/cli.cfg", configuration=ClientConfiguration(clusters=self.entries))
-        return ClientState(host=host, components=(component,), ca_files=dict(self.files), time=NOW)
+        return ClientState(host=host, components=(component,), ca_files=dict(self.files), ca_links=self.links, time=NOW)
 
     def run(self, verb, *words):
         options = ("--cluster", CLUSTER, "--ca", f"{self.folder}/ca.pem", *words)
@@ -68,6 +71,31 @@ def test_a_relative_path_is_reported_and_replaced(tmp_path, verb, installed):
     assert f"--hsm-ca-cert /customerCA-{CLUSTER}.crt" in host.run(verb, "--dry-run", "-o", "wide").out
 
 
+class LocalShell:
+    def run(self, command, given):
+        return subprocess.run(command, input=given, capture_output=True, check=True)
+
+
+@pytest.mark.parametrize(
+    ("ours", "theirs", "code"),
+    [
+        ("file", "link", ExitCode.CONFLICT),
+        ("link", "second link", ExitCode.CONFLICT),
+        ("folder/file", "file", ExitCode.CONFLICT),
+        ("link", "file", ExitCode.OK),
+    ],
+)
+def test_a_file_that_another_cluster_reaches_through_a_link_is_not_replaced(tmp_path, ours, theirs, code):
+    (tmp_path / "file").touch()
+    (tmp_path / "link").symlink_to("file")
+    (tmp_path / "second link").symlink_to(tmp_path / "link")
+    (tmp_path / "folder").symlink_to(".")
+    entries = (replace(OURS, ca_file=f"{tmp_path}/{ours}"), replace(THEIRS, ca_file=f"{tmp_path}/{theirs}"))
+    host = SharedHost(tmp_path, entries, {entry.ca_file: THEIR_CA.pem for entry in entries})
+    host.links = follow_links(LocalShell(), list(host.files))
+    assert host.run("install-ca").code == code
+
+
 def test_a_host_of_another_cluster_gets_the_ca_only_with_the_addresses(tmp_path):
     host = SharedHost(tmp_path, (replace(THEIRS, cluster_id=""),), {"/ca": THEIR_CA.pem})
     assert "hsmctl client configure app1" in host.run("install-ca").err
@@ -78,6 +106,12 @@ def test_a_host_of_another_cluster_gets_the_ca_only_with_the_addresses(tmp_path)
 def test_a_shared_file_is_written_if_the_other_cluster_loses_nothing(tmp_path, their_ca, installed):
     host = SharedHost(tmp_path, (OURS, THEIRS), {"/ca": installed})
     host.plane.held[OTHER] = replace(host.plane.held[OTHER], certificates=certificates_of(their_ca))
+    assert host.run("install-ca").code == ExitCode.OK
+
+
+def test_the_ca_of_a_deleted_cluster_is_replaced(tmp_path):
+    host = SharedHost(tmp_path, (THEIRS,), {"/ca": THEIR_CA.pem})
+    host.plane.held[OTHER] = replace(host.plane.held[OTHER], state=ClusterState.DELETED, hsms=())
     assert host.run("install-ca").code == ExitCode.OK
 
 

@@ -95,6 +95,20 @@ _INSTALL = (
     'IFS= read -r path && cat > "$path.hsmctl" && chmod 644 "$path.hsmctl" && mv "$path.hsmctl" "$path"',
 )
 """Reads a path, and atomically replaces that file with the rest of the input, readable by all."""
+_FOLLOW_LINKS = (
+    "sh",
+    "-c",
+    """while IFS= read -r path; do
+  for hop in 1 2 3 4 5 6 7 8; do
+    folder=$(readlink -f -- "$(dirname -- "$path")") && path=${folder%/}/${path##*/}
+    printf '%s\\t' "$path"
+    path=$(readlink -- "$path") || break
+    case $path in /*) ;; *) path=$folder/$path ;; esac
+  done
+  echo
+done""",
+)
+"""Reads paths, and prints a line for each: where it really is and where each link leads, each followed by a tab."""
 _REWRITE = (
     "sh",
     "-c",
@@ -147,6 +161,7 @@ class HostClients:
                 host=host,
                 components=components,
                 ca_files={path: _read_or_empty(files, path) for path in _ca_files(components)},
+                ca_links=follow_links(files, _ca_files(components)),
                 time=_host_time(lines),
                 locked=locked,
                 unlock=sudo_fix(locked) if entry.sudo else allow_sudo(host),
@@ -342,6 +357,15 @@ def _configured_clusters(components: Sequence[Component]) -> Iterator[Configured
 def _ca_files(components: Sequence[Component]) -> list[str]:
     paths = [cluster.ca_file for cluster in _configured_clusters(components) if cluster.ca_file]
     return list(dict.fromkeys(paths))
+
+
+def follow_links(files: HostFiles, paths: Sequence[str]) -> dict[str, tuple[str, ...]]:
+    """Return `ClientState.ca_links` for these paths."""
+    if len(paths) < 2:
+        return {}
+    run = files.run(_FOLLOW_LINKS, "".join(f"{path}\n" for path in paths).encode())
+    lines = [line for line in run.stdout.decode(errors="replace").splitlines() if line.endswith("\t")]
+    return {path: tuple(line.split("\t")[:-1]) for path, line in zip(paths, lines, strict=False)}
 
 
 def _certificate_files(components: Sequence[Component]) -> set[str]:

@@ -156,6 +156,8 @@ class ClientState:
     components: tuple[Component, ...]
     ca_files: Mapping[str, str]
     """The PEM text of each configured CA file, by path; empty for a file that cannot be read."""
+    ca_links: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
+    """If there are several CA files: where each really is, and then where its symbolic links lead."""
     time: datetime
     """The host's clock."""
     locked: str = ""
