@@ -31,6 +31,7 @@ from hsmctl.cluster.hsms import Hsms
 from hsmctl.cluster.io.audit_log import AuditLogEntries, AwsAuditLog
 from hsmctl.cluster.io.metrics import AwsMetrics
 from hsmctl.cluster.rules.audit_log import AuditEntry
+from hsmctl.cluster.safety_checks import UNHEALTHY
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.sync.checks import SyncChecks
 from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC, Certainty, EvidenceLevel, SyncSeverity
@@ -167,6 +168,8 @@ class BusyDay:
 
     def samples_across(self, hsms, metric, span):
         now = self.world.clock.monotonic()
+        if metric == UNHEALTHY:
+            return {hsm_id: [Sample(self.world.clock.now(), 0)] for hsm_id in hsms}
         if metric != KEY_METRIC:
             return {hsm_id: [Sample(self.world.clock.now(), 1020)] for hsm_id in hsms}
         if self.counts_by_itself:
