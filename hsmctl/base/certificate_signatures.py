@@ -28,10 +28,23 @@ def is_authority(certificate: x509.Certificate) -> bool:
     """Return whether the basic constraints of a certificate allow it to sign others."""
     from cryptography import x509
 
+    if extensions_fault(certificate):
+        return False
     try:
         return certificate.extensions.get_extension_for_class(x509.BasicConstraints).value.ca
     except x509.ExtensionNotFound:
         return False
+
+
+def extensions_fault(certificate: x509.Certificate) -> str:
+    """Return why a certificate's extensions cannot be read; empty if they can. They are parsed only on first use."""
+    from cryptography import x509
+
+    try:
+        list(certificate.extensions)
+    except (ValueError, x509.DuplicateExtension, x509.UnsupportedGeneralNameType):
+        return f"{certificate.subject.rfc4514_string()} has a malformed extension, such as an empty list of names"
+    return ""
 
 
 def is_issued_by(certificate: x509.Certificate, issuer: x509.Certificate) -> bool:

@@ -19,7 +19,7 @@ from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 from cryptography.utils import CryptographyDeprecationWarning
 from cryptography.x509.oid import NameOID
 
-from hsmctl.base.certificate_signatures import is_issued_by, weak_hash
+from hsmctl.base.certificate_signatures import extensions_fault, is_issued_by, weak_hash
 from hsmctl.base.errors import Denied, UsageError
 from hsmctl.state.rules.initialization import HardwareStatement
 
@@ -181,6 +181,8 @@ def _check_issued(issued: NamedCertificate, issuer: NamedCertificate) -> None:
 
 def _check_authority(issuer: NamedCertificate) -> None:
     """Refuse an issuer whose extensions forbid it to issue certificates (RFC 5280, 4.2.1.9)."""
+    if fault := extensions_fault(issuer.certificate):
+        raise _verification_error(fault)
     try:
         constraints = issuer.certificate.extensions.get_extension_for_class(x509.BasicConstraints).value
     except x509.ExtensionNotFound:

@@ -20,7 +20,7 @@ from itertools import pairwise
 from typing import TYPE_CHECKING, Self
 
 from hsmctl.aws.cluster import Certificates
-from hsmctl.base.certificate_signatures import is_issued_by, parse_certificates, weak_hash
+from hsmctl.base.certificate_signatures import extensions_fault, is_issued_by, parse_certificates, weak_hash
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict
 from hsmctl.connection import Connection
@@ -252,6 +252,8 @@ def _check_authority(authority: x509.Certificate) -> None:
         raise _refusal(
             f"the key of {_subject_name(authority)} is neither RSA 2048, 3072, 4096 nor EC P-256, P-384, P-521"
         )
+    if fault := extensions_fault(authority):
+        raise _refusal(fault)
     try:
         constraints = authority.extensions.get_extension_for_class(x509.BasicConstraints).value
     except x509.ExtensionNotFound:

@@ -13,7 +13,7 @@ from datetime import datetime
 from cryptography import x509
 from cryptography.hazmat.primitives.serialization import Encoding
 
-from hsmctl.base.certificate_signatures import is_issued_by
+from hsmctl.base.certificate_signatures import extensions_fault, is_issued_by
 from hsmctl.base.text_format import printable
 from hsmctl.key.io.certificates import extension, is_authority
 
@@ -75,6 +75,8 @@ class CertificateChain:
             return f"{_name(top)} was not signed by the key of the given {self.missing_issuer}"
         # `issuer` is `self.path[index + 1]`, so `self.path[index]` is the certificate that it has signed.
         for index, issuer in enumerate(self.path[1:]):
+            if fault := extensions_fault(issuer):
+                return fault
             constraints = extension(issuer, x509.BasicConstraints)
             usage = extension(issuer, x509.KeyUsage)
             if not _is_valid(issuer, now):

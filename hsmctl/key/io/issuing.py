@@ -16,6 +16,7 @@ from cryptography.hazmat.primitives.asymmetric import rsa
 from cryptography.hazmat.primitives.serialization import Encoding
 from cryptography.x509.oid import NameOID
 
+from hsmctl.base.certificate_signatures import extensions_fault
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.base.text_format import printable
@@ -221,6 +222,8 @@ def _check_request(request: x509.CertificateSigningRequest) -> None:
 
 def _check_issuer(issuer: x509.Certificate, order: CertificateOrder, now: datetime) -> None:
     what = f"cannot issue with the certificate {issuer.subject.rfc4514_string()}"
+    if fault := extensions_fault(issuer):
+        raise Conflict(what, fault, "have that certificate issued again")
     constraints = extension(issuer, x509.BasicConstraints)
     usage = extension(issuer, x509.KeyUsage)
     if constraints is None or not constraints.ca or (usage and not usage.key_cert_sign):

@@ -33,6 +33,8 @@ def is_usable() -> bool:
 
     Only a login shows that: the account may be locked or lack a shell, and a container may deny sshd what it needs.
     """
+    if not is_installed():
+        return False
     try:
         with tempfile.TemporaryDirectory() as folder:
             return _runs_a_command(Path(folder))
@@ -87,13 +89,14 @@ def _runs_a_command(folder: Path) -> bool:
     """Log in to an sshd that serves one connection on its standard input, and so needs no port."""
     import paramiko
 
-    logging.getLogger("paramiko").addHandler(logging.NullHandler())  # or a refusal prints a traceback
+    logging.getLogger(__name__).setLevel(logging.CRITICAL)  # or a refusal prints a traceback
     command = [*configure(folder, f'SetEnv HOME="{folder}"'), "-i"]
     client_end, server_end = socket.socketpair()
     with server_end:
         descriptor = server_end.fileno()
         server = subprocess.Popen(command, stdin=descriptor, stdout=descriptor, stderr=subprocess.DEVNULL)  # noqa: S603
     with server, client_end, paramiko.Transport(client_end) as transport:
+        transport.set_log_channel(__name__)
         transport.banner_timeout = _LOGIN_SECONDS
         try:
             transport.connect(username=getpass.getuser(), pkey=paramiko.Ed25519Key(filename=str(folder / "user_key")))
