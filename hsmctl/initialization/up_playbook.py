@@ -19,6 +19,7 @@ from pathlib import Path
 from hsmctl.access.client_setup import ClientSetups
 from hsmctl.access.client_steps import ClientSteps, install_ca_step
 from hsmctl.access.password_proofs import check_proved
+from hsmctl.access.proof_result import LOGIN_WORKS, PASSWORD_TEST
 from hsmctl.access.recheck import Rechecks
 from hsmctl.access.user import UserAccounts
 from hsmctl.aws.cluster import Cluster, ClusterState, HsmState
@@ -64,6 +65,8 @@ from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
 
 NOT_SET_UP = "not_set_up_"
 """The prefix of the result keys that say why a host was not set up; the host's name follows."""
+LOGIN_UNTESTED = "login_untested_"
+"""The prefix of the result keys that say why a new user's login was not tested; the user's name follows."""
 KEYS_UNCHECKED = "keys_unchecked"
 """The key of the result that says why the sync check listed no keys."""
 PASSWORDS_REFUSED = "passwords_refused"
@@ -303,12 +306,16 @@ class UpSteps(Service):
             steps = [
                 replace(planned_step, inputs={**planned_step.inputs, "sink": user.sink}) for planned_step in plan.steps
             ]
-            check_proved(user.name, (yield from _run_steps(steps, accounts.playbook(), results)))
+            user_results = yield from _run_steps(steps, accounts.playbook(), results)
+            check_proved(user.name, user_results)
             if not user.sink:
                 password = self.use(Passwords).prompt_for_new(user.name, cluster)
                 self.connection.logins.keep_password(
                     self.connection.context_of(cluster).user, cluster.cluster_id, password
                 )
+            proof = user_results.get(PASSWORD_TEST, LOGIN_WORKS)
+            if proof != LOGIN_WORKS:
+                return {LOGIN_UNTESTED + user.name: f"the password of {user.name} is set; {proof}"}
         return {}
 
     def _check_sync_with_new_settings(self, step: Step, results: StepResults) -> Wait[StepResults]:

@@ -46,7 +46,7 @@ NOT_NEEDED = {
     r"^mtls deregister .*silently.*_read_and_note_anchors < mtls._deregister": "it only tells status of the change",
     r"^key rotate .*silently.*(key_coverage\.|console_chooser\.open)": "the next step checks the coverage",
     r"^(hsm|cluster scale) .*\.(quorum|anchors)\(.*silently": "the check for a last copy is about keys and users",
-    r"^mtls deregister .*\.(quorum|anchors)\(.*silently.*\.policies": "of the policies only the enforcement is used",
+    r"^mtls deregister .*\.(quorum|anchors|login\.hsms)\(.*silently.*\.policies": "only the enforcement is used",
     r"^user delete .*silently.*(key_listing|read_secret)": "the user's own listing, or AWS's count, shows its keys",
     r"^user delete .*\(HsmKeysTokenOccupied\).*silently": "the user's own listing shows its keys without the count",
     r"^user .*\| ssm\.get_parameter_history\(.*silently": "if IAM denies it, DescribeParameters gives the same answer",

@@ -47,7 +47,13 @@ from hsmctl.initialization.cluster_up import ClusterUp, UpRequest
 from hsmctl.initialization.commands.init import authority_options, identity_options, unreachable_option
 from hsmctl.initialization.rules.up_steps import NOUN, group_steps_by_stage
 from hsmctl.initialization.up_hosts import SWITCH_CLIENT
-from hsmctl.initialization.up_playbook import KEYS_UNCHECKED, NOT_SET_UP, PASSWORDS_REFUSED, USERS_ABSENT
+from hsmctl.initialization.up_playbook import (
+    KEYS_UNCHECKED,
+    LOGIN_UNTESTED,
+    NOT_SET_UP,
+    PASSWORDS_REFUSED,
+    USERS_ABSENT,
+)
 from hsmctl.initialization.up_resumption import UpResumption, has_same_options
 from hsmctl.password.passwords import SINK_HELP
 from hsmctl.sync.rules.verdict import SyncVerdict
@@ -266,6 +272,7 @@ def _show_result(
     left_to_do = [text for key, text in step_results.items() if key.startswith((NOT_SET_UP, PASSWORDS_REFUSED))]
     warnings = (*warnings, *left_to_do)
     warnings += tuple(step_results[key] for key in (KEYS_UNCHECKED, USERS_ABSENT) if key in step_results)
+    warnings += tuple(text for key, text in step_results.items() if key.startswith(LOGIN_UNTESTED))
     backup_lacks_users = USERS_ABSENT in step_results and cluster.source_backup_id
     code = ExitCode.PARTIAL if result.csr_file or left_to_do or backup_lacks_users else ExitCode.OK
     return session.show(UP, result, region=cluster.region, warnings=warnings, code=code)
