@@ -163,6 +163,7 @@ def test_a_scenario_saved_by_windows_is_played(tmp_path: Path, encoding: str) ->
 def test_clone_for_prints_shell_variables() -> None:
     ran = hsmctl(World(), "lab", "clone-for", "nginx", "--out", "/srv/hsm")
     assert "export SOFTHSM2_CONF=/srv/hsm/softhsm2.conf\n" in ran.out
+    assert "has the keys of" in ran.err
 
 
 def test_status_shows_pending_changes_and_faults() -> None:

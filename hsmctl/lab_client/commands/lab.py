@@ -19,6 +19,7 @@ from hsmctl.base.marks import Mark
 from hsmctl.base.outdated_lab import outdated_lab_error
 from hsmctl.base.settings import ContextKind
 from hsmctl.base.text_format import pluralize
+from hsmctl.cli.output import Format
 from hsmctl.cli.parameters import Rare
 from hsmctl.cli.session import Session
 from hsmctl.cli.table import Column, details, table
@@ -126,7 +127,8 @@ def clone_for(session: Session, name: str, crypto_user: str, out: str | None, ow
     """
     user = CloneUser(owner=owner, crypto_user=crypto_user.lower())
     clone = session.without_context.use(LabRunner).clone_for(name, out, user)
-    session.out.say(f"{clone.name} has the keys of {clone.crypto_user} in {clone.cluster_id}")
+    if session.out.format not in (Format.JSON, Format.JSONL):
+        session.out.say(f"{clone.name} has the keys of {clone.crypto_user} in {clone.cluster_id}")
     view = replace(CLONE, lines=_token_lines) if as_token else CLONE
     return session.show_local(view, clone, ContextKind.LAB)
 
