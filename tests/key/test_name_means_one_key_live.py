@@ -60,6 +60,7 @@ def attributes(site, reference):
 def test_twins_without_a_fingerprint_are_told_apart_by_their_references(site):
     line = "key generate-symmetric generic-secret --key-length-bytes 32 --label '' --attributes sign=true"
     first, second = (site.application(line)["key"]["key-reference"] for _ in range(2))
+    assert {first, second} <= set(site.key("list").out.split())
     site.key(f"disable {second}")
     assert attributes(site, first)["sign"]
     assert "no record" in site.key(f"enable {first}", (ExitCode.CONFLICT,)).err

@@ -43,6 +43,8 @@ class KeyRow:
     """PKCS#11 URI (RFC 7512)."""
     owner: str | None = None
     """The crypto user that owns it; null if that was not asked for or is unknown."""
+    reference: str | None = None
+    """The key-reference in a cluster; null if that was not asked for or is unknown."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -163,6 +165,8 @@ def key_table(
         return Column(title=title.upper(), cell=lambda row: cells.get(row.uri, {}).get(title, "–"))
 
     sharing_columns = {title: sharing_column(title) for title in SHARING_TITLES if cells}
+    if any(row.reference for row in keys):
+        sharing_columns["reference"] = Column(title="REFERENCE", cell=lambda row: row.reference or "–")
     if any(row.owner for row in keys):
         sharing_columns["owner"] = Column(title="OWNER", cell=lambda row: printable(row.owner or "–"))
     if marks := dict.fromkeys(uneven, f"{Mark.BAD.glyph} not on every HSM"):

@@ -412,13 +412,17 @@ def _add_sync_and_sharing(
         return list_result._replace(document=replace(document, sharing_unknown=reports.why))
     if reports is None or isinstance(reports, Doubt):
         return list_result
-    from hsmctl.key.cluster_keys import keys_on_some_hsms, missing_on_hsm_warnings, only_match  # slow to import
+    # slow to import
+    from hsmctl.key.cluster_keys import keys_on_some_hsms, missing_on_hsm_warnings, only_match, with_references
 
     shown_uris = {row.uri for row in document.keys}
     uris = {key: row.uri for key, row in rows if row.uri in shown_uris}
     not_on_every_hsm = keys_on_some_hsms(tuple(uris), reports)
     document = replace(document, not_on_every_hsm=tuple(uri for key, uri in uris.items() if key in not_on_every_hsm))
     if sharing:
+        referenced_keys = with_references([key for key, _ in rows], reports)
+        for key, (_, row) in zip(referenced_keys, rows, strict=True):
+            row.reference = key.reference or None
         uri_counts = Counter(row.uri for _, row in rows)  # two owners can have the same key under the same name
         matches = {uri: only_match(key, reports) for key, uri in uris.items() if uri_counts[uri] == 1}
         document = replace(document, sharing={uri: KeySharing.of(report) for uri, report in matches.items() if report})
