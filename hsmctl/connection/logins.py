@@ -18,12 +18,12 @@ from hsmctl.base.settings.clusters import (
 )
 from hsmctl.base.settings.hints import set_token_cluster
 from hsmctl.token.login import Login
-from hsmctl.token.rules.replica import Replica
 
 if TYPE_CHECKING:
     from hsmctl.aws.cluster import Cluster
     from hsmctl.base.settings.entries import TokenEntry
     from hsmctl.connection import Connection
+    from hsmctl.token.rules.replica import Replica
 
 
 @dataclass(frozen=True, slots=True)
@@ -75,6 +75,8 @@ class Logins:
 
         Raises UsageError if the password looks like a whole PIN, `user:password`.
         """
+        from hsmctl.token.rules.replica import Replica  # the first frame of the UI does not wait for it
+
         cluster: Cluster | str | None
         if isinstance(target, Replica):
             if self.fixed_login is not None:
@@ -97,6 +99,8 @@ class Logins:
         Args:
             user: Any crypto user. The default is the one chosen for the replica, else the one in the settings.
         """
+        from hsmctl.token.rules.replica import Replica  # the first frame of the UI does not wait for it
+
         if isinstance(target, Replica):
             if chosen_user := user or target.user:
                 return self._user_setting(target.cluster_id, chosen_user)
