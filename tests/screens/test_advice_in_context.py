@@ -73,7 +73,7 @@ async def test_the_error_of_a_stopped_change_names_the_context():
     world.journal.append = refuse_with_advice
     async with staged(connection, (120, 40)) as stage:
         operation = connection.operations.find(BEGUN)
-        run = await stage.app.session.resume(operation, playbook_of(connection, "cluster"))
+        run = await stage.app.session.resume(operation, playbook_of(connection, "cluster"), operation.plan)
         assert run.error.hint == "hsmctl doctor --lab"
 
 

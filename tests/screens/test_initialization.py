@@ -109,7 +109,7 @@ async def test_verdict_and_result_begin_with_the_takeover(tmp_path: Path) -> Non
         await stage.sees_line("×", "is open to takeover")
         (operation,) = region.hsmctl().operations.all()
         playbook = playbook_of(stage.app.session.connection, operation.plan.noun)
-        await _show_result(stage.app, stage.app.session.resume(operation, playbook))
+        await _show_result(stage.app, stage.app.session.resume(operation, playbook, operation.plan))
         await stage.settle()
         assert "is open to takeover" in [*stage.app._notifications][-1].message.partition(":")[0]
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from dataclasses import replace
 from datetime import timedelta
-from types import SimpleNamespace
 
 import pytest
 from hsmctl.screens.client_shell import ssh_command
@@ -105,8 +104,8 @@ async def test_a_screen_reads_again_at_its_interval_and_after_a_fault_from_outsi
 async def test_a_slip_in_a_new_password_is_corrected_in_its_window():
     async with opened() as stage:
         ask = password_asker(stage.app)
-        connection = SimpleNamespace(logins=SimpleNamespace(secret_for_change=lambda prompt, _: ask(prompt)))
-        answer = start(lambda: Passwords.prompt_for_new(SimpleNamespace(connection=connection), "bob", None))
+        connection = World(ask=ask).hsmctl()
+        answer = start(lambda: connection.use(Passwords).prompt_for_new("bob", None))
         await stage.sees("New password of bob")
         burst(stage, "abc\r")
         await stage.sees("8 to 32")

@@ -99,7 +99,7 @@ async def test_what_goes_on_again_begins_where_it_stood(tmp_path: Path) -> None:
         (operation,) = connection.operations.all()
         started: list[int] = []
         stage.app.changed.subscribe(stage.app.screen, lambda fleet: started.extend(run.done for run in fleet.runs))
-        await stage.app.session.resume(operation, playbook_of(connection, "cluster"))
+        await stage.app.session.resume(operation, playbook_of(connection, "cluster"), operation.plan)
         assert started[0] == 1
 
 

@@ -59,10 +59,10 @@ async def test_a_warning_stands_once_wherever_the_plan_is_scrolled(hsms):
 
 
 async def test_a_final_step_is_repeated_only_when_it_is_out_of_sight():
-    plan = addition(ZONES[:1] * 40)
+    plan = addition(ZONES[:1])
     final = Step(action="erase", says="erase all", effect=Effect.DESTROY)
     async with opened() as stage:
-        await stage.app.push_screen(ConfirmWindow(replace(plan, steps=(final, *plan.steps))))
+        await stage.app.push_screen(ConfirmWindow(replace(plan, steps=(final, *plan.steps * 40))))
         await stage.sees("Erase all. This cannot be undone", "pgdn")
         await stage.settle()
         assert "Step 1" not in stage.text
