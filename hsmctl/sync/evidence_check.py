@@ -70,7 +70,7 @@ from hsmctl.sync.rules.evidence.cluster_evidence import (
     SyncFinding,
     SyncSeverity,
 )
-from hsmctl.sync.rules.evidence.cluster_findings import explain_new_hsms
+from hsmctl.sync.rules.evidence.cluster_findings import drop_needless_count_note, explain_new_hsms
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport, judge
 from hsmctl.sync.rules.evidence.key_ages import earlier_listing_times, key_ages, last_key_digests, listing_details
 from hsmctl.sync.rules.evidence.key_events import handle_of
@@ -428,7 +428,8 @@ class EvidenceChecks(Service):
         store_passwords = password_command(self.connection, cluster.cluster_id, situation.unlisted_owners)
         situation = replace(situation, password_command=store_passwords)
         new_ids = situation.new_hsm_ids
-        findings = [explain_new_hsms(finding, report.evidence, new_ids) for finding in report.findings]
+        needed_findings = drop_needless_count_note(report.findings)
+        findings = [explain_new_hsms(finding, report.evidence, new_ids) for finding in needed_findings]
         return replace(report, findings=with_next_steps(findings, situation))
 
     def _add_host_report(self, evidence: ClusterEvidence, console: CliConsole, *, anchors: bool) -> ClusterEvidence:

@@ -252,6 +252,13 @@ def _not_published_sentence(hsm_ids: Sequence[str]) -> str:
     return f"{', '.join(hsm_ids)} did not publish the metric recently"
 
 
+def drop_needless_count_note(findings: Sequence[SyncFinding]) -> Sequence[SyncFinding]:
+    """Leave out the note on a new HSM's missing count if HSMs differ: it only limits a pass."""
+    if not any(finding.severity is SyncSeverity.DRIFT for finding in findings):
+        return findings
+    return [finding for finding in findings if (finding.cause, finding.severity) != (NO_COUNTS, SyncSeverity.NOTE)]
+
+
 def explain_new_hsms(finding: SyncFinding, evidence: ClusterEvidence, new_ids: set[str]) -> SyncFinding:
     """Reword a finding about missing counts if all its HSMs have just joined.
 
