@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from hsmctl.access.password_proofs import PASSWORD_TEST, PasswordProofs
+from hsmctl.access.password_proofs import PasswordProofs
+from hsmctl.access.proof_result import PASSWORD_TEST
 from hsmctl.access.user import UserAccounts
 from hsmctl.access.user_settings import UserSettings
 from hsmctl.aws.cluster import Cluster

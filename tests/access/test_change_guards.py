@@ -17,6 +17,8 @@ from hsmctl.host.rules.mtls import MtlsEnforcement
 
 CONFIRM = ("--confirm", CLUSTER[-6:])
 ALICE = Stored("crypto-user", "her password")
+ALICE_AS_TYPED = Stored("crypto-user", "correct horse")
+"""She has the password that the operator types."""
 CA = certificates.root("clients", NOW)
 ELSEWHERE = replace(STORE, cluster_id="cluster-other")
 
@@ -79,7 +81,7 @@ def refuse_after(world, hsms):
 
 @pytest.mark.parametrize(("way_out", "copies"), [(("repair", "alice"), 3), (("delete", "alice", *CONFIRM), 0)])
 def test_a_deletion_that_one_hsm_refuses_says_what_it_left(world, way_out, copies):
-    world.add("alice", ALICE)
+    world.add("alice", ALICE_AS_TYPED)
     refuse_after(world, HSMS[:2])
     ran = world.run("user", "delete", "alice", *CONFIRM)
     assert ran.code == ExitCode.PARTIAL
@@ -132,7 +134,7 @@ def test_a_deletion_that_has_happened_is_not_sent_again(world, meanwhile):
 
 @pytest.mark.parametrize("enabled", [True, False])
 def test_an_interrupted_change_of_mfa_is_completed(world, enabled):
-    world.add("alice", replace(ALICE, mfa=not enabled))
+    world.add("alice", replace(ALICE_AS_TYPED, mfa=not enabled))
     key = write_key(world.folder / "mfa.pem")
     world.cluster.cut_after = 1
     words = ("enrol", "alice", "--key", key) if enabled else ("remove", "alice")
@@ -155,7 +157,7 @@ def test_the_refusal_to_create_a_user_says_why_it_advises_a_repair(world):
 
 
 def test_a_repair_deletes_nobody_whose_role_is_the_same_everywhere(world):
-    world.add("alice", ALICE, HSMS[:2])
+    world.add("alice", ALICE_AS_TYPED, HSMS[:2])
     assert world.run("user", "repair", "alice", "--role", "admin", *CONFIRM).code == ExitCode.OK
     assert [user.role for user in world.copies("alice")] == ["crypto-user"] * 3
 

@@ -244,6 +244,7 @@ def test_counts_that_differ_only_during_a_replacement_stop_it_and_no_second_hsm_
     scene.cluster.join = join_and_lose_a_key
     refused = scene.run(f"hsm replace {first} --cluster orders --allow-unequal test --confirm {first[-6:]}")
     assert first in scene.cluster.hsms
-    assert "--allow-unequal covers only what a plan has found" in refused.err
-    abandon = refused.err.partition("see what it has left: hsmctl ")[2].splitlines()[0]
+    (operation_id,) = scene.run("operation list -o name").out.split()
+    assert f"hsmctl operation resume {operation_id} --allow-unequal REASON" in refused.err
+    abandon = f"operation abandon {operation_id} --reason test"
     assert f"hsmctl hsm remove {first}" in scene.run(abandon).out

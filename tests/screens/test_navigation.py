@@ -104,7 +104,7 @@ async def test_a_screen_reads_again_at_its_interval_and_after_a_fault_from_outsi
 async def test_a_slip_in_a_new_password_is_corrected_in_its_window():
     async with opened() as stage:
         ask = password_asker(stage.app)
-        connection = World(ask=ask).hsmctl()
+        connection = World().hsmctl(ask=ask)
         answer = start(lambda: connection.use(Passwords).prompt_for_new("bob", None))
         await stage.sees("New password of bob")
         burst(stage, "abc\r")
