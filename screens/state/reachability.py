@@ -146,6 +146,11 @@ class Reachability:
             return combine_verdicts(pair.verdict.value, answer)
         return None
 
+    def has_failed_probe(self) -> bool:
+        """Return whether a probe of this screen has not reached its HSM."""
+        results = (self.combined_result(pair) for paths in self.client_paths for pair in paths.pairs.values())
+        return any(result and result.verdict is not NetVerdict.REACHABLE for result in results)
+
     def has_overruled_probe(self) -> bool:
         """Return whether a probe of this screen has failed on a path whose stored test says that it is reachable."""
         for pair in (pair for paths in self.client_paths for pair in paths.pairs.values()):

@@ -512,6 +512,8 @@ class NetScreen(ClusterBaseScreen):
             self._show_activity("")
             self._redraw_matrix()
         await self.session.read_stored(cluster)
+        if self._reachability.has_failed_probe():
+            return  # a check of the hosts would replace its result
         if any(problem.cause in (Cause.NOT_CONNECTED, Cause.CLIENT_SETUP) for problem in self.known_problems.problems):
             await self.session.check_hosts(cluster)  # a host that could not connect may do so now
 
