@@ -222,7 +222,7 @@ def watch_sync(
             rows = tuple(_row(change, now) for change in round_changes)
         if reads_only_keys and context.clients:
             rows = tuple(map(_add_keys_only_note, rows))
-        session.show(WATCH, rows)
+        session.show(WATCH, rows, code=code)
         session.out.flush()
     return code
 
