@@ -16,7 +16,7 @@ from support.cluster.plan_world import STORE, guarded, opened, run
 from support.world import CLUSTER, HSMS, NOW, ZONES, World
 
 from hsmctl.app.left_behind import left_behind
-from hsmctl.app.plans import playbook_of
+from hsmctl.app.plans import playbook_of, with_guards
 from hsmctl.aws.cluster import Backup, BackupState, Cluster, ClusterState, Hsm, HsmState
 from hsmctl.base.errors import Conflict, Denied, Partial, Unreachable
 from hsmctl.change.rules.event import StepDone
@@ -175,7 +175,8 @@ def test_only_allow_last_copy_removes_the_fullest_hsm(tmp_path: Path) -> None:
     outside, connection = opened(four(), tmp_path)
     outside.estate.keys["hsm-ddddddddddd"] = (9.0,)
     waivers = {SafetyCheck.COUNTS: "test keys", SafetyCheck.LAST_COPY: "test keys"}
-    assert ClusterAction.DELETE_HSM in run(connection, removal(connection, "hsm-ddddddddddd", waivers=waivers))
+    plan = with_guards(connection, removal(connection, "hsm-ddddddddddd", waivers=waivers), waivers)
+    assert ClusterAction.DELETE_HSM in run(connection, plan)
 
 
 def test_a_removal_that_leaves_one_zone_is_refused(tmp_path: Path) -> None:

@@ -427,6 +427,6 @@ def test_a_deletion_names_only_hosts_with_addresses_that_the_cluster_had(origina
     plan = replace(
         connection.plan("cluster", "remove", None, (step,)), cluster_id=name if is_named else "cluster-other"
     )
-    list(connection.operations.apply(plan, Playbook({"delete-hsm": Runner(lambda *_: iter(()))})))
+    list(connection.operations.apply(plan, Playbook({"delete-hsm": Runner(lambda *_: (yield from ()))})))
     ran = original.run("cluster", "delete", name, "--confirm", name[-6:])
     assert (ran.code, "app1 still has its addresses" in ran.out, "app1" in ran.out) == (0, is_named, is_named)

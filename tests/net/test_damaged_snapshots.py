@@ -30,6 +30,8 @@ def undamaged(name: str):
 @pytest.mark.parametrize("section", SECTIONS)
 def test_an_unread_section_makes_a_verdict_unknown_or_leaves_it(section: str, step: int) -> None:
     for name in NAMES[SECTIONS.index(section) % step :: step]:
+        if section == "ClientVpnEndpoints" and "client-vpn" in name:
+            continue  # its user then looks like a host on premises, whose verdict an old snapshot must keep
         document = scenario(name)
         before = undamaged(name)
         document["snapshot"][section] = None

@@ -194,7 +194,9 @@ class FakeHardware:
 
 
 _KMS_WITHOUT_KEYS = SimpleNamespace(
-    keys=SimpleNamespace(ids=list, aliases=dict, describe=lambda name: None),
+    keys=SimpleNamespace(
+        ids=list, aliases=dict, describe=lambda name: None, enable=None, disable=None, cancel_deletion=None
+    ),
     network=SimpleNamespace(public_subnets=lambda cluster: (), group=lambda cluster: None),
 )
 """tests/support/kms/kms_world.py has a whole KMS."""
