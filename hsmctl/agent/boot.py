@@ -14,5 +14,5 @@ for name, size in header["sources"]:
 module.main(header, stdin.read)
 """
 """The program for `python3 -c`, the same for every host, module and user."""
-PYTHONS = ("python3", "python3.14", "python3.13", "python3.12", "python3.11", "python3.10", "python3.9")
+PYTHONS = ("python3", "python3.15", "python3.14", "python3.13", "python3.12", "python3.11", "python3.10", "python3.9")
 """The Pythons that are tried, unless the client's settings name one."""

@@ -23,6 +23,8 @@ _PKCS11_HASHES: Mapping[tuple[str, str], str] = {
     ("3.13", "aarch64"): "6c05e23631b0e95585a7936392df12ac68fc5051e24f12a952bf536d5cf83baf",
     ("3.14", "x86_64"): "98134f4c8ef5f335df9f4f2e60994eb8dbc3872a3aa30641e7002b3c14a40826",
     ("3.14", "aarch64"): "ced1bce4f7b83fd3a806ccffa8d5ad644a0f16f3684a1357ed2cf027ebe8716a",
+    ("3.15", "x86_64"): "969acd3553d6f8777c3aa003395b24e7d03bcd58fc7d84e5840bc1cc669ce8cb",
+    ("3.15", "aarch64"): "206b22494cbec9c26c23efe97674e63653aff718091c68550da11465229d4cf8",
 }
 """The hashes of python-pkcs11's wheels, by CPython version and architecture. The wheels need glibc 2.17; every system
 that Client SDK 5 supports has a newer one."""
