@@ -81,8 +81,9 @@ def serving(tmp_path: Path) -> Iterator[Callable[[Serve], Server]]:
 
 
 def echo(stream: Stream) -> None:
-    while size := stream.read_exactly(4):
-        stream.write(stream.read_exactly(int.from_bytes(size, "big")))
+    with contextlib.suppress(ConnectionError):  # a client that closes without reading resets the connection
+        while size := stream.read_exactly(4):
+            stream.write(stream.read_exactly(int.from_bytes(size, "big")))
 
 
 def nothing(stream: Stream) -> None:

@@ -90,6 +90,8 @@ OTHER_READERS = (
     "hsmctl/app/completion_names.py",
     "hsmctl/initialization/cluster_up.py",
     "hsmctl/integration/inspection.py",
+    "hsmctl/key/existing_keys.py",
+    "hsmctl/kms/existing.py",
 )
 
 

@@ -34,7 +34,8 @@ async def press_at(stage, key, *times):
 
 
 def test_every_window_that_returns_a_decision_is_covered():
-    names = {window.__name__ for window in Window.__subclasses__() if window is not ReadingWindow}
+    shipped = [window for window in Window.__subclasses__() if window.__module__.startswith("hsmctl.")]
+    names = {window.__name__ for window in shipped if window is not ReadingWindow}
     assert names - {"ConfirmWindow"} == WINDOWS.keys()  # test_target.py has the plan
 
 
