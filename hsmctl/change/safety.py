@@ -15,7 +15,7 @@ from hsmctl.base.command import Blank, Command
 from hsmctl.base.errors import Conflict, Denied, HsmctlError, Interrupted, Partial
 from hsmctl.change.playbook import Playbook, Reader
 from hsmctl.change.rules.impact import Impact, guards_of
-from hsmctl.change.rules.interlock import AWAITS_COUNTS, LAST_COPY_WAIVER, SafetyCheck
+from hsmctl.change.rules.interlock import AWAITS_COUNTS, LAST_COPY_WAIVER, UNCHECKED_WAIVER, SafetyCheck
 from hsmctl.change.rules.operation import Operation, StepRecord, StepResults
 from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step
 from hsmctl.change.rules.plan_checks import SHOWS_LOSS
@@ -207,11 +207,8 @@ class OperationChecks:
     def _read_at_once(self, check: Precondition, readers: Mapping[str, Reader], results: StepResults) -> Precondition:
         """Read a check without waiting for new key counts."""
         inputs = dict(check.inputs)
-        unchecked_reason = inputs.pop(AWAITS_COUNTS, "")
-        result = self.read(replace(check, inputs=inputs), readers, results)
-        if result.unknown and not result.met:
-            return result.waived_by(unchecked_reason)
-        return result
+        inputs.pop(AWAITS_COUNTS, None)
+        return self.read(replace(check, inputs=inputs), readers, results)
 
     def _with_reader(self, checks: Iterable[Precondition]) -> list[Precondition]:
         """Return the checks that have a reader, without the stored results of guards."""
@@ -221,5 +218,9 @@ class OperationChecks:
     def _with_override(self, check: Precondition) -> Precondition:
         if check.met:
             return check
-        earlier_reasons = (earlier.waived for earlier in self._overridden if earlier.covers(check))
-        return check.waived_by(next(earlier_reasons, self._reasons.get(check.waiver, "")))
+        reasons = [earlier.waived for earlier in self._overridden if earlier.covers(check)]
+        reasons.append(self._reasons.get(check.waiver, ""))
+        if check.unknown and check.waiver == UNCHECKED_WAIVER:
+            # The last counts of a failed HSM can be recent enough for the plan, and too old for the deletion.
+            reasons += (planned.unchecked_keys_reason for planned in self._plan.checks)
+        return check.waived_by(next(filter(None, reasons), ""))

@@ -136,8 +136,7 @@ class SafetyChecks(Service):
 
         A precondition's `waiver` is the option that can override it, and `waived` is the reason that the operator gave.
         That reason carries over to the new result, except if the counts now show a last copy of a key and the reason
-        was not given for that. For an unknown result there is a second source: the value of `AWAITS_COUNTS` is the
-        operator's reason, if any, for going on with one.
+        was not given for that.
         """
         clusters = self.plane.clusters([results["cluster_id"]])
         if not clusters:
@@ -158,8 +157,6 @@ class SafetyChecks(Service):
         rechecked = safety_checks.with_old_counts(self._run_check(key, clusters[0], removal, samples, {}), late_ids)
         if rechecked.waiver == LAST_COPY_WAIVER and precondition.waiver != LAST_COPY_WAIVER:
             return rechecked  # the operator accepted unknown counts, not the loss of keys
-        if rechecked.unknown:
-            return rechecked.waived_by(precondition.waived or precondition.inputs.get(AWAITS_COUNTS, ""))
         return rechecked.waived_by(precondition.waived)
 
     def _await_counts(self, cluster: Cluster, since: datetime) -> tuple[Outcome[Samples], Sequence[str]]:

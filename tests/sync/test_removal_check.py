@@ -21,6 +21,7 @@ from hsmctl.base.errors import Conflict, ExitCode, Unreachable
 from hsmctl.base.secret import Source, SourceKind
 from hsmctl.base.settings import ContextKind
 from hsmctl.change.rules.interlock import SafetyCheck
+from hsmctl.change.rules.plan import Precondition
 from hsmctl.cluster.hsms import Hsms
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import HsmUser
@@ -561,6 +562,40 @@ def test_counts_that_stay_older_than_the_deletion_need_allow_unequal(world, stor
     world.estate.now = lambda: stopped_at
     run(connection, plan)
     assert SICK not in [member.hsm_id for member in world.plane.held[CLUSTER].active_hsms]
+
+
+def test_allow_unequal_holds_if_the_counts_of_a_failed_hsm_end_after_the_plan(world, stored, tmp_path):
+    connection = world.hsmctl(stored, folder=tmp_path)
+    plan = removal(connection, {SafetyCheck.COUNTS: "it has failed"})
+    world.estate.keys[SICK] = ()
+    run(connection, plan)
+    assert SICK not in [member.hsm_id for member in world.plane.held[CLUSTER].active_hsms]
+
+
+def test_counts_that_end_after_the_plan_stop_a_removal_without_allow_unequal(world, stored, tmp_path):
+    connection = world.hsmctl(stored, folder=tmp_path)
+    plan = removal(connection)
+    world.estate.keys[SICK] = ()
+    with pytest.raises(Conflict, match="no key count"):
+        run(connection, plan)
+
+
+def test_allow_unequal_does_not_accept_a_difference_that_the_plan_did_not_show(world, stored, tmp_path):
+    connection = world.hsmctl(stored, folder=tmp_path)
+    plan = removal(connection, {SafetyCheck.COUNTS: "it has failed"})
+    world.estate.keys[GOOD] = (0.0, 0.0)
+    with pytest.raises(Conflict, match="different numbers"):
+        run(connection, plan)
+
+
+def test_allow_unequal_does_not_accept_other_checks_that_cannot_be_made(world, stored, tmp_path):
+    connection = world.hsmctl(stored, folder=tmp_path)
+    plan = removal(connection, {SafetyCheck.COUNTS: "it has failed"})
+    playbook = playbook_of(connection, plan.noun)
+    unknown = Precondition(key=SafetyCheck.SIZE, what="two remain", holds=False, unknown=True, waiver="--allow-outage")
+    playbook = replace(playbook, readers={**playbook.readers, SafetyCheck.SIZE: lambda *_: unknown})
+    with pytest.raises(Conflict, match="two remain"):
+        list(connection.operations.apply(plan, playbook))
 
 
 def test_a_replacement_that_needs_the_waiver_does_not_wait_for_the_old_hsm(world, stored) -> None:

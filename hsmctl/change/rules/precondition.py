@@ -119,6 +119,11 @@ class Precondition:
         risks = ("keys",) if self.why == later.why else ("keys", "hosts")
         return all({*later.inputs.get(name, "").split()} <= {*self.inputs.get(name, "").split()} for name in risks)
 
+    @property
+    def unchecked_keys_reason(self) -> str:
+        """The reason that `with_unchecked_keys_reason` has stored, if any."""
+        return next((self.inputs[name] for name in REASON_INPUTS if name in self.inputs), "")
+
     def with_unchecked_keys_reason(self, reason: str) -> Precondition:
         """Return the precondition with a reason that lets a later deletion go on if keys cannot be checked then.
 
