@@ -1,12 +1,10 @@
 """The Textual app of `hsmctl ui`: it keeps the stack of screens, switches contexts, starts and quits.
 
 The fleet screen, which lists all clusters, is always at the bottom of the stack. At most one other screen lies on it,
-and modal windows lie on that. A *noun* is the name of a screen, such as `key`; a `ScreenLocation` adds the cluster, row
-and PKCS#11 token to show.
+and modal windows lie on that.
 
-A *context* is a named set of settings, such as an AWS account. A `ContextSession` is one open context in one region,
-and its `fleet` holds what was read there. `self.sessions` is the group of all open sessions. The base class
-`SessionApp` reads and refreshes their data, and publishes `changed` when new data has arrived.
+`self.sessions` is the group of all open sessions. The base class `SessionApp` reads and refreshes their data, and
+publishes `changed` when new data has arrived.
 """
 
 from __future__ import annotations

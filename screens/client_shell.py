@@ -1,7 +1,4 @@
-"""Suspends the UI and gives the terminal to `ssh`, for the `:shell` command.
-
-A client host is a machine that has the CloudHSM client software; its address and user come from the context's settings.
-"""
+"""Suspends the UI and gives the terminal to `ssh`, for the `:shell` command."""
 
 from __future__ import annotations
 

@@ -1,8 +1,7 @@
 """The app that `hsmctl ui` shows when there is no configuration yet.
 
-The user either saves a context (a named AWS profile and region) or starts the lab, which emulates AWS and HSMs locally.
-`welcome` in `__init__.py` runs this app and passes the choice on to the main UI. It is a separate Textual app because
-every screen of the main one needs a context.
+The user either saves a context or starts the lab. `welcome` in `__init__.py` runs this app and passes the choice on to
+the main UI. It is a separate Textual app because every screen of the main one needs a context.
 """
 
 from __future__ import annotations

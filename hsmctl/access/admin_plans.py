@@ -1,11 +1,8 @@
 """The base class of the services that change users, quorum values and mutual TLS.
 
-An admin makes these changes with cloudhsm-cli on a client host. `AdminAccess` says how: which host, which admin, and
-which MFA key and approval file. A subclass builds the steps of its change, and `_plan` turns them into a `Plan` with
-the preconditions that all such changes share, such as that the host is connected to every HSM.
-
-CloudHSM can require several admins to approve a change. Its quorum value says how many, for each *service* (a kind of
-change, such as `user`). An *approver* is an admin who has registered a key for signing such approvals.
+An admin makes these changes with cloudhsm-cli on a client host. A subclass builds the steps of its change, and `_plan`
+turns them into a `Plan` with the preconditions that all such changes share, such as that the host is connected to every
+HSM.
 """
 
 from __future__ import annotations

@@ -1,9 +1,5 @@
 """The service behind `quorum sign`, with which an approver signs a request for approval.
 
-A *bundle* is a file with a quorum token, CloudHSM's request for approval, and a description of the change. Its
-`approvers` are the users who may sign, each with the fingerprint of its registered key if that is known. Its `service`
-is the kind of change: crypto users approve those of keys, and admins all others.
-
 The command that needs approval has written the bundle and waits for signatures. This module signs the token with the
 approver's RSA key and writes the bundle back. It needs no connection to the cluster.
 """

@@ -3,9 +3,6 @@
 `client add` allows a host in the cluster's security group, gets the steps for its CA and addresses from `ClientSetups`,
 and tests the connection. If the network is in the way, it reports what `net explain` finds. `client remove` only
 revokes the host's rules in the security group.
-
-A *peer* is what one rule allows: a CIDR prefix or the id of a security group. A host's *origins* are the network
-interfaces or prefixes that it connects from, according to its `source` setting.
 """
 
 from __future__ import annotations

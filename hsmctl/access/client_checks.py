@@ -1,12 +1,8 @@
 """The service behind `client check`: compares the CloudHSM client on a host with a cluster.
 
-A `ClientState` is what was read from one host. It lists the *components* of the SDK, such as cloudhsm-cli or the
-PKCS#11 library, each with its own configuration file. The result is a list of `ClientFinding`s, good and bad, whose
-`what` names the aspect that was checked. The plans in `client_setup.py` derive their steps from the same findings.
+The plans in `client_setup.py` derive their steps from the same findings.
 
 A check that includes the connection test stores its errors in the cluster's history, from which `status` reports them.
-A host *serves* a cluster if it is configured for it; it is *listed* for a cluster if the settings say that it should
-be.
 """
 
 from __future__ import annotations
@@ -287,8 +283,8 @@ class ClientChecks(Service):
     def _certificate_findings(self, cluster: Cluster, state: ClientState, *, is_connected: bool) -> list[ClientFinding]:
         """Return a finding for each component without a certificate that the cluster needs and accepts.
 
-        The cluster's policy is its mTLS trust anchors and whether mTLS is enforced. Without anchors there are no
-        findings. If the policy is unknown, only a certificate's own faults, such as its expiry, are reported.
+        Without anchors there are no findings. If the policy is unknown, only a certificate's own faults, such as its
+        expiry, are reported.
 
         A finding is an error if mTLS is enforced or the connection test failed, and otherwise a warning. A missing
         certificate is not reported if mTLS is known not to be enforced; `is_enforced` is None if that could not be

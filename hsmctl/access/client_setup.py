@@ -3,14 +3,8 @@
 Each method reads a client host into a `ClientState`, compares it with the cluster, and returns a `Plan` whose steps
 `client_steps.py` builds and runs.
 
-A host has several *components* of the SDK, such as cloudhsm-cli or the PKCS#11 library. Each has its own configuration
-file, which AWS's *configure tool* for that component writes (`own_tool` is false for a file that no tool writes). The
-file has an *entry* for each cluster, with its HSM addresses and perhaps its id. A host *serves* the clusters that it is
-configured for.
-
 Throughout, `pair` is a client certificate with its key for mutual TLS, and `ca` is the path of the customer CA's file,
-or empty for the configured one. A host with a *tunnel* reaches the HSMs through a forwarded port instead of their own
-addresses.
+or empty for the configured one.
 """
 
 from __future__ import annotations
@@ -237,10 +231,9 @@ class ClientSetups(Service):
     def plan_fix(self, cluster: Cluster, host: str, ca: str = "", wheels: str = "") -> Plan:
         """Plan to fix every finding that hsmctl can fix, and to install the packages for key operations.
 
-        The findings are those of `client check`, and their `what` names the aspect, such as "CA" or "addresses". Key
-        operations are hsmctl's own PKCS#11 calls on the host. If their packages cannot be downloaded, the other steps
-        are planned with a warning, and without other steps PackagesUnavailable is raised. A faulty `wheels` folder is
-        always an error.
+        The findings are those of `client check`, and their `what` names the aspect, such as "CA" or "addresses". If
+        their packages cannot be downloaded, the other steps are planned with a warning, and without other steps
+        PackagesUnavailable is raised. A faulty `wheels` folder is always an error.
 
         Raises NothingToFix if no finding has a fix, and Conflict if the remaining fixes must be made by hand, or for
         the reasons of `plan_configure` and `plan_install_ca`.
@@ -498,10 +491,7 @@ class ClientSetups(Service):
 
 
 def _check_changeable(state: ClientState) -> None:
-    """Raise Denied if hsmctl's login on the host cannot change the client's files.
-
-    `state.locked` is then the reason, and `state.unlock` the fix.
-    """
+    """Raise Denied if hsmctl's login on the host cannot change the client's files."""
     if state.locked:
         raise Denied(f"the CloudHSM client of {state.host}", state.locked, state.unlock)
 

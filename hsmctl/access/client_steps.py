@@ -1,9 +1,7 @@
 """Builds and runs the plan steps that change the CloudHSM client on a host.
 
 The functions return steps, which are only data, for the plans in `client_setup.py` and `client_updates.py`;
-`ClientSteps` performs them. A host has several *components* of the SDK, such as cloudhsm-cli or the PKCS#11 library.
-Each has its own configuration file, with one entry for each cluster, and its own *configure tool*, such as
-`configure-cli`. Where that tool cannot make a change, hsmctl edits the file itself.
+`ClientSteps` performs them. Where a component's configure tool cannot make a change, hsmctl edits the file itself.
 
 A configure tool that gets addresses rewrites the whole list of servers. So the client certificate is set by a second
 run after it (user guide, configure-sdk-5; AWS does not document the order).

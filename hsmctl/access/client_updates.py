@@ -6,8 +6,7 @@ and one that only warns. In both, the last step reads the hosts again, reports o
 `status`.
 
 A host is *outdated* if its addresses are not exactly those of the HSMs, and *stranded* if one of its SDK components has
-no valid address at all. An `OwnEntry` is the entry for this cluster in one component's configuration. A *parked*
-cluster has been scaled to zero HSMs on purpose.
+no valid address at all.
 """
 
 from __future__ import annotations
@@ -440,10 +439,9 @@ def _with_availability_warnings(plan: Plan, hosts: _ClassifiedHosts) -> Plan:
 def _classify(hosts: _ClassifiedHosts, state: ClientState, cluster: Cluster, owners: Ownership) -> None:
     """Add one host to the groups of `hosts` that apply to it.
 
-    A component has `own_tool` if one of AWS's configure tools writes its file, and `state.locked` says why hsmctl's
-    login cannot change the files. A host may serve this cluster if it is configured for it, or has addresses of no
-    known cluster. Such a host is `tunneled` if it connects through a forwarded port, or else `unowned` if none of its
-    entries belongs to this cluster alone.
+    A host may serve this cluster if it is configured for it, or has addresses of no known cluster. Such a host is
+    `tunneled` if it connects through a forwarded port, or else `unowned` if none of its entries belongs to this cluster
+    alone.
     """
     own_entries = owners.entries(state, cluster.cluster_id)
     if managed := _entries_with_own_tool(own_entries):

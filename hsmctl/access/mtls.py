@@ -1,9 +1,5 @@
 """The service behind the `mtls` commands: trust anchors, and enforcement of mutual TLS.
 
-A *trust anchor* is a CA that the HSMs accept as the issuer of client certificates; its *coverage* is full if every
-connected HSM has it. The `plan_…` methods change nothing and return a `Plan`. `playbook` supplies the methods that
-perform its steps with cloudhsm-cli on a client host.
-
 Enforcement drops every connection without a client certificate at once. So it is refused until several preconditions,
 the *interlocks*, are met: every HSM has the trust anchors, the anchors and client certificates are valid long enough,
 two client hosts connect with a certificate, the user `admin` can act, and no registered host, KMS or unregistered
@@ -134,9 +130,7 @@ class MutualTls(AdminPlans):
     def playbook(self) -> Playbook:
         """Return the runners for the steps of mTLS plans, and the functions that recheck preconditions.
 
-        A `Runner` gets the function that performs a step. For a change it gets a second one, which tells a resumed
-        operation whether the step has already happened. For enforcement that always says no, so the level is set again.
-        `uses` names the hosts and files that the step needs, and `secrets` what it may prompt for.
+        A resumed operation always sets the level of enforcement again.
         """
         as_admin = partial(Runner, secrets=self.use(Admins).secrets)
         runners: dict[str, Runner] = {

@@ -98,10 +98,9 @@ class MtlsPolicies(Service):
     ) -> HostTrust:
         """Judge the certificate of each SDK component of a host, because each has its own configuration.
 
-        A component is a part of the Client SDK, such as cloudhsm-cli or the PKCS#11 library. The result's `problems`
-        say by component why an HSM would reject it: its certificate is not configured, missing, invalid, expired or not
-        vouched for by an anchor. A file that cannot be read is no such problem; the last error of that kind is in
-        `unread`.
+        The result's `problems` say by component why an HSM would reject it: its certificate is not configured, missing,
+        invalid, expired or not vouched for by an anchor. A file that cannot be read is no such problem; the last error
+        of that kind is in `unread`.
 
         Args:
             state: The SDK configuration that was read from the host. `state.missing` has the paths that do not exist.

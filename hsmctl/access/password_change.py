@@ -1,11 +1,10 @@
 """Plans and runs the change of an HSM user's password, together with its stored copy.
 
 `UserAccounts` passes in the steps that set the password on the HSMs, and `PasswordChanges.plan` adds steps and checks
-around them. `runners` later executes the steps. An interrupted plan can be resumed, even by a later version of hsmctl.
+around them. `runners` later executes the steps.
 
-A *place* is where a password is stored, written as for --sink, such as `file:/media/a/admin`; steps store it as their
-`sink`. The *context* is the operator's configuration, which names a place for each user. An empty place name means that
-the password is typed, and `FROM_CONTEXT` stands for a source that hsmctl can only read, such as a command.
+An empty place name means that the password is typed, and `FROM_CONTEXT` stands for a source that hsmctl can only read,
+such as a command.
 
 A *rotation* replaces the password in the context's place. Its steps have the input `rotate`, and are ordered so that an
 interruption never loses the password that the HSMs have:
@@ -19,9 +18,6 @@ interruption never loses the password that the HSMs have:
 4. PROMOTE_PASSWORD moves it into the place.
 
 Any other change overwrites nothing: it sets a typed password, or one from a place that the operator names.
-
-`access` says which admin makes the change, through which client host. The connection's `breaker` remembers refused
-passwords, so that none is tried twice. A `Wait[T]` is a generator that yields progress messages and returns a T.
 """
 
 from __future__ import annotations
@@ -213,13 +209,7 @@ class PasswordChanges(Service):
         return None
 
     def runners(self) -> Mapping[str, Runner]:
-        """Return the functions that execute each kind of step.
-
-        A `Runner` has the function that runs the step, and optionally a second that finds out whether an interrupted
-        step has happened. `retry` runs instead of the first after such an interruption. `uses` names the files and
-        hosts that the step needs, `secrets` what it may prompt for, and `upgrade` completes a step that an earlier
-        version stored.
-        """
+        """Return the functions that execute each kind of step."""
         return {
             AccessAction.CHECK_PASSWORD: Runner(
                 self._check_differs, uses=setting_uses, secrets=self.use(Admins).secrets, impact=Impact.NONE

@@ -1,14 +1,4 @@
-"""The service behind the `quorum` commands: reads the quorum, registers approvers and sets values.
-
-A quorum *service* is a group of HSM commands, such as user management, and its *value* is the number of approvals that
-they need. An *approver* is a user who has registered a signing key. A quorum *token* is a pending request for
-approvals.
-
-The `plan_…` methods change nothing and return a `Plan`. Their `access` names the admin who logs in and the client host
-to use. After confirmation, the methods in `playbook` perform the plan's steps with cloudhsm-cli on that host, and yield
-progress messages. They call `Admins.act`, which logs in, collects the approvals of the given service (none for None),
-and then calls the given function.
-"""
+"""The service behind the `quorum` commands: reads the quorum, registers approvers and sets values."""
 
 from __future__ import annotations
 

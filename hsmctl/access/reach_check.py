@@ -1,8 +1,7 @@
 """Keeps plans from deleting the only HSM that a client reaches, and warns of new HSMs that a client cannot reach.
 
-A plan is the stored list of steps of a change. A step has preconditions, which are checked when it is planned and again
-just before it runs. `ClientPathReader` finds out which HSMs and zones each client reaches (a `ClientPath`), and this
-file adds the result to the plans.
+`ClientPathReader` finds out which HSMs and zones each client reaches (a `ClientPath`), and this file adds the result to
+the plans.
 
 The precondition is `no_client_cut_off`. It fails if a client's best path to the HSMs that stay is worse than its best
 path to those that are deleted, where reachable is better than unknown, and unknown better than blocked.

@@ -2,7 +2,7 @@
 
 Checks store the problems that they find, and `status` reports them until a later check no longer sees them. So
 `Rechecks.after` is called when a plan has finished, and repeats only the checks that have an open problem which that
-plan could fix. A `Topic` is the part of the cluster that a problem is about, such as users or keys.
+plan could fix.
 """
 
 from __future__ import annotations

@@ -33,9 +33,7 @@ _TEMPLATES: Mapping[str, tuple[str, ...]] = {
 def typed_commands(steps: Iterable[Step]) -> list[str]:
     """Return the commands that perform these steps, to be typed after the login.
 
-    A step's `action` is its kind, and its `inputs` are its parameters as strings; `everybody` is set if the quorum
-    tokens of all users are to be deleted. A quorum value is at least `OFF`, 1, which needs no approvals. Steps without
-    a command are skipped.
+    Steps without a command are skipped.
     """
     lines = []
     for step in steps:

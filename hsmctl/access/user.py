@@ -1,14 +1,10 @@
 """The service behind the `user` commands: lists a cluster's HSM users, and plans and runs changes.
 
-The `plan_…` methods change nothing and return a `Plan`. `playbook` supplies the methods that perform its steps; after
-an interruption, a `_find_…` method returns the results of a step that has already happened, or None. `access` says
-which client host and which admin make the change. A *sink* or *place* is where a password is stored. Passwords are read
-or asked for when a step runs; no plan contains them.
+Passwords are read or asked for when a step runs; no plan contains them.
 
 CloudHSM does not repair users. cloudhsm-cli changes only the HSMs that it is connected to, and an HSM that misses a
 change stays different. So every plan first checks that all HSMs are connected, and ends with a check of the user's
-*coverage*, that is, whether every HSM has the user. A user's `troubles` are its defects, such as being locked or
-missing on some HSMs.
+coverage.
 """
 
 from __future__ import annotations
@@ -678,8 +674,7 @@ def _access_check_step(access: AdminAccess, user: HsmUser) -> Step:
 def _effects_on_approver(user: HsmUser) -> ChangeEffects:
     """Return what a change of password or MFA affects: it can end the user's registration as an approver.
 
-    An approver is a user whose signature counts towards a quorum (M of N); `user.quorum` is set for one. Naming the
-    user in `loses` makes the plan check that enough approvers remain without that user.
+    Naming the user in `loses` makes the plan check that enough approvers remain without that user.
     """
     if user.quorum:
         return ChangeEffects(user=user.name, loses=user.name)

@@ -1,9 +1,6 @@
 """The inputs of the plan steps that change HSM users.
 
-A plan is a list of steps that the operator confirms. It is stored in the journal with each step's inputs as strings, so
-that it can be resumed. `user.py`, `password_change.py` and `user_signing_keys.py` use the two methods that these
-classes inherit: `UserInputs(name="bob").stored()` gives `{"name": "bob"}`, and `UserInputs.of` converts that back. A
-field that is None is not stored.
+A field that is None is not stored.
 
 That is why a flag is a string here: "set" means not empty. No class holds a password, only the place where it is
 stored.

@@ -18,10 +18,9 @@ from hsmctl.sync.rules.key_listing import ClusterKeyListing
 def add_key_checks(plan: Plan, user: str, listing: ClusterKeyListing) -> Plan:
     """Return the plan with what is known about the keys that the user owns, and those that are shared with it.
 
-    A crypto user sees only its own and its shared keys, so `listing` joins the listings of several users.
-    `listing.unlisted` are the users whose keys it lacks. If this user is among them and no owned key was seen, the plan
-    only warns. `scope.line` says what the listing covers, and `scope.complete` that AWS counts no key beyond it.
-    Session keys, for which `key.token` is false, do not count as owned.
+    A crypto user sees only its own and its shared keys, so `listing` joins the listings of several users. If this user
+    was not listed and no owned key was seen, the plan only warns. Session keys, for which `key.token` is false, do not
+    count as owned.
     """
     scope = listing.scope
     owned = [key.label or key.reference for key in listing.keys if user in key.owners and key.token]

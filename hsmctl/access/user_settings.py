@@ -1,12 +1,8 @@
 """Works out how the settings should change when a user is created or deleted.
 
-A crypto user sees only the keys that it owns or that are shared with it. The sync checks, which compare the keys of a
-cluster's HSMs, must therefore know every crypto user and where its password is stored (its *place*, such as
-`file:PATH`). `user create` and `user delete` attach these changes of the *context*, the active configuration, to their
-plans. Nothing is written here.
-
-A *section* is the part of the context that applies to one cluster. `section_if_needed` returns None, so that the
-context's own settings change, if there is only this cluster and it has no section.
+A crypto user sees only the keys that it owns or that are shared with it. The sync checks must therefore know every
+crypto user and where its password is stored. `user create` and `user delete` attach these changes of the context to
+their plans.
 """
 
 from __future__ import annotations

@@ -1,9 +1,8 @@
 """Builds and runs the steps that register a user's signing key on the HSMs.
 
 CloudHSM gives a user one RSA key, both for MFA and for signing quorum approvals. To *enrol* is to enable MFA with that
-key; the *registration* makes the user an approver. A user's `mfa` and `quorum` give the state of the two: empty if off,
-otherwise enabled or inconsistent between HSMs. The plans of the `user` and `quorum` commands get these steps from here.
-A key is named by its *place*: a path or a PKCS#11 URI. `access` says which admin logs in, through which client host.
+key; the *registration* makes the user an approver. The plans of the `user` and `quorum` commands get these steps from
+here.
 
 A password change, an unlock and a change of MFA can each end a user's registration as an approver, and an unlock also
 ends MFA; `restoring_steps` undoes that. AWS's guide says that enrolling registers the user; the steps here work whether
@@ -59,9 +58,7 @@ class UserSigningKeys(Service):
     def runners(self) -> Mapping[str, Runner]:
         """Return the functions that perform each kind of step, by its action.
 
-        A `Runner`'s first function runs the step. Its second is called on resuming, and returns the results if the step
-        has happened already, or None to run it again; a renewal is always run again. `uses` names the hosts and files
-        that the step needs, and `secrets` what it may prompt for, so that the terminal UI can ask first.
+        A resumed operation always runs a renewal again.
         """
         return {
             AccessAction.ENROL_MFA: Runner(

@@ -1,8 +1,8 @@
 """The local token agent, `python -m hsmctl.agent MODULE [LOCK]`, which serves one PKCS#11 library to hsmctl.
 
 A library (the module) can hang or crash, and is initialized once for each process, so hsmctl loads it in this child
-process. Requests and replies are frames, JSON with a length prefix, on standard input and output. A PIN arrives only in
-a frame, and core dumps are off. SIGTERM ends the process after the current call into the module, never during it.
+process. A PIN arrives only in a frame, and core dumps are off. SIGTERM ends the process after the current call into the
+module, never during it.
 
 LOCK is a file that stays locked if the module is SoftHSM, which destroys tokens if two processes log in to the same
 folder.

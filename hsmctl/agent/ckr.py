@@ -1,7 +1,6 @@
 """Calls the C interface of a PKCS#11 library through ctypes, and names its functions and return values (CKR_*).
 
-This is the lowest layer of the token agent, the process that loads a library for hsmctl. Key operations normally go
-through python-pkcs11. The following use `DirectCalls` instead, for these reasons:
+Key operations normally go through python-pkcs11. The following use `DirectCalls` instead, for these reasons:
 
 - AES-GCM encryption and key wrapping: python-pkcs11 asks for the output's length first, and NSS then leaves out the
   tag or the padding.

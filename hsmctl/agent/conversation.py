@@ -1,4 +1,4 @@
-"""The server side of the protocol between hsmctl and a token agent, the process that holds a PKCS#11 library.
+"""The server side of the protocol between hsmctl and a token agent.
 
 A `Conversation` is one connection: a greeting with the version, a login to one token, then one request at a time. A
 request names an operation, which has one reply, or a listing, which sends objects in several batches. `serve` reads and

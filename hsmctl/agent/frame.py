@@ -1,4 +1,4 @@
-"""The wire format between hsmctl and a token agent, the process that holds a PKCS#11 library.
+"""The wire format between hsmctl and a token agent.
 
 A frame is a 32-bit big-endian length and that many bytes of UTF-8 JSON. A request is `{id, op, args, deadline_ms}`. Its
 reply is `{id, ok}` or `{id, error: {ckr, what}}`, where `ckr` names a PKCS#11 return value; a reply in several frames

@@ -1,7 +1,7 @@
 """Finds python-pkcs11 on a client host, in the folder where hsmctl installs it or among this Python's packages.
 
-The token agent, which loads a PKCS#11 library there, calls `load_package` before a key operation. The file is also run
-by itself with each Python of the host, to choose the best, so it imports nothing of hsmctl.
+The token agent calls `load_package` before a key operation. The file is also run by itself with each Python of the
+host, to choose the best, so it imports nothing of hsmctl.
 
 Python 3.9 and the standard library only: this file is sent to client hosts.
 """

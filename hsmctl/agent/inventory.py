@@ -1,8 +1,7 @@
 """`Module`, a loaded PKCS#11 library with its slots, sessions, login and the listing of all objects.
 
-The token agent, the process that holds a library for hsmctl, creates one `Module` and passes it to every operation. The
-listing is called the inventory. Each object in it is a dictionary of its public attributes, which is sent to hsmctl as
-JSON.
+The listing is called the inventory. Each object in it is a dictionary of its public attributes, which is sent to hsmctl
+as JSON.
 
 Only the part of the C interface (PKCS#11 2.40, through ctypes) that it needs is used. `WORD` is CK_ULONG, which is as
 wide as a pointer. `Refused` carries a message and, in `ckr`, the name of a CKR_* value or an empty string.

@@ -1,13 +1,10 @@
 """Lists all objects of a token through several parallel sessions.
 
-The *token agent* is the process that loads a PKCS#11 library and answers hsmctl's requests. A *listing* is a request
-whose answer is sent in batches, and this file implements the one named `inventory`.
-
 CloudHSM answers every C_GetAttributeValue with a request to an HSM and caches nothing, so 16,000 keys in one session
 mean 16,000 round trips in a row. SoftHSM's sessions would only wait for each other, so it is read with one.
 
-It is meant for an agent that serves a single connection. Do not use it in a process that lists many tokens; the lab's
-HSM processes take their listings from `proof.py` instead.
+This listing is meant for an agent that serves a single connection. Do not use it in a process that lists many tokens;
+the lab's HSM processes take their listings from `proof.py` instead.
 
 Python 3.9 and the standard library only: this file is sent to client hosts.
 """

@@ -1,10 +1,5 @@
 """Loads a PKCS#11 library and serves requests for it; shared by the local and the remote token agent.
 
-A token agent is a separate process that makes PKCS#11 calls for hsmctl, on this machine (`__main__.py`) or over SSH on
-a client host (`remote.py`). Both call `answer_requests`, which exchanges frames (JSON messages) with hsmctl over
-standard input and output. `Module` is the loaded library, and a `Conversation` answers the requests of one connection:
-a greeting, a login, then operations. `Refused` is an error that can be sent to hsmctl as a reply.
-
 SoftHSM is used only while no other process on this machine is logged in to its folder, because two logins at once
 destroy a SoftHSM token.
 

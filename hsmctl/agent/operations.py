@@ -1,9 +1,8 @@
 """The table of all operations, other than listings, that the token agent offers to hsmctl.
 
-The agent is the process that holds a PKCS#11 library. Its `Conversation` looks up the name of each request here, and
-calls the function with the library, the logged-in session and the request's arguments. `operations_create` creates
-objects, `operations_object` works on existing ones, `operations_use` uses keys, and the other two measure and test a
-token. Permissions are not checked here.
+`Conversation` looks up the name of each request here, and calls the function with the library, the logged-in session
+and the request's arguments. `operations_create` creates objects, `operations_object` works on existing ones,
+`operations_use` uses keys, and the other two measure and test a token. Permissions are not checked here.
 
 python-pkcs11 is imported on first use. These files are sent to client hosts, so they must also run on Python 3.9 with
 python-pkcs11 0.9.4.

@@ -1,8 +1,7 @@
 """The token agent's operations that create objects: generate, create from values, unwrap and derive.
 
-The agent is the process that holds a PKCS#11 library for hsmctl. Each operation gets that library (`module`), a
-logged-in session and the JSON arguments of a request, and replies with `{"keys": [...]}`, the new objects as in a
-listing. The variable `token` is the same session as an object of python-pkcs11.
+Each operation gets the library (`module`), a logged-in session and the JSON arguments of a request, and replies with
+`{"keys": [...]}`, the new objects as in a listing.
 
 In the arguments, bytes are in hex, and `by` identifies a key by class, id, label and fingerprint. Attributes have
 lower-case names, as in `{"sign": true}`; the function `template` converts them to a `Template` for python-pkcs11.

@@ -1,14 +1,6 @@
 """The token agent's operations on existing objects: find, read public values, wrap, change and destroy.
 
-The description of a token is here too. The agent is the process that holds a PKCS#11 library for hsmctl. Each operation
-gets that library (`module`), a logged-in session and the JSON arguments of a request, and returns the reply.
-`module.direct` calls the library through ctypes, and `open_session` gives a session of python-pkcs11. `module.reader`
-describes an object as a dict with its class, id, label, flags and *fingerprint*, which is a digest of its public values
-or its key check value.
-
-The arguments `key` and `by` identify an object by those fields, and not by a handle. `find_one` and `find_handle` look
-it up. They refuse the request if several objects match, unless they are called with `any_equal`, which takes any of
-them. A `template` has attributes by their lower-case names, with bytes in hex.
+The arguments `key` and `by` identify an object by its class, id, label, flags and fingerprint, and not by a handle.
 """
 
 from __future__ import annotations

@@ -1,11 +1,7 @@
 """The token agent's operations that use a key: sign, verify, encrypt and decrypt, at once or in parts.
 
-The agent is the process that holds a PKCS#11 library for hsmctl. Each operation gets that library (`module`), a
-logged-in session and the JSON arguments of a request, and returns the reply. In the arguments, `key` identifies the
-key, `how` names the use, such as "sign", `mechanism` has a CKM_* name without its prefix and the parameters, and bytes
-are in hex. The three `mac_` operations serve signatures too.
-
-`module.direct` calls the library through ctypes, and `token` is a session of python-pkcs11.
+In the arguments, `key` identifies the key, `how` names the use, such as "sign", `mechanism` has a CKM_* name without
+its prefix and the parameters, and bytes are in hex. The three `mac_` operations serve signatures too.
 """
 
 from __future__ import annotations

@@ -1,8 +1,7 @@
 """Checks the client hosts of a cluster on behalf of the package `status`.
 
-A client host is a machine in hsmctl's settings that uses the HSMs through AWS's client software. The check itself is in
-the package `access`, which `status` may not import. The command's session therefore carries `check_clients` as a
-function.
+The check itself is in the package `access`, which `status` may not import. The command's session therefore carries
+`check_clients` as a function.
 """
 
 from __future__ import annotations

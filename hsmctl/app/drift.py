@@ -1,7 +1,6 @@
 """Warns when a plan changes a cluster, key store or KMS key that another tool, such as Terraform, manages.
 
-Such a change causes drift, which the other tool may undo. `with_warnings` in `app/plans.py` passes plans through
-`Drift.add_drift_warnings` before they are shown for confirmation.
+Such a change causes drift, which the other tool may undo.
 """
 
 from __future__ import annotations

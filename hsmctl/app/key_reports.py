@@ -1,12 +1,6 @@
 """Summarizes the results of `key lint` and `key inventory` for the terminal UI.
 
-`key_results.py` calls it with a command's result, and the UI lays out the returned `ResultSummary`. `key lint` checks
-each key against rules. A finding is one key that breaks one rule, and its `saw` is the violation in words, such as "is
-extractable". A waiver is a setting that accepts a finding, and `unjudged` are the keys that could not be checked
-against a rule.
-
-A crypto user sees only its own and shared keys. `key_scope` says which users listed keys, and is `complete` if no key
-can have been missed.
+`key_results.py` calls it with a command's result, and the UI lays out the returned `ResultSummary`.
 """
 
 from __future__ import annotations

@@ -1,13 +1,6 @@
 """Lists what an unfinished operation leaves behind, what that costs, and the commands that remove it.
 
-An operation is a change whose steps are recorded in the journal. `operation abandon` and `operation show` get this list
-through `leaves_behind` in `app/plans.py`. In a step's record, `step.inputs` has the step's arguments and `found` its
-results, such as the id of a new HSM; both are texts by name. `changed` says that the step has or may have changed
-something. A step is UNCERTAIN if it was begun, and it is not known whether it took effect.
-
-A drill is a restore test, which restores a backup into a temporary cluster and deletes that again. An integration is a
-server's set-up for using a key, such as that of nginx. Its steps have the inputs "integration" (its settings as JSON),
-"before" (the host's earlier settings; empty if it is new) and "removes" (set if the plan removes it).
+`operation abandon` and `operation show` get this list through `leaves_behind` in `app/plans.py`.
 """
 
 from __future__ import annotations
@@ -241,8 +234,8 @@ class _Leftovers:
         The input "name" is the name of the result under which the step stores the new HSM's id. If the new HSM is ready
         to replace an old one that is not deleted yet, the old one is returned instead.
 
-        `step.states` are the cluster states in which the step may run. If that is only UNINITIALIZED, the suggested
-        `hsm remove` overrides the safety checks for two HSMs and two zones, which protect nothing there.
+        If the step may run only while the cluster is UNINITIALIZED, the suggested `hsm remove` overrides the safety
+        checks for two HSMs and two zones, which protect nothing there.
         """
         cluster = self.operation.found["cluster_id"]
         inputs = record.step.inputs

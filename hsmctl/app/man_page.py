@@ -1,7 +1,6 @@
 """Generates the man page hsmctl(1) from the click declarations of the commands.
 
-`scripts/manual` calls `man_page` and writes the result to its file. A noun is a group of commands, such as `key`, and a
-verb is one command in it.
+`scripts/manual` calls `man_page` and writes the result to its file.
 """
 
 from __future__ import annotations

@@ -1,13 +1,10 @@
 """Finds the secrets that an operation would prompt for, and collects and tests them before it starts.
 
-An operation is a change that is run step by step. The terminal UI asks for all its secrets in advance: it shows
-`PlanSecrets.questions`, passes the answers to `accept`, and then runs the operation with `playbook`, which has the
-functions for the steps.
+The terminal UI asks for all its secrets in advance: it shows `PlanSecrets.questions`, passes the answers to `accept`,
+and then runs the operation with `playbook`.
 
-Each step names its secrets as `StepSecret`s. `read` gets the secret as the step would: from a store, from a cache, or
-by calling the prompt function `connection.ask`. `test` logs in with it. This module calls `read` twice with a stand-in
-for `ask`. The first stand-in raises an exception, which reveals the prompt. The second returns the operator's answer,
-which the connection then caches for the step.
+This module calls `StepSecret.read` twice with a stand-in for `connection.ask`. The first stand-in raises an exception,
+which reveals the prompt. The second returns the operator's answer, which the connection then caches for the step.
 """
 
 from __future__ import annotations

@@ -1,9 +1,8 @@
 """Connects plans with the packages that the code which makes a plan may not import.
 
-A plan describes a change as steps and preconditions. The functions here add warnings to it, guards (preconditions that
-protect keys and clients) and updates of client hosts. Others find its playbook, which has the functions that run its
-steps, and the command to suggest afterwards. `app/root.py` hands them to the commands through the `Session`. Most
-imports are inside the functions, so that commands start quickly.
+The functions here add warnings, guards and updates of client hosts to a plan. Others find its playbook and the command
+to suggest afterwards. `app/root.py` hands them to the commands through the `Session`. Most imports are inside the
+functions, so that commands start quickly.
 """
 
 from __future__ import annotations

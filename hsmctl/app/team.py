@@ -1,8 +1,7 @@
 """The service behind the commands `team` and `journal`.
 
-A team can share hsmctl's state through an S3 bucket: the locks on clusters, the results of checks, and the journal,
-which is the append-only record of changes. The journal's records are chained by hashes. `Team` shows that state, breaks
-a lock, allows changes while the bucket is down, and verifies the journal, also a local one.
+`Team` shows the shared state, breaks a lock, allows changes while the bucket is down, and verifies the journal, also a
+local one.
 """
 
 from __future__ import annotations
@@ -101,8 +100,7 @@ class Team(Service):
     def go_offline(self, reason: str) -> datetime:
         """Allow this machine to make changes while the bucket fails, and return when that expires.
 
-        The journal's record is written on this machine, and uploaded when the bucket works again. Its `break_glass` is
-        what `check_may_write` returns: the operator's reason for changing a protected context, or None.
+        The journal's record is written on this machine, and uploaded when the bucket works again.
         """
         check_reason(reason)
         fields = {"reason": reason, "break_glass": self.connection.check_may_write()}

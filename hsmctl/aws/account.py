@@ -1,8 +1,8 @@
 """Looks up the caller, the clusters and the backups in the AWS account and region of one context.
 
-Commands reach it as `connection.account`, to turn what the operator typed into a `Cluster`. Requests go through
-`plane`, the region's control plane (the cloudhsmv2 API). The account can cache AWS's answers, so that a read-only
-command sends each request once. A *question* is the cache key of a request, such as `"caller"` or `("clusters", *ids)`.
+Commands reach it as `connection.account`, to turn what the operator typed into a `Cluster`. The account can cache AWS's
+answers, so that a read-only command sends each request once. A *question* is the cache key of a request, such as
+`"caller"` or `("clusters", *ids)`.
 """
 
 from __future__ import annotations

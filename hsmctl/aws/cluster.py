@@ -3,8 +3,7 @@
 `control_plane.py` builds them from AWS's responses. The fields follow the cloudhsmv2 service model (API 2017-04-28),
 and the allowed states follow the life cycle in the user guide.
 
-Each state is declared as its word, its symbol in tables, and optionally its Nagios state and exit code. Unknown states
-are kept as text, so that a newer version of the service never breaks a listing.
+Unknown states are kept as text, so that a newer version of the service never breaks a listing.
 """
 
 from __future__ import annotations

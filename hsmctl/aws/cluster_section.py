@@ -1,11 +1,8 @@
 """Chooses the section of the configuration in which a setting for one cluster belongs.
 
-A context, which is one named set of settings, can override them in `cluster.ID` or in `cluster.NAME`, where NAME is the
-Name tag. A section by id hides the section by name, and a section by name applies to every cluster with that name.
-Hints and plans that save a setting ask here, and commands warn of sections that apply to no cluster.
-
-`context.cluster` has the existing sections by their ID or NAME. A `ClusterSection` only names the section to write to;
-nothing is written here.
+A context can override its settings in `cluster.ID` or in `cluster.NAME`, where NAME is the Name tag. A section by id
+hides the section by name, and a section by name applies to every cluster with that name. Hints and plans that save a
+setting ask here, and commands warn of sections that apply to no cluster.
 """
 
 from __future__ import annotations

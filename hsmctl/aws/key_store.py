@@ -16,13 +16,7 @@ from hsmctl.base.scale import NagiosState, OpenScale
 
 
 class KeyStoreState(OpenScale):
-    """The state of a key store's connection to its cluster.
-
-    A member is a string enum of its first value, AWS's state in lower case. The others become its attributes: the
-    symbol that is shown (`REPORTED` means good according to AWS), the Nagios state, and the exit code of a check (`NO`
-    means that it found a problem). The last two default to OK. As an `OpenScale`, it accepts a state that is not listed
-    here, and rates it as unknown.
-    """
+    """The state of a key store's connection to its cluster."""
 
     CONNECTED = "connected", Mark.REPORTED
     CONNECTING = "connecting", Mark.PENDING

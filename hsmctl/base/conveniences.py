@@ -1,9 +1,8 @@
 """The values in which the lab's own context (`--lab`) differs from a context on AWS.
 
-A *context* is a named set of hsmctl's settings. The lab is hsmctl's local emulation of AWS and HSMs. It answers at once
-and holds only sample keys, so it can poll faster and ask for less. Code reads these values from `Context.conveniences`
-instead of asking whether it runs in the lab. An ordinary context gets `ORDINARY`, even if it points to a lab with
-`emulator = true`.
+The lab answers at once and holds only sample keys, so it can poll faster and ask for less. Code reads these values from
+`Context.conveniences` instead of asking whether it runs in the lab. An ordinary context gets `ORDINARY`, even if it
+points to a lab with `emulator = true`.
 """
 
 from __future__ import annotations

@@ -1,8 +1,4 @@
-"""The simplest result of a check, and two scales for rating results.
-
-A finding is the result for one checked item, whether good or bad. Each member of a `Scale` is declared as the word that
-scripts read, the mark shown in tables, the Nagios state and the exit code.
-"""
+"""The simplest result of a check, and two scales for rating results."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
 """Keeps the lab and real AWS apart by checking whether an endpoint URL points to this machine.
 
-The lab, hsmctl's emulation of AWS, always listens on localhost. A context for the lab must not reach another machine,
-and a context for AWS must not take the lab's answers for real ones.
+The lab always listens on localhost. A context for the lab must not reach another machine, and a context for AWS must
+not take the lab's answers for real ones.
 """
 
 from __future__ import annotations
@@ -36,9 +36,9 @@ def is_loopback(url: str) -> bool:
 def check_endpoint(context: Context) -> None:
     """Raise UsageError if a lab's context names another machine, or an AWS context names this one.
 
-    A context is the selected set of hsmctl's settings. It is for a lab if it is the lab's own (`kind` is LAB), or is an
-    ordinary one with `emulator = true`. Its `environment` is AWS if neither is so. An endpoint that only an AWS profile
-    names is checked later, when the profile is read.
+    A context is for a lab if it is the lab's own (`kind` is LAB), or is an ordinary one with `emulator = true`. Its
+    `environment` is AWS if neither is so. An endpoint that only an AWS profile names is checked later, when the profile
+    is read.
     """
     is_local = context.endpoint_url is not None and is_loopback(context.endpoint_url)
     if context.kind is ContextKind.LAB and not is_local:

@@ -1,4 +1,4 @@
-"""Detects a running lab (the local emulation of AWS and HSMs) that another version of hsmctl started.
+"""Detects a running lab that another version of hsmctl started.
 
 Its HSMs would refuse this version, so the operator is told to restart it. Only the lab's folder is read, in which its
 supervisor process records its version and port.

@@ -19,8 +19,7 @@ _THROUGH_PARAMETER_STORE = "/aws/reference/secretsmanager/"
 def name_problem(source: Source) -> str:
     """Return why the name of a source in AWS is invalid, or an empty string if it is valid.
 
-    A `Source` is a setting that says where a password is stored; here that is Secrets Manager or Parameter Store. Its
-    name may contain the placeholder `{cluster}`, which is accepted.
+    The name may contain the placeholder `{cluster}`, which is accepted.
     """
     name = source.aws_name.replace("{cluster}", "cluster")
     if source.kind is SourceKind.SECRETS_MANAGER:

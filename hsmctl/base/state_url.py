@@ -1,7 +1,6 @@
 """Parses `s3://BUCKET/PREFIX`, the address at which a team shares hsmctl's state.
 
-That state is the journal of changes, the locks, the holds (marks that block removals from a cluster) and the results of
-checks. The address comes from the setting `state` or from HSMCTL_SHARED_STATE.
+The address comes from the setting `state` or from HSMCTL_SHARED_STATE.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Detects that the lab, hsmctl's local emulation of AWS and HSMs, exists but is not running.
+"""Detects that the lab exists but is not running.
 
 A command can then suggest `lab up` instead of reporting a connection error. Only the lab's folder and /proc are read:
 the lab's supervisor process records its process id in that folder.

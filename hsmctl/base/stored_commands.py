@@ -89,9 +89,7 @@ def _with_advice(value: object, advice_by_text: Mapping[str, str]) -> object:
 def _encode_part(part: OptionValue | None) -> object:
     """Return a part of a text, or a value within a command, as JSON data; `_decode_part` is the inverse.
 
-    A `Command` is one of hsmctl, and an `AwsCommand` one of the AWS CLI. An `OptionAdvice` recommends a command-line
-    option, and has the wording for the terminal UI in `in_window`. A `Blank` is a placeholder such as FILE, which the
-    operator must replace. Plain text and other simple values stay as they are.
+    Plain text and other simple values stay as they are.
     """
     match part:
         case Command():

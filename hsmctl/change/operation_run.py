@@ -1,7 +1,6 @@
-"""Runs the steps of one operation (a plan that was started), so that another process can resume it after a crash.
+"""Runs the steps of one operation, so that another process can resume it after a crash.
 
-`Operations` takes the lock and calls `OperationRun.events`. This module knows no concrete step: each area supplies a
-`Playbook`, with a `Runner` for each kind of step and a *reader* that checks each kind of precondition again.
+`Operations` takes the lock and calls `OperationRun.events`.
 
 `OperationChecks` says which checks are due before a step. The step is written to the journal before it starts.
 
@@ -73,8 +72,7 @@ class OperationRun:
     def events(self) -> Iterator[Event]:
         """Run the unfinished steps, and yield events about their progress. Nothing runs unless they are consumed.
 
-        `operation.left` are the unfinished steps. `operation.found` has the cluster's id and the results of the
-        finished steps, as texts by name; each step adds its own. The journal stores results under `found` too.
+        The journal stores each step's results under `found`.
         """
         operation = self.operation
         yield OperationStarted(operation.operation_id, operation.plan)

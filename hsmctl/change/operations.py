@@ -1,8 +1,7 @@
 """Starts, resumes, abandons and finds operations. Every change that hsmctl makes goes through here.
 
-An *operation* is a `Plan` that was started. Its only record is the journal, so it can be listed and resumed after a
-crash. Its *target* is what it changes: a cluster, a host or a token. `OperationRun` runs the steps with the *playbook*
-that the caller supplies.
+An operation's only record is the journal, so it can be listed and resumed after a crash. Its *target* is what it
+changes: a cluster, a host or a token. `OperationRun` runs the steps with the *playbook* that the caller supplies.
 
 Two things keep changes of one target apart. A lock excludes other processes while the steps run. And an *open*
 operation, one that was interrupted and neither resumed nor abandoned, blocks new plans, because they would start from a

@@ -1,8 +1,7 @@
 """Updates hsmctl's configuration file with what a plan creates, such as the location of a new user's password.
 
-A plan describes the update as `NewSettings`, for a *context* (a named set of settings) or one of its *sections* (the
-settings of one cluster). The terminal UI, and a command with `--save`, add a step that writes them. Otherwise the
-operator is shown the `config set` command that does the same.
+The terminal UI, and a command with `--save`, add a step that writes the plan's `NewSettings`. Otherwise the operator is
+shown the `config set` command that does the same.
 
 Whether the file can be written is checked when planning. If writing fails later all the same, the operation still runs
 to its end, and then reports a partial result.
@@ -152,8 +151,8 @@ def has_saved(step: Step, results: StepResults) -> bool:
 def context_with(context: Context, new_settings: NewSettings | None) -> Context:
     """Return the context as it will be once these settings are saved; no file is changed.
 
-    `context.cluster` has the sections by name. Settings without a section change the context itself. Otherwise the
-    section is removed, renamed or given the new values.
+    Settings without a section change the context itself. Otherwise the section is removed, renamed or given the new
+    values.
 
     A section that does not exist yet starts as a copy of the section named in `like`, or else empty. For example, two
     clusters with the Name tag `orders` share the section `orders`. To change only one of them, a section is added under

@@ -1,9 +1,5 @@
 """Declares the storage that changes depend on: the journal, locks and holds.
 
-The *journal* records each step of a change, so that it can be audited and resumed. A *lock* excludes other processes
-while a change runs. A *hold* is a lasting mark with which an operator blocks deletions in a cluster, for example while
-a key is missing on one HSM.
-
 The package `state` implements each protocol twice: with files on this machine, and with a team's S3 bucket.
 """
 

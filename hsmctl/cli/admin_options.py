@@ -1,8 +1,7 @@
 """The options of commands that run cloudhsm-cli on a client host: --cluster, --client, --admin and others.
 
 The decorator `admin_options` adds them to a command, and passes their values as one `AdminOptions`. The command turns
-that into an `AdminAccess`, which tells a service where and as which admin to log in. A bundle is the file in which the
-approvals of a quorum of admins are collected.
+that into an `AdminAccess`, which tells a service where and as which admin to log in.
 """
 
 from __future__ import annotations

@@ -1,7 +1,6 @@
 """Shows the plan of a change, has it confirmed, and runs it, in the same way for every command.
 
-A plan is a change described as steps and preconditions; once started, it is an operation, which the journal records. A
-command that changes something is declared with `@changes` and ends with `run_change`.
+A command that changes something is declared with `@changes` and ends with `run_change`.
 
 The plan is always shown before it starts, and `--dry-run` stops there. A plan that can be undone normally starts at
 once. One that cannot must be confirmed by typing a text, such as the last characters of the id that it destroys, at the
@@ -158,8 +157,7 @@ def run_change(
 
     Before the plan is shown, it gains warnings (such as about drift, or services that it can stop), the updates of
     client hosts, its preconditions, and a step that saves settings. `plan.unmet` are the preconditions that fail; with
-    any, a dry run exits with CONFLICT. A long plan is shown as a summary, but always runs in full, through the
-    *playbook*: the functions that perform the steps of its command group (`plan.noun`).
+    any, a dry run exits with CONFLICT. A long plan is shown as a summary, but always runs in full.
 
     Return the exit code. If the command was started from a form of the terminal UI, the plan is only handed over.
 
@@ -253,9 +251,9 @@ def _say_plan(session: Session, plan: Plan) -> None:
 def _add_settings_step_or_advice(session: Session, options: ChangeOptions, plan: Plan) -> Plan:
     """Add a step that saves the plan's settings, or advice on saving them, as the options require.
 
-    `plan.settings` are entries that the context needs after the change, such as a new host. With --save, a step writes
-    them. A plan that renames a cluster's section (`new_section_name`) gets that step even without --save, if it can be
-    added. Otherwise a dry run shows the command that saves them; after a real run, `settle_settings` does.
+    With --save, a step writes the settings. A plan that renames a cluster's section (`new_section_name`) gets that step
+    even without --save, if it can be added. Otherwise a dry run shows the command that saves them; after a real run,
+    `settle_settings` does.
     """
     from hsmctl.change.saving import SavedContext, with_save_advice, with_save_step
 

@@ -1,8 +1,7 @@
 """Converts a plan and its result into documents for JSON, and into text.
 
-A plan describes a change as steps and preconditions, which the text calls safety checks. `run_change` in `change.py`
-prints the plan with these functions before it runs or for --dry-run, and prints a `CompletedChange` afterwards. The
-short text sums up the checks that passed; `-o wide` and JSON list all of them.
+`run_change` in `change.py` prints the plan with these functions before it runs or for --dry-run, and prints a
+`CompletedChange` afterwards. The short text sums up the checks that passed; `-o wide` and JSON list all of them.
 """
 
 from __future__ import annotations

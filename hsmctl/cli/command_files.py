@@ -2,9 +2,6 @@
 
 `verb`, the decorator that defines a command, runs every command inside `guard_command_files`, which finds the input and
 output files among the command's parameters. The rules for output files are in `base/output_files.py`.
-
-`session.typed` has the values of the options that all commands share. A parameter of type `Completed` is the name of
-something such as a cluster, and never a file.
 """
 
 from __future__ import annotations

@@ -1,12 +1,6 @@
 """Chooses the PKCS#11 tokens that a key command works on, from its options and the context.
 
-A replica is one place where keys can be read separately: a token, or a single HSM in the lab (hsmctl's emulation). A
-real cluster is one token, reached through CloudHSM's library on a client host, a machine that can connect to the HSMs.
-The commands pass the chosen replicas to their services.
-
-The *context* is the selected set of hsmctl's settings. `context.tokens` has an *entry* for each configured token, and
-`context.cluster` has *sections*, each of which overrides settings, such as the crypto user, for one cluster.
-`session.reads_once` is true for a command that ends after one answer, so that AWS's answers are cached.
+A real cluster is one token, reached through CloudHSM's library on a client host.
 """
 
 from __future__ import annotations

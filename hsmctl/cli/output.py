@@ -1,18 +1,10 @@
 """Writes all output: the answer to standard output, and progress, warnings and errors to standard error.
 
-A command's *answer* is a document (a dataclass) with a `View` that says how it becomes text. `Session.show` passes both
-to `Output.answer`, which writes the format that `-o` has chosen: tables for people, `name` for shells, JSON for
-programs, and `nagios`, `prometheus` and `junit` for monitoring and CI. Only a *check*, a command with a verdict such as
-`sync check`, has the last three.
+`Session.show` passes a document and its `View` to `Output.answer`, which writes the format that `-o` has chosen: tables
+for people, `name` for shells, JSON for programs, and `nagios`, `prometheus` and `junit` for monitoring and CI. Only a
+*check*, a command with a verdict such as `sync check`, has the last three.
 
-The view has a function of the document for each format: `lines` for tables, `names` for `name`, `items` for `jsonl`,
-`check` for monitoring, and `exports` for the rest. `view.nothing` is the message for a table without rows.
-
-Control characters in text are always escaped. Colour and width matter only on a terminal. `LINE` is the terminal's
-progress line: it is hidden while `say` writes to standard error, and ends with the first line of the answer.
-
-A suggested command is a subclass of `str` that keeps its parts. Before it is written it is made *runnable*, which means
-completed with its cluster and its context, the named set of settings in use.
+Control characters in text are always escaped. Colour and width matter only on a terminal.
 """
 
 from __future__ import annotations

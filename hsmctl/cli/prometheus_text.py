@@ -1,8 +1,7 @@
 """Writes the result of a check in Prometheus's text format (`-o prometheus`), for a textfile collector.
 
-`Output` calls `exposition` with a `MonitoringResult`, which has a level (a Nagios state), figures (counts by name) and
-cases (a labelled result for each thing checked). The format is described at prometheus.io under "Exposition formats".
-The official library is not used, because the format is simple and a single run needs no registry.
+The format is described at prometheus.io under "Exposition formats". The official library is not used, because the
+format is simple and a single run needs no registry.
 """
 
 from __future__ import annotations

@@ -1,13 +1,9 @@
 """The `Session`: everything that a command needs for one run of the command line.
 
 `app/root.py` creates it, as does `app/forms.py` for a form of the terminal UI, and each command gets it as its first
-argument. It holds the options that all commands share, opens the `Connection` to the chosen context (a named group of
-settings) on first use, and prints the answer with `show`. Its function fields lead to code in packages that `cli` may
-not import. `"connection" in vars(self)` tests whether that cached property is open, without opening it.
-
-The lab is hsmctl's emulation of CloudHSM. A replica is one place where keys can be read separately: a PKCS#11 token, or
-a single HSM in the lab. `conveniences.hsms_are_tokens` is true in the lab; a real cluster can be opened only as a
-whole.
+argument. It holds the options that all commands share, opens the `Connection` to the chosen context on first use, and
+prints the answer with `show`. Its function fields lead to code in packages that `cli` may not import. `"connection" in
+vars(self)` tests whether that cached property is open, without opening it.
 """
 
 from __future__ import annotations

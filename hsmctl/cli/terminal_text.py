@@ -1,7 +1,6 @@
 """Adapts a line of output to the terminal: colours its mark, or replaces symbols with ASCII.
 
-A mark is the status symbol at the start of a line, such as ✓. `Output` calls these functions for each line, depending
-on what the stream supports.
+`Output` calls these functions for each line, depending on what the stream supports.
 """
 
 from __future__ import annotations

@@ -1,8 +1,6 @@
 """Chooses the inbound rules that a cluster's security group needs to let a client host connect.
 
-A *peer* is what one rule allows: a CIDR prefix or the id of a security group. A host's *origins* are the network
-interfaces or prefixes that it connects from; they are looked up in EC2 from the host's `source` setting. This module
-only reads; plans such as that of `client add` add the rules.
+This module only reads; plans such as that of `client add` add the rules.
 """
 
 from __future__ import annotations

@@ -1,8 +1,6 @@
 """Collects quorum approvals for a change: creates a token, writes a bundle and waits for signatures.
 
-A *bundle* is a file with the HSM's quorum token and a description of the change. Approvers add their signatures to it
-with `quorum sign`. The step that makes the change calls `Approvals.collect`, and passes the signed token to
-cloudhsm-cli.
+The step that makes the change calls `Approvals.collect`, and passes the signed token to cloudhsm-cli.
 
 A token is valid for one operation, for ten minutes, and only in the session that created it. So asking, waiting and
 running the change happen in one session. If a token expires first, a new one is created and everyone signs again.

@@ -4,8 +4,7 @@ A caller describes the period and what it is looking for in a `LogRequest`. It g
 (each HSM has one), which also records what was left out.
 
 A small log is read whole. Of a large one, only three parts are fetched: the newest entries, those that the caller
-searches for, and all entries of the opcodes that are rare in it. What has arrived by the deadline is kept. An entry's
-*actor* is the user who sent the command; usually only an earlier login entry names that user.
+searches for, and all entries of the opcodes that are rare in it. What has arrived by the deadline is kept.
 """
 
 from __future__ import annotations

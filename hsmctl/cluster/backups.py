@@ -1,10 +1,4 @@
-"""The service behind the `backup` commands: lists and checks backups, and plans and runs changes.
-
-Each `plan_…` method changes nothing. It returns a `Plan`, a list of steps and preconditions that the operator confirms.
-`playbook` then supplies the methods that perform the steps; the `_find_…` methods among them tell, after an
-interruption, whether a step has already happened. A *drill* is a restore test (`backup drill`), whose result is kept in
-the journal.
-"""
+"""The service behind the `backup` commands: lists and checks backups, and plans and runs changes."""
 
 from __future__ import annotations
 
@@ -292,12 +286,7 @@ class Backups(Service):
         return self._sharing_plan(f"unshare {backup.backup_id}", backup, remaining, warnings, remove=tuple(accounts))
 
     def playbook(self) -> Playbook:
-        """Return the runners for the steps of backup plans, and the function that rechecks a deletion.
-
-        A `Runner` takes the method that performs the step, the one that finds out after an interruption whether it has
-        happened, and one that records beforehand what the second needs. `late` is the number of seconds for which a
-        request without a response can still take effect.
-        """
+        """Return the runners for the steps of backup plans, and the function that rechecks a deletion."""
         runners: dict[str, Runner] = {
             BackupAction.COPY_BACKUP: Runner(
                 self._copy,

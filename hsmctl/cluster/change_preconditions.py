@@ -118,11 +118,7 @@ class ChangeEffects:
 
 
 class ChangePreconditions(Service):
-    """Checks a client host and its cluster before a change, and again before each step.
-
-    Each check fills in a `Precondition`: `what` is the requirement, `holds` the result, and `why` what was found.
-    `problem` and `fix` are shown if it does not hold. A console is a running cloudhsm-cli on the client host.
-    """
+    """Checks a client host and its cluster before a change, and again before each step."""
 
     def preconditions(self, access: AdminAccess, effects: ChangeEffects) -> tuple[Precondition, ...]:
         """Check the preconditions of a change now. Each can be checked again later.
@@ -208,10 +204,7 @@ class ChangePreconditions(Service):
 
 
 def _check_approvers_remain(precondition: Precondition, _: Cluster, console: CliConsole) -> Precondition:
-    """Check that enough approvers remain for the largest quorum value without the user `loses`.
-
-    An approver is a user who has registered a key for signing quorum approvals.
-    """
+    """Check that enough approvers remain for the largest quorum value without the user `loses`."""
     name = _PreconditionInputs.of(precondition.inputs).loses
     quorum_values = console.quorum()[0]
     users = console.users()
@@ -228,10 +221,6 @@ def _check_approvers_remain(precondition: Precondition, _: Cluster, console: Cli
 
 def _check_approval_possible(precondition: Precondition, _: Cluster, console: CliConsole) -> Precondition:
     """Check that the HSMs agree on the approvals needed, and that a bundle file is given for them.
-
-    A quorum service is a group of HSM commands that need the same number of approvals. A bundle is the file in which
-    the approvers' signatures are collected. The first result of `console.quorum()` has that number for each service: 0
-    if its quorum is off, and None if the HSMs disagree.
 
     Only hsmctl needs a bundle file, so that part is marked `ONLY_FOR_HSMCTL`. If it fails, the plan may still show how
     to make the change by hand, which it withholds when a safety check fails.

@@ -1,14 +1,6 @@
 """Plans and runs changes of whole clusters: create, restore, delete, modify, migrate and tag.
 
-The `cluster` commands call a `plan_…` method, which changes nothing and returns a `Plan`: steps and preconditions that
-the operator confirms. A step can have preconditions of its own, which must pass when that step starts. `waivers` holds
-the operator's reasons for overriding safety checks, from the `--allow-…` options. A step that destroys something has
-`undo_days` if it can still be undone for that many days.
-
-`runners` then supplies the methods that perform the steps. Each gets its step and the results of the earlier steps,
-yields progress texts and returns its own results. `results["cluster_id"]` is the plan's cluster, or the one that an
-earlier step has created. After an interruption, a `_find_…` method returns the results of a step that has already
-happened, or None if it has not.
+`results["cluster_id"]` is the plan's cluster, or the one that an earlier step has created.
 """
 
 from __future__ import annotations
@@ -348,12 +340,7 @@ class Clusters(Service):
         )
 
     def runners(self) -> Mapping[str, Runner]:
-        """Return the runner of each step.
-
-        A `Runner` takes the method that performs the step, its `_find_…` method, and one that records beforehand what
-        that needs. `late` is the number of seconds for which a request without a response can still take effect. With
-        `fresh_checks`, the step is stopped if its preconditions were checked too long ago.
-        """
+        """Return the runner of each step."""
         return {
             ClusterAction.CREATE_CLUSTER: Runner(
                 self._create_cluster,

@@ -1,14 +1,6 @@
 """Plans and runs changes of a cluster's HSMs: add, remove, replace and scale.
 
-The `hsm` commands and `cluster scale` call a `plan_…` method, which changes nothing and returns a `Plan`: steps and
-preconditions that the operator confirms. `waivers` holds the operator's reasons for overriding safety checks, from the
-`--allow-…` options. A *parked* cluster is one that was scaled to zero HSMs on purpose. `has_keys` is true once a
-cluster is activated. An HSM with `creation_failed` stays DEGRADED and never holds keys.
-
-`runners` supplies the methods that perform the steps. Each gets its step and the results of the earlier steps, yields
-progress texts and returns its own results. After an interruption, a `_find_…` method returns the results of a step that
-has already happened, or None if it has not. Steps count the HSMs in a zone instead of relying on ids, because CloudHSM
-can replace an HSM at any time.
+Steps count the HSMs in a zone instead of relying on ids, because CloudHSM can replace an HSM at any time.
 
 Results map names to strings. `cluster_id` is the cluster. `hsm_0`, `hsm_1` and so on (a step's `creation.name`) are the
 ids of the new HSMs. `known_hsms` and `known_backups` are the ids, separated by blanks, that existed before a request
@@ -179,12 +171,7 @@ class Hsms(Service):
         return self._plan(title, cluster, steps, leaving=[hsm], joining=1, deletes_first=keep_ip)
 
     def runners(self) -> Mapping[str, Runner]:
-        """Return the runner of each step.
-
-        A `Runner` takes the method that performs the step, its `_find_…` method, and one that records beforehand what
-        that needs. `late` is the number of seconds for which a request without a response can still take effect. With
-        `fresh_checks`, the step is stopped if its preconditions were checked too long ago.
-        """
+        """Return the runner of each step."""
         return {
             ClusterAction.CREATE_HSM: Runner(
                 self._create,

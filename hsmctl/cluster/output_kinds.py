@@ -1,8 +1,4 @@
-"""Declares how the files of a cluster's initialization are written: the CSR and the CA's files.
-
-Each `FileKind` is passed to the writer in `base/output_files.py`. Its `earlier` pattern matches the content of an
-existing file that may be overwritten; without a pattern, the file must be new.
-"""
+"""Declares how the files of a cluster's initialization are written: the CSR and the CA's files."""
 
 from __future__ import annotations
 

@@ -1,6 +1,5 @@
 """Tells checks how many HSMs a cluster is meant to have, and whether it is parked.
 
-A *parked* cluster was scaled to zero HSMs on purpose and keeps its keys in a backup, so its lack of HSMs is no fault.
 This module gathers the settings, the journal's operations and the backups; `find_parking` in `rules/parking.py`
 decides.
 """

@@ -1,8 +1,4 @@
-"""Assembles the playbook for plans that change clusters and HSMs.
-
-A *playbook* maps each kind of step to the functions that perform it, and each precondition to the function that checks
-it again. The code that runs or resumes a plan gets it from `ClusterSteps`.
-"""
+"""Assembles the playbook for plans that change clusters and HSMs."""
 
 from __future__ import annotations
 

@@ -1,8 +1,7 @@
 """Lists the clusters of many regions and contexts in parallel, for `cluster list --regions`.
 
-A *context* is a named configuration with its own AWS credentials and region, and a *plane* (`ControlPlane`) is the
-cloudhsmv2 API of one region. `region_sources` says what to list for one context, and `clusters_by_region` runs the
-requests. Each region has its own result or error, so one that fails does not hide the others.
+`region_sources` says what to list for one context, and `clusters_by_region` runs the requests. Each region has its own
+result or error, so one that fails does not hide the others.
 """
 
 from __future__ import annotations

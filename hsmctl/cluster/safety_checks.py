@@ -1,16 +1,11 @@
 """Reads the data for the safety checks and runs them, when a change is planned and again before each step.
 
-The checks themselves are in `rules/safety_checks.py`, and each is named by a `SafetyCheck`, here called its `key`. Each
-returns a `Precondition`, which a plan stores. A *reader* is the function that repeats a stored precondition with new
-data. The operator can *waive* a failed check with an option and a reason.
+The checks themselves are in `rules/safety_checks.py`, and each is named by a `SafetyCheck`, here called its `key`.
 
 Deleting an HSM may destroy the *last copy* of a key that was not replicated. Two checks look for that in CloudWatch's
 key counts: `COUNTS` needs equal counts on all ACTIVE HSMs, and `MOST_KEYS` needs the remaining HSMs to hold at least as
 many keys as those to be removed. A failure that shows a last copy names the option --allow-last-copy
 (`LAST_COPY_WAIVER`) as its waiver.
-
-A `Removal` has the HSMs to delete, and how many each zone keeps. An `Outcome` is `Ok` with a value or `Failed` with an
-error, so that a failed read is passed to the check instead of being raised.
 """
 
 from __future__ import annotations

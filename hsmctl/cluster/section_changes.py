@@ -1,12 +1,8 @@
 """Keeps a cluster's section of the settings in step when the cluster is renamed or deleted.
 
-A context (a named configuration) can have a section `cluster.NAME` or `cluster.ID` with settings for one cluster;
-`context.cluster` holds these sections by NAME or ID. A cluster's name is its Name tag, so tagging can rename it.
-`Clusters` passes its plans for tagging and deleting through this module, which attaches the matching change of the
-settings (`NewSettings`) to the plan, and warns of side effects. Nothing is written here.
-
-`own_section` returns the section that would apply to one cluster alone, which need not exist. That is the section by
-name if only this cluster uses it, and otherwise the section by id.
+A cluster's name is its Name tag, so tagging can rename it. `Clusters` passes its plans for tagging and deleting through
+this module, which attaches the matching change of the settings (`NewSettings`) to the plan, and warns of side effects.
+Nothing is written here.
 """
 
 from __future__ import annotations

@@ -431,7 +431,7 @@ class Connection:
     ) -> Plan:
         """Return a plan for this account and region, dated now.
 
-        A plan describes a change as data. If there is a cluster, its current state is listed as the first precondition.
+        If there is a cluster, its current state is listed as the first precondition.
 
         Args:
             noun: Selects the playbook, which has the functions that run the steps.

@@ -1,8 +1,7 @@
 """Types for logging in to cloudhsm-cli as an admin, and for quorum approvals.
 
 `AdminAccess` is stored with each step of a plan that an admin runs on a client host, so that another process can resume
-it. `SigningKey` signs MFA and quorum tokens. `LoginGate` is how the PIN breaker, hsmctl's guard against resending a
-refused password, sees every login.
+it. `SigningKey` signs MFA and quorum tokens. `LoginGate` is how the PIN breaker sees every login.
 """
 
 from __future__ import annotations
@@ -63,10 +62,9 @@ class AdminAccess(Inputs):
     """The file in which quorum approvals are collected; empty if none are needed."""
 
     def step(self, action: str, says: str, effect: Effect = Effect.CHANGE, *step_inputs: Inputs, **texts: str) -> Step:
-        """Build a plan step that the admin runs through the client host, a machine that can reach the HSMs.
+        """Build a plan step that the admin runs through the client host.
 
-        A plan is the stored list of steps of a change. This step's inputs are this object's fields, those of
-        `step_inputs`, and `texts`, all stored as strings.
+        This step's inputs are this object's fields, those of `step_inputs`, and `texts`, all stored as strings.
 
         Args:
             action: The name by which the function that performs the step is looked up.

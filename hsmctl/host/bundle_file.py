@@ -1,8 +1,4 @@
-"""Declares how an approval bundle is written as an output file.
-
-A bundle is the JSON file that is passed to quorum approvers to collect their signatures. The pattern `earlier`
-recognizes an existing bundle, which hsmctl may then update in place.
-"""
+"""Declares how an approval bundle is written as an output file."""
 
 from __future__ import annotations
 

@@ -1,8 +1,8 @@
 """Chooses the client host on which cloudhsm-cli or the PKCS#11 library is started.
 
-A caller describes the start in a `HostSearch`, and gets the program from the first host that serves the cluster (is
-configured for it) and reaches its HSMs. Hosts are tried in order; when one stays silent, the next is started in
-parallel. The choice ends before any login, so neither a password nor a change is ever repeated on another host.
+A caller describes the start in a `HostSearch`, and gets the program from the first host that serves the cluster and
+reaches its HSMs. Hosts are tried in order; when one stays silent, the next is started in parallel. The choice ends
+before any login, so neither a password nor a change is ever repeated on another host.
 """
 
 from __future__ import annotations
@@ -172,10 +172,7 @@ class HostChoice:
         }
 
     def _record_failure(self, cluster_id: str, host: SkippedHost, failure: _Failure, used_host: str) -> None:
-        """Postpone a host that refused or failed slowly, and store it if it cannot reach the HSMs.
-
-        `host.is_cut_off` means that the host answers and has the cluster's addresses, but did not connect to the HSMs.
-        """
+        """Postpone a host that refused or failed slowly, and store it if it cannot reach the HSMs."""
         if failure.seconds >= _COSTLY_SECONDS or failure.is_refusal:
             self._postponed[cluster_id, host.name] = (self._clock.monotonic() + _POSTPONED_SECONDS, failure)
         if host.is_cut_off:

@@ -1,16 +1,11 @@
 """Checks before each login which cluster CloudHSM's PKCS#11 library on a client host is configured for.
 
 PKCS#11 does not tell which cluster has answered, so a misconfigured host would silently use the keys of another
-cluster. The library's configuration file is therefore read on its host, and compared with the HSM addresses from AWS. A
-host *serves* a cluster if they match; otherwise the error is `NotServing`. The result is a `LibrarySetup`, with which
-the library is started.
+cluster. The library's configuration file is therefore read on its host, and compared with the HSM addresses from AWS.
+The result is a `LibrarySetup`, with which the library is started.
 
-A `Replica` here is the token to open. `check` is for a token from hsmctl's settings (the *context*), which name its
-host and library. `search` is for an *implied* token, of which only the cluster is known, and tries that cluster's
-hosts.
-
-A configuration file can have several clusters. `entry_for` returns the part with a cluster's id, or else the file's
-only part if that has no id. So such an entry may be for the cluster, but does not prove it.
+`check` is for a token from the settings, which name its host and library. `search` is for an *implied* token, of which
+only the cluster is known, and tries that cluster's hosts.
 """
 
 from __future__ import annotations

@@ -2,8 +2,7 @@
 
 The PKCS#11 library reports neither how many attempts are left nor which HSM counted one. So `cloudhsm-cli user list`,
 which needs no login, is read on a client host first, if one is configured. This happens once for each user in a
-process. A "gate" is a context manager around a login that can refuse it, and a `Replica` is the token that is logged in
-to.
+process.
 """
 
 from __future__ import annotations

@@ -1,9 +1,8 @@
 """Lets a plan refuse a change that needs cloudhsm-cli's interactive mode on a host where it does not work.
 
-MFA and quorum approvals need that mode. A *plan* is the list of steps and requirements
-(preconditions) that hsmctl builds before it changes anything. An "obstacle" is a failed precondition, whose fix lists
-the commands for the operator to type. Failing while planning means that no password is generated and saved for a change
-that hsmctl cannot make.
+MFA and quorum approvals need that mode. An "obstacle" is a failed precondition, whose fix lists the commands for the
+operator to type. Failing while planning means that no password is generated and saved for a change that hsmctl cannot
+make.
 
 `console` is cloudhsm-cli on one host, and `lines` are its commands as they would be typed.
 """

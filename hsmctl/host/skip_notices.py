@@ -1,8 +1,8 @@
 """Queues the notices about client hosts that were skipped, until a command or a screen shows them.
 
-A client host is a machine through which hsmctl reaches a cluster's HSMs. `HostChoice` adds a notice whenever it uses
-another host in place of a broken one. A broken host is reported once, and again only after it has worked in between. A
-host that was skipped without having a fault, such as one that lacks cloudhsm-cli, gets no notice.
+`HostChoice` adds a notice whenever it uses another host in place of a broken one. A broken host is reported once, and
+again only after it has worked in between. A host that was skipped without having a fault, such as one that lacks
+cloudhsm-cli, gets no notice.
 """
 
 from __future__ import annotations

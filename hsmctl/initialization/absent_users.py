@@ -1,8 +1,8 @@
 """Finds crypto users that the settings name but a cluster does not have, and warns about them.
 
-A sync check compares the keys on a cluster's HSMs. It logs in as the `user` of the *context*, the named set of settings
-in use, and the setting `crypto_users` lists further users whose keys it must see. `cluster up` does not create them, so
-without this warning the later sync checks of a new cluster would be incomplete for no evident reason.
+A sync check logs in as the context's `user`, and the setting `crypto_users` lists further users whose keys it must see.
+`cluster up` does not create them, so without this warning the later sync checks of a new cluster would be incomplete
+for no evident reason.
 """
 
 from __future__ import annotations

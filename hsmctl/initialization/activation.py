@@ -1,14 +1,8 @@
 """Plans and runs the activation of a cluster: sets the first admin's password and creates a second admin.
 
-`Activations.plan` returns the steps as data, and `runners` has the code that performs each step. Such a function gets
-the step and the results of earlier steps, a mapping of strings that includes `cluster_id`. It is a generator that
-yields progress texts and returns its own results. A runner may also have a `_find_*` function, which tells a resumed
-operation whether an interrupted step took effect: it returns the step's results if so, and None if the step must run
-again.
-
-Each password is generated, saved and read back before it is set on the HSM. It is kept only in its "sink", the place
-that the operator chose, such as `file:PATH`. The operation's journal stores the sink, and every step reads the password
-from there, so that another process can resume the operation.
+Each password is generated, saved and read back before it is set on the HSM. It is kept only in its sink. The
+operation's journal stores the sink, and every step reads the password from there, so that another process can resume
+the operation.
 """
 
 from __future__ import annotations
@@ -161,7 +155,7 @@ class Activations(Service):
         hint is returned.
 
         `joins_groups` means that a new cluster's security group allows the client hosts from the start. That is the
-        default in the lab, hsmctl's emulation of AWS.
+        default in the lab.
         """
         hosts = self.use(UpHosts)
         name = hosts.activation_host_name(cluster)

@@ -4,10 +4,8 @@
 bought. It returns a `Plan`, which is only data: `rules/up_steps.py` lists its steps, and `up_playbook.py` runs them. A
 cluster that the plan is yet to create is represented by a placeholder with an empty `cluster_id`.
 
-`Proofs` is a bundle of a plan's preconditions and warnings. The "anchor" is the customer CA's certificate, a "sink" is
-the place where a password is saved, and "peers" are the security groups and prefixes to allow in the cluster's security
-group. The "original" is the cluster whose backup is restored. The "main" client host activates the cluster and creates
-its users.
+The "anchor" is the customer CA's certificate. The "original" is the cluster whose backup is restored. The "main" client
+host activates the cluster and creates its users.
 
 `needs_signature` means that the cluster is still to be initialized, and `needs_activation` that its first admin has no
 password yet. Neither is true of a restored cluster.
@@ -608,7 +606,7 @@ class ClusterUp(Service):
 
         These are the values of `--admit` or, for a cluster that `cluster up` creates, the addresses of its client
         hosts. Those addresses are not needed if a new group allows the hosts from the start (`joins_groups`), as it
-        does by default in the lab, hsmctl's emulation of AWS.
+        does by default in the lab.
         """
         groups = self.use(AwsClusterGroups)
         if request.peers:
@@ -623,8 +621,7 @@ class ClusterUp(Service):
     def _is_being_made(self, cluster: Cluster) -> bool:
         """Return whether this plan creates the cluster, or an earlier one did and stopped before admitting hosts.
 
-        An operation is a plan that was started, and `left` has its unfinished steps. One that creates a cluster has no
-        id in its plan, and the new cluster's id as its `target`.
+        An operation that creates a cluster has no id in its plan, and the new cluster's id as its `target`.
         """
         if not cluster.cluster_id:
             return True

@@ -163,7 +163,7 @@ class HostProofs(Service):
 
         `path` has the host's addresses (`prefix`) and the ids by which a rule can name it (`names`). If those do not
         decide the question, the result is a warning. Nothing is checked if a new group allows the hosts from the start
-        (`joins_groups`), as it does by default in the lab, hsmctl's emulation of AWS.
+        (`joins_groups`), as it does by default in the lab.
         """
         if self.context.conveniences.joins_groups:
             return Proofs()

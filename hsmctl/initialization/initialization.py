@@ -4,14 +4,10 @@ Each of these is a method for one `cluster init` command. `plan` lists them all 
 has the code that performs each step. The progress and the certificates are stored for each cluster, so that a later
 command can continue; each event is also written to the journal and to a readable transcript.
 
-The progress (`Initialization`) has the SHA-256 of the CSR that was fetched (`csr_sha256`), verified (`verified_sha256`)
-and signed (`signed_csr_sha256`); each is empty until then. They are compared with the cluster's current CSR, which
-changes if the first HSM is replaced. `signed_sha256` is that of the resulting certificate.
+The stored digests are compared with the cluster's current CSR, which changes if the first HSM is replaced.
 
-`choice` is a mapping that selects the customer CA, and the "anchor" is that CA's certificate. Its key `ca` is the kind:
-`file`, `new` (hsmctl creates it), `token`, `offline` or `context` (the lab's own). For an offline CA, the key `signed`
-names the file with the certificate that it issued, and `sign` only reads that file. `Proofs` is a bundle of a plan's
-preconditions and warnings.
+`choice` is a mapping that selects the customer CA, and the "anchor" is that CA's certificate. For an offline CA, the
+key `signed` names the file with the certificate that it issued, and `sign` only reads that file.
 """
 
 from __future__ import annotations
@@ -310,12 +306,7 @@ class Initializations(Service):
         return anchor_sha256 == initialization.anchor_sha256 and signed_sha256 != initialization.signed_sha256
 
     def runners(self) -> Mapping[str, Runner]:
-        """Return the runner of each step of an initialization.
-
-        A `Runner` first takes the generator that performs the step, which yields progress messages and returns the
-        step's results. An optional second function finds out whether an interrupted step has happened. `uses` names the
-        files and tokens that the step needs, and `secrets` what it may prompt for.
-        """
+        """Return the runner of each step of an initialization."""
         return {
             ClusterAction.CHECK_CA: Runner(
                 self._run_check_ca,

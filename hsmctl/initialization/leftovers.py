@@ -2,7 +2,7 @@
 
 The leftovers are backups, stored passwords, security groups and their rules, and client hosts that are still configured
 for the cluster. `playbook.py` adds this search to the step that waits for the deletion. Each `_find_*` method yields
-one line of text for each leftover of its kind. A "place" is where a password is stored, such as `file:PATH`.
+one line of text for each leftover of its kind.
 """
 
 from __future__ import annotations
@@ -195,8 +195,7 @@ def _named_groups(group: Mapping[str, Any]) -> Iterator[str]:
 def _password_removal_command(place: str, region: str) -> str:
     """Return the command that removes a stored password.
 
-    Return advice instead if the place can hold other secrets too, or no command is certain to be right. A place is
-    `KIND:WHERE`, with the kind `file`, `keyring`, `ssm` or `secretsmanager`; `#` selects one field of a secret.
+    Return advice instead if the place can hold other secrets too, or no command is certain to be right.
     """
     kind, _, where = place.partition(":")
     if kind == "file":

@@ -1,15 +1,9 @@
 """Works out the settings that a context needs for a new cluster.
 
-A *context* is a named group of settings. A *section* of it, `cluster.NAME` or `cluster.ID`, overrides them for one
-cluster. `context_of(cluster)` returns the context with that section applied. A password's *source* says where the
-password is read from, such as `file:/etc/app.pin`.
-
 A new cluster needs settings for its CA file and its own client hosts. A restored cluster also needs the users and
 password sources of the *original*, the cluster whose backup was restored. The plans of `cluster init` and `cluster up`
 carry the result, so that it can be saved in the cluster's section. A user, source or CA file that this section already
 has is never replaced.
-
-The result is a `NewSettings`: `values` has each setting as `config set` takes it, and `about` describes them in words.
 """
 
 from __future__ import annotations

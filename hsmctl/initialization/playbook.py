@@ -1,8 +1,7 @@
 """Assembles the playbook that runs the plans of the `cluster` commands.
 
-A playbook maps each kind of plan step to its runner, the functions that perform it. This one combines the steps for
-clusters and HSMs with their safety checks, the updates of client hosts, initialization, activation, and the report of
-what a deleted cluster leaves behind. `cluster up` extends it.
+It combines the steps for clusters and HSMs with their safety checks, the updates of client hosts, initialization,
+activation, and the report of what a deleted cluster leaves behind. `cluster up` extends it.
 """
 
 from __future__ import annotations

@@ -1,15 +1,11 @@
 """Chooses the client hosts that `cluster up` configures for a cluster, and checks that they can be changed.
 
-A client host is a machine with CloudHSM's Client SDK. The "main" host activates the cluster, creates its users and runs
-the sync check; the others only get the HSM addresses and the CA's certificate. A host that is configured for another
-cluster is left out with a warning, unless `--switch-client` allows taking it.
+The "main" host activates the cluster, creates its users and runs the sync check; the others only get the HSM addresses
+and the CA's certificate. A host that is configured for another cluster is left out with a warning, unless
+`--switch-client` allows taking it.
 
 `UpHosts.choose` reads and chooses the hosts. `change_checks` and `ca_file_checks` then give the plan its preconditions
-about the main host; the `waiver` of a precondition is the option that overrides it.
-
-The hosts come from the context, the settings in use. A cluster can have a section of its own there, which can list its
-hosts. A host's `state` is its Client SDK configuration, with one "component" for each configuration file. A component
-has `own_tool` if one of the SDK's configure tools writes its file; any other file is a "side" file.
+about the main host.
 """
 
 from __future__ import annotations

@@ -1,11 +1,7 @@
 """Performs the steps of a `cluster up` plan.
 
-`UpSteps.playbook` maps each kind of step to its runner: the function that performs it, with helpers that name the files
-and secrets it needs or upgrade a step stored by an earlier version. A step function is a generator. It yields progress
-texts and returns results, a mapping of strings that later steps and the command read.
-
 The steps that set up a client host or create a user build the plans of the `client` and `user` commands when their turn
-comes, and run those plans' steps directly. A "sink" is the place where a password is saved.
+comes, and run those plans' steps directly.
 """
 
 from __future__ import annotations
@@ -82,10 +78,7 @@ class UpSteps(Service):
     def playbook(self) -> Playbook:
         """Return the playbook of `cluster up`. Its own steps do only what is missing, so they can be repeated.
 
-        After an interruption, a runner's `look` says whether the step has happened. That of a `repeatable` runner
-        always says no, so the step simply runs again. `uses` names the files and hosts that a step needs, and `secrets`
-        what it may prompt for, so that the terminal UI can ask in advance. Before an operation is resumed, `resuming`
-        checks its client host and the network again.
+        Before an operation is resumed, `resuming` checks its client host and the network again.
         """
         cluster_playbook = self.use(AllClusterSteps).playbook()
         create = cluster_playbook.runners[ClusterAction.CREATE_HSM]
@@ -192,8 +185,7 @@ class UpSteps(Service):
     def _sync_check_secrets(self, _: Step, operation: Operation) -> Iterator[StepSecret]:
         """Yield the prompt for the crypto user's password, unless it is stored or this operation sets it.
 
-        `operation.left` has the unfinished steps, and `operation.found` the results so far. A cluster that is not
-        created yet is known by its name.
+        A cluster that is not created yet is known by its name.
         """
         steps = {record.step.action: record.step for record in operation.left}
         cluster = operation.found.get("cluster_id") or step_tags(steps[ClusterAction.CREATE_CLUSTER])["Name"]

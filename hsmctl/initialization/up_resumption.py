@@ -1,14 +1,9 @@
 """Decides what becomes of an interrupted `cluster up`: it is resumed, or a new plan takes over.
 
-`cluster up` creates a cluster and an HSM, has the cluster's CSR signed, submits the certificate (INITIALIZE), and
-activates the cluster from a client host. With an offline CA, its plan ends with the export of the CSR.
+With an offline CA, its plan ends with the export of the CSR.
 
 When the command is run again, it calls `find_interrupted`. If that operation `is_overtaken`, it is abandoned. Otherwise
 it is resumed if it `has_same_options`, and else abandoned if `may_replace` allows that.
-
-An operation is a plan that was started. The journal has a record for each of its steps, and `operation.left` are those
-not finished. In a record, `changed` says that the step may have changed something, and `found` holds its results. An
-UNCERTAIN step was started and its result is unknown; a FAILED one was refused and changed nothing.
 """
 
 from __future__ import annotations

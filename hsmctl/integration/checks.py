@@ -1,8 +1,7 @@
 """Runs the checks of `integration check` on all client hosts in parallel.
 
-An integration is a server or program, such as NGINX, that hsmctl has set up to use keys on an HSM. This module finds
-the integrations, gets the passwords of their crypto users, and lets `IntegrationInspection` check each one on its host.
-The caller gets a list of findings (passed and failed checks) for each integration.
+This module finds the integrations, gets the passwords of their crypto users, and lets `IntegrationInspection` check
+each one on its host. The caller gets a list of findings (passed and failed checks) for each integration.
 """
 
 from __future__ import annotations

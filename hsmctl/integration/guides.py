@@ -2,7 +2,7 @@
 
 The guides cover products that hsmctl cannot configure itself, such as IIS and Vault; their text is in
 `rules/guides.py`. hsmctl has no access to the product's host, so it checks only the cluster, the crypto user and the
-keys. Each check gives a finding: a level, a message and a fix.
+keys.
 """
 
 from __future__ import annotations
@@ -82,9 +82,7 @@ class IntegrationGuides(Service):
     def _check_keys(self, cluster: Cluster, user: str, password_file: str, labels: Sequence[str]) -> Iterator[Finding]:
         """Log in as the user, and check that every HSM has a secret or private key with each label.
 
-        A *replica* is an HSM or token that should hold the keys, and can be opened over PKCS#11. A label without any
-        key is only a warning, because the guide may not have been followed yet. `unread` turns an error into an unknown
-        finding.
+        A label without any key is only a warning, because the guide may not have been followed yet.
         """
         try:
             replicas = find_replicas(self.connection, cluster.cluster_id, "")

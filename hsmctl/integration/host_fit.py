@@ -1,8 +1,7 @@
 """Fills in the settings of an integration that depend on what is installed on its host.
 
-An `Integration` describes a server or program (the product) that uses keys on an HSM. While `plans.py` plans
-`integration apply`, it calls these functions to add the product's folder, service and user, and the path of the HSM
-library. Both return a changed copy, and write nothing to the host.
+While `plans.py` plans `integration apply`, it calls these functions to add the product's folder, service and user, and
+the path of the HSM library. Both return a changed copy, and write nothing to the host.
 """
 
 from __future__ import annotations
@@ -37,8 +36,8 @@ def add_library_settings(integration: Integration, library: HsmLibrary, software
     """Return the integration with the library, the path of its module, and the host's OpenSSL and Java settings.
 
     A library of AWS that talks to CloudHSM without a PKCS#11 module (`from_aws`) is itself the module. Any other uses
-    the module that the integration names, or by default CloudHSM's PKCS#11 library. For a cluster of the lab, the local
-    emulator, the integration has no `token`, and the default is SoftHSM.
+    the module that the integration names, or by default CloudHSM's PKCS#11 library. For a cluster of the lab the
+    integration has no `token`, and the default is SoftHSM.
 
     Args:
         library: The way in which the product reaches the HSM, such as an OpenSSL engine or a Java provider.
@@ -61,9 +60,8 @@ def add_library_settings(integration: Integration, library: HsmLibrary, software
 def _add_server_settings(integration: Integration, host: ServiceHost) -> Integration:
     """Find the server's main configuration file, and add its folder, its service and the user of its workers.
 
-    A *layout* describes one way in which packages install the server: its configuration folder (`home`), its service
-    (`unit`), its user, and the file that its init script reads (`defaults`). The first layout whose main file exists is
-    taken. A user that the configuration names takes precedence over the integration's user and the package's default.
+    The first layout whose main file exists is taken. A user that the configuration names takes precedence over the
+    integration's user and the package's default.
     """
     homes = [integration.home] if integration.home else [layout.home for layout in LAYOUTS[integration.product]]
     candidates = {main_file(candidate): candidate for candidate in (replace(integration, home=home) for home in homes)}

@@ -1,8 +1,7 @@
 """Runs the steps of `integration apply` and `integration remove` that change the client host.
 
-An integration is a server or program that uses keys on an HSM; its record is the JSON file on the host that holds its
-settings. `plans.py` connects to the host and runs a `ServiceHostStep` for each step of the plan: back up the files,
-write them, test the configuration, restart the service, and check a TLS handshake. Every step can be repeated after an
+`plans.py` connects to the host and runs a `ServiceHostStep` for each step of the plan: back up the files, write them,
+test the configuration, restart the service, and check a TLS handshake. Every step can be repeated after an
 interruption. If one fails on the host, the files and the service are rolled back.
 """
 

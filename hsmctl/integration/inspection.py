@@ -1,15 +1,8 @@
-"""Checks one integration: a server or program on a client host that uses keys on an HSM.
+"""Checks one integration on its client host.
 
 `checks.py` connects to the host and collects `IntegrationInspection.findings`. The checks cover the PIN, the files that
-hsmctl wrote, the cluster, the keys and certificates, and the running service. Each gives a finding that is ok, a
-warning, bad or unknown. hsmctl never uses a key itself: the server signs the test handshakes, as it does for any other
-client.
-
-An integration has a folder on the host: `path()` is that folder, and `path("pin")` a file in it. The folder holds the
-"record", the file with the integration's settings, and the PIN, which has the form `user:password`. A "part" is a whole
-file (`OwnFile`) or a block of lines that hsmctl writes for the integration. `integration.token` names the PKCS#11 token
-with the keys. It is empty for a cluster of the lab, hsmctl's emulator, where the service uses a copy of the keys in
-`lab_folder`.
+hsmctl wrote, the cluster, the keys and certificates, and the running service. hsmctl never uses a key itself: the
+server signs the test handshakes, as it does for any other client.
 """
 
 from __future__ import annotations

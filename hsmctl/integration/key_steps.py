@@ -1,12 +1,6 @@
 """Chooses the keys of an integration, and plans and runs the steps that create keys and certificates.
 
-An integration is a server or program on a client host that uses keys on an HSM. For `integration apply`, `plans.py`
-asks `KeyPlanner` for the keys, preconditions and steps of the plan, and later runs each step with `ServiceKeyStep`.
-`CERTIFIED` lists the products whose keys need a certificate.
-
-A `ServiceKey` is the integration's record of one key. Its `kind` is the type without the size, such as `rsa`. Its
-`certificate` is the key's certificate followed by the issuers, and `root` is the root certificate if one was supplied,
-both as PEM. In a plan, an empty `certificate` means that a step will issue or request it.
+In a plan, an empty `ServiceKey.certificate` means that a step will issue or request it.
 """
 
 from __future__ import annotations

@@ -1,9 +1,8 @@
 """Builds the plans of `integration apply` and `integration remove`, and dispatches their steps.
 
-An integration is a server or program (the product) on a client host that uses keys on an HSM. Its record, an
-`Integration`, is stored as JSON on that host, and all its files are derived from the record. Planning only reads: it
-merges the options into the record, inspects the host and the HSM, and returns steps, preconditions and warnings. Once
-the operator has confirmed, `IntegrationPlans.playbook` sends each step to `key_steps.py` or `host_steps.py`.
+Planning only reads: it merges the options into the record, inspects the host and the HSM, and returns steps,
+preconditions and warnings. Once the operator has confirmed, `IntegrationPlans.playbook` sends each step to
+`key_steps.py` or `host_steps.py`.
 """
 
 from __future__ import annotations
@@ -165,8 +164,8 @@ class IntegrationPlans(Service):
         If that is the current one, nothing changes. Otherwise the crypto user, module, slot and variables are reset,
         and there are three cases:
 
-        A cluster of the lab, hsmctl's emulator (`is_single_hsm`), has a cluster id but no token name. The service uses
-        its own SoftHSM copy of the keys, which `SOFTHSM2_CONF` points to.
+        A cluster of the lab (`is_single_hsm`), has a cluster id but no token name. The service uses its own SoftHSM
+        copy of the keys, which `SOFTHSM2_CONF` points to.
 
         A real CloudHSM cluster has both an id and a token name, and needs nothing more here.
 

@@ -1,8 +1,8 @@
 """Reads the records of integrations from the client hosts.
 
-An integration is a server or program that hsmctl has set up to use keys on an HSM. Its record is the file
-`/etc/hsmctl/integrations/NAME/integration.json` on its host, which the `integration` commands find through this module.
-Listing the records also notes their certificates, so that `status` knows them without contacting the hosts.
+A record is the file `/etc/hsmctl/integrations/NAME/integration.json` on its host, which the `integration` commands find
+through this module. Listing the records also notes their certificates, so that `status` knows them without contacting
+the hosts.
 """
 
 from __future__ import annotations
@@ -83,7 +83,7 @@ class IntegrationRecords(Service):
     def _host_names(self) -> tuple[str, ...]:
         """Return the names of the client hosts; raise Conflict if there is none.
 
-        In the lab, hsmctl's emulator, all hosts are the same machine, so only the first is returned.
+        In the lab all hosts are the same machine, so only the first is returned.
         """
         names = self.use(ServiceHosts).names()
         if not names:

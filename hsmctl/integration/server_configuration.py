@@ -4,8 +4,7 @@ An integration adds a TLS site with HSM keys to NGINX, Apache, HAProxy or Tomcat
 call `other_sites`, whose result decides whether that site would take requests from another. The configuration is read
 as it will be once the integration's files are written.
 
-Each product has a parser, which is given a function to read files and returns `Listener`s. A `Listener` is one address
-and port of a site or of anything else that accepts connections, with the file and line that define it.
+Each product has a parser, which is given a function to read files and returns `Listener`s.
 """
 
 from __future__ import annotations

@@ -1,9 +1,4 @@
-"""Reads and creates the keys of an integration on the HSM, logged in as the service's crypto user.
-
-An integration is a server or program on a client host that uses those keys. The `integration` commands plan, apply and
-check it through `ServiceKeys`. A replica is one place where keys can be read separately. That is a PKCS#11 token, which
-for a real cluster stands for all its HSMs, or a single HSM of the lab, hsmctl's emulator.
-"""
+"""Reads and creates the keys of an integration on the HSM, logged in as the service's crypto user."""
 
 from __future__ import annotations
 
@@ -56,9 +51,8 @@ if TYPE_CHECKING:
 def find_replicas(connection: Connection, cluster: str, token: str) -> tuple[Replica, ...]:
     """Return the replicas that hold a service's keys: all HSMs of a lab cluster, or else a single token.
 
-    The *context* is the settings in use, and its *entries* under `tokens` each give a PKCS#11 token a name and perhaps
-    a cluster. In the lab, each HSM can be opened as a token (`hsms_are_tokens`), and all HSMs of the cluster are
-    returned unless a token is named.
+    In the lab, each HSM can be opened as a token (`hsms_are_tokens`), and all HSMs of the cluster are returned unless a
+    token is named.
 
     Otherwise the cluster is settled first. A `token` that is a cluster id, and the name of no entry, counts as the
     cluster. If nothing is given and there are no entries, the context's cluster or the only one is used; if the context

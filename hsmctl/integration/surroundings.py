@@ -1,12 +1,7 @@
 """Checks what an integration depends on but hsmctl does not write for it.
 
-An integration is a server or program on a client host that uses keys on an HSM. Its `library` is the means by which it
-reaches the HSM, such as AWS's OpenSSL provider. `NEEDS[library].component` names the part of the Client SDK behind that
-library, which has its own configuration file.
-
-Its surroundings are the cluster, the configuration of the CloudHSM client, SELinux, and for Oracle the database
-installation. Each finding is ok, a problem with its fix, or unknown (`unread`) if an error prevented the check.
-`integration apply` turns these findings into preconditions and warnings, and `integration check` prints them.
+These are the cluster, the configuration of the CloudHSM client, SELinux, and for Oracle the database installation.
+`integration apply` turns the findings into preconditions and warnings, and `integration check` prints them.
 """
 
 from __future__ import annotations

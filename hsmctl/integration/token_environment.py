@@ -1,8 +1,8 @@
 """Finds the values of the environment variables that a token's PKCS#11 module needs.
 
-An integration, a service that uses keys on the token, must run with these variables. The values can be passwords, so
-the integration's record and plans hold only the names, in `token_variables`. Planning, applying and checking look the
-values up here: in the context (hsmctl's settings in use), or in the private file `environment` on the service's host.
+An integration must run with these variables. The values can be passwords, so the integration's record and plans hold
+only the names, in `token_variables`. Planning, applying and checking look the values up here: in the context, or in the
+private file `environment` on the service's host.
 """
 
 from __future__ import annotations

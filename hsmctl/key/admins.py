@@ -3,9 +3,6 @@
 The code that manages users, quorums and trusted keys passes an `AdminAccess`, which names the cluster, the client host,
 the admin and the admin's key. This file supplies the password and the MFA signature, and collects quorum approvals in
 the same session.
-
-CloudHSM sets the number of approvals for each quorum *service*, a kind of change such as `user`. A *bundle* is the file
-that approvers sign. The *place* of a key is its file path or PKCS#11 URI.
 """
 
 from __future__ import annotations

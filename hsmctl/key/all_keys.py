@@ -2,8 +2,7 @@
 
 A PKCS#11 login sees only the keys that its crypto user owns or that are shared with it, plus certificates. This file
 takes that listing and merges in the *reports* of cloudhsm-cli, which add each key's owner and the keys of the other
-users. The result is an `AllKeys`, whose `scope` says whose keys were seen. A *replica* is an HSM or token whose keys
-can be read separately.
+users. The result is an `AllKeys`, whose `scope` says whose keys were seen.
 """
 
 from __future__ import annotations
@@ -106,10 +105,7 @@ class AllKeyListings(Service):
         self.connection.logins.get(replica)
 
     def _add_other_users_keys(self, listing: ReplicaListing, deadline: float, *, may_prompt: bool) -> AllKeys:
-        """Add the owners and keys that cloudhsm-cli lists. If it fails, other users' keys stay unknown.
-
-        The result's `reports` is then a `Doubt`, which says why there are none and how to get them.
-        """
+        """Add the owners and keys that cloudhsm-cli lists. If it fails, other users' keys stay unknown."""
         try:
             reported = self._list_through_cli(listing.replica, deadline, may_prompt=may_prompt, has_login=True)
         except HsmctlError as error:

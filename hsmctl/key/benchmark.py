@@ -1,8 +1,7 @@
 """Measures the throughput and latency of a token, for `key bench`.
 
-A `Bench` describes one operation to measure, such as signing with RSA-2048. Only temporary session keys are used, so no
-stored key is touched. Each opened token has its own process, and the results of all processes are combined into one
-`Speed`.
+Only temporary session keys are used, so no stored key is touched. Each opened token has its own process, and the
+results of all processes are combined into one `Speed`.
 """
 
 from __future__ import annotations
@@ -60,8 +59,7 @@ class KeyBenchmark(Service):
     ) -> Iterator[tuple[Bench, Speed]]:
         """Run the benchmarks one after another, and yield each with its measured speed.
 
-        Raises Denied if the context (the selected settings) does not allow changes; a benchmark slows an HSM down, so
-        it counts as one.
+        Raises Denied if the context does not allow changes; a benchmark slows an HSM down, so it counts as one.
 
         Raises Conflict if several processes are requested for SoftHSM, which supports only one for each folder.
 

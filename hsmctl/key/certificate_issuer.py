@@ -1,8 +1,7 @@
 """Issues X.509 certificates with a CA key that stays on a token, for `key issue`.
 
 The command passes a certificate signing request (CSR) and a `CertificateOrder` with the operator's options. This file
-finds the CA's key and certificate, has the token sign, and records the new certificate in the journal, hsmctl's log of
-changes.
+finds the CA's key and certificate, has the token sign, and records the new certificate in the journal.
 """
 
 from __future__ import annotations

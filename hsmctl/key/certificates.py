@@ -1,11 +1,9 @@
 """Creates CSRs and certificates with keys on a token, and finds, lists and exports stored certificates.
 
 `key csr`, `key selfsign` and `key cert` call this service, and so does cluster initialization if the CA key is on a
-token. The public methods take `replicas`, the HSMs or tokens to try in turn, and `seconds`, the time limit. `Imported`
-is a certificate that was parsed from a file or a token; its DER encoding is `template["value"]`.
+token. The public methods take `replicas`, the HSMs or tokens to try in turn, and `seconds`, the time limit.
 
-`token_opener.read` may repeat its function on another replica. `token_opener.change` runs it only once, so everything
-that signs goes through that. In searches, PKCS#11's class 1 is a certificate and class 3 a private key.
+In searches, PKCS#11's class 1 is a certificate and class 3 a private key.
 """
 
 from __future__ import annotations

@@ -1,15 +1,11 @@
 """Plans and runs the deletion, disabling, enabling, renaming and attribute changes of keys.
 
-Commands call a `plan_*` method, which returns a `Plan`: steps and preconditions as data. After the operator has
-confirmed, the functions in `runners` perform the steps. Disabling a key sets its *uses* (sign, decrypt and so on) to
-false and records them in the journal, this machine's log of changes. A *half* is the private or public key of a pair.
+Disabling a key sets its *uses* (sign, decrypt and so on) to false and records them in the journal.
 
 Before each step the object is found again by class, id and label (`identity`) and by fingerprint (`material`), and it
 is changed only if all match. PKCS#11 cannot change the attributes of a cluster's keys, so cloudhsm-cli does that.
 
-A *replica* is one place where the keys can be reached: a token, a cluster, or a single HSM of the lab. In every method,
-`choose` picks the keys to change from a listing, and `seconds` is the time limit for reading them. `key.attributes`
-names the boolean attributes that are true, and `key.unknown` those that the token does not report.
+In every method, `choose` picks the keys to change from a listing, and `seconds` is the time limit for reading them.
 """
 
 from __future__ import annotations

@@ -1,8 +1,7 @@
 """Refuses operations that CloudHSM does not support, before the operator is asked for a password.
 
 Key services call `check` with a method of `CloudHsmToken` (in `token/rules/cloudhsm.py`), which returns a `Limit`, the
-reason and the fix, if the operation is unsupported. A *replica* is the HSM or PKCS#11 token on which the operation
-would run. Tokens other than CloudHSM's always pass.
+reason and the fix, if the operation is unsupported. Tokens other than CloudHSM's always pass.
 """
 
 from __future__ import annotations

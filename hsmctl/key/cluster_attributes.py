@@ -1,13 +1,11 @@
 """Changes the attributes of a cluster's keys with cloudhsm-cli, because CloudHSM's PKCS#11 library cannot.
 
 `KeyChange` calls `add_references` while it plans a change, and `set` when a step runs. A plan has one step for each
-key. The step's `inputs` are strings that name the key (`key_of_inputs` parses them) and the attributes to set
-(`attributes_of_inputs`). The `replica` is the PKCS#11 token that stands for the cluster, and a *report* is
-cloudhsm-cli's description of one key.
+key.
 
 A key is found by its identity (class, id and label), and changed by its key reference, which is the same on every HSM.
 A change is complete when cloudhsm-cli reports the new value without differences between HSMs. If the key has a quorum,
-its approvers sign a *bundle* file first.
+its approvers sign a bundle first.
 """
 
 from __future__ import annotations

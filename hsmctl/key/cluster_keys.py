@@ -1,8 +1,8 @@
 """Reads what only cloudhsm-cli knows about a cluster's keys: key references, owners, sharing and quorums.
 
-A *report* (`ReportedKey`) is cloudhsm-cli's description of one key; a `Key` is the same key as PKCS#11 lists it. The
-services that change, share or list keys use this file to match the two. PKCS#11 shows no key reference, so they are
-matched by `Identity` (class, id and label). `Reports` maps each identity to the reports that have it.
+The services that change, share or list keys use this file to match cloudhsm-cli's reports to PKCS#11 keys. PKCS#11
+shows no key reference, so they are matched by `Identity` (class, id and label). `Reports` maps each identity to the
+reports that have it.
 
 If that is ambiguous, the key's *fingerprint* (`Material`) decides: its CKA_CHECK_VALUE, or the SHA-256 of its public
 values.

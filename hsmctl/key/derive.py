@@ -1,11 +1,7 @@
 """Derives secrets on a token for `key derive`: by ECDH with another party's public key, or by HKDF.
 
-The result is returned as bytes or, for HKDF, stored as a new key. The public methods take `replicas`, the HSMs or
-tokens to try in turn, `name`, which selects the base key, and `seconds`, the time limit. `token_opener.change` runs the
-work on the first replica that answers and never repeats it, so each request uses only the named key, once.
-
-`CloudHsmLimits.check` refuses beforehand what CloudHSM does not support. The `explain_*` context managers only add the
-likely cause to a token's error. A key's `attributes` are the names of its boolean attributes that are true.
+The result is returned as bytes or, for HKDF, stored as a new key. `token_opener.change` runs the work on the first
+replica that answers and never repeats it, so each request uses only the named key, once.
 """
 
 from __future__ import annotations

@@ -207,8 +207,6 @@ def _rsa_encrypt(token: Token, key: Key, parts: Iterable[bytes], options: Cipher
     encrypt with private keys. The other is a public key that may encrypt, if `options.local_padding` asks for OAEP to
     be computed here. Everything else goes to the token, including a key without that permission, so that the token's
     refusal is reported.
-
-    `key.attributes` has the names of the boolean attributes that are true.
     """
     padding_bytes = _PKCS1_PADDING
     if options.algorithm == "rsa-oaep":

@@ -1,11 +1,9 @@
 """Stores keys and certificates from files on a token, for `key import` and `key cert import`.
 
-`Imported` is the parsed content of a file, with a PKCS#11 template, and `ImportOptions` (`wanted`) has the operator's
-label, id and attributes. Exports are in `exporting.py`.
+Exports are in `exporting.py`.
 
 A key is normally created from its plain value. It is instead wrapped locally, and unwrapped on the token with temporary
-*transport keys*, in two cases: the token refuses plain values, or the key is to have a *quorum*, a number of approvals
-that its use needs.
+*transport keys*, in two cases: the token refuses plain values, or the key is to have a quorum.
 
 Tokens do not always apply a template, so `remove_excess_rights` clears any permission of a new key that the template
 denies. If that fails, it deletes the key and raises Conflict.

@@ -62,10 +62,9 @@ class KeyOwners(Service):
     def search(self, replica: Replica, name: KeyName, seconds: float) -> PossibleOwners:
         """Find out why PKCS#11 did not find a key, by listing the matching keys with cloudhsm-cli.
 
-        cloudhsm-cli runs on a client host, a machine that can reach the HSMs. It lists as the command's user, and as
-        every user whose password is stored. A match that the command's user cannot see gives an entry in `owners`,
-        unless its owner is not reported (empty). A match that this user can see, but whose `coverage` shows that the
-        HSMs disagree about it, sets `is_inconsistent`.
+        cloudhsm-cli lists as the command's user, and as every user whose password is stored. A match that the command's
+        user cannot see gives an entry in `owners`, unless its owner is not reported (empty). A match that this user can
+        see, but whose `coverage` shows that the HSMs disagree about it, sets `is_inconsistent`.
 
         Raises HsmctlError if no client host could list the cluster's users.
 

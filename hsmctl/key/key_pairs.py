@@ -4,10 +4,6 @@ PKCS#11 does not link the two *halves* of a pair. An RSA private key exposes its
 CloudHSM. For other keys they are in a public key object or, after keytool, only in a certificate. A unique id
 identifies that object; otherwise the private key signs random data, and the candidate that verifies the signature wins.
 
-A `Key` is any listed object, also a certificate. Its `attributes` are the boolean ones that are true, so `sign` stands
-for CKA_SIGN. A `KeyGroup` is a private `key` with the `public` key objects that seem to belong to it, or another object
-alone; `joined_by` names the evidence, from the same public value down to only the same label.
-
 All public keys here are DER, and empty bytes mean unknown.
 """
 

@@ -1,12 +1,7 @@
 """Looks up what earlier sync checks have found wrong with single keys of a cluster.
 
-A *sync check* compares the keys of a cluster's HSMs, and stores its findings. A PKCS#11 listing shows the keys of only
-one HSM, so it misses a key that this HSM lacks. `key list` and `key show` use the stored findings to mention such keys.
-Commands that assign a label use them to refuse one that such a key still has.
-
-An *open problem* is a stored finding that no later check has closed; its `subject` says whose keys it is about. A
-*reference* is the hexadecimal number by which cloudhsm-cli identifies a key. A *precondition* is a requirement of a
-change; one that has failed stops the change.
+A PKCS#11 listing shows the keys of only one HSM, so it misses a key that this HSM lacks. `key list` and `key show` use
+the stored findings to mention such keys. Commands that assign a label use them to refuse one that such a key still has.
 """
 
 from __future__ import annotations

@@ -1,9 +1,7 @@
 """Lists, searches and generates keys on a cluster or token, and waits until every HSM has a new key.
 
-Most key commands build on this service. A *replica* is one HSM or token whose keys can be read separately; a real
-cluster is usually a single replica, because PKCS#11 shows it as one token. In that case `KeyCoverage` finds out whether
-every HSM has a new key, which is called its *coverage*. A key's `identity` is its class, id and label, and its
-`material` is its fingerprint.
+Most key commands build on this service. A real cluster is usually a single replica, because PKCS#11 shows it as one
+token. In that case `KeyCoverage` finds out whether every HSM has a new key.
 """
 
 from __future__ import annotations

@@ -2,7 +2,7 @@
 
 Besides the key listing, the rules need cloudhsm-cli's reports and each key's *origin*: what this machine's journal and
 earlier sync checks say about when it was created. A source that cannot be read is passed as a `Doubt`, which leaves a
-rule unjudged and never lets it pass. A *waiver* is a setting that accepts a known violation.
+rule unjudged and never lets it pass.
 """
 
 from __future__ import annotations

@@ -1,12 +1,9 @@
 """Shares a new key of a cluster and gives it a quorum, with cloudhsm-cli; PKCS#11 can do neither.
 
-`KeyAccess` holds the values of --share-with (`users`), --use-quorum and --manage-quorum. The last two are the numbers
-of approvals needed to use and to manage the key. A command calls `check` first. A quorum can be set only at creation,
-so such a key is created by `generate` or `unwrap` here. `share` runs last and confirms the result.
+A command calls `check` first. A quorum can be set only at creation, so such a key is created by `generate` or `unwrap`
+here. `share` runs last and confirms the result.
 
 `replica` names the cluster's PKCS#11 token and its crypto user, who will own the key; `token` is that token, opened.
-`ClusterKeys.session` gives cloudhsm-cli on a client host (`console`) and the owner's login to it (`session`). A
-*report* is cloudhsm-cli's description of a key.
 """
 
 from __future__ import annotations

@@ -1,10 +1,4 @@
-"""Collects the functions that run the steps of all key plans.
-
-A *plan* is the list of steps of a change, such as a deletion or a rotation, that the operator confirms before it runs.
-It is only data, so the code that runs or resumes it looks up each step's action in a `Playbook`. That has a *runner*,
-which performs the step, for each action. It also has a *reader* for each precondition that is checked again before a
-step; the reader repeats that check.
-"""
+"""Collects the functions that run the steps of all key plans."""
 
 from __future__ import annotations
 

@@ -2,8 +2,7 @@
 
 hsmctl does not retry a PIN that an HSM has refused, because repeated failures lock the user. The connection's `breaker`
 keeps those records on this machine. A team that shares its state in S3 also keeps them there; `team` is the connection
-to that state, which is a `LocalState` if nothing is shared. A record's `replica` is the name of the HSM or token that
-refused the PIN.
+to that state, which is a `LocalState` if nothing is shared.
 """
 
 from __future__ import annotations

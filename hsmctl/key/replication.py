@@ -1,15 +1,11 @@
 """Plans and runs `key copy --replicate`, which copies keys to a clone of their cluster with cloudhsm-cli.
 
 A *clone* is a cluster that was restored from a backup of the source. Replication also moves keys that are not
-extractable. `plan` reads both clusters and returns the steps, and `runners` runs them once the operator has confirmed.
-The users that own or share the keys are replicated first, then the keys, and a last step compares both clusters.
+extractable. The users that own or share the keys are replicated first, then the keys, and a last step compares both
+clusters.
 
 One session is logged in to both clusters: as the crypto user for its own keys, and as an admin for users and for the
 keys of others. Every step skips what the clone already has, so it can be repeated.
-
-cloudhsm-cli runs on a *client host*, a machine that reaches the HSMs. It identifies a key by its *key reference*, which
-a copy shares with its original, and reports the `coverage` of a key or user: `FULL` if all connected HSMs agree on it.
-The *context* is the active set of settings; `context_of` returns it with one cluster's own settings applied.
 """
 
 from __future__ import annotations

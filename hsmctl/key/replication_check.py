@@ -3,9 +3,8 @@
 CloudHSM spreads a new key to the other HSMs by itself, but that can lag or fail. `KeyCopy` and `KeyRotation` add the
 step with `replication_check`, and `ReplicationCheck` runs it.
 
-A *replica* is a token or an HSM whose keys can be listed through PKCS#11. CloudHSM's library shows a whole cluster as
-one token, so a listing does not tell which HSMs have a key. For such a cluster, cloudhsm-cli is asked for the keys'
-*coverage*, which says whether every HSM has them.
+CloudHSM's library shows a whole cluster as one token, so a listing does not tell which HSMs have a key. For such a
+cluster, cloudhsm-cli is asked for the keys' coverage.
 """
 
 from __future__ import annotations

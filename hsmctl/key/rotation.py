@@ -4,13 +4,8 @@ A normal rotation (`KeyRotation.plan`) creates the key under a new label, checks
 optionally disables the old key. A rotation *in place* (--rename-old, `plan_in_place`) ends with the new key under the
 old label: with `--rename-old sign-2024`, the label `sign` then finds the new key, and `sign-2024` the old one.
 
-Planning changes nothing. A `Plan` is a list of steps and preconditions, which is confirmed, stored and then run by the
-functions in `runners`. So that an interrupted run can be resumed, each step has its arguments as strings in `inputs`.
 The new key's id is chosen when the plan is made, so that a resumed operation finds the key instead of creating a second
 one. Steps that create or rename the new key return its URI as the result "made".
-
-A precondition is `met` if it `holds` or the operator has waived it. `unknown` means that it could not be fully checked;
-if it also `holds`, the plan may go on.
 
 PKCS#11 does not keep labels unique, so they are checked in three ways. `_free_label_checks` searches the token, which
 on a cluster shows only one HSM. `LabelChecks` asks cloudhsm-cli for keys that only some HSMs have. While the plan runs,

@@ -1,8 +1,7 @@
 """Plans and runs `key share` and `key unshare`, which change the crypto users who can use a cluster's keys.
 
 PKCS#11 has no sharing, so every step logs in to cloudhsm-cli as the key's owner. A plan has one step for each key and
-user. A step collects quorum approvals if the key needs them, and then confirms the change in the key's *report*,
-cloudhsm-cli's description of it.
+user. A step collects quorum approvals if the key needs them, and then confirms the change in the key's report.
 """
 
 from __future__ import annotations

@@ -1,10 +1,4 @@
-"""A certificate authority (CA) whose key is on a PKCS#11 token, for initializing a cluster.
-
-To initialize a cluster, its owner's CA must sign the cluster's CSR. `TokenAuthority` implements the `Authority`
-protocol for that, and leaves the work to `KeyCertificates`. `replica` is the token that holds the key, `key` names the
-CA's private key there, and the journal is hsmctl's log of changes. Each use of the token may take `seconds_left()`, the
-rest of the command's time limit.
-"""
+"""A certificate authority (CA) whose key is on a PKCS#11 token, for initializing a cluster."""
 
 from __future__ import annotations
 

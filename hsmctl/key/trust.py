@@ -3,9 +3,6 @@
 A trusted key may wrap keys that have `wrap_with_trusted` (user guide, trusted keys). The crypto user finds the key and
 checks the result with cloudhsm-cli. The admin's session only names the key reference, because AWS does not say which
 attributes of a key an admin can read.
-
-A *report* is what cloudhsm-cli lists about a key: its reference, its attributes, those of them that differ between HSMs
-(`differing`), and whether every HSM has it (`coverage`).
 """
 
 from __future__ import annotations

@@ -3,11 +3,6 @@
 A key is wrapped either with another key of the same token, or for a *partner*, whose RSA public key is stored on the
 token temporarily. The public methods take `replicas`, the HSMs or tokens to try in turn; `name` names the key to wrap,
 and `by` the wrapping or unwrapping key.
-
-The three changes work alike. Before any login, `CloudHsmLimits.check` refuses what CloudHSM is known not to support,
-which a `Limit` describes. `check_may_write` refuses if the settings forbid changes, and returns the reason that the
-operator gave with --break-glass to override their protection, if any. `token_opener.change` then logs in and calls the
-nested function, which records the operation in the journal, hsmctl's log of changes, before it runs it.
 """
 
 from __future__ import annotations

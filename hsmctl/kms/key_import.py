@@ -1,8 +1,7 @@
 """Imports a key from an HSM or another PKCS#11 token into AWS KMS, for `kms key import`.
 
 The token wraps the key with a public key from KMS, so hsmctl never sees its value. `KmsImport` builds the plan, and
-provides the runners that perform its steps once the operator has confirmed. A `Replica` is the token, or the single
-HSM, on which the key is read.
+provides the runners that perform its steps once the operator has confirmed.
 
 A secret key is wrapped with RSA-OAEP. A private key is too long for that: it is wrapped with a temporary AES key, and
 that key with RSA-OAEP, which is the format that KMS calls RSA_AES_KEY_WRAP.
@@ -282,10 +281,7 @@ def _warnings(key: Key, expires: datetime | None) -> Iterator[str]:
 
 
 def _find_by_label_and_id(token: Token, key: Key) -> list[Key]:
-    """Return the token's objects that have this key's id and label, whatever their class.
-
-    An `identity` is the tuple of class, id and label.
-    """
+    """Return the token's objects that have this key's id and label, whatever their class."""
     candidates = token.objects.find({"label": key.identity.label, "id": key.identity.key_id})
     return [candidate for candidate in candidates if candidate.identity[1:] == key.identity[1:]]
 

@@ -1,9 +1,5 @@
 """Plans and runs the creation, enabling, disabling, deletion and recovery of KMS keys.
 
-The `kms key` commands get a `Plan` from `KmsKeys`: steps and preconditions as plain data, with their inputs stored as
-strings. After confirmation, each step is performed by the `Runner` of its action (see `KmsKeys.runners`). Steps pass
-results to later steps as strings by name, such as the id of a new key.
-
 Only keys in a CloudHSM key store and imported keys are changed here; `KmsOrigin` has just these two origins.
 """
 
@@ -197,12 +193,7 @@ class KmsKeys(Service):
     def runners(self) -> Mapping[str, Runner]:
         """Return the runner of each action on a KMS key.
 
-        A `Runner` has up to two functions here. The first performs the step; it is a generator that yields progress
-        messages while it waits, and returns the step's results. The second is asked when an interrupted operation is
-        resumed: it returns the results if the step has already happened, and None if the step must run again.
-
-        `repeat` always returns None, because enabling or disabling twice does no harm. `late` is for how many seconds
-        an unanswered CreateKey can still take effect; the search for the key is repeated for that long.
+        `repeat` always returns None, because enabling or disabling twice does no harm.
         """
         return {
             KmsAction.CREATE_KMS_KEY: Runner(

@@ -1,10 +1,4 @@
-"""Collects what is needed to run the plans of the `kms` commands.
-
-A *plan* is the stored list of steps of a change, which the operator confirms; an *operation* is one run of it. A
-playbook maps each action of a plan to the runner that performs it. It also supplies readers, the functions that check a
-precondition again just before its step. hsmctl asks for the playbook when it starts or resumes an operation on a key
-store or a KMS key.
-"""
+"""Collects what is needed to run the plans of the `kms` commands."""
 
 from __future__ import annotations
 

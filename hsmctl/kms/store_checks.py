@@ -2,8 +2,7 @@
 
 This module collects the facts from EC2 and from a client host, and changes nothing; `rules/preflight.py` judges them.
 Each requirement is returned as a `Precondition`, which `kms store show` and `preflight` print, and which plans include.
-kmsuser is the crypto user that KMS logs in as. A parameter `host` names the client host to ask, and None means any that
-serves the cluster.
+A parameter `host` names the client host to ask, and None means any that serves the cluster.
 """
 
 from __future__ import annotations

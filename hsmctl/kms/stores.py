@@ -1,17 +1,9 @@
 """Plans and runs the creation, connection, disconnection, repair and deletion of KMS key stores.
 
-A key store keeps its keys in a CloudHSM cluster, where KMS logs in as the crypto user kmsuser. The `kms store` commands
-get a `Plan` from `KeyStores`: steps, and preconditions that must hold. A precondition is `unknown` if it could not be
-checked, and its `waiver` is the option that overrides it. KMS checks its own requirements too, so an unknown one is
-only a warning: it must not prolong an outage.
+KMS checks its own requirements too, so one that could not be checked is only a warning: it must not prolong an outage.
 
-After confirmation a `Runner` performs each step. Its first function is a generator of progress messages that returns
-the step's results; `yield from ()` makes it one if it has no message. Its second function serves to resume after a
-crash: it returns the step's results if the step has already happened, and None if it must run again.
-
-The *context*, hsmctl's settings, can name a *place* that stores the password of kmsuser, such as a file or a secret.
-Otherwise a new password exists only in memory, between the step that sets it and the step that gives it to KMS. If an
-operation is resumed between the two, the password is set again.
+Unless the context names a place for it, a new password of kmsuser exists only in memory, between the step that sets it
+and the step that gives it to KMS. If an operation is resumed between the two, the password is set again.
 """
 
 from __future__ import annotations

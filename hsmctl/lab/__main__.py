@@ -1,7 +1,7 @@
-"""The command line of the lab (the local CloudHSM emulator): `python -m hsmctl.lab COMMAND --home FOLDER`.
+"""The command line of the lab: `python -m hsmctl.lab COMMAND --home FOLDER`.
 
-`hsmctl lab` runs this program and parses its output. `serve` turns the process into the supervisor, the daemon that
-runs the emulated AWS and the HSMs; the other commands are implemented in `commands.py`.
+`hsmctl lab` runs this program and parses its output. `serve` turns the process into the supervisor; the other commands
+are implemented in `commands.py`.
 
 A command that has a result prints it as one JSON object (`logs` prints plain text). A command that fails prints
 `{"error": {"what", "why", "hint", "exit_code"}}` and exits with that code.

@@ -1,8 +1,7 @@
 """The commands of `python -m hsmctl.lab`, which start, inspect, change and stop the local CloudHSM emulator.
 
 Each command runs in a short-lived process, and `__main__.py` prints its result as JSON. Most only forward a request
-over HTTP to the supervisor, the daemon that runs the emulated AWS and one process ("node") for each HSM. Heavy modules
-are imported inside the functions that need them, to keep the commands fast.
+over HTTP to the supervisor. Heavy modules are imported inside the functions that need them, to keep the commands fast.
 """
 
 from __future__ import annotations

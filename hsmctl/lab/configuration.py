@@ -1,4 +1,4 @@
-"""The configuration of a lab (a local CloudHSM emulator), stored as `lab.json` in the lab's folder.
+"""The configuration of a lab, stored as `lab.json` in the lab's folder.
 
 It holds the options of `lab up` and the values that are generated once for a new lab: account, VPC and subnet ids,
 credentials, and a loopback network 127.X.0.0/16 for the HSMs. The lab's daemon, the supervisor, creates the file and

@@ -1,8 +1,8 @@
-"""Writes the settings that point hsmctl and AWS clients at the lab (the local CloudHSM emulator).
+"""Writes the settings that point hsmctl and AWS clients at the lab.
 
-A context is a named set of hsmctl settings, in TOML. The lab's own context, which `--lab` selects, is rewritten at each
-start. An "ordinary" context is printed by `lab context`: it goes through an AWS profile, so that hsmctl treats the lab
-like real AWS. Other AWS clients can use that profile, or the environment variables of `lab env`.
+The lab's own context, which `--lab` selects, is rewritten at each start. An "ordinary" context is printed by `lab
+context`: it goes through an AWS profile, so that hsmctl treats the lab like real AWS. Other AWS clients can use that
+profile, or the environment variables of `lab env`.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
-"""The layout of the folder in which a lab (a local CloudHSM emulator) keeps all its state.
+"""The layout of the folder in which a lab keeps all its state.
 
 `LabFolder` names the paths of the whole lab, and `NodeFolder` those of one emulated HSM (a "node"). They are shared by
 the lab's commands, its daemon (the supervisor) and the HSM processes. Clients reach an HSM through two nested TLS
-layers, "outer" and "inner". A fault is a failure that was injected on purpose with `lab fault inject`.
+layers, "outer" and "inner".
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
 """The emulated network of a running lab: what EC2 reports about it, and which client hosts can reach which HSMs.
 
-The lab is hsmctl's local emulation of CloudHSM. Its network exists only as a "document": a dict with the rows that the
-describe operations of EC2 and Direct Connect return. It is rebuilt for each request from a `NetworkPlan` (addresses and
-ids), the network faults that were injected on purpose, and the changes that users made through the AWS API.
+The network exists only as a "document": a dict with the rows that the describe operations of EC2 and Direct Connect
+return. It is rebuilt for each request from a `NetworkPlan` (addresses and ids), the network faults that were injected
+on purpose, and the changes that users made through the AWS API.
 
 If hsmctl's network analysis of that document says that a client host cannot reach an HSM, the HSM is told to refuse the
 host, so that connection tests agree with the analysis. The lab's own connections to the HSMs, whose addresses begin
@@ -206,8 +206,7 @@ def _hsm_interfaces(cluster: ClusterRecord) -> list[HsmInterface]:
 def _blocked_hosts(snapshot: Snapshot, plan: NetworkPlan, interface: HsmInterface) -> bytes | None:
     """Return the names of the client hosts that cannot reach an HSM: empty for all, None for none.
 
-    This is the content of the file `NodeFolder.closed`. A plan describes the network as seen from one client host,
-    whose number is its `host`; `plan.hosts` has such a plan for each of the `plan.clients` hosts.
+    This is the content of the file `NodeFolder.closed`.
     """
     names = [host_name(host_plan.host) for host_plan in plan.hosts if _is_blocked(snapshot, host_plan, interface)]
     if not names:

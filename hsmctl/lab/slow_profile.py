@@ -4,8 +4,7 @@ All delays are estimates; none was measured on AWS. They are multiplied by a fac
 AWS and in the installation of each client host. The programs there read it when they start or get a request, so it can
 change while the lab runs.
 
-The "tunnel" stands in for SSH through Session Manager. The "agent" is hsmctl's helper program that loads the PKCS#11
-library; one of its requests makes several PKCS#11 calls.
+The "tunnel" stands in for SSH through Session Manager.
 """
 
 from __future__ import annotations

@@ -5,7 +5,6 @@ them behind one HTTP endpoint, the gateway. That endpoint answers AWS requests a
 requests of the lab's own commands.
 
 CloudHSM, parts of KMS and the network are emulated by the lab itself. Every other AWS request goes to the library moto.
-A fault is a failure that was injected with `lab fault inject`; each family of faults has a handler.
 """
 
 from __future__ import annotations

@@ -1,12 +1,7 @@
 """The handlers of the control calls: the requests that the lab's commands send to its daemon, the supervisor.
 
-The lab emulates CloudHSM on this machine. `commands.py` sends each call as JSON over HTTP, and the supervisor's
-endpoint looks up its handler in `SupervisorCalls.calls`. A handler takes the request's JSON object and returns that of
-the reply.
-
-The "fleet" manages the HSM processes; an HSM's `place` has its id, cluster and address. The "service" is the emulated
-CloudHSM API, the "sampler" measures its metrics, and the "workload" is the sample applications of `lab up --workload`.
-A demo lab creates its cluster in the past, and its "history" then catches up with the present.
+`commands.py` sends each call as JSON over HTTP, and the supervisor's endpoint looks up its handler in
+`SupervisorCalls.calls`. A handler takes the request's JSON object and returns that of the reply.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The HTTP client with which the lab's commands call the supervisor, the daemon that runs the emulator.
+"""The HTTP client with which the lab's commands call the supervisor.
 
 `find_supervisor` reads the supervisor's port and secret token from the lab's folder. `SupervisorClient.call` then sends
 a "control call": a named request with JSON arguments, which `supervisor_calls.py` handles.

@@ -4,8 +4,6 @@
 program. The steps that would run on a client host are done by the lab's daemon instead, which is much faster than
 cloudhsm-cli over SSH. Each round makes a new plan from the state of the cluster, so an interrupted `lab up` continues
 where it stopped.
-
-A node is the process of an emulated HSM, a fault is an injected failure, and seed keys are sample keys.
 """
 
 from __future__ import annotations

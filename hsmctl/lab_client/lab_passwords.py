@@ -1,4 +1,4 @@
-"""Finds the passwords that the lab (the local CloudHSM emulator) generated for its HSM users.
+"""Finds the passwords that the lab generated for its HSM users.
 
 The lab never shows these passwords, so nobody could type them. The terminal UI asks `LabPasswords` for the file to read
 one from.
@@ -19,10 +19,6 @@ class LabPasswords(Service):
 
         The file is not usable if the cluster has refused a login of this user, or if hsmctl has since changed the
         password and stored the new one elsewhere.
-
-        `connection.breaker`, the failed-login guard, records the refusals. One `is_outdated` if another password of the
-        user has been accepted or set since. A *place* is where a password is stored, such as `file:PATH`, and
-        `real_place` normalizes its spelling.
         """
         user = user.lower()
         path = self.connection.settings.lab_home / "secrets" / user

@@ -1,4 +1,4 @@
-"""Parses and plays scenarios: scripted incidents for the lab, the local CloudHSM emulator.
+"""Parses and plays scenarios: scripted incidents for the lab.
 
 `hsmctl lab scenario play` uses this file. A scenario is TOML with a `title`, a description (`says`), and `[[step]]`
 tables. Each step has one action: print text, inject a fault, create a key, wait, or clear faults. HSMs are numbered

@@ -1,8 +1,7 @@
-"""The data that hsmctl exchanges with the lab, the local CloudHSM emulator: options, status, key copies and faults.
+"""The data that hsmctl exchanges with the lab: options, status, key copies and faults.
 
 The lab is a separate program that prints JSON; `io/lab_program.py` converts that to these dataclasses, and the `hsmctl
-lab` commands print them. The lab's daemon is called the supervisor, and a fault is a failure that is injected on
-purpose.
+lab` commands print them.
 """
 
 from __future__ import annotations

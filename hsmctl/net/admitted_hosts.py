@@ -68,9 +68,8 @@ class AdmittedHosts(Service):
     ) -> tuple[list[AdmittedHost], list[str]]:
         """Return the unregistered instances among an exposure's sources, and a message for each failed read.
 
-        `exposure.opened` lists the sources that can, or perhaps can, reach an HSM. The `name` of a source is an
-        interface id or a prefix. An interface is looked up in the snapshot; for a prefix, the interfaces of its subnet
-        are read from AWS. An instance with several such interfaces is listed once, with the first.
+        An interface is looked up in the snapshot; for a prefix, the interfaces of its subnet are read from AWS. An
+        instance with several such interfaces is listed once, with the first.
 
         Args:
             collection: The network snapshot from which `exposure` was computed; its `holes` are the data that could not

@@ -1,9 +1,8 @@
 """Sends the AWS queries for one network snapshot and assembles the responses.
 
 `NetCollector` works in rounds: each round names the network objects that are still needed, and `CollectedAnswers` turns
-them into as few queries as possible and sends those in parallel. A `NeededObject` is a tuple of resource kind, region,
-filter type and filter value. The responses become the sections of the snapshot, one for each resource kind; a query
-that failed is reported as a "hole" (`MissingData`).
+them into as few queries as possible and sends those in parallel. The responses become the sections of the snapshot, one
+for each resource kind; a query that failed is reported as a "hole" (`MissingData`).
 """
 
 from __future__ import annotations

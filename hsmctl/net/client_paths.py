@@ -1,8 +1,7 @@
 """Works out which HSMs and Availability Zones each registered client of a cluster can reach.
 
 The verdicts come from the AWS network configuration; a stored connection test (probe) that failed overrides them. Plans
-that add or delete HSMs use the result to check that no client is cut off. A client's `source` is the setting that
-locates it in the network, such as an instance id or an address.
+that add or delete HSMs use the result to check that no client is cut off.
 """
 
 from __future__ import annotations

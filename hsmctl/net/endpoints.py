@@ -1,8 +1,8 @@
 """Describes the two ends of a network check: the clients and the HSMs of a cluster.
 
-The commands pass `Endpoints` to `NetCollector`, which reads the network between them from AWS into a *snapshot*, a copy
-of the VPC configuration. The functions here match a client, given as an AWS id, an address or an address range, to the
-network interfaces in that snapshot. A *family* is an IP version, 4 or 6.
+The commands pass `Endpoints` to `NetCollector`, which reads the network between them from AWS into a snapshot. The
+functions here match a client, given as an AWS id, an address or an address range, to the network interfaces in that
+snapshot.
 """
 
 from __future__ import annotations

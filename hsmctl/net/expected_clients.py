@@ -1,9 +1,7 @@
 """Decides which of a context's registered clients are expected to reach a given cluster.
 
-A *context* is a named set of settings; it can have a table, or *section*, for each cluster, whose `clients` lists that
-cluster's hosts. A host that is known to serve another cluster is not expected to reach this one. The network checks use
-this to avoid false alarms. A host's "targets" are the cluster ids and HSM addresses that its Client SDK was configured
-with when hsmctl last read the host.
+A host that is known to serve another cluster is not expected to reach this one. The network checks use this to avoid
+false alarms.
 """
 
 from __future__ import annotations

@@ -1,9 +1,4 @@
-"""Finds the network links that each client depends on, and reads their last day from CloudWatch.
-
-A link is a VPC or transit gateway peering, a VPN tunnel or a Direct Connect virtual interface. `net links` passes an
-`Inquiry` (a network snapshot with its clients and HSMs) and the path analysis of each client and HSM ("pairs"). A
-"site" is an on-premises network.
-"""
+"""Finds the network links that each client depends on, and reads their last day from CloudWatch."""
 
 from __future__ import annotations
 
@@ -58,9 +53,8 @@ def client_links(inquiry: Inquiry, pairs: Sequence[PairResult]) -> dict[str, tup
 def why_no_links(pairs: Sequence[PairResult]) -> NetFinding | None:
     """Return the finding that explains why a client's links are unknown; None if its paths need no link.
 
-    `pair.link` is the type of connection, such as "VPN" or "same VPC", and empty if none was found. The result is a
-    finding about an unread part of a path that leaves the VPC or, for a path without a connection, the finding that
-    decided its verdict.
+    The result is a finding about an unread part of a path that leaves the VPC or, for a path without a connection, the
+    finding that decided its verdict.
     """
     for pair in pairs:
         for finding in pair.findings:
@@ -77,8 +71,6 @@ def _site_links(inquiry: Inquiry, client: Client) -> Iterator[Link]:
     `client.families` has the IP version of a client that is an address or a range. It is empty for a client named by an
     AWS id, which is never on premises. `split_client` cuts a range into the parts whose routes differ, and a part is on
     premises if no known VPC contains it. Only one HSM of each subnet is checked, because they share a route table.
-
-    The `locate_*` functions find an address in the snapshot; their `endpoint` is None if they cannot.
     """
     snapshot = inquiry.snapshot
     for family in client.families:

@@ -76,8 +76,7 @@ class NeededObjects:
         """Ask for the members of each security group that this HSM interface's groups allow on the HSM ports.
 
         The members are the network interfaces that have the group. If such a group belongs to an account that was not
-        read, the group itself is asked for too. `hidden_owner` returns the id of that account, and an empty string for
-        any other group.
+        read, the group itself is asked for too.
         """
         for group_id in interface.group_ids or ():
             group = self._answers.snapshot.groups.get(group_id)
@@ -91,10 +90,7 @@ class NeededObjects:
                     self.add(NetworkKind.SECURITY_GROUPS, region, SelectBy.BY_ID, *foreign_ids)
 
     def add_security_groups(self, interface: Interface, region: str) -> None:
-        """Ask for an interface's security groups, and the prefix lists in their rules for the HSM ports.
-
-        `rule.unread_lists` are the ids of the prefix lists that a rule names and whose entries the snapshot lacks.
-        """
+        """Ask for an interface's security groups, and the prefix lists in their rules for the HSM ports."""
         for group_id in interface.group_ids or ():
             self.add(NetworkKind.SECURITY_GROUPS, region, SelectBy.BY_ID, group_id)
             group = self._answers.snapshot.groups.get(group_id)

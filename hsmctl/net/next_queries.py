@@ -9,9 +9,7 @@ connections, because a finding mentions them. Nothing here calls AWS: "ask for" 
 needed objects. The `add*` methods of that set return True if no earlier round requested the object; the snapshot cannot
 have it yet, so the path is followed further in the next round.
 
-An `Endpoint` is one address of a client or an HSM. It has a `subnet` if that was read, only a `vpc_id` if its VPC is
-known but not visible, and neither if it seems to be in a "site", an on-premises network. `ends.members` is set for `net
-exposure`, which also needs the members of the security groups that the HSMs allow.
+`ends.members` is set for `net exposure`, which also needs the members of the security groups that the HSMs allow.
 """
 
 from __future__ import annotations

@@ -41,10 +41,9 @@ def drop_incomplete_sections(
 
     First, other accounts' virtual interfaces are added and duplicate attachments are merged.
 
-    An object's `hidden_owner` is its owner if that account is known but was not read. A missing object with such an
-    owner is usually only reported, because the path analysis can see from the owner that it is hidden and not absent. A
-    whole section is dropped only if a gateway in use is not visible, and the analysis would take what it cannot see for
-    absent; `_incomplete_sections` has the cases.
+    A missing object with a `hidden_owner` is usually only reported, because the path analysis can see from the owner
+    that it is hidden and not absent. A whole section is dropped only if a gateway in use is not visible, and the
+    analysis would take what it cannot see for absent; `_incomplete_sections` has the cases.
 
     Args:
         requested: Everything that was requested from AWS, as tuples of kind, region, filter type and value.

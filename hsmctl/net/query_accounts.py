@@ -1,11 +1,8 @@
 """Chooses the AWS accounts to query for each resource of a network snapshot.
 
-AWS shows most resources only to their owner. So the owner is queried if the context (hsmctl's selected settings) has a
-profile or role for it, and otherwise another account that can see the resource. `NetCollector` makes a new
-`QueryAccounts` for each round of queries, because each round reveals more owners.
-
-`snapshot.accounts` is what the rounds so far have revealed. Its `home` is the context's own account, `read` holds the
-accounts that were read already, and `failures` those that could not be read.
+AWS shows most resources only to their owner. So the owner is queried if the context has a profile or role for it, and
+otherwise another account that can see the resource. `NetCollector` makes a new `QueryAccounts` for each round of
+queries, because each round reveals more owners.
 """
 
 from __future__ import annotations

@@ -1,8 +1,7 @@
 """Finds out from the journal of changes where a user's current and earlier passwords are stored.
 
 A cluster that is restored from a backup has the passwords of that time, so the operator must be told where the old ones
-were kept. And when a stored password is refused, its last change may explain why. A place is a text that names a store,
-such as `file:PATH`; the option --sink takes one. A source is the same information as a setting of the context.
+were kept. And when a stored password is refused, its last change may explain why.
 """
 
 from __future__ import annotations

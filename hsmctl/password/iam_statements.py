@@ -3,11 +3,6 @@
 `hsmctl iam policy` adds them to the policy for a role, such as viewer or provisioner. Each role gets access to only the
 secrets and parameters that it needs. A rotation keeps the pending password and copies of replaced ones in further
 parameters, whose names have a suffix, so those get statements too.
-
-A *context* is a named set of hsmctl's settings, and a `Source` says where one password is kept. `context.password` is
-the source for the context's own crypto user. `context.passwords` has those of admins and other users by lower-case
-name, and `context.crypto_users` names further crypto users. A cluster can override these settings, so `every_variant`
-yields the plain context and then the context with each cluster's overrides.
 """
 
 from __future__ import annotations

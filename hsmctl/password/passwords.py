@@ -1,11 +1,7 @@
 """Reads, generates and saves the passwords of HSM users, for the steps that set a password.
 
-A new password is saved and read back before it is set on the HSMs, so that it cannot be lost. A place is a text that
-names a store, such as `file:/media/a/admin`; plans record places and never passwords. The place "" means that the
-password is typed. A source is where the context's settings say a password is read from, and a sink is a place given
-with --sink.
-
-Functions that return `Wait` are generators: they yield progress messages, and are called with `yield from`.
+A new password is saved and read back before it is set on the HSMs, so that it cannot be lost. The place "" means that
+the password is typed.
 """
 
 from __future__ import annotations

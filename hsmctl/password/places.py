@@ -5,12 +5,7 @@ would overwrite the secret, and logins to the second would fail. So every step t
 preconditions and warnings from `PasswordPlaces`. So does every hint with a `config set` command for a password, such as
 the one that gives the second cluster its own secret.
 
-A *place* is a text that names a store, like the one above. A *source* is the same information in its parsed form, as
-the settings hold it. A *sink* is a place given with --sink.
-
-A *context* is a named group of settings. Clusters share a place if they inherit it from their context, or if another
-context names it too. A cluster gets its own place through its *section*: a table `cluster.NAME` in the context, keyed
-by the cluster's id or Name tag. `context_of(cluster)` is the context with that section applied.
+Clusters share a place if they inherit it from their context, or if another context names it too.
 
 Three settings name passwords: `password` for the crypto user in `user`, `passwords.NAME` for any user, and the
 `password` of each entry in `tokens`, the list of PKCS#11 tokens.

@@ -1,13 +1,10 @@
 """Replaces a stored password in steps, so that an interruption never loses the one that the HSMs have.
 
 The steps of a password change call `PasswordRotation`. `keep` copies the old password, `stage` saves a new one as
-"pending" beside it, and once the HSMs have the new one, `promote` moves it into place. Methods that return `Wait` are
-generators that yield progress messages.
+"pending" beside it, and once the HSMs have the new one, `promote` moves it into place.
 
-A *store* (`PasswordStorage`) holds one password: a file, a keyring entry or a secret in AWS. `storage.pending()` and
-`storage.copy(suffix)` write nothing; they return the stores for the pending password and for a copy. A copy is named by
-appending its *suffix*, as in `admin.txt.replaced-20260105T120000Z-3fa1`. `says` describes a store in messages. A store
-may show a write only after a delay, so each write is followed by a wait.
+A copy is named by appending its *suffix*, as in `admin.txt.replaced-20260105T120000Z-3fa1`. A store may show a write
+only after a delay, so each write is followed by a wait.
 
 A pending password belongs to the operation (the recorded change) that saved it and knows its fingerprint. No other
 pending password is ever set, because it may be an earlier one that has leaked.

@@ -1,8 +1,8 @@
 """Decides whether two texts name the same stored password.
 
-A place is a text such as `file:PATH` or `secretsmanager:NAME`. A secret or an SSM parameter can be named by its ARN, or
-by a name that depends on the region and account in which it is looked up, so equal places can be spelled differently.
-`PasswordPlaces` uses the comparison to find the clusters that share a password.
+A secret or an SSM parameter can be named by its ARN, or by a name that depends on the region and account in which it is
+looked up, so equal places can be spelled differently. `PasswordPlaces` uses the comparison to find the clusters that
+share a password.
 """
 
 from __future__ import annotations

@@ -1,9 +1,5 @@
 """Tries to read every stored password of a context, to find those that cannot be read.
 
-A *context* is a named set of settings, with passwords for PKCS#11 tokens and for the users of clusters. A password is
-*stored* if its source, such as a file or Secrets Manager, can be read without a prompt. A source is a *template* if it
-has `{cluster}` in it, which is filled in for each cluster.
-
 `hsmctl doctor` shows the result. The passwords are only fetched. No login is tried, so no user can be locked.
 """
 

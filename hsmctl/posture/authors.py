@@ -1,9 +1,7 @@
 """Finds out who made the changes that `posture diff` has found between two snapshots.
 
-A *snapshot* lists the security-relevant objects of an account at one time, such as clusters, users and network rules. A
-change's `scope` is the id of the cluster or account that has the object. This module searches each cluster's timeline,
-which merges CloudTrail and the audit logs, and CloudTrail's events of IAM. Somebody counts as an author only if their
-event names the changed object.
+This module searches each cluster's timeline, which merges CloudTrail and the audit logs, and CloudTrail's events of
+IAM. Somebody counts as an author only if their event names the changed object.
 """
 
 from __future__ import annotations
@@ -87,9 +85,8 @@ class ChangeAuthors(Service):
 def _is_about(event: TimelineEvent, change: SnapshotChange) -> bool:
     """Return whether the event names the changed object. That both happened at once would prove nothing.
 
-    `event.on` has the ids that the event is about, `event.what` its operation, and `event.says` its description, in
-    which the name may be a word. A network rule is named `GROUP DIRECTION PORTS PEER`. For it, the event must be about
-    that security group, and must modify rules, or authorize an added one, or revoke a removed one.
+    A network rule is named `GROUP DIRECTION PORTS PEER`. For it, the event must be about that security group, and must
+    modify rules, or authorize an added one, or revoke a removed one.
     """
     if change.kind == ObjectKind.NETWORK_RULE:
         verb = "Authorize" if change.word is ChangeWord.ADDED else "Revoke"

@@ -381,9 +381,8 @@ class PostureChecks(Service):
     def _network_access(self, cluster: Cluster) -> NetworkAccess:
         """Find out who can reach a cluster's HSMs, besides the registered clients.
 
-        A registered client is one whose `source`, such as an instance id or an address, is in the context. `families`
-        are the IP versions of the clients, by default IPv4. `exposure` has the other sources that the network lets in,
-        and `hosts` the EC2 instances among them.
+        `families` are the IP versions of the clients, by default IPv4. `exposure` has the other sources that the
+        network lets in, and `hosts` the EC2 instances among them.
 
         `snapshot` here is the subnets, routes, ACLs and security groups that were read from AWS. `members_known` says
         that it has every network interface of the security groups that the HSMs admit.

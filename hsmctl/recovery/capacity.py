@@ -114,8 +114,7 @@ class Capacities(Service):
         """Estimate the number of asymmetric keys, which no metric counts.
 
         If even the total of all keys is well within the limit, that is enough. Otherwise the keys are counted from a
-        new listing, and from the observations (stored results of checks) of the last day. A new count is stored as an
-        observation too. `listing.listed_by` names the crypto users that listed keys; it is empty if none could log in.
+        new listing, and from the observations of the last day. A new count is stored as an observation too.
 
         `count.listed` is the number of asymmetric keys that were seen, and `count.unlisted` the number of keys that
         CloudWatch counts but nobody listed. Those may all be asymmetric, so the result is unknown if the listed keys

@@ -1,8 +1,7 @@
 """Reads the temporary cluster of a restore test through cloudhsm-cli on a client host.
 
-A restore test (drill) restores a backup into a temporary cluster, and compares it with a manifest, a signed list of the
-source cluster's keys and users. `drills.py` uses `DrillReader` to choose the host and to read that cluster. If there
-are differences, it also reads what changed in the source cluster between the manifest and the backup.
+`drills.py` uses `DrillReader` to choose the host and to read that cluster. If there are differences, it also reads what
+changed in the source cluster between the manifest and the backup.
 
 If the host's cloudhsm-cli accepts a second configuration file (`own_file`), its regular file is not touched. Otherwise
 the temporary cluster is added to the regular file while it is read, with the documented `configure-cli add-cluster`.
@@ -221,8 +220,7 @@ def _source_cluster_index(state: ClientState, source: str) -> int:
 def _check_can_add(state: ClientState) -> None:
     """Raise Conflict unless a second cluster can be added to the host's configuration of cloudhsm-cli.
 
-    hsmctl must be allowed to change the file: `state.locked` says why it is not, and `state.unlock` how to fix that.
-    Every cluster that is already in the file must also have an id.
+    hsmctl must be allowed to change the file. Every cluster that is already in the file must also have an id.
     """
     what = (
         f"cloudhsm-cli on {state.host} does not accept a second configuration file, and no cluster can be "

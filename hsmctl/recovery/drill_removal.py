@@ -3,9 +3,6 @@
 These are the last steps of `backup drill`, and the steps of `recovery clean`. Each checks what still exists and deletes
 it, so it can be repeated after a crash. It keeps retrying while AWS does not respond or is not ready, because an HSM
 that is left behind costs money. A failed safety check is not retried, and ends the step.
-
-`self.plane` is the CloudHSM API. In the steps' `DrillInputs`, `drill` is the drill's id, `backup` the id of the backup
-that was restored, and `source` the id of the cluster that this backup came from.
 """
 
 from __future__ import annotations

@@ -1,9 +1,5 @@
 """Plans and runs restore tests (drills), for `backup drill` and `recovery clean`.
 
-A drill restores a backup into a temporary cluster, compares that with a manifest, and deletes it again. A manifest is a
-signed list of the keys and users that the source cluster had. A `Runner` performs each step of the plan; its `look`
-function tells a resumed operation whether the step has already happened. Steps are generators that yield progress text.
-
 Once the temporary cluster exists, an error does not stop the operation. The error becomes the test's result, the steps
 up to the comparison are skipped, and the cluster is deleted.
 

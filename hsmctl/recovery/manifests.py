@@ -1,8 +1,7 @@
 """Signs manifests of healthy clusters, stores them, and chooses the one for a restore test.
 
-A manifest is a signed list of a cluster's keys and users, without any secret. `recovery manifest` creates one from a
-sync check, and stores it in hsmctl's state folder. `backup drill` later compares a restored backup with it. The
-journal, hsmctl's log of operations, records each signing key, so that the key is trusted later.
+`recovery manifest` creates a manifest from a sync check, and stores it in hsmctl's state folder. `backup drill` later
+compares a restored backup with it. The journal records each signing key, so that the key is trusted later.
 """
 
 from __future__ import annotations

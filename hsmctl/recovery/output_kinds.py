@@ -1,9 +1,4 @@
-"""Describes the manifest file that `recovery manifest --out` writes, for hsmctl's checks on output files.
-
-An existing file is replaced only if it matches the pattern `earlier`, and so is a manifest too. `beside` describes the
-signature and the public key that are written next to it. `refusal` and `failure` are the errors for a path that is
-refused and for a write that fails.
-"""
+"""Describes the manifest file that `recovery manifest --out` writes, for hsmctl's checks on output files."""
 
 from __future__ import annotations
 

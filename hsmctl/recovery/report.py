@@ -1,12 +1,9 @@
 """Collects the data for `recovery report`: whether a cluster can be restored, and whether it can fail over.
 
-The report's `home` part covers the cluster's own region: its backups, its manifest (a signed list of keys and users)
-and its restore tests (drills). A proof is a restore test that passed. A leftover is a drill's temporary cluster, or its
-backups, that still exist. The `standby` part covers the other region that is best prepared to take over. Each `judge_…`
-function of `rules/proof.py` and `rules/standby.py` turns what is read here into findings.
-
-`TimedReads` runs reads in the background under one deadline. Its `start` and `start_each` return a function that waits
-for the outcomes, each a value or an error; so `reads.start(...)()` starts a read and waits for it at once.
+The report's `home` part covers the cluster's own region: its backups, its manifest and its restore tests (drills). A
+leftover is a drill's temporary cluster, or its backups, that still exist. The `standby` part covers the other region
+that is best prepared to take over. Each `judge_…` function of `rules/proof.py` and `rules/standby.py` turns what is
+read here into findings.
 """
 
 from __future__ import annotations
@@ -152,10 +149,7 @@ class RecoveryReports(Service):
         past_drills: Sequence[PastDrill],
         reads: TimedReads,
     ) -> Iterator[RecoveryFinding]:
-        """Yield the findings on the region's quotas, clone and clients, for a cluster with this many HSMs.
-
-        A clone is a cluster in that region that was restored from a copy of this cluster's backup.
-        """
+        """Yield the findings on the region's quotas, clone and clients, for a cluster with this many HSMs."""
         wait_for_quotas = reads.start("Service Quotas", lambda: self.use(AwsRecoveryAccount).quotas(region.name))
         clients = self._ready_clients(cluster, region, reads)
         yield from standby.judge_quotas(region, hsm_count, wait_for_quotas())

@@ -112,9 +112,8 @@ class WhatIfs(Service):
     def _read_keys(self, cluster: Cluster, seconds: float, via: str | None, *, may_prompt: bool) -> KeyFacts:
         """Read which HSMs have which keys.
 
-        In the lab, hsmctl's emulator, each HSM can be opened as a token (`hsms_are_tokens`). Without `via`, the key
-        list of each HSM is then returned, provided that the user can log in and sees as many keys as each HSM reports
-        in `total`.
+        In the lab each HSM can be opened as a token (`hsms_are_tokens`). Without `via`, the key list of each HSM is
+        then returned, provided that the user can log in and sees as many keys as each HSM reports in `total`.
 
         Otherwise the result is the evidence of a sync check. It has AWS's key counts (the level CONTROL) and, unless
         `via` is `control`, a client host's listing if the context names a crypto user or a place for passwords.

@@ -1,8 +1,7 @@
 """Reads and stores this machine's copy of the entries of a team's shared journal.
 
-The shared journal is a series of numbered objects in S3, the *entries*; each has records of changes. `EntryLog` copies
-them into a local SQLite file (`StateCopy`), so that it downloads each only once, can read them during an outage, and
-notices if the bucket loses one.
+`EntryLog` copies the entries into a local SQLite file (`StateCopy`), so that it downloads each only once, can read them
+during an outage, and notices if the bucket loses one.
 
 The copy need not begin with entry 1. A new machine starts from the bucket's summary of, say, 900 entries, and copies
 only entry 900 and later ones. Older entries are added when a command needs them.

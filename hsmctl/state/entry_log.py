@@ -211,9 +211,7 @@ class EntryLog:
     def _chain(self) -> Chain:
         """The result of reading the copied entries, loaded on first use.
 
-        Its `last` is the number of the newest entry, `ids` are the entries' unique ids, and `problems` describes
-        damaged or missing entries by their number. `_last_version` is the ETag of the newest entry, by which a change
-        to it is noticed.
+        `_last_version` is the ETag of the newest entry, by which a change to it is noticed.
         """
         if self._loaded_chain is None:
             self._loaded_chain = self._load()

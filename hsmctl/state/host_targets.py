@@ -3,9 +3,8 @@
 A host's *targets* are the addresses and cluster ids in its Client SDK configurations. With them,
 `net/expected_clients.py` can tell which hosts use a cluster without contacting each host again.
 
-The *history* is the database of what earlier commands saw, as records called *observations* under a cluster id. Targets
-are stored there under the name of the *context*, the named set of settings in use. They are not shared with a team
-(`is_private`), because each operator's settings can name the hosts differently.
+Targets are stored in the history under the name of the context. They are not shared with a team (`is_private`), because
+each operator's settings can name the hosts differently.
 """
 
 from __future__ import annotations

@@ -2,8 +2,7 @@
 
 Five failed logins lock an HSM user. The *breaker* (`FileBreaker`) therefore records refused passwords in the state
 folder, and does not let hsmctl try them again. That does not protect a scheduled job that starts with an empty folder
-each time, so this module warns such a job. `SharedLogins` is the counterpart for a team. A `Login` is a user name with
-its password.
+each time, so this module warns such a job. `SharedLogins` is the counterpart for a team.
 """
 
 from __future__ import annotations

@@ -1,9 +1,7 @@
 """Reads a cluster's stored observations from the history; `remember.py` writes them.
 
-The *history* is the database of what earlier commands saw. An *observation* is what one command could see of a cluster
-and what was wrong there, and a `Memory` is all of them for one cluster. `status` and the safety checks derive the
-unresolved problems from it. Earlier releases stored their results in other tables, as `checks` and `problem_rows`;
-those are converted here, so that no known problem is lost in an upgrade.
+`status` and the safety checks derive the unresolved problems from them. Earlier releases stored their results in other
+tables, as `checks` and `problem_rows`; those are converted here, so that no known problem is lost in an upgrade.
 """
 
 from __future__ import annotations

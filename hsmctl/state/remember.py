@@ -1,9 +1,5 @@
 """Stores observations in the history, so that `status` and the safety checks know what earlier commands found.
 
-An *observation* has what one command saw completely (its scope, made of *subjects* such as one user's keys), what was
-wrong (findings), and what became of keys and users that were reported earlier (sightings). A finding stays an open
-problem until a later observation closes it; see `rules/open_problems.py`.
-
 Only the service that has read the cluster may call these functions, never a command or a screen. That way a result is
 stored once, however it was asked for.
 """

@@ -1,9 +1,8 @@
 """Shares the results of checks between the machines of a team, through its S3 bucket.
 
 `SharedHistory` implements `History` for two kinds of data. Sync checks are queued locally and added to one file for
-each day and *scope* (what was compared, usually a cluster). An *observation* is what one command saw of a cluster and
-what was wrong there; `status` derives unresolved problems from them. A cluster's observations are its `Memory`, which
-is one object in the bucket. A machine merges its unsent ones into it with a conditional write.
+each day and *scope* (what was compared, usually a cluster). A cluster's observations are its `Memory`, which is one
+object in the bucket. A machine merges its unsent ones into it with a conditional write.
 
 Everything is stored on this machine first. While the bucket fails, commands warn and use the local data, and what is
 unsent goes out with a later command. `with self._bucket.optional(...)` turns an error in its block into that warning.

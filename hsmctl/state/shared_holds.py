@@ -1,7 +1,6 @@
 """Stores holds in a team's shared journal, so that every machine sees them.
 
-A *hold* blocks the deletion of a cluster's HSMs and keys until an operator releases it. It is kept in *documents*, the
-named texts that the shared journal carries. `holds/CLUSTER` is the latest hold on a cluster.
+A hold is kept in the journal's documents. `holds/CLUSTER` is the latest hold on a cluster.
 
 `released/CLUSTER/TIME` ends the hold that was set at TIME. The hold is not simply removed, because a release that was
 queued offline could then arrive late and remove a colleague's newer hold.
@@ -31,9 +30,6 @@ class SharedHolds:
 
     `journal` is the team's journal in an S3 bucket, of which this machine keeps a copy. `local` has the holds in this
     machine's own files. One of those counts until it is uploaded, and only if the team has no hold on that cluster.
-
-    This machine *works offline* while the operator has allowed changes although the bucket fails; `offline_until()` is
-    the end of that period, or None.
     """
 
     journal: SharedJournal

@@ -1,9 +1,8 @@
 """Shares the progress of cluster initializations with a team, so that another machine can continue one.
 
-An initialization has a progress file (`ceremony.json`), a transcript, a CSR and certificates. The *shared journal* is
-the team's record of changes in an S3 bucket, which can also store *documents*, that is, named texts. Besides its file
-in the state folder, each of these files becomes the document `ceremony/CLUSTER/NAME`. When reading, the team's document
-takes precedence over the local file.
+An initialization has a progress file (`ceremony.json`), a transcript, a CSR and certificates. Besides its file in the
+state folder, each of these files becomes the shared journal's document `ceremony/CLUSTER/NAME`. When reading, the
+team's document takes precedence over the local file.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Implements the journal, the append-only record of changes, for a team that shares an S3 bucket.
+"""Implements the journal for a team that shares an S3 bucket.
 
 `EntryLog` moves the data; this module decides what happens when the bucket fails. A record that announces a change,
 such as `step-started`, must reach the bucket first, or the change is refused (unless the operator has run `team

@@ -110,8 +110,7 @@ class SharedState:
     def _entries_to_upload(self, context: ContextNames) -> list[SharedEntry]:
         """Return journal entries with the local records and documents that the team lacks.
 
-        A record is one event of the journal. A document is a named text: a hold, which blocks deletions in a cluster,
-        or a file of a cluster's initialization. All documents go into the first entry.
+        All documents go into the first entry.
 
         The entries' ids are hashes of their content, so two processes that upload at the same time add them only once.
         """

@@ -1,8 +1,7 @@
 """Caches the summary of a team's journal in this machine's copy, and in the bucket for machines that have none.
 
-The shared journal is a series of numbered, hash-linked entries in S3. A `Chain` is the result of reading them, and the
-*summary* is its stored form. With it, `EntryLog` on a new CI runner downloads a few objects instead of the whole
-journal.
+A `Chain` is the result of reading the entries, and the *summary* is its stored form. With it, `EntryLog` on a new CI
+runner downloads a few objects instead of the whole journal.
 
 A summary names the last entry that it covers by number and hash. It is used only if the journal has that entry, and the
 later entries are always read. So an outdated summary is harmless, and versions of hsmctl that write none can share the

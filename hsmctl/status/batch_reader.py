@@ -32,7 +32,7 @@ class _CachedBackups(NamedTuple):
 
 
 class BatchReader:
-    """Reads the clusters of one region of a context, which is a named set of settings with its AWS credentials.
+    """Reads the clusters of one region of a context.
 
     `options` says what to check. Its `seconds` is the time limit for describing the clusters, and again for reading
     their status. If the context's settings list clusters, all others are ignored.

@@ -60,9 +60,9 @@ def reach_by_paths(
     A client has two names. The result uses its name in the settings (`entry.name`), while `pairs` and `links` use the
     id or address from its source (`client.name`).
 
-    An HSM counts as reached unless a path to it is blocked or unknown. A client host, which is another machine that
-    hsmctl can log in to (`remote`), is `unassigned` if it reaches no HSM, a path is blocked, and nothing says which of
-    several clusters it serves; it may then be meant for another.
+    An HSM counts as reached unless a path to it is blocked or unknown. A client host (`remote`) is `unassigned` if it
+    reaches no HSM, a path is blocked, and nothing says which of several clusters it serves; it may then be meant for
+    another.
 
     In the result, `links` says what the worst path goes through, such as "VPN", and `link_states` has all the client's
     links.

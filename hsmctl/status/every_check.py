@@ -1,8 +1,8 @@
 """Implements `status --all`: the plain status of each cluster, with a new sync check and a check of its client hosts.
 
-A plain status only counts keys, and shows what earlier checks have stored. Here the *sync check*, which lists and
-compares the keys, and the client check run in parallel for all clusters. Their results are added to each cluster's
-facts, which are then judged again, so that the operator gets one list of problems.
+A plain status only counts keys, and shows what earlier checks have stored. Here the sync check and the client check run
+in parallel for all clusters. Their results are added to each cluster's facts, which are then judged again, so that the
+operator gets one list of problems.
 
 Unlike a plain status this logs in to the HSMs, as `sync check` does. It changes nothing and uses no key.
 """

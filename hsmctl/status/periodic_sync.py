@@ -1,8 +1,7 @@
 """Runs the sync checks that `metrics serve` and `metrics write` make with `--sync-every`.
 
-A *sync check* logs in through a client host as each configured crypto user, and compares the keys on the HSMs. It
-stores its result in the history, from which the next collection of metrics shows it; only messages about checks that
-could not run are returned.
+A check stores its result in the history, from which the next collection of metrics shows it; only messages about checks
+that could not run are returned.
 
 Whether a cluster is due is read from that history too, so a recent check by an operator or another exporter counts,
 unless it saw less. Nobody is there to answer a prompt, so only stored passwords are used.

@@ -108,7 +108,6 @@ class Probes:
     ) -> tuple[MetricFamily, ...]:
         """Return the metrics that answer a probe: `hsmctl_probe_success`, and the gauges of the clusters.
 
-        A reading's `read` says whether AWS answered, and its `status` is None if the cluster was not read or not found.
         None in place of a reading means that the first one has not ended. The probe succeeds if every cluster has a
         status, and the listing, if one was asked for, was read.
 

@@ -4,8 +4,7 @@ The sources are CloudTrail (the cluster, its network interfaces and its security
 hsmctl's journal. They are read in parallel, and one that fails hides no other. Some are found only in a first round:
 listing the log streams, for example, yields a query for each HSM. `rules/timeline.py` converts and merges the events.
 
-The service also warns, in a plan, if somebody else has recently changed the same cluster. `account.prefetch` starts a
-read in the background under a key, and `account.read_once` returns the result for that key or makes the read.
+The service also warns, in a plan, if somebody else has recently changed the same cluster.
 """
 
 from __future__ import annotations

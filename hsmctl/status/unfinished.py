@@ -1,8 +1,5 @@
 """Finds the unfinished work of one account and region, for `status` and the metrics.
 
-An *operation* is a change of several steps, which hsmctl records in its journal. It is open until it finishes, fails
-without a change, or is abandoned by an operator. Its `target` is the cluster, host or token that it changes.
-
 *Unfinished work* is an operation that is open although no process runs it, or the temporary cluster and backups that a
 *drill* (restore test) has left in AWS. It is searched for apart from the clusters, because it may belong to none that
 is listed: an interrupted `cluster create` may have no cluster yet, and an operation on a token never has one.

@@ -1,8 +1,7 @@
 """Runs the sync check of every cluster of the context in parallel, for `sync check --all-clusters`.
 
-A sync check finds out whether all HSMs of a cluster hold the same keys. The *context* is the named set of settings in
-use, which can list its clusters. Each cluster gets an outcome of its own: a result, an error, or the reason why it was
-skipped. So a cluster that fails or hangs does not affect the others. `commands/clusters_report.py` prints the outcomes.
+Each cluster gets an outcome of its own: a result, an error, or the reason why it was skipped. So a cluster that fails
+or hangs does not affect the others. `commands/clusters_report.py` prints the outcomes.
 """
 
 from __future__ import annotations

@@ -1,11 +1,11 @@
 """Tests replication for `sync canary`: creates a key, waits until every HSM has it, and destroys it.
 
-Such a test key is called a canary. A replica is anything whose keys can be read separately: a PKCS#11 token or an HSM
-of the lab. If one token stands for a whole cluster, cloudhsm-cli is asked whether every HSM has the key.
+Such a test key is called a canary. If one token stands for a whole cluster, cloudhsm-cli is asked whether every HSM has
+the key.
 
-No other key must ever be destroyed. So each test key is written to the journal, hsmctl's audit trail, before it is
-created. Only a journaled key is destroyed, and only if a search just before finds exactly one object with its label and
-id. If a run is interrupted or killed, the next run on the same cluster or token destroys its keys.
+No other key must ever be destroyed. So each test key is written to the journal before it is created. Only a journaled
+key is destroyed, and only if a search just before finds exactly one object with its label and id. If a run is
+interrupted or killed, the next run on the same cluster or token destroys its keys.
 """
 
 from __future__ import annotations
@@ -108,8 +108,8 @@ class Canaries(Service):
     def _check_user(self, replica: Replica) -> None:
         """Refuse a crypto user who has other keys, because a mistake could destroy them.
 
-        Public keys and certificates do not count, because every user sees them. The check is skipped in the lab,
-        hsmctl's emulator, where all keys are samples (`sample_keys`).
+        Public keys and certificates do not count, because every user sees them. The check is skipped in the lab, where
+        all keys are samples (`sample_keys`).
         """
         if self.context.conveniences.sample_keys:
             return

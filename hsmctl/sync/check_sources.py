@@ -5,7 +5,7 @@ counts), `host` (users and policies from cloudhsm-cli on a client host) and `log
 Replicas are tokens or single HSMs, whose keys are read directly and compared.
 
 To PKCS#11 a whole cluster is one token, so reading that token says nothing about single HSMs and is no substitute for
-the evidence. The lab is hsmctl's emulator, whose HSMs can be read as separate tokens.
+the evidence.
 """
 
 from __future__ import annotations

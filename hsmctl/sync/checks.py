@@ -10,8 +10,7 @@ cloudhsm-cli on a client host) and `login` (also the keys of crypto users).
 `ComparisonResult`.
 
 Each check is stored twice: as an `Observation` of what it could see and what was wrong, which `status` and the safety
-checks before an HSM's removal use, and as a line of `sync history`. A `Memory` holds a cluster's earlier observations.
-The *context* is the named set of settings in use.
+checks before an HSM's removal use, and as a line of `sync history`.
 """
 
 from __future__ import annotations

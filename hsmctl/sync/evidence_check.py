@@ -5,13 +5,13 @@ cloudhsm-cli reports on a client host, and `login` adds the keys that crypto use
 read, the reason is reported and the others are still used. The cluster is not changed, and no key is used.
 
 `EvidenceChecks.check` shows the whole flow; the sync check in `checks.py`, the main caller, uses the stages separately.
-`recall` loads the `Memory`, the `Observation`s that earlier checks have stored. `read` fills a `ClusterEvidence`, which
-the pure function `judge` turns into a `CoverageReport` with findings and a verdict. `observe` merges that report with
-the problems that are still open, stores it as a new observation, and adds the operator's next steps.
+`read` fills a `ClusterEvidence`, which the pure function `judge` turns into a `CoverageReport` with findings and a
+verdict. `observe` merges that report with the problems that are still open, stores it as a new observation, and adds
+the operator's next steps.
 
 A *missing* key is one that cloudhsm-cli reports as not on every HSM. Its age matters, because a new key may only be
-waiting to be copied. A report's `problems` are those of its findings that decide the verdict. Every `deadline` is a
-monotonic time, and `deadline_for_extras` gives optional data at most half of the time that is left.
+waiting to be copied. Every `deadline` is a monotonic time, and `deadline_for_extras` gives optional data at most half
+of the time that is left.
 """
 
 from __future__ import annotations
@@ -301,10 +301,9 @@ class EvidenceChecks(Service):
     ) -> Observation:
         """Search the audit logs for keys and users that had a problem and are no longer listed.
 
-        The observation's `sightings` say what became of each open problem. Return the observation with each `ABSENT`
-        replaced by what the logs show: deleted, not deleted, or still unknown. The logs are read once for each period
-        from the check that last found a problem (`found_in`) to the first check that missed its key or user
-        (`vanished_in`).
+        Return the observation with each `ABSENT` replaced by what the logs show: deleted, not deleted, or still
+        unknown. The logs are read once for each period from the check that last found a problem (`found_in`) to the
+        first check that missed its key or user (`vanished_in`).
 
         No search is needed for a key that was only being copied (`is_new`), or whose deletion hsmctl sent itself
         (`deleted_in`): its absence closes the problem.
@@ -766,9 +765,8 @@ def _logs_can_locate(finding: SyncFinding) -> bool:
 def _with_listing(evidence: ClusterEvidence, listing: ClusterKeyListing) -> ClusterEvidence:
     """Add the listed keys, who listed them, and whose keys were not listed.
 
-    `listing.listed_by` has the users whose listing succeeded, and `listing.lister` has the first user who listed each
-    key, by key reference. `KeyUnavailable` means that the client's key availability check refused a user's whole
-    listing. `total` is the number of keys that cloudhsm-cli announced, and exceeds those listed if some were missed.
+    `KeyUnavailable` means that the client's key availability check refused a user's whole listing. `total` is the
+    number of keys that cloudhsm-cli announced, and exceeds those listed if some were missed.
     """
     refusals = {user: error for user, error in listing.errors.items() if isinstance(error, KeyUnavailable)}
     evidence = replace(evidence, unlisted=listing.unlisted, refused_listings=refusals)

@@ -1,17 +1,14 @@
 """Chooses the additional crypto users as whom a comparison over PKCS#11 reads a cluster.
 
-A login shows only that user's keys. So `replica_check.py` reads each *replica* (a token or a single HSM) as its *own
-user*, the one configured for it, and then as these *further users*. PKCS#11 cannot list users, so they come from
-cloudhsm-cli on a client host, or else from the settings. An `Inventory` holds the keys that were read from a replica,
-and a `Reading` is a replica with its inventory or its error.
+A login shows only that user's keys. So `replica_check.py` reads each replica as its *own user*, the one configured for
+it, and then as these *further users*. PKCS#11 cannot list users, so they come from cloudhsm-cli on a client host, or
+else from the settings.
 
 The caller starts with `read_ahead`. For each replica it asks `logins` for the further users, and reports each one that
 fails to `add_failure`. At the end `restrict_to_common_users` makes the readings comparable, and `key_scopes` says whose
 keys they cover.
 
-For each cluster a `ListingLogins` is kept. Its `logins` are the further users to try, and its `left_out` describes the
-rest: `unlisted` has the crypto users whose keys are not read, each with the reason, `errors` has the failures by user
-name, and `count` is CloudWatch's number of keys. User names are compared in lower case.
+User names are compared in lower case.
 """
 
 from __future__ import annotations

@@ -1,7 +1,6 @@
 """Sets and releases holds, for `sync hold` and `sync repair`.
 
-A hold is a stored mark on a cluster. Until it is released, hsmctl refuses to remove the cluster's HSMs or keys, because
-an HSM may have the last copy of a key. Holds are kept on this machine, or shared with a team in S3.
+Holds are kept on this machine, or shared with a team in S3.
 """
 
 from __future__ import annotations

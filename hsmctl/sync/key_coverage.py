@@ -3,7 +3,7 @@
 PKCS#11 shows a cluster as one token, which lists a key as soon as one HSM has it. Only cloudhsm-cli on a client host
 reports a key's coverage: `full` if every connected HSM has the key, else `inconsistent`. So `full` counts only if that
 host is connected to every HSM that AWS lists as ACTIVE or DEGRADED. `sync canary` and the commands that create keys
-show the resulting `KeyPresence`. A `Replica` here is a token, or a single HSM of the lab.
+show the resulting `KeyPresence`.
 """
 
 from __future__ import annotations

@@ -1,6 +1,5 @@
 """Lists the keys of a cluster through cloudhsm-cli, as every crypto user whose password is stored.
 
-A crypto user sees only its own keys, shared keys and public keys, so a full list needs one login for each user.
 `KeyListings.logins` chooses the users, `list_on_console` lists their keys, and `count` reads CloudWatch's key count,
 which shows whether any keys were missed. `list` does all three. The resulting `ClusterKeyListing` also says whose keys
 were not listed, and why.

@@ -1,12 +1,7 @@
 """The check for last copies before HSMs are deleted: when the change is planned, and again before each deletion.
 
-A *last copy* is a key or user that only the HSMs to be removed have. This file gathers the facts, and
-`rules/last_copy.py` judges them. The facts come from a new sync check and from earlier ones. The stored result of a
-check is an *observation*, and a finding that no later observation has closed is an *open problem*.
-
-A key or user is *uneven* if only some HSMs have it, or have it with that value or role. *Unlisted owners* are crypto
-users as whom hsmctl has not logged in, so that their keys show only in CloudWatch's counts. A *waiver* is the
-operator's reason for going on although a precondition fails.
+This file gathers the facts, and `rules/last_copy.py` judges them. The facts come from a new sync check and from earlier
+ones.
 """
 
 from __future__ import annotations

@@ -3,9 +3,7 @@
 It runs cloudhsm-cli as the key's owner. Key values are never changed: a key that is missing or has a different value on
 an HSM is not repaired here.
 
-The `plan_…` methods return a `Plan`, which is only data: hold, change, verify. After the operator confirms, each step
-is performed by its runner from `playbook`; runners are generators that yield progress messages. The hold blocks
-removals from the cluster, because the next HSM to be removed may be the one with the right values. The operator
+The plan first sets a hold, because the next HSM to be removed may be the one with the right values. The operator
 releases it by hand.
 """
 

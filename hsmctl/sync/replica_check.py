@@ -1,17 +1,12 @@
 """Reads replicas in parallel over PKCS#11 and compares their keys, for `sync check` and `sync diff`.
 
-A replica is anything whose keys can be read separately: a token, a whole cluster, or an HSM of the lab (hsmctl's
-emulator). A `Reading` is one replica's `Inventory` of keys, or its error. A `Report` compares the readings, with a row
-for each key. A crypto user sees only some keys of a cluster, so each replica is also read as the cluster's other crypto
-users (`FurtherUsers`). With `--deep`, each key that may be used signs, encrypts or decrypts a random nonce once; the
-result is the key's proof, which shows whether copies have the same value.
+A crypto user sees only some keys of a cluster, so each replica is also read as the cluster's other crypto users
+(`FurtherUsers`). With `--deep`, each key that may be used signs, encrypts or decrypts a random nonce once; the result
+is the key's proof, which shows whether copies have the same value.
 
 A key that is created while replicas are being read seems to be missing on some, so a difference counts only if a second
 reading confirms it. A slow replica does not delay the others: they are compared after half of the time limit, which
 leaves time for the second reading.
-
-The result of a check is stored as an "observation". A difference in it stays an "open problem" until a later
-observation closes it, for example by finding the key on every HSM.
 """
 
 from __future__ import annotations

@@ -7,7 +7,7 @@ the isolation worked.
 
 The result is the same `Report` that a comparison of PKCS#11 tokens gives: a table with a row for each key and a column
 for each HSM, which is there called a replica. Rows go by *identity* (class, id and label), and listings by
-cloudhsm-cli's key *reference*. A listed key's `differing` names the attributes that differ between HSMs.
+cloudhsm-cli's key *reference*.
 
 A crypto user that cannot log in to the whole cluster is left out. After that, the first failure ends all readings, and
 logins are made one at a time. So at most one login is refused, and no user gets locked.
@@ -79,8 +79,8 @@ class ReplicaCliChecks(Service):
 
         The comparison is then completed in three steps. Missing keys that are new are marked as still being copied. The
         report is told whose keys it covers; if a required crypto user failed, a pass becomes incomplete. Last it gets
-        its *observation*, the record to store for later commands. That record can close earlier problems only if every
-        HSM was read, which is not so while a DEGRADED HSM may hold keys.
+        its observation. That record can close earlier problems only if every HSM was read, which is not so while a
+        DEGRADED HSM may hold keys.
 
         Raises HsmctlError if an HSM was not read, or the listings cannot be trusted. That says nothing about any key.
 
@@ -187,9 +187,9 @@ class ReplicaCliChecks(Service):
     ) -> tuple[Mapping[Identity, datetime], str]:
         """Return the creation times of the missing keys that the audit logs show to be new.
 
-        A missing key is one that is not on every HSM. The logs of the last 15 minutes (`SETTLED`) are read, which is
-        longer than a copy takes. A key is not new if an earlier check saw it on all HSMs, if an HSM logged its
-        deletion, or if an HSM logged having it (`events.holders`) and no longer lists it: such a key was lost.
+        The logs of the last 15 minutes (`SETTLED`) are read, which is longer than a copy takes. A key is not new if an
+        earlier check saw it on all HSMs, if an HSM logged its deletion, or if an HSM logged having it
+        (`events.holders`) and no longer lists it: such a key was lost.
 
         The second value says what is wrong with the logs, if that leaves the age of a key unknown; else it is empty.
 

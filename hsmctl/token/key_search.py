@@ -5,8 +5,7 @@ a label, an id or a public value with the wanted keys. On those few objects, the
 and for pairs (`rules/key_pairs.py`) give the same answers as on all. It falls back to a listing if the token cannot
 search, or if too many searches are needed.
 
-A *half* is the private or the public key of a pair. A *template* maps attribute names to the values to search for, as
-in `{"label": b"db-kek"}`. A key's *identity* is its class, id and label.
+A *template* maps attribute names to the values to search for, as in `{"label": b"db-kek"}`.
 """
 
 from __future__ import annotations

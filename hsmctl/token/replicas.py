@@ -1,9 +1,7 @@
 """Builds the replicas of a context from its settings, and explains what is missing if there are none.
 
-A *replica* is one place where keys can be read separately. It is usually a PKCS#11 token that an *entry* under `tokens`
-in the settings describes; CloudHSM's library shows a whole cluster as one token. In the lab, hsmctl's local emulation
-of CloudHSM, each HSM is a replica. The *context* is the selected set of settings, and an entry's `module` is the path
-of its library.
+A replica is usually a PKCS#11 token that an *entry* under `tokens` in the settings describes; CloudHSM's library shows
+a whole cluster as one token. In the lab each HSM is a replica.
 """
 
 from __future__ import annotations

@@ -1,13 +1,10 @@
 """Verifies the ECDSA signatures of a deep sync check early and in parallel, so that its result is not delayed.
 
-A deep sync check finds out whether several *replicas* (HSMs or tokens) hold the same keys by using the keys. Each
-replica signs a challenge with its EC keys, and `rules/proof.py` judges the signatures once all replicas have answered.
-Here the signatures of a fast replica are verified while slower ones are still signing. The results are cached, so none
-is verified twice.
+Each replica signs a challenge with its EC keys, and `rules/proof.py` judges the signatures once all replicas have
+answered. Here the signatures of a fast replica are verified while slower ones are still signing. The results are
+cached, so none is verified twice.
 
-A `Reading` is one replica's answer: its `Inventory` of keys, or an error. A key's `proof` is what it returned for the
-challenge. A digest is compared directly; a signature needs the public point or certificate of its pair. `fits` verifies
-one signature, and `certify` extracts the public point from a certificate.
+`fits` verifies one signature, and `certify` extracts the public point from a certificate.
 """
 
 from __future__ import annotations

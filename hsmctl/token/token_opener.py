@@ -1,9 +1,8 @@
 """Runs one task of a `key` command on the first replica that answers, with a single login.
 
-A *replica* is a PKCS#11 token or, in the lab (hsmctl's emulation), one HSM of a cluster. One that is `absent` is still
-being created, and is skipped. The next replica is tried after no answer (Unreachable), or if a cluster's library failed
-before the login (NotInitialized). Work that only reads may also move on after it has begun; a change is never repeated
-on another.
+A replica that is `absent` is still being created, and is skipped. The next replica is tried after no answer
+(Unreachable), or if a cluster's library failed before the login (NotInitialized). Work that only reads may also move on
+after it has begun; a change is never repeated on another.
 
 The functions below the class serve such tasks: they find a key by name, identify a token, and explain an unsupported
 mechanism.

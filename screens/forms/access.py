@@ -1,17 +1,4 @@
-"""The UI's forms for `user create` and `client add`.
-
-`create_user` and `add_client` get a `FormSituation` and return a `Layout`, a function that builds the form from the
-current values after every key press. `situation.form` is generated from the command, with a field for each parameter;
-the layout rewords, orders and hides these. `situation.typed` has the values typed after `:`, and `situation.filled`
-those that the screen supplies. Each value is a tuple of strings, and `first` reads its first one.
-
-A *context* is a named set of hsmctl's settings, with its client hosts and the places of its passwords.
-`situation.context` has the cluster's own settings applied, and `situation.connection.context` does not.
-
-A `Pick` is one choice with its label, a `rare` field is folded under "Advanced", `usual` says what an empty field
-means, and `fixed` values go to the command without being shown. `setting` is a pattern for the configuration key that a
-field sets or makes unnecessary.
-"""
+"""The UI's forms for `user create` and `client add`."""
 
 from __future__ import annotations
 
@@ -42,7 +29,7 @@ def create_user(situation: FormSituation) -> Layout:
     """Ask for the name, the role and where the password comes from.
 
     The fields `store` and `place` exist only in the form. Together they give the command's `sink`, the place where a
-    generated password is saved, such as `ssm:/hsm/orders/app`. The field `bundle` is the file of a quorum approval.
+    generated password is saved, such as `ssm:/hsm/orders/app`.
     """
     form = situation.form
     context = situation.context

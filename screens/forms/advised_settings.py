@@ -44,8 +44,8 @@ def settings_form(commands: Sequence[Command]) -> Form:
 def set_advised(commands: Sequence[Command], values: FieldValues, file: ConfigFile, context: str) -> None:
     """Set in `file`, in the context named `context`, the values of the commands whose fields are filled in.
 
-    A context is a named set of settings in the configuration file. A command's option `--add` adds to a list instead of
-    replacing it, and `--like` names the cluster whose settings a new cluster's settings start from.
+    A command's option `--add` adds to a list instead of replacing it, and `--like` names the cluster whose settings a
+    new cluster's settings start from.
 
     Raises UsageError if no command is filled in, one only in part, or a value is invalid.
 

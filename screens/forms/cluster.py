@@ -1,19 +1,6 @@
 """The UI's forms for `hsm add` and `cluster up`, which creates, finishes or restores a cluster.
 
-Each form function gets the `FormSituation` and returns a `Layout`, a function that builds the form from the current
-values after every key press. `situation.form` has one generated field for each parameter of the command, and the
-layouts relabel, reorder and hide these. `situation.typed` has the values typed after `:`, and `situation.filled` those
-that the screen supplies. These forms also show what the new HSMs cost.
-
-Of a field's attributes, `hidden` means that it does not apply and has no value, and `rare` that it is folded under
-"Advanced". `suggested` is its initial value, `usual` says what leaving it empty means, and `written` marks a file that
-the command writes. `setting` is a pattern for the configuration key that it sets or makes unnecessary. A `Pick` is one
-choice with its label, and a form's `fixed` values go to the command without being shown.
-
-A *context* is a named set of settings, and a cluster's *table* is its own TOML section in it, with its client hosts and
-CA file; `context.cluster` has the tables by cluster name or id. A *sink* is the place where a generated password is
-saved. `conveniences.own_secrets` is true only in the lab (emulated AWS), which has its own CA and a place for the
-admin's password.
+The forms show what the new HSMs cost.
 """
 
 from __future__ import annotations

@@ -1,8 +1,4 @@
-"""The UI's form for `sync diff`, which compares the keys of two clusters or PKCS#11 tokens.
-
-`compare` gets the `FormSituation` (the command's fields and what the screen knows) and returns a `Layout`, the function
-that builds the form. All fields except the two sides are folded under "Advanced" (`rare`).
-"""
+"""The UI's form for `sync diff`, which compares the keys of two clusters or PKCS#11 tokens."""
 
 from __future__ import annotations
 
@@ -17,7 +13,7 @@ def compare(situation: FormSituation) -> Layout:
     """Offer the clusters and tokens of the current settings as the fields `first` and `second`.
 
     If the screen has `filled` in the first side, that field is hidden and its value is not offered as the second. If
-    only one choice remains for the second side, it is entered in advance. A `Pick` is one value that a field offers.
+    only one choice remains for the second side, it is entered in advance.
     """
     form = situation.form
     sides = [Pick(cluster.cluster_id, meaning=cluster.name) for cluster in situation.clusters]

@@ -68,9 +68,9 @@ def _is_needless(situation: FormSituation, field: Field, values: FieldValues) ->
     """Return whether the field has no effect. A field counts as set if it is neither empty nor at its default.
 
     Once a group of `ALTERNATIVES` has a set field, the fields of the unused groups are needless. `--yes` of the sync
-    commands is needless in the lab, the local emulator, whose keys are samples that may be used without permission
-    (`sample_keys`). `--assumptions` of `doctor` is needless on real AWS, and once a cluster is named. A field in
-    `NEEDS` is needless until the field that it needs is set.
+    commands is needless in the lab whose keys are samples that may be used without permission (`sample_keys`).
+    `--assumptions` of `doctor` is needless on real AWS, and once a cluster is named. A field in `NEEDS` is needless
+    until the field that it needs is set.
     """
     form = situation.form
     command = " ".join(form.path)

@@ -24,8 +24,7 @@ def generated_layout(situation: FormSituation) -> Layout:
     """Return the function that builds the default form from the current values, by field name.
 
     `situation` holds the command's whole form, the cluster, the fields that the screen has `filled` in, and the names
-    that it has `listed`. `hsms_are_tokens` is true only in the lab, the local emulator; here it says that the cluster
-    is emulated.
+    that it has `listed`. `hsms_are_tokens` is true only in the lab; here it says that the cluster is emulated.
     """
     context = situation.connection.context
 
@@ -47,7 +46,7 @@ def generated_layout(situation: FormSituation) -> Layout:
 def _with_label_remark(situation: FormSituation, field: Field, values: FieldValues) -> Field:
     """Add a remark below a new label that says whether a listed key already has it.
 
-    The `Mark` is the remark's symbol: ATTENTION is a warning sign, and REPORTED a tick. Neither blocks the form.
+    The remark does not block the form.
     """
     taken_labels = situation.listed.get(ArgumentKind.KEY)
     label = first(values, "label")

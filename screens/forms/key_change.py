@@ -1,11 +1,6 @@
 """The UI's forms that change the selected keys: set attributes, share, rotate, disable, enable and delete.
 
-Each function gets the `FormSituation` (the command's fields and the screen's selection) and returns a `Layout`, a
-function that builds the form from the current values. If the keys were typed instead of selected, the command's
-generated default form is used. The *halves* of a row are its objects: one key, or both keys of a pair.
-
-`with_remaining_fields` puts the given fields first and the command's other fields after them, with the optional ones
-folded under "Advanced". A `Pick` is a value that a field offers.
+If the keys were typed instead of selected, the command's generated default form is used.
 """
 
 from __future__ import annotations
@@ -36,10 +31,9 @@ _OLD_KEY = (
 def set_attributes(situation: FormSituation) -> Layout:
     """Offer to turn each use of the key on or off. Other attributes can be typed.
 
-    `key.attributes` has the names of the boolean attributes that are true. Each offer reverses a present value, such as
-    `sign=false` for a key that can sign. `extractable` is offered only as false, because PKCS#11 does not let it become
-    true again. `trusted` is offered only for a key that can wrap, because it allows wrapping the keys that demand a
-    trusted one. The field `pair` is shown only if the selected row is a pair.
+    Each offer reverses a present value, such as `sign=false` for a key that can sign. `extractable` is offered only as
+    false, because PKCS#11 does not let it become true again. `trusted` is offered only for a key that can wrap, because
+    it allows wrapping the keys that demand a trusted one. The field `pair` is shown only if the selected row is a pair.
     """
     form = situation.form
     key = chosen_key(situation)

@@ -1,9 +1,4 @@
-"""Helpers for the UI's forms of `key` commands: the selected keys, free labels and file names, field order.
-
-They work on a `FormSituation`, which has the command's fields, the rows of the Keys screen, the values that the screen
-has `filled` in and those `typed` after `:`. A row's `halves` are its objects: one key, or both keys of a pair. A
-`Layout` is a function that builds the form from the current values. A `rare` field is folded under "Advanced".
-"""
+"""Helpers for the UI's forms of `key` commands: the selected keys, free labels and file names, field order."""
 
 from __future__ import annotations
 

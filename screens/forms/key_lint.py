@@ -2,9 +2,6 @@
 
 After every key press it builds a `Key` as the form's values would create or change it, and applies the rules of `hsmctl
 key lint`. For each broken rule, a remark appears below the field that causes it.
-
-A `Layout` is the function that builds a form from its current values, which are lists of strings by field name. A key's
-`attributes` are the names of its PKCS#11 flags that are true. A `Broken` result says in `saw` what is wrong.
 """
 
 from __future__ import annotations

@@ -1,8 +1,7 @@
 """The UI's forms that write a file with the selected key: `key encrypt`, `decrypt`, `export` and `issue`.
 
-Each function gets the `FormSituation` (the command's fields and the screen's selection) and returns a `Layout`, a
-function that builds the form from the current values. The forms suggest an output file name that is not taken. Without
-a selected key, the command's generated default form is used.
+The forms suggest an output file name that is not taken. Without a selected key, the command's generated default form is
+used.
 """
 
 from __future__ import annotations
@@ -41,14 +40,13 @@ def encrypt_or_decrypt(situation: FormSituation) -> Layout:
     ciphers = [pick for pick in _CIPHERS[key.key_type] if not (is_fips and pick is _PKCS1)]
 
     def layout(values: FieldValues) -> Form:
-        """Build the form from the current values; `first` returns a field's first value, or "".
+        """Build the form from the current values.
 
         The suggested output for `report.pdf` is `report.pdf.enc`, and decrypting that suggests `report.pdf`. If the
         name is taken, `output_file_field` puts a number before the suffix, as in `report-2.pdf`; therefore it gets the
         stem and the suffix separately.
 
-        The fields of GCM and of OAEP are shown only for their algorithm. `with_remaining_fields` appends the command's
-        other fields, the optional ones under "Advanced".
+        The fields of GCM and of OAEP are shown only for their algorithm.
         """
         name = first(values, "file")
         algorithm = first(values, "algorithm") or ciphers[0].value

@@ -1,13 +1,8 @@
 """The UI's forms that sign with the selected key: `key sign`, `verify`, `csr` and `selfsign`.
 
-Each function gets the `FormSituation` and returns a `Layout`, a function that builds the form from the current values.
-`situation.form` is the form generated from the shell command, with a field for each option, and `form.path` has that
-command's words. `situation.typed` has the values that were given before the form opened, as in `:csr --subject CN=a`.
 Without a selected key, the generated form is used as it is.
 
-Values are lists of strings by field name. `first` returns a field's first value or "", and a flag is set if it has any
-value. The forms offer only what fits the key's type; `fixed` values go to the command without being shown.
-`with_remaining_fields` appends the command's other fields, with the optional (`rare`) ones under "Advanced".
+The forms offer only what fits the key's type.
 """
 
 from __future__ import annotations

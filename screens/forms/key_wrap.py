@@ -1,10 +1,5 @@
 """The UI's forms for `key wrap` and `key unwrap`.
 
-Each function gets a `FormSituation` and returns a `Layout`, a function that builds the form from the current values. In
-the situation, `form` is the default form that is generated from the command's options, and `rows` are the rows of the
-current screen. `filled` has the values that the screen supplies, and `typed` those from the UI's `:` command line, both
-by field name. A `rare` field is folded under Advanced.
-
 The field `by` names the wrapping key, and offers only the listed keys that allow the operation.
 """
 

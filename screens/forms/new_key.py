@@ -1,12 +1,6 @@
 """The UI's forms that make a new key: `key generate`, `key derive` and `key import`.
 
-Each function gets the `FormSituation` (the command's fields and the rows of the Keys screen) and returns a `Layout`, a
-function that builds the form from the current values after every key press. The forms suggest a free label, and show
-only the fields that fit the chosen key type or the content of the file.
-
-`narrow_choices` keeps only the types, sizes and purposes that the cluster, the token and the other values allow.
-`hsms_are_tokens` is true only in the lab, which emulates AWS. `with_remaining_fields` appends the command's other
-fields; a `rare` one is folded under "Advanced". The field `replica` names the token that the screen shows.
+The forms suggest a free label, and show only the fields that fit the chosen key type or the content of the file.
 """
 
 from __future__ import annotations

@@ -1,12 +1,7 @@
 """Supplies the lists from which a form's field can be picked: client hosts, backups, AZs, clusters, keys.
 
-A `Pick` is one entry, with the value for the command and a few words that explain it. `with_picks` adds the lists to a
-command's fields once, on a thread, before the form opens. The values come from the settings, from AWS, or from what the
-screen has listed.
-
-A `FormSituation` is what is known when the form opens. Its `filled` has the values that the screen supplies by field
-name, such as the selected key, and `listed` has the keys, users, HSMs and tokens that the screen knows. A form's `path`
-is the words of its command, such as `("backup", "restore")`.
+`with_picks` adds the lists to a command's fields once, on a thread, before the form opens. The values come from the
+settings, from AWS, or from what the screen has listed.
 """
 
 from __future__ import annotations

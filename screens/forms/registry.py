@@ -1,9 +1,7 @@
 """Chooses and assembles the form for a shell command.
 
-A `Form` is a list of fields. A `Layout` is a function that takes the values entered so far and returns the form to
-show, so a form can change while the user types. A *job* is a function that makes the layout for one command; `JOBS` has
-them by the command's words. Any other command gets a layout that is generated from its options. `layout_for` chooses
-between the two, and adds what all forms share.
+A command without an entry in `JOBS` gets a layout that is generated from its options. `layout_for` chooses between the
+two, and adds what all forms share.
 """
 
 from __future__ import annotations

@@ -2,9 +2,6 @@
 
 Each accepted finding becomes a `Waiver` in the context's settings: a rule id, the keys that it covers, a reason and an
 end date. Audits then list the finding as accepted. Unlike most forms, this one runs no shell command.
-
-`row` is the selected key or key pair, and its `violations` are the findings. Each has the broken `rule`, the `key` that
-breaks it, and in `saw` a phrase such as "is extractable". The form has a checkbox for each rule.
 """
 
 from __future__ import annotations

@@ -1,11 +1,6 @@
 """Supplies the values that tab completion offers for the argument of a `:` command in the terminal UI.
 
-Each command declares the kind of its argument, an `ArgumentKind`. Most kinds name what is completed. CHECK stands for
-the options of `:check`, the sync check that compares the keys of a cluster's HSMs. BUNDLE is the file in which that
-check's evidence is saved for AWS Support, and FILE the file to which a screen is exported.
-
 The values come from the settings and from data that the UI already has; nothing is requested from AWS or an HSM.
-`fleet` holds the clusters that were read, and the last sync check of each.
 """
 
 from __future__ import annotations

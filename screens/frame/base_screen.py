@@ -4,12 +4,7 @@ It lays out the header, tabs, body and line of keys, and has the Textual actions
 shares. Most actions only delegate to a helper object, such as `Navigation`, `CommandRunner` or `RowFilter`.
 
 A screen draws from the session's shared snapshot, a `FleetState`, and may read data of its own in addition (`own`). Its
-base class `DataScreen` declares what it shows. `cluster` is the screen's cluster or the selected row's, and `token`
-likewise a PKCS#11 token; either can be None. `chosen_cluster` is the cluster that the operator works on, to which the
-tabs lead. `on_top` says that no other screen covers this one, apart from modal windows.
-
-A *noun* is the name of a screen: `self.noun` is this screen's, and the flag `command.noun` marks a command that opens
-one. A *fix* is the suggested next step for a problem.
+base class `DataScreen` declares what it shows.
 """
 
 from __future__ import annotations
@@ -60,8 +55,7 @@ if TYPE_CHECKING:
 def token_values(form: Form, name: str) -> dict[str, Sequence[str]]:
     """Return the form values that make a `key` or `token` command act on the token `name`.
 
-    Depending on the command, the field for the token is called `on`, `replica` or `source`. `form.path` has the words
-    of the command, such as `("key", "sign")`.
+    Depending on the command, the field for the token is called `on`, `replica` or `source`.
     """
     if form.path[0] not in ("key", "token"):
         return {}

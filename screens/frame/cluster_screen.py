@@ -2,12 +2,7 @@
 
 The Keys and Sync screens can show either, and derive from `ClusterOrTokenScreen`; its `subject` is that cluster or
 token. Screens that always have a cluster derive from `ClusterBaseScreen`. Both look their cluster up in
-`session.fleet`, the latest data about all clusters of the context (the settings in use), so its state and HSMs stay
-current.
-
-A *verdict* is the overall result in the screen's banner. A *sync check* compares the keys of all HSMs or tokens. A
-*repair* is the checklist that resolves a missing key or a failed HSM. A *hold* is a marker with a reason; while a
-cluster has one, hsmctl refuses deletions in it.
+`session.fleet`, the latest data about all clusters of the context, so its state and HSMs stay current.
 """
 
 from __future__ import annotations

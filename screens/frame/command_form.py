@@ -1,17 +1,15 @@
 """Runs one of hsmctl's shell commands from a screen: shows its form, confirms its plan, shows its output.
 
-A `Form` has a field for each parameter of the shell command, and `FieldValues` maps field names to lists of texts. The
-values come from three sources: arguments `typed` after `:`, values `filled` in by the screen (such as the cluster and
-the selected row), and the user's input in the form's window. The window is skipped if nothing needs asking. The command
-then runs on a thread and returns a `FormAnswer`. That holds either its output or, if `form.plans` is true, a *plan*: a
-description of a change, which `plan_change.py` confirms and applies.
+The values come from three sources: arguments `typed` after `:`, values `filled` in by the screen (such as the cluster
+and the selected row), and the user's input in the form's window. The window is skipped if nothing needs asking. The
+command then runs on a thread and returns a `FormAnswer`. That holds either its output or, if `form.plans` is true, a
+plan, which `plan_change.py` confirms and applies.
 
 A `UiCommand` arrives here in one of three ways. It is the screen's *own* if the current screen lists it in `commands`,
 as the Keys screen lists `delete`. It may instead be declared by another screen. Or it is *undeclared*: no screen lists
 it, and it was made up on the spot for a shell command that the user typed in full.
 
-The app calls `open_form`. A `WaitWindow` covers the screen from start to end, so that keys typed early reach the form;
-they wait in the app's `key_queue`. `window.wait` awaits a result, and gives None if the user cancels.
+The app calls `open_form`.
 """
 
 from __future__ import annotations

@@ -1,8 +1,7 @@
 """Looks up a screen's commands and their keys, and opens the menus and the help that list them.
 
 Each `BaseScreen` has one `CommandMenu`. A screen's `commands` are those that all screens share (`COMMON`), followed by
-its own, whose names and keys take precedence. An `Offer` is a command with its keys and, if it cannot be used now, the
-reason.
+its own, whose names and keys take precedence.
 """
 
 from __future__ import annotations

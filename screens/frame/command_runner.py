@@ -4,10 +4,6 @@ A `UiCommand` declares what it is. With `form` set, it opens the form of that sh
 opens the screen of its name. Any other is a Textual action of the screens that list it in their `commands`; if the
 current screen does not, it is *handed over* to the screen that does. Before a command that `changes` anything, the user
 is asked to allow changes, unless they are already allowed (the session is *armed*).
-
-`screen.cluster` is the screen's cluster or the selected row's. `screen.chosen_cluster` is the one to which the tabs
-lead. They can differ on a screen that lists several clusters (`spans_clusters`), where selecting a row does not choose
-its cluster.
 """
 
 from __future__ import annotations

@@ -3,13 +3,9 @@
 Most members are defaults that the screens in `views/` override. The helpers that carry out commands depend only on this
 class; its subclass `BaseScreen` creates them and binds the keys.
 
-A *context* is a named set of hsmctl's settings. `self.session` is one context in one region, and its `fleet` is what is
-known about the clusters there. The app can show several sessions at once, and `hsmctl_app.sessions` merges their
-clusters and problems.
+The app can show several sessions at once, and `hsmctl_app.sessions` merges their clusters and problems.
 
-A *noun* is the name by which a screen is opened. The *verdict* is the banner above the table, and the *key line* is the
-footer that lists commands with their keys. A *fix* is the next step for a problem, which the key `f` opens. `Spans` are
-one line of text with styles.
+The *verdict* is the banner above the table, and the *key line* is the footer that lists commands with their keys.
 """
 
 from __future__ import annotations

@@ -4,9 +4,6 @@ Rules state that step as a `Fix`: a shell `command`, a sentence (`says`), or bot
 `FixAction`, and `open_fix` runs that. Most actions are a *line*: what the operator could type at the UI's `:` prompt to
 open a screen or a filled-in form. A step that the UI cannot run, such as an `aws` command, is shown and copied to the
 clipboard.
-
-The constants in `commands` are the UI's own commands. A *hold* is the operator's block on deletions in a cluster, and
-the *lab* is the local emulation of CloudHSM.
 """
 
 from __future__ import annotations

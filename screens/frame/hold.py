@@ -1,8 +1,6 @@
 """Carries out `:hold` and `:release` for the cluster of a screen.
 
-A *hold* is a stored mark that makes hsmctl refuse to delete the cluster's HSMs and keys, for example while a difference
-between HSMs is investigated. Both commands need a reason. If none was typed, a window explains the effect and asks for
-one.
+Both commands need a reason. If none was typed, a window explains the effect and asks for one.
 """
 
 from __future__ import annotations

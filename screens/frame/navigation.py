@@ -1,7 +1,7 @@
 """Decides which screen a key or a `:` line leads to: one level up, a named screen, an HSM, or a problem.
 
 `Navigation` resolves typed names to a cluster, token or HSM, and warns if that fails. It then calls the app, which
-keeps the stack of screens. A *noun* is the name of a screen, such as `sync`.
+keeps the stack of screens.
 
 The screens have levels. At the top, FLEET lists all clusters, and TOKENS the configured PKCS#11 tokens. Below them are
 the tabs of one cluster or token, such as OVERVIEW, KEY, SYNC and CLUSTER, which lists the HSMs. The screen of one HSM

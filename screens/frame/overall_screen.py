@@ -1,9 +1,6 @@
 """The base of the screens that cover all open contexts and regions at once, such as the list of clusters.
 
-A *context* is a named set of settings, such as an AWS profile. A `ContextSession` reads the data of one context in one
-region, and a `SessionGroup` merges the data of its `members` into one `FleetState`. Commands act in the context and
-region of the selected row, so `session` changes as the cursor moves. The base class's `cluster` and `token` are those
-of that row.
+Commands act in the context and region of the selected row, so `session` changes as the cursor moves.
 """
 
 from __future__ import annotations

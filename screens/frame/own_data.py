@@ -152,7 +152,6 @@ class OwnData(Generic[Data]):
     def _show_progress(self, activity: Activity) -> None:
         """Update the banner and the partial results, if there is no result yet and the progress has changed.
 
-        `activity.slowest` is the unfinished listing with the most time to go, and `with_estimate` its progress as text.
         The error of an earlier attempt is cleared, because the banner would show it instead of the progress.
         """
         tally = activity.slowest

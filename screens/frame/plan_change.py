@@ -1,13 +1,10 @@
 """Takes a change from its plan to its result: makes the plan on a thread, shows it, and applies it if confirmed.
 
-A *plan* describes a change as steps and safety checks; once started it is an *operation*, which runs in the background
-whatever screen is shown. While the plan's window is open, the user can type the passwords it needs, or run the *fix* of
-a failed check, which may be another plan on top of this one. An *offer* (`PlanOffer`) is all that this window shows:
-the checked plan, the passwords to ask for, and the fixes.
+While the plan's window is open, the user can type the passwords it needs, or run the *fix* of a failed check, which may
+be another plan on top of this one.
 
-A `WaitWindow` covers the screen throughout, so that keys typed early reach the next window and not the screen. Its
-`wait` awaits background work, and its `ask` opens a window on top; both return None if the user cancels. Forms call
-`confirm_and_apply`; an interrupted operation goes through `confirm_and_resume`.
+A `WaitWindow` covers the screen throughout, so that keys typed early reach the next window and not the screen. Forms
+call `confirm_and_apply`; an interrupted operation goes through `confirm_and_resume`.
 """
 
 from __future__ import annotations

@@ -1,8 +1,7 @@
 """Finds the fixes that can be run from a plan's confirmation window.
 
-A *plan* describes a change as steps and safety checks; `unmet` are the checks that failed. Each has a hint (`fix`), a
-text in which shell commands may be embedded as `Command` objects. If the UI can run that command on top of the window,
-through a form or by resuming an operation, it becomes a `PlanFix`.
+If the UI can run the command in a failed check's fix on top of the window, through a form or by resuming an operation,
+it becomes a `PlanFix`.
 """
 
 from __future__ import annotations

@@ -1,12 +1,7 @@
 """The Problems panel: one row for each problem that `hsmctl status` reports.
 
 Below the selected row it shows an explanation and the keys that deal with the problem. The functions for columns and
-rows are public so that other tables of problems look the same. `Spans` are one line of styled text.
-
-A problem has three texts: `says` is the full sentence, `summary` an optional replacement for it, and `brief` a few
-words. If a sync check has found it, its `sync_finding` adds the `effect` on applications, a `caution` and the time
-`since` which it exists. If its remedy has several steps, `remedy.repair` is their checklist, with a `progress` such as
-`step 4 of 8`; only a repair that replaces an HSM has a `title`.
+rows are public so that other tables of problems look the same.
 """
 
 from __future__ import annotations

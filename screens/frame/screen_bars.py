@@ -1,12 +1,7 @@
 """Fills the bars around a screen's body: the header, the tabs, running operations and the line of keys.
 
 The header has breadcrumbs on the left, and on the right the number of problems, whether changes are allowed, and the
-age of the data. Each piece is a `Part`: styled text with the command that a click on it runs, such as `FLEET`, which
-opens the list of all clusters. `BaseScreen` calls `ScreenBars.update` every second and after new data.
-
-A session reads one context in one region, and its `fleet` is the latest data. `app.sessions` combines all open
-sessions, its `members`. A screen's `noun` is the name of the command that opens it. A `Mark` is a status symbol, which
-`sign` draws. `roomy` means that the terminal is wide enough for the long form of the header.
+age of the data. `BaseScreen` calls `ScreenBars.update` every second and after new data.
 """
 
 from __future__ import annotations

@@ -1,13 +1,11 @@
 """`SessionApp`, the part of the Textual app that screens may call: sessions, refreshing and preferences.
 
-It holds one `ContextSession` for each open context (a named set of settings) and region, in `sessions.members`. It
-starts their reads and checks as workers, and publishes each new `FleetState` snapshot, which is all that is known of
-the clusters, through the signal `changed`. It imports no screen, which avoids an import cycle; `HsmctlApp` in `app.py`
-adds the screens and implements the abstract methods.
+It holds one `ContextSession` for each open context and region, in `sessions.members`. It starts their reads and checks
+as workers, and publishes each new `FleetState` snapshot, which is all that is known of the clusters, through the signal
+`changed`. It imports no screen, which avoids an import cycle; `HsmctlApp` in `app.py` adds the screens and implements
+the abstract methods.
 
-To *look* is to read the clusters from AWS, and whatever else is due. A cluster's *status* is its list of problems,
-which is read at an interval of its own. A *check* compares the keys of a cluster's HSMs or of a context's tokens. The
-*lab* is hsmctl's local emulation of CloudHSM, where reads cost nothing (`free_reads`).
+To *look* is to read the clusters from AWS, and whatever else is due.
 """
 
 from __future__ import annotations

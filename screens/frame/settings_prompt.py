@@ -1,8 +1,7 @@
 """Lets the user change an advised setting without leaving a form or a plan.
 
-If an error or a plan (a change that awaits confirmation) advises `hsmctl config set …`, its window offers ctrl+s. That
-opens a small form on top. Its values go into the current *context*, a named set of settings, which the `Connection`
-uses. They are saved in the configuration file, or kept until the UI quits if the file lacks the context.
+If an error or a plan advises `hsmctl config set …`, its window offers ctrl+s. That opens a small form on top. Its
+values are saved in the configuration file, or kept until the UI quits if the file lacks the context.
 """
 
 from __future__ import annotations

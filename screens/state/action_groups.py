@@ -1,8 +1,7 @@
 """Sorts the entries of the actions menu (key `.`) under headings.
 
 The commands for the selected row come first, then the screen's other commands, navigation, view and session, and last
-the commands that do not apply to the row. An `Offer` is a command with its keys and, if it cannot be used now, the
-reason.
+the commands that do not apply to the row.
 """
 
 from __future__ import annotations

@@ -1,8 +1,7 @@
 """The UI's safety switch: changes are forbidden at first, and allowed for ten minutes after `:arm`.
 
-The `ContextSession` of each context (a named set of settings) has one `Arming`. While it is not armed, a command that
-changes anything first asks the user to allow changes. This only prevents accidents; on a real cluster the protection is
-IAM.
+The `ContextSession` of each context has one `Arming`. While it is not armed, a command that changes anything first asks
+the user to allow changes. This only prevents accidents; on a real cluster the protection is IAM.
 
 A context with the setting `protect` allows changes only with a reason. Arming stores it in `connection.break_glass`, as
 the option `--break-glass` does in a shell.

@@ -1,7 +1,6 @@
 """Parses what the user types after `:check` into the options of a sync check.
 
-A sync check finds out whether all HSMs of a cluster, or all tokens of a context, hold the same keys. The arguments are
-a subset of those of `hsmctl sync check`, and are parsed with that command's click parameters.
+The arguments are a subset of those of `hsmctl sync check`, and are parsed with that command's click parameters.
 """
 
 from __future__ import annotations
@@ -30,7 +29,7 @@ def check_options(line: str, connection: Connection) -> tuple[str, CheckOptions]
     `deadline`) the time limit. `--deep` uses each key once to verify it, which needs PKCS#11 access (`reads_tokens`)
     and the consent `--yes`.
 
-    Raises HsmctlError if the arguments are wrong, or do not fit the context, the settings in use.
+    Raises HsmctlError if the arguments are wrong, or do not fit the context.
 
     Args:
         line: The text after `:check`.

@@ -1,7 +1,6 @@
 """Decides from the settings whether a sync check can log in without asking the operator anything.
 
-A sync check compares the keys of a cluster's HSMs, and logs in as crypto users for that. The UI starts one by itself
-only if no password prompt or keyring dialog can appear.
+The UI starts a check by itself only if no password prompt or keyring dialog can appear.
 """
 
 from __future__ import annotations
@@ -17,10 +16,7 @@ if TYPE_CHECKING:
 
 
 def needs_typed_password(connection: Connection, cluster: Cluster) -> bool:
-    """Return whether a check of the cluster would ask for a password, or for the PIN of a token that it compares.
-
-    A *source* is the setting that says where a password comes from. It `is_stored` if it exists and is not a prompt.
-    """
+    """Return whether a check of the cluster would ask for a password, or for the PIN of a token that it compares."""
     cluster_id = cluster.cluster_id
     sources = [connection.logins.find(cluster_id, user).source for user in connection.logins.named_users(cluster_id)]
     sources += [token.password for token in connection.context_of(cluster).tokens]
@@ -31,8 +27,8 @@ def may_check_unasked(connection: Connection, cluster: Cluster) -> bool:
     """Return whether the UI may start a cluster's first sync check without the user's request.
 
     It may not if a password comes from a keyring or a command, which can open a dialog of its own, or if the context
-    (the settings in use) has `protect` and so logs in only on request. It also needs a client host on which to run
-    cloudhsm-cli, and an active HSM. The temporary cluster of a restore test is never checked unasked.
+    has `protect` and so logs in only on request. It also needs a client host on which to run cloudhsm-cli, and an
+    active HSM. The temporary cluster of a restore test is never checked unasked.
     """
     context = connection.context_of(cluster)
     if context.protect or not has_client_host(context):

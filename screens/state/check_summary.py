@@ -1,8 +1,7 @@
 """Condenses the report of a key comparison into what the screens show: what agrees, what differs and where.
 
-A *replica* is an HSM or a PKCS#11 token whose keys were read separately. The report has a row for each key, with a
-`Cell` (the result for that key) for each replica. The work grows with keys × replicas, so it runs on a thread. This
-module is imported only when the first replica has answered.
+The work grows with keys × replicas, so it runs on a thread. This module is imported only when the first replica has
+answered.
 """
 
 from __future__ import annotations

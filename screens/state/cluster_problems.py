@@ -1,19 +1,9 @@
 """Looks up the problems of clusters and HSMs in a `FleetState`, and derives their status symbols.
 
-A `FleetState` is the UI's snapshot of one context and region. Its problems were already judged by `status/rules`, so
-the screens agree with `hsmctl status`. A symbol (`Mark`) combines three things: those problems, the UI's own sync check
-(the comparison of keys across HSMs), and whether data is still missing. For example, a cluster without problems shows
-"in progress" until its status has been read and its sync check has ended, and only then "passed".
-
-`fleet.check(cluster)` is that `SyncCheck`. It has at most one of two results. If the HSMs were read one by one, it has
-a `judgement` with a `report`, which grows as they answer. If the check relied on what CloudWatch and cloudhsm-cli
-report about the cluster, it has a `coverage`.
-
-`rank` is lower for a worse mark. The order is: failures (BAD, DIFFERENT), UNREADABLE, warnings, PENDING, UNPROVEN (not
-checked), and passes such as `NO_FINDING`.
-
-`sign_of(subject, known, seen)` returns the mark of the worst known problem that the predicate `subject` selects, or the
-mark `seen` if that is worse. If the problems were read too long ago, it turns a pass into UNPROVEN.
+The problems were already judged by `status/rules`, so the screens agree with `hsmctl status`. A symbol (`Mark`)
+combines three things: those problems, the UI's own sync check, and whether data is still missing. For example, a
+cluster without problems shows "in progress" until its status has been read and its sync check has ended, and only then
+"passed".
 """
 
 from __future__ import annotations
@@ -148,9 +138,8 @@ def hsm_marks(cluster: Cluster, fleet: FleetState) -> dict[str, Mark]:
 def _observed_hsm_mark(hsm: Hsm, cluster: Cluster, fleet: FleetState) -> Mark:
     """Return the worst symbol among an HSM's state, its keys, and the clients that cannot reach it.
 
-    An HSM that is not ACTIVE simply has the symbol of its state. `problem.path.cut_off_hsms` are the HSMs that the
-    client of a network problem cannot reach. As for a cluster, an HSM does not pass before the cluster's status has
-    been read.
+    An HSM that is not ACTIVE simply has the symbol of its state. As for a cluster, an HSM does not pass before the
+    cluster's status has been read.
     """
     if hsm.state is not HsmState.ACTIVE:
         return hsm.state.mark
@@ -185,8 +174,7 @@ def replica_mark(name: str, check: SyncCheck) -> Mark:
 
     If the check has not read it, the symbol is PENDING while its answer is awaited, and otherwise `NO_FINDING`: the
     check has nothing against it. If it was read, the symbol is that of its worst key, or a pass if all its keys are
-    fine. `judgement.worst` has the state (`Cell`) of the worst key by HSM or token, and `Cell.PROVED` is the best
-    state. If reading it failed, the symbol is UNREADABLE, or PENDING if it cannot be read yet.
+    fine. If reading it failed, the symbol is UNREADABLE, or PENDING if it cannot be read yet.
 
     Args:
         name: The id of the HSM, or the name of the token.

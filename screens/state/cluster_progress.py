@@ -1,14 +1,13 @@
 """Works out how far a new cluster has come, for the ten stages that the Initialization screen lists.
 
 `hsmctl cluster up` creates, initializes and activates a cluster with a plan of many steps; a `Stage` groups some of
-them. An *operation* is one run of such a plan, and the journal records the state of its steps. It is open until it
-finishes or is abandoned.
+them.
 
 `read_progress` reads AWS, the journal and the stored files of the initialization. Nothing is kept in memory alone, so
 another process continues at the same stage.
 
-A completed stage has a `Mark`, a status symbol. PROVED means that hsmctl verified the result, REPORTED that AWS or the
-journal says so, UNPROVEN that it was not checked, and ATTENTION that the operator skipped the verification.
+A completed stage has a `Mark`. PROVED means that hsmctl verified the result, REPORTED that AWS or the journal says so,
+UNPROVEN that it was not checked, and ATTENTION that the operator skipped the verification.
 """
 
 from __future__ import annotations

@@ -1,15 +1,8 @@
 """Puts the state of a cluster into the mark, word and sentence that the screens' banners show.
 
-A verdict is, for example, the mark ✓, the word "healthy" and the sentence "No problems found on 3 HSMs in 2 AZs". The
-input is a `FleetState`, the UI's snapshot of one context and region, with the problems that `status` has found. An
+A verdict is, for example, the mark ✓, the word "healthy" and the sentence "No problems found on 3 HSMs in 2 AZs". An
 *area* is one aspect of a cluster (HSMs, key sync, users, network, backups, certificates) and has its own mark.
 `last_known` condenses the verdicts for the next start of the UI.
-
-A `Mark` is a status symbol; a lower `rank` is worse. UNPROVEN means "not checked", and `NO_FINDING` is a pass.
-`sign_of(subject, known, seen)` returns the mark of the worst known problem that the predicate `subject` selects, or
-`seen` if that is worse. It turns a pass into "not checked" if the problems are outdated.
-
-`screen_of` names the screen with a problem's details. A problem has a `sync_finding` if a sync check has found it.
 """
 
 from __future__ import annotations

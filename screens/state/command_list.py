@@ -1,14 +1,7 @@
 """Declares the UI commands that are shared: those that open screens, and those that every screen has.
 
 It also has the commands of single screens to which the setting `ui.keys` may give keys, so that the setting can be
-checked without importing every screen. Each `UiCommand` yields a key binding, a name after `:`, a menu entry and a line
-of help. A *noun* is a command that opens the screen of the same name.
-
-In a `UiCommand`, `key` has Textual's key names, separated by commas, and `takes` is the kind of argument that may
-follow the name. `available` tests whether the command can be used on a screen. With `changes`, the operator must allow
-changes first (`ARM`), and with `of_app`, the app runs the command instead of the screen. A `form_command` opens the
-form of a shell command, such as `hsm add`. With `at_once` that form is skipped if the screen supplies all required
-values, and `shorthand` names the field that a bare argument fills.
+checked without importing every screen. A *noun* is a command that opens the screen of the same name.
 """
 
 from __future__ import annotations

@@ -3,21 +3,17 @@
 At each refresh, the app calls `look` to list the clusters, starts `check` for each of `due_checks`, and then calls
 `refresh_status` and `read_unfinished`. Each result goes into a new `FleetState` snapshot, `self.fleet`, which
 `_set_fleet` publishes to the screens; old data stays until new data arrives. The methods run on the event loop, hand
-blocking calls to threads (`call`, `stream`), and touch no widget. In the lab (emulated AWS), requests cost nothing, so
-`conveniences.free_reads` is true and more is read automatically.
+blocking calls to threads (`call`, `stream`), and touch no widget.
 
 A cluster's problems are derived from its `Facts`, the inputs of the rules of `hsmctl status`. These come from three
 kinds of read. The status has metrics, networks and backups. A sync check (`check`) compares keys and users across HSMs,
 and a host check (`check_hosts`) inspects the client hosts. Checks store what they found, and the stored results of all
-processes are the cluster's `Memory`. Note that `fleet.check(cluster)` starts nothing: it returns the state of the
-cluster's last or running sync check, a `SyncCheck`.
+processes are the cluster's `Memory`.
 
 The *epoch* is a counter that rises whenever a change makes earlier reads outdated. For example, if an HSM is deleted
 while the status is being read, the epoch rises, and the status is read again. Some reads are dropped instead.
 
-A *run* is an operation (a plan that is being applied) started in this UI. `fleet.unread_runs` are the runs whose effect
-the list of clusters may not show yet: they are running, or ended after it was read. A *hold* is a stored mark that
-forbids deleting from a cluster.
+A *run* is an operation started in this UI.
 """
 
 from __future__ import annotations
@@ -564,9 +560,7 @@ class ContextSession:
         """Run one sync check under the cluster's lock, and publish each new state of it in `fleet.checks`.
 
         The clusters are listed again first, unless the list is seconds old and no run can have changed it. `run_check`
-        then yields a new `SyncCheck` whenever a result arrives. If the HSMs are read one by one, their comparison is in
-        `judgement`, and `through_host` says whether they were read by way of a client host. If the check relies on what
-        AWS and a client host report about the whole cluster (the evidence), the result is in `coverage`.
+        then yields a new `SyncCheck` whenever a result arrives.
 
         The check stores its findings, so the cluster's `Memory` is loaded again and kept in `check.memory`. A later
         difference from that copy shows that the check's results are outdated. An HsmctlError is not raised, but

@@ -3,10 +3,6 @@
 It takes the timeline from CloudTrail, the HSM audit log and hsmctl's journal, and adds what only hsmctl has recorded:
 past sync checks and the labels of generated keys. Entries that belong to one action are merged into one event, which
 keeps them as its `parts`. For example, an operation of hsmctl and the AWS calls that it made are one action.
-
-In a `TimelineEvent`, `what` is the API operation, opcode or kind of record, and `says` describes it in words. `title`,
-if set, is the wording to show instead. `failed` is the reason for a failure, or empty, and `on` has the ids of what it
-concerns. A `Timeline` has its events under `happenings`.
 """
 
 from __future__ import annotations

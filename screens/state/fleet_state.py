@@ -1,8 +1,7 @@
 """`FleetState`, the immutable snapshot of all that the UI knows about the clusters of a context and region.
 
 `ContextSession` replaces the snapshot whenever a result arrives and publishes it; the screens draw from it.
-`SessionGroup` merges several into one. The *status* is what `hsmctl status` reports, a *check* is a sync check of the
-keys on all HSMs, and a *hold* is a stored mark that forbids deleting from a cluster.
+`SessionGroup` merges several into one.
 """
 
 from __future__ import annotations

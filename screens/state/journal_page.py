@@ -1,9 +1,7 @@
 """Reads the part of the journal that the Journal and Operations screens list.
 
-The journal records every change that hsmctl makes. An *operation* is one such change, and a *record* one event of it,
-such as a finished step. A short journal is read whole. Of a long one only the last days are read, and its
-`JournalSummary` supplies the older operations that still matter. The summary also has the number of records, and the
-`days` that have any, oldest first.
+A short journal is read whole. Of a long one only the last days are read, and its `JournalSummary` supplies the older
+operations that still matter.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Decides which commands of the Keys screen apply to the selected key, and says why the others do not.
 
 The decision uses the key's class and its PKCS#11 attributes. An attribute that the token does not report rules nothing
-out. A row stands for one object or for a key pair, whose objects are its `halves`.
+out.
 """
 
 from __future__ import annotations
@@ -30,10 +30,6 @@ _NEEDED_KINDS = {
 
 def why_unfit_for(row: KeyGroupRow, command: str) -> str:
     """Return why the command of this name does not apply to the key, or an empty string if it does.
-
-    `row.key` is the object, or the private key of a pair, and `row.kind` its class in one word, or "pair". `row.uses`
-    are the operations that any half allows. A key's `attributes` are those that are true, and `unknown` those that its
-    token does not report.
 
     Exporting a secret key wraps it, so it must be extractable as for `wrap`. A key is disabled if all its uses are off.
     `enable` applies as long as any half has no use.

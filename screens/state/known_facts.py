@@ -1,13 +1,8 @@
 """Keeps the newest facts about each cluster, and derives its problems with the rules of `hsmctl status`.
 
-`Facts` are the inputs of those rules, such as metrics, backups and network paths. A status read supplies all of them at
-once; between two reads, views and checks supply newer ones. `ContextSession` calls `KnownFacts.judge` before it
-publishes a `FleetState`, so all screens show the same problems. The result is cached for each cluster until an input
-changes.
-
-A `SyncCheck` is the UI's own comparison of keys. Its result is in `judgement` if it read the HSMs one by one, and in
-`coverage` if it relied on what the cluster reports about itself. `memory` is what all checks have stored about a
-cluster, and a *hold* is a stored mark that forbids deleting from it.
+A status read supplies all facts at once; between two reads, views and checks supply newer ones. `ContextSession` calls
+`KnownFacts.judge` before it publishes a `FleetState`, so all screens show the same problems. The result is cached for
+each cluster until an input changes.
 """
 
 from __future__ import annotations

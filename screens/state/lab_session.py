@@ -1,6 +1,5 @@
-"""The `ContextSession` for the lab, hsmctl's local emulation of AWS and HSMs.
+"""The `ContextSession` for the lab.
 
-A session reads the data for the screens, and calls `publish` with each new `FleetState`, the snapshot of all clusters.
 The lab can be stopped while the UI is open. This session then sends no requests and publishes the single problem "the
 lab is stopped". It also supplies the passwords of the lab's users.
 """

@@ -1,8 +1,7 @@
 """Caches the clusters' verdicts between runs, so that the UI has something to show before AWS answers.
 
-A *verdict* is a cluster's overall state in a few words. There is one JSON file for each context (a named set of
-settings) and region in the state folder, and its content is shown with its age. A file that cannot be read is ignored.
-It holds names, ids and verdicts, and nothing secret.
+There is one JSON file for each context and region in the state folder, and its content is shown with its age. A file
+that cannot be read is ignored. It holds names, ids and verdicts, and nothing secret.
 """
 
 from __future__ import annotations

@@ -1,7 +1,4 @@
-"""Filters and ranks the entries of the actions menu as the user types.
-
-An entry is an `Offer`: a UI command with its keys and, if it cannot be used now, the reason.
-"""
+"""Filters and ranks the entries of the actions menu as the user types."""
 
 from __future__ import annotations
 

@@ -1,7 +1,6 @@
 """Lists and opens the contexts and regions that the UI can switch to with `:context` and `:region`.
 
-A context is a named set of settings in the configuration file, such as an AWS profile and region. The file is read anew
-each time, so edits apply without a restart.
+The configuration file is read anew each time, so edits apply without a restart.
 """
 
 from __future__ import annotations

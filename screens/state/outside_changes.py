@@ -42,8 +42,7 @@ class Circumstances(NamedTuple):
 def read_circumstances(connection: Connection, clusters: Sequence[Cluster], *, lab: bool) -> Circumstances:
     """Read the current indicators. This blocks, so call it on a thread.
 
-    `connection.breaker` is the failed-login guard, and `connection.history` holds the results of earlier checks, called
-    observations. Raises HsmctlError if the refused logins or the lab's faults cannot be read.
+    Raises HsmctlError if the refused logins or the lab's faults cannot be read.
 
     Args:
         lab: Whether the clusters are those of the lab, the local emulator, whose injected faults are then read too.

@@ -1,7 +1,7 @@
 """The data that the confirmation window of a plan shows and offers.
 
-A *plan* describes a change as steps and safety checks. `frame/plan_change.py` wraps it in a `PlanOffer`, which adds the
-passwords to ask for, the commands that fix failed checks, and a variant that leaves the client hosts alone.
+`frame/plan_change.py` wraps the plan in a `PlanOffer`, which adds the passwords to ask for, the commands that fix
+failed checks, and a variant that leaves the client hosts alone.
 """
 
 from __future__ import annotations

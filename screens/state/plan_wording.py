@@ -1,12 +1,8 @@
 """Rewords the texts of a plan, which are written for the shell, for the UI's confirmation window.
 
-A plan describes a change as steps, safety checks and warnings. A *waiver* is an option that overrides a failed check. A
-text can be an `Advice`, a string that remembers which of its parts are commands; `parts_of` splits it and `join_text`
-joins it again.
-
-Here the cluster's id becomes its name. `WindowWording.reword` then adapts the advice: an option becomes an instruction
-to fill in a field, a `config set` command becomes a field or a key to press where possible, and a waiver becomes a
-request for a reason.
+The cluster's id becomes its name. `WindowWording.reword` then adapts the advice: an option becomes an instruction to
+fill in a field, a `config set` command becomes a field or a key to press where possible, and a waiver becomes a request
+for a reason.
 """
 
 from __future__ import annotations

@@ -27,12 +27,10 @@ _BY_TOPIC = {
 def screen_of(problem: Problem) -> str:
     """Return the name of the screen that shows the problem's details.
 
-    A problem's `topic` is the area, such as keys or backups, and its `cause` the kind of fault. The cause decides
-    before the topic, except that a problem with particular HSMs goes to the HSM screen. LEFT_BEHIND means the leftovers
-    of a restore test, and REACH the clients' network paths.
+    The cause decides before the topic, except that a problem with particular HSMs goes to the HSM screen.
 
-    A problem with a `location` is from a further context (a named set of settings) or region. It goes to the cluster
-    screen, because the Operations screen shows only the first context.
+    A problem with a `location` is from a further context or region. It goes to the cluster screen, because the
+    Operations screen shows only the first context.
     """
     if problem.location:
         return "cluster"

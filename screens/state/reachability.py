@@ -5,8 +5,8 @@ security groups, network ACLs). A *probe* is a real connection test from a clien
 screen has run, and `past_tests` the stored ones. `Reachability` combines all this into a status symbol for each path
 and a verdict for the screen; `read_network.py` creates it.
 
-A symbol is a `Mark`, and a lower `rank` is worse. From worst to best, a path is BAD (blocked), UNREADABLE (unknown),
-PARTIAL (degraded), REPORTED (allowed by the configuration) or PROVED (reached by a probe).
+From worst to best, a path is BAD (blocked), UNREADABLE (unknown), PARTIAL (degraded), REPORTED (allowed by the
+configuration) or PROVED (reached by a probe).
 """
 
 from __future__ import annotations

@@ -1,12 +1,5 @@
 """Runs a sync check on a thread for the terminal UI, and yields its state each time more results have arrived.
 
-A check has one of two kinds of result. It compares the keys of *replicas* (HSMs or tokens), each of which gives a
-`Reading`, its key list or an error. Or it judges a cluster by what AWS and a client host report, the *evidence*.
-
-The state is a `SyncCheck`. Its `judgement` is the comparison so far, and `waiting_for` names the replicas that have not
-answered. Its `coverage` is the report on the evidence, and `not_read` is the error that kept single HSMs from being
-read instead. `through_host` says that the HSMs were read through a client host.
-
 In partial results, a new difference counts as "changing" until the check has read the replica again; a difference from
 the previous check stays until a reading refutes it. `ContextSession` imports this module only for the first check.
 """

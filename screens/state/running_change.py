@@ -1,4 +1,4 @@
-"""`RunningChange`, the progress of an operation (a plan that is being applied) as the screens show it.
+"""`RunningChange`, the progress of an operation as the screens show it.
 
 `ContextSession` folds each event of the operation into a new value with `with_event`. An operation continues when its
 screen is closed. One that is cut off because hsmctl exits can be continued with `hsmctl operation resume`.

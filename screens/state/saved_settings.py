@@ -1,7 +1,7 @@
 """Changes settings of the current context from within the UI, and applies them to the open connection.
 
-A *context* is a named set of settings, and `path` is always that of the configuration file. `save_settings` also writes
-the changes to that file. `use_until_quit` keeps them in memory only, for a context that the file does not have.
+`path` is always that of the configuration file. `save_settings` also writes the changes to that file. `use_until_quit`
+keeps them in memory only, for a context that the file does not have.
 """
 
 from __future__ import annotations

@@ -1,10 +1,8 @@
 """Opens several contexts and regions, and merges their data so that the screens can show them together.
 
-A context is a named set of settings, such as an AWS profile. Each context and region has its own `ContextSession`, with
-its own connection, permission for changes and journal. A session's `fleet` is a `FleetState`: an immutable snapshot of
-its clusters and their problems, which is replaced after each change. Its `clusters` is None until AWS has answered.
+Each context and region has its own `ContextSession`, with its own connection, permission for changes and journal.
 
-`SessionGroup` merges these snapshots into one; the app has a group even for a single context. A context that cannot be
+`SessionGroup` merges their snapshots into one; the app has a group even for a single context. A context that cannot be
 read is shown as a problem and does not hide the others.
 """
 

@@ -1,9 +1,7 @@
 """Finds the `hsmctl config set` commands in advice, so that the UI can offer to carry them out.
 
-Hints of errors and plans are strings with embedded `Command` objects. If one suggests a setting that the UI may change,
-its window offers ctrl+s, and describes the setting in words instead of showing the command. The command's arguments
-alternate between a dotted key and its value. A `Blank` value, or a part of a key that is in `BLANKS`, is a placeholder
-such as FILE or NAME. Settings belong to a *context*, a named table in the configuration file.
+If a command suggests a setting that the UI may change, its window offers ctrl+s, and describes the setting in words
+instead of showing the command. The command's arguments alternate between a dotted key and its value.
 """
 
 from __future__ import annotations

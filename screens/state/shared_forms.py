@@ -1,9 +1,5 @@
 """Declares the UI commands that several screens offer and that run a shell command of hsmctl.
 
-The arguments are the name after `:`, the help text, and the words of the shell command. A `form_command` opens that
-command's form; a `report_command` runs it at once and shows its output. `key` is the key that starts a command, and
-`label` its text in the line of keys at the bottom, if that differs from its name.
-
 A form opens only after the operator has allowed changes, and never in a read-only context. `changes=False` lifts both
 rules, for a command that changes no cluster, key or client host. It may still write a file or hsmctl's own state.
 """

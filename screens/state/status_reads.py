@@ -2,10 +2,6 @@
 
 They wrap the services behind `hsmctl status`, which `connection.use` creates. Each runs on a thread and imports its
 service only then, so that the UI's first frame does not wait for the imports.
-
-The *context* is the settings in use. A *client host* is a machine with the CloudHSM client software. An *operation* is
-a change that the journal records step by step. An `Outcome` is a value or a `Failed` with the error, and `seconds_left`
-returns what remains of the current time limit.
 """
 
 from __future__ import annotations
@@ -32,10 +28,7 @@ if TYPE_CHECKING:
 
 
 def read_status(connection: Connection) -> tuple[ClusterStatus, ...]:
-    """Read the status of all clusters. In the lab, a client host is also asked about the users.
-
-    The lab is the local emulator, the only place where reads cost nothing (`free_reads`).
-    """
+    """Read the status of all clusters. In the lab, a client host is also asked about the users."""
     from hsmctl.status.status import StatusChecks, StatusOptions
 
     context = connection.context

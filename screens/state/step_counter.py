@@ -1,9 +1,8 @@
 """Numbers the steps of a plan, so that all views show the same "step 3 of 7".
 
-A *plan* is a change as a list of steps, and its `noun` is the command that made it. The journal, the record of all
-changes, counts every step. The user sees *rows*, each of which may stand for several steps (`step_numbers`, from 1). In
-a `cluster up` that is long or restores a backup, rows are further grouped into *phases*, the stages of the wizard for a
-new cluster, and the phases are counted instead.
+The journal counts every step. The user sees *rows*, each of which may stand for several steps (`step_numbers`, from 1).
+In a `cluster up` that is long or restores a backup, rows are further grouped into *phases*, the stages of the wizard
+for a new cluster, and the phases are counted instead.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Detects that the lab, hsmctl's local emulation of AWS and HSMs, is stopped, and starts it again.
+"""Detects that the lab is stopped, and starts it again.
 
 A stopped lab makes every read fail. The UI shows the single error `LAB_STOPPED` instead of all those failures.
 """

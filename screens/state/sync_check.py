@@ -114,8 +114,7 @@ class SyncCheck:
     def needs_operator(self) -> bool:
         """Return whether a login was refused or a password not entered, so that no check may start unasked.
 
-        `LoginBlocked` means that hsmctl did not try a PIN because it was refused before. A `UsageError` is taken as a
-        password that was not entered.
+        A `UsageError` is taken as a password that was not entered.
         """
         login_errors = self.coverage.evidence.failed_logins.values() if self.coverage else ()
         errors = (self.error, *login_errors)

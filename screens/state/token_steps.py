@@ -2,7 +2,7 @@
 
 Such tokens belong to no cluster, so the advice for clusters (block deletions, contact AWS Support) does not apply. A
 key that is only missing is copied, or restored from a backup if it is not extractable. Any other difference is left to
-the operator. A `NextStep` has a title, an explanation and perhaps a command; `due` means that it can be taken now.
+the operator.
 """
 
 from __future__ import annotations
@@ -19,10 +19,6 @@ from hsmctl.token.rules.pkcs11_uri import uri_to_type
 
 def token_steps(row: ComparedKey, names: Sequence[str]) -> tuple[NextStep, ...]:
     """Return the next step for a key that differs between tokens.
-
-    A *cell* is the key's state on one token: MISSING, HEALING (missing, but so new that it may still be being copied),
-    DIFFERENT (another value) or ATTRIBUTES (other attributes). `row.holdings` has the keys that each token holds under
-    this name.
 
     No copy is advised if a value or attribute differs, if the lacking tokens have the same value under another name
     (`renamed`), or if one token has several keys of this name (`shared` above 1). Otherwise the first token that has

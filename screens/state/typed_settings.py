@@ -4,9 +4,8 @@ These are a new client host, and the client hosts and CA file of a new cluster. 
 its `cluster.NAME` section in the configuration file. `TypedSettings` applies them to the connection while the command
 makes its plan, and then saves or drops them.
 
-`values` are the form's values by field name, and `first` returns a field's first value or an empty string. Besides the
-three fields named below, `name` is the new cluster's name and `host` the new host's. `source` (the host's instance or
-address in AWS), `sudo`, `cli` and `config_folder` are the host's settings of those names.
+Besides the three fields named below, `name` is the new cluster's name and `host` the new host's. `source` (the host's
+instance or address in AWS), `sudo`, `cli` and `config_folder` are the host's settings of those names.
 """
 
 from __future__ import annotations

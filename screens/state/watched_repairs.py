@@ -1,9 +1,7 @@
 """Detects the end of a repair, so that the screens can show its outcome.
 
-A `Repair` is the list of steps that `status` attaches to a problem with keys or HSMs, such as: place a hold, replace
-the HSM, check again, release the hold. A *hold* is a marker that makes hsmctl refuse deletions in the cluster; the
-status lists it as a problem with the cause HELD. Once the repair has worked, the problem and its list vanish from the
-status. `KnownFacts` therefore passes every new status to `WatchedRepairs`, which remembers the last list.
+Once a repair has worked, the problem and its list of steps vanish from the status. `KnownFacts` therefore passes every
+new status to `WatchedRepairs`, which remembers the last list.
 """
 
 from __future__ import annotations

@@ -1,9 +1,6 @@
 """The screen that lists the problems of all clusters, worst first, each with its next step.
 
-A `Problem`, also called a finding, is one line of `hsmctl status`. The screen reads nothing itself: it shows the
-problems that its `SessionGroup` (one session for each set of settings and region) has collected in `fleet`. The base
-class calls `show` when they change, and `_detail` to fill the pane beside the list. The *verdict* is the overall result
-in the banner, and a line of `Spans` is a tuple of (text, style role) pairs.
+The screen reads nothing itself: it shows the problems that its `SessionGroup` has collected in `fleet`.
 """
 
 from __future__ import annotations

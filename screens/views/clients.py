@@ -1,12 +1,7 @@
 """The screen of a context's client hosts: their clusters, SDK version, configuration and last test.
 
-A client host is a machine that runs the CloudHSM client SDK. The screen checks each host in the background, as `hsmctl
-client check` does, and keeps the result as a `HostReading`. A *probe*, called a test on the screen, is a real
-connection attempt from a host to an HSM; its result is stored.
-
-Each table row is a `ClientRow`, which combines the host's settings (`entry`), reading, probes and network problems. A
-row `is_readable` if hsmctl can run programs on the host: it is this machine, or it is `remote`, reached with SSH or a
-command. Its `outcome` is the reading or the error, and None until the host has answered.
+The screen checks each host in the background, as `hsmctl client check` does, and keeps the result as a `HostReading`. A
+probe is called a test on the screen.
 """
 
 from __future__ import annotations

@@ -1,7 +1,6 @@
-"""The screen of integrations: servers and programs, such as NGINX or Java, that are set up to use HSM keys.
+"""The screen of integrations.
 
-It runs the checks of `hsmctl integration check` on the context's client hosts and lists the results, worst first. A
-`CheckedIntegration` is one integration with its findings, and a finding's `fix` is the suggested next command. The
+It runs the checks of `hsmctl integration check` on the context's client hosts and lists the results, worst first. The
 other `hsmctl integration` commands open as forms.
 """
 

@@ -1,8 +1,8 @@
-"""The screen that controls the lab, an emulation of AWS and of HSMs that runs on this machine.
+"""The screen that controls the lab.
 
-It lists the lab's HSM processes (`LabNode`), draws its network, and lets the user inject *faults* and play *scenarios*,
-which are scripted sequences of faults. Their effects show on the other screens. Unlike real changes, these need no
-`:arm` first, because the lab contains no real cluster.
+It lists the lab's HSM processes (`LabNode`), draws its network, and lets the user inject faults and play scenarios.
+Their effects show on the other screens. Unlike real changes, these need no `:arm` first, because the lab contains no
+real cluster.
 """
 
 from __future__ import annotations

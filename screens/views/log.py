@@ -1,8 +1,7 @@
 """The screen that shows the journal, newest record first, with all fields of the selected record.
 
-The journal is hsmctl's append-only log of changes and refused logins; each record is a JSON object with a `kind`. An
-*operation* is a change of several steps. Only its `operation-started` record holds the plan, so `Record` links each
-later record to that one to describe its step.
+Only an operation's `operation-started` record holds the plan, so `Record` links each later record to that one to
+describe its step.
 """
 
 from __future__ import annotations

@@ -4,8 +4,7 @@ It does not contact Prometheus. It matches each `FindingAlert` against the findi
 state (`FleetState`), from which the exported metrics are also made. An alert matches findings by topic, severity and
 cause. In Prometheus a match must also last for the time `after`, which is shown here but not waited for.
 
-A `Mark` is a status symbol: BAD is critical, ATTENTION a warning, UNREADABLE unknown, and REPORTED good. `FILES` are
-the commands that write the files for Prometheus and Grafana.
+`FILES` are the commands that write the files for Prometheus and Grafana.
 """
 
 from __future__ import annotations

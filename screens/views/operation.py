@@ -1,8 +1,8 @@
 """The screen of operations, with the steps and the log of the selected one, and keys to resume or abandon it.
 
-An *operation* is a change of several steps that the journal records, so that another process can resume it. The list
-merges three sources into `OperationEntry` rows: the journal, which includes operations from the command line; *runs*
-(`RunningChange`), which this UI executes and which have live progress; and background commands that have no plan.
+The list merges three sources into `OperationEntry` rows: the journal, which includes operations from the command line;
+*runs* (`RunningChange`), which this UI executes and which have live progress; and background commands that have no
+plan.
 """
 
 from __future__ import annotations

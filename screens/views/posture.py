@@ -1,11 +1,4 @@
-"""The screen of `hsmctl posture check`: audit rules for a cluster and its AWS account, with their results.
-
-Each row is a `PostureResult`: one rule, its `scope` (the id of the cluster or account), its outcome (broken, unknown,
-kept or not applicable), and its `observations`. These are the individual findings, such as one for each user without
-MFA; the most urgent decides the outcome. The detail pane says why the rule matters and which commands fix it.
-
-A `Mark` is a status symbol such as ✓. Text is built as `Spans`: one line, made of (text, style role) pairs.
-"""
+"""The screen of `hsmctl posture check`: audit rules for a cluster and its AWS account, with their results."""
 
 from __future__ import annotations
 

@@ -1,8 +1,7 @@
 """The screen that shows whether a cluster can be recovered, would survive the loss of an AZ, and has capacity left.
 
 It merges three *parts*, listed in `_PARTS`: the results of `hsmctl recovery`, `cluster capacity` and `cluster what-if`.
-Each is read in its own background worker and appears when it is ready. A row is one `RecoveryFinding`, whose `says` is
-the result as a sentence and whose `fix` is the next command.
+Each is read in its own background worker and appears when it is ready.
 """
 
 from __future__ import annotations

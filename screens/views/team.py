@@ -1,8 +1,8 @@
 """The screen of a team's shared state: who holds which lock, and whether the S3 bucket can be used.
 
-If a context sets `state`, its locks, holds (marks that block deletions) and journals are kept in S3, so that operators
-on several machines do not change a cluster at the same time. This screen shows what `hsmctl team status` reads, and
-offers the forms that break a lock or work offline.
+If a context sets `state`, its locks, holds and journals are kept in S3, so that operators on several machines do not
+change a cluster at the same time. This screen shows what `hsmctl team status` reads, and offers the forms that break a
+lock or work offline.
 """
 
 from __future__ import annotations
@@ -51,9 +51,6 @@ _NO_LOCKS: tuple[Spans, ...] = ((("No machine holds a lock.", TextRole.STRONG),)
 
 class TeamScreen(BaseScreen):
     """The locks of all machines.
-
-    A lock's `target` is what it protects, usually a cluster. It has `expired` if its holder has stopped renewing it;
-    the next change then takes it over.
 
     Each read sets `_status` and `_error`. `_status` stays None if the context shares no state. If the bucket fails,
     `_error` says why, and `_status` has what is still known. An error that the read raises is kept in `own.error`

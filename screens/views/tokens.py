@@ -5,7 +5,7 @@ name, token name). Each token is read in the background, which logs in and yield
 serial. A token whose PIN must be typed is not read until the user opens its keys.
 
 By identity, `_facts.outcomes` has the last result of each token (`Ok` or `Failed`), and `_facts.awaited` the tokens
-that are being read. The base class draws `_verdict` as the banner, and `_detail` as the panel about the selected row.
+that are being read.
 """
 
 from __future__ import annotations

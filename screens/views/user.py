@@ -1,9 +1,6 @@
 """The Users tab: a cluster's HSM users, whether each is the same on every HSM, and the quorum settings.
 
-The data comes from `cloudhsm-cli` on a client host. With *quorum* (M of N), an action needs the signatures of several
-*approvers*, admins who have registered a signing key. A *quorum token* is the HSM's record of such a request, and an
-`ApprovalBundle` is the file in which hsmctl collects the signatures. A user's `troubles` are its defects, such as being
-locked or missing on an HSM.
+The data comes from `cloudhsm-cli` on a client host.
 """
 
 from __future__ import annotations
@@ -64,8 +61,7 @@ from hsmctl.status.rules.timeline import EventSource, Timeline
 def quorum_lines(state: QuorumState) -> Iterator[Spans]:
     """Show the approvals that each service needs, and the approvers.
 
-    A service is a class of HSM commands, such as user management. `state.values` maps each to its number of approvals:
-    0 if quorum is off, and None if the HSMs differ. The spare approvers are counted against the highest number.
+    The spare approvers are counted against the highest number.
     """
     approvers = [user.name for user in state.admins if user.approves]
     needed = largest_quorum_value(state.values)

@@ -1,8 +1,4 @@
-"""Formats the result of a command that was run from a form, for the window that shows it.
-
-A `FormAnswer` has the lines that the command would print, and sometimes a structured `ResultSummary` with a headline,
-facts, findings and a table. The output is a list of `Spans`, each a line of (text, style role) pairs.
-"""
+"""Formats the result of a command that was run from a form, for the window that shows it."""
 
 from __future__ import annotations
 

@@ -1,8 +1,4 @@
-"""Formats a request for quorum approval: who has signed it, and how much time is left.
-
-An `ApprovalBundle` is the file in which the signatures of approvers are collected for an action that needs M of N. The
-Users tab and `ApprovalWindow` show these lines, each a tuple of (text, style role) pairs.
-"""
+"""Formats a request for quorum approval: who has signed it, and how much time is left."""
 
 from __future__ import annotations
 
@@ -21,8 +17,7 @@ SOON = timedelta(minutes=2)
 def signature_lines(bundle: ApprovalBundle, now: datetime) -> Iterator[Spans]:
     """Yield what is to be approved, who has signed, and the time left.
 
-    `bundle.says` describes the action, and `bundle.needs` is the number of signatures required. The symbol is a tick
-    (`Mark.REPORTED`) once there are enough.
+    The symbol is a tick (`Mark.REPORTED`) once there are enough.
     """
     yield (" Asked             ", TextRole.MUTED), (f"{bundle.asked_by}: {bundle.says}", TextRole.STRONG)
     yield (" On                ", TextRole.MUTED), (bundle.cluster_id, TextRole.PLAIN)

@@ -1,7 +1,7 @@
 """The banner at the top of a screen, which shows the screen's *verdict*, its overall result.
 
 A verdict is a `Mark` (a status symbol), a word such as "healthy", and a sentence. Screens format it with
-`verdict_lines` and pass the lines to their `Banner`. A line is `Spans`, a tuple of (text, style role) pairs.
+`verdict_lines` and pass the lines to their `Banner`.
 """
 
 from __future__ import annotations

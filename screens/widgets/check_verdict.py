@@ -1,12 +1,4 @@
-"""Turns a sync check, which compares the keys on all HSMs or tokens, into short texts for several screens.
-
-A `SyncCheck` has one of two results, or none yet: `coverage`, the indirect evidence about a real cluster, or
-`judgement`, the comparison of *replicas* (HSMs or tokens that were read one by one). The functions return the banner's
-verdict, table cells, a sentence on what was checked, and a `Tile` for each HSM or replica.
-
-A `Mark` is a status symbol. `known_problems` are the problems that `hsmctl status` reports, and `sign_of` takes the
-worse of their mark and the check's own, so that a passed check does not hide a known problem.
-"""
+"""Turns a sync check into short texts for several screens."""
 
 from __future__ import annotations
 

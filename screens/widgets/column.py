@@ -1,7 +1,6 @@
 """Defines table columns, shares a table's width among them, and cuts or wraps styled text to a width.
 
-Screens declare `TableColumn`s, and the `Table` widget calls `lay_out`. The text functions are used by all panes. A
-`Span` is a text with a style role, and `Spans` is one line of them; widths are counted in terminal cells.
+Screens declare `TableColumn`s, and the `Table` widget calls `lay_out`. The text functions are used by all panes.
 """
 
 from __future__ import annotations

@@ -1,13 +1,11 @@
-"""The window that shows a plan, a change described as steps and safety checks, and asks for confirmation.
+"""The window that shows a plan and asks for confirmation.
 
 It receives a `PlanOffer` (the plan, the passwords to ask for and the fixes of failed checks) and is dismissed with the
 plan to run. Failed checks come first, then the steps and their effects. The cost, the irreversible steps and what the
 operator must compare always stay visible. A long `cluster up` is shown as *phases*, which are groups of steps.
 
 An irreversible plan needs the last characters of an id (`CONFIRMED_BY` is their number). A failed check is either
-*waived* with a reason, which the journal records, or must be fixed first. A check's `waiver` is the option that can
-waive it, such as `--allow-outage`, and is empty if none can; `waived` is the reason given. `plan.unmet` lists the
-checks that failed and have no reason yet.
+*waived* with a reason, which the journal records, or must be fixed first.
 
 The first required field has the focus, and Enter applies the plan or says why it cannot. Typed text survives a refused
 password and a changed plan.

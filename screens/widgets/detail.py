@@ -1,8 +1,7 @@
 """`Detail`, the widget behind most text panes of the UI, and helpers that lay out its text.
 
 A screen gives the widget a function that returns lines for a size; the widget calls it again after each resize or
-`update`. A line is `Spans`, a tuple of (text, `TextRole`) pairs, where the role selects a style of the theme. A *fact*
-is a (name, value) pair.
+`update`. A *fact* is a (name, value) pair.
 """
 
 from __future__ import annotations

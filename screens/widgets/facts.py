@@ -1,8 +1,7 @@
 """Builds the text of detail panes: sections of facts, findings, errors, and descriptions of clusters and HSMs.
 
-A `Fact` is a (name, value) pair, and a `Problem` is one line of `hsmctl status`. Results are lines of `Spans`, tuples
-of (text, style role) pairs. Where a function takes `runnable`, that callback adds the context's options to the commands
-in a text, so that they work in a shell.
+Where a function takes `runnable`, that callback adds the context's options to the commands in a text, so that they work
+in a shell.
 """
 
 from __future__ import annotations

@@ -1,13 +1,11 @@
 """The fields of a form: a label and an input for each, with the rarely used ones collapsed under Advanced.
 
-`FormWindow` embeds a `FieldList`. A `Form` describes a command's options as `Field`s, and a `Layout` is a function that
-returns the form for the current values, because one answer can reveal, hide or change other fields. After each edit,
-the layout is applied again until the form stops changing.
+`FormWindow` embeds a `FieldList`. After each edit, the form's `Layout` is applied again until the form stops changing.
 
-`FieldValues` maps field names to sequences of texts. A field's `preset` is its initial text, which is a suggestion or
-else the command's default, and `usual` describes what applies if it stays empty. A `rare` field goes under Advanced,
-unless it starts with a value other than its preset. The input is a `Check` for a flag, a `Choice` for a few fixed
-values, and otherwise a `Picker`, a text input with suggestions.
+A field's `preset` is its initial text, which is a suggestion or else the command's default, and `usual` describes what
+applies if it stays empty. A `rare` field goes under Advanced, unless it starts with a value other than its preset. The
+input is a `Check` for a flag, a `Choice` for a few fixed values, and otherwise a `Picker`, a text input with
+suggestions.
 """
 
 from __future__ import annotations

@@ -1,8 +1,7 @@
 """Defines `Spans`, the styled text that all screens are drawn with, and the filter for ASCII terminals.
 
 A `Span` is a text and its `TextRole`, and `Spans` is one line of them. A role is the name of a Textual component class,
-which `hsmctl.tcss` colours for each theme. Text in spans is never read as markup. A `Mark`, from `hsmctl.base.marks`,
-is a status symbol such as `✓`; its `tone` says whether it is good, a warning or bad.
+which `hsmctl.tcss` colours for each theme. Text in spans is never read as markup.
 """
 
 from __future__ import annotations

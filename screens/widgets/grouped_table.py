@@ -2,8 +2,7 @@
 
 A *row* is an item that the cursor can select. A *line* is a row or a group's heading: the groups `{"Keys": [a, b],
 "Users": [c]}` have the lines `["Keys", 0, 1, "Users", 2]`. So this class overrides the methods of `Table` that map
-lines to rows. From that base class come `cursor`, the index of the selected row, `_shown`, the list of items that pass
-the filter, and `_room`, the width without the scrollbar.
+lines to rows.
 """
 
 from __future__ import annotations

@@ -1,8 +1,4 @@
-"""The help window that `?` opens: the screen's commands, the table keys, the filter syntax and the symbols.
-
-It is generated from the screen's `Offer`s. Each is a UI command with its keyboard keys and, in `why_not`, the reason
-why it cannot run now.
-"""
+"""The help window that `?` opens: the screen's commands, the table keys, the filter syntax and the symbols."""
 
 from __future__ import annotations
 

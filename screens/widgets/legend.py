@@ -1,7 +1,4 @@
-"""Builds the legend that explains the status symbols (`Mark`s), for the bottom of a detail pane.
-
-The result is lines of `Spans`, tuples of (text, style role) pairs.
-"""
+"""Builds the legend that explains the status symbols (`Mark`s), for the bottom of a detail pane."""
 
 from __future__ import annotations
 

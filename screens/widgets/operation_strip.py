@@ -1,7 +1,7 @@
 """The one or two lines above the footer that show running changes on every screen.
 
-A `RunningChange` is a plan that this UI is executing step by step. Commands without a plan appear too, if their window
-was closed before they finished. A click opens the list of operations.
+Commands without a plan appear too, if their window was closed before they finished. A click opens the list of
+operations.
 """
 
 from __future__ import annotations
@@ -60,9 +60,8 @@ def strip_lines(runs: Sequence[RunningChange], commands: Sequence[str], now: dat
 def progress_line(run: RunningChange, now: datetime, width: int) -> Spans:
     """Return an operation's title, its current step, and that step's elapsed and usual time.
 
-    `run.number` is the current step, `run.done` the number of finished ones, and `run.position` a text such as "step 3
-    of 7". While the step waits for quorum approvals (`approval_request`), its last progress message replaces the
-    position and the step's description.
+    While the step waits for quorum approvals (`approval_request`), its last progress message replaces the position and
+    the step's description.
     """
     steps = run.plan.steps
     # Steps count from 1. Between two steps, and before the first, the next one is shown.

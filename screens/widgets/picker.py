@@ -1,10 +1,8 @@
 """The text input of forms, with a drop-down list of suggestions or of a folder's files. Typing filters the list.
 
 `FieldList` makes a `Picker` for each text `Field`, mounts its `pick_list` below it, and forwards the arrow, Enter and
-Tab keys. A `Pick` is one suggestion from `field.offered`, and `field.suggested` is the initial text that the form
-proposes. If `field.several` is set, the text holds several values separated by spaces, and the list applies to the
-last. `field.takes_new` says that the value may be a new name, which no similar suggestion may replace unasked.
-`_cursor` is the index of the highlighted entry of the list, or None if there is none.
+Tab keys. If `field.several` is set, the text holds several values separated by spaces, and the list applies to the
+last. `_cursor` is the index of the highlighted entry of the list, or None if there is none.
 """
 
 from __future__ import annotations

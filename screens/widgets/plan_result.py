@@ -1,8 +1,4 @@
-"""Formats how a plan ended, for the window that shows the result of a change.
-
-A `RunningChange` is a plan that this UI has executed. Its `risk` is a sentence about a danger that remains. The output
-is lines of (text, style role) pairs.
-"""
+"""Formats how a plan ended, for the window that shows the result of a change."""
 
 from __future__ import annotations
 
@@ -20,8 +16,7 @@ from hsmctl.base.text_format import pluralize
 def result_lines(run: RunningChange) -> Iterator[Spans]:
     """Yield any remaining danger, and why and where the plan stopped; nothing if all went as planned.
 
-    A plan is a change as a list of steps, of which `run.done` were finished. The progress is left out if there is no
-    `operation_id`, because the journal has then not recorded the change.
+    The progress is left out if there is no `operation_id`, because the journal has then not recorded the change.
     """
     if run.risk:
         yield sign(Mark.BAD), (f" {run.risk}", TextRole.PLAIN)

@@ -1,12 +1,7 @@
-"""Formats the parts of a plan, a change described as data: its steps, effects, checks and fingerprints.
+"""Formats the parts of a plan: its steps, effects, checks and fingerprints.
 
-`ConfirmWindow` and the operations screen assemble these lines, each a tuple of (text, style role) pairs, wrapped to
-`width` columns. A `PlanRow` shows one or more steps: `step_numbers` are their numbers in the plan, and `number` is the
-one that the operator sees. A long plan groups its rows into *phases*, whose rows share one `number`.
-
-A step's `says` is its text, and `usual` its usual duration. A *final* step is one that cannot be undone; `finality`
-gives the words for that, such as "cannot be undone after 7 days". `done` always holds the numbers of the steps that a
-resumed plan has finished, and *pinned* text stays visible while the plan scrolls.
+`done` always holds the numbers of the steps that a resumed plan has finished, and *pinned* text stays visible while the
+plan scrolls.
 """
 
 from __future__ import annotations

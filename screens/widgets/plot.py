@@ -1,7 +1,6 @@
 """Draws one-line bar charts of CloudWatch values, and gauges, with block characters.
 
-A `Sample` is a metric's value for one minute. `values_by_column` spreads samples over the available columns, and
-`bar_line` draws those. The results are `Spans`, tuples of (text, style role) pairs.
+`values_by_column` spreads samples over the available columns, and `bar_line` draws those.
 """
 
 from __future__ import annotations

@@ -1,12 +1,6 @@
 """Formats a repair, the steps that resolve a problem, as a numbered checklist.
 
-A `Repair` has `rows`, the index of the `current` one, and `due`, the action that the `f` key runs next. That action may
-be the current row itself or something that must come first. An action has a `title`, a note (`says`), both together as
-a `sentence`, and perhaps a shell `command`. `alternatives` are actions that the operator may choose instead; the one of
-the kind EVIDENCE is the way to AWS Support.
-
-The Sync tab, the Overview tab and the detail panes show these lines, each a tuple of (text, style role) pairs. `room`
-is the size of the pane. The rows come first, so that they do not move when the notes below them change.
+`room` is the size of the pane. The rows come first, so that they do not move when the notes below them change.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """The window that shows a command's result or an item's details, and can copy the text or save it.
 
-The caller passes finished lines of (text, style role) pairs. Ctrl+S reveals an input with a suggested file name.
+Ctrl+S reveals an input with a suggested file name.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Converts lines of spans, (text, style role) pairs, into the `Strip`s that Textual writes to the terminal.
+"""Converts lines of spans into the `Strip`s that Textual writes to the terminal.
 
 `Table` and `Detail` draw line by line for speed, and each owns a `SpanPainter`. A role is a component class of the
 screen, whose style comes from the style sheet.

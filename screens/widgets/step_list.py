@@ -9,8 +9,7 @@ A step's three lines are its title, its summary, and a stroke that connects it t
 With less room, every step loses its stroke line, and then its summary.
 
 The list is a `Table`, and so has a cursor, a filter and saving, but it draws these lines instead of columns. A *row* is
-one step. From the base class come `rows.items` (all steps), `_shown` (the steps that pass the filter) and `cursor` (the
-index of the selected row). A line is given as `Spans`: pieces of text, each with its style.
+one step.
 """
 
 from __future__ import annotations

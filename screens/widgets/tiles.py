@@ -1,7 +1,6 @@
 """Lays out HSMs or tokens by zone as text tiles, in as much detail as the room allows.
 
-A tile is a status symbol, a name and a short note. The Sync tab and the list of problems show them in a detail pane, as
-lines of (text, style role) pairs.
+A tile is a status symbol, a name and a short note. The Sync tab and the list of problems show them in a detail pane.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """A text pane in which single lines have a tinted background, for example to highlight a failure.
 
-A line is a tuple of (text, style role) pairs. `tinted` marks lines by putting an empty text with a role in front, and
-`TintedDetail` turns that marker into a background. Other panes ignore it.
+`tinted` marks lines by putting an empty text with a role in front, and `TintedDetail` turns that marker into a
+background. Other panes ignore it.
 """
 
 from __future__ import annotations

@@ -1,12 +1,4 @@
-"""The `client` commands: list, check, add, remove, configure and fix client hosts.
-
-A *client host* is a machine with the CloudHSM SDK that is named in the context (the active configuration). `list` and
-`check` convert their results to the dataclasses below, which are also the JSON output; a `View` ties each to its schema
-name and text form. The other commands pass `run_change` a function that makes a plan, which it shows, confirms and
-runs.
-
-*Key operations* are hsmctl's own PKCS#11 calls, which need Python and python-pkcs11 on the host.
-"""
+"""The `client` commands: list, check, add, remove, configure and fix client hosts."""
 
 from __future__ import annotations
 
@@ -516,8 +508,7 @@ def _key_operations_lines(results: Sequence[KeyOperations]) -> Iterator[str]:
 def _is_covered_by_fix(fix: str | None) -> bool:
     """Return whether `client fix` does what this fix does.
 
-    A fix is a text, which is a `Command` if it is exactly one hsmctl command. `client fix` includes `client configure`
-    and `client install-ca`, but not with further options.
+    `client fix` includes `client configure` and `client install-ca`, but not with further options.
     """
     return isinstance(fix, Command) and fix.verb in ("client configure", "client install-ca") and not fix.options
 

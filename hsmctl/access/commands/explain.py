@@ -1,8 +1,7 @@
 """The command `explain`, which says what an error of PKCS#11, cloudhsm-cli or the SDK's log means.
 
 It searches the given text, or standard input, for errors that hsmctl knows, and prints the meaning and the next step
-for each. It needs neither AWS nor a cluster. The command's function is called `noun` because the command tree loads
-that name from each module.
+for each. It needs neither AWS nor a cluster.
 """
 
 from __future__ import annotations

@@ -1,12 +1,4 @@
-"""The `mtls` commands: show, register and remove trust anchors, and switch enforcement on or off.
-
-A *trust anchor* is a CA that the HSMs accept as the issuer of client certificates. `status` converts the state from the
-service `MutualTls` to the dataclasses below, which are also the JSON output. There, `active` is the number of ACTIVE
-HSMs, and `connected` the number that the client `host` is connected to.
-
-The other commands pass `run_change` a function that makes a plan, which it shows, confirms and runs. `@admin_options`
-adds the options that choose the cluster, the client host and the admin; they arrive as `reach`.
-"""
+"""The `mtls` commands: show, register and remove trust anchors, and switch enforcement on or off."""
 
 from __future__ import annotations
 

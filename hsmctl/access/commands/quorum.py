@@ -1,16 +1,4 @@
-"""The `quorum` commands, for changes that several users must approve (M of N access control).
-
-A *service* is a group of HSM commands with its own required number of approvals. An *approver* is a user who has
-registered a signing key. A *quorum token* is the HSM's request for the approval of one change, and a *bundle* is the
-file with such a token that approvers sign with `quorum sign`.
-
-Commands that read convert the state from the service `Quorums` to the dataclasses below, which are also the JSON
-output. There, `active` is the number of ACTIVE HSMs, and `connected` the number that the client `host` is connected to.
-
-Commands that change something pass `run_change` a function that makes a plan, which it shows, confirms and runs.
-`@admin_options` adds the options that choose the cluster, the client host and the admin; they arrive as `reach`.
-`approved=False` leaves out --bundle, and `admin=False` leaves out --admin.
-"""
+"""The `quorum` commands, for changes that several users must approve (M of N access control)."""
 
 from __future__ import annotations
 

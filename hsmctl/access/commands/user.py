@@ -1,14 +1,4 @@
-"""The `user` commands: list, create, delete, unlock and repair HSM users, and manage their MFA.
-
-The work is done by the service `UserAccounts`, with cloudhsm-cli on a client host. `list` converts its result to the
-dataclasses below, which are also the JSON output. There, `active` is the number of ACTIVE HSMs, and `connected` the
-number that the host is connected to. A user's *coverage* says whether every connected HSM has the user; `troubles` are
-the user's defects, such as being locked.
-
-The other commands pass `run_change` a function that makes a plan, which it shows, confirms and runs. `@admin_options`
-adds the options that choose the cluster, the client host and the admin. They arrive as `reach`, whose `resolve` returns
-the cluster and how the admin logs in to it. A *sink* is the place where a password is stored.
-"""
+"""The `user` commands: list, create, delete, unlock and repair HSM users, and manage their MFA."""
 
 from __future__ import annotations
 

@@ -1,6 +1,5 @@
 """Checks the X.509 certificates of mutual TLS: trust anchors and client certificates.
 
-A *trust anchor* is a CA certificate that is registered on the HSMs; they accept the client certificates that it issued.
 The mTLS services use these checks to predict whether the HSMs will accept an anchor or a client, without connecting.
 All certificates are passed as PEM text.
 """

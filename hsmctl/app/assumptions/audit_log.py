@@ -1,8 +1,8 @@
 """Tests hsmctl's assumptions about the HSMs' audit logs in CloudWatch Logs, for `hsmctl doctor`.
 
 It samples the last week of up to two HSMs, and checks the format of the entries, the searches that hsmctl relies on,
-and how fast a new key reaches another HSM. Each test returns a `Tested` result. The sampled entries are kept, so that
-`report.py` can list the names of their fields in a bug report.
+and how fast a new key reaches another HSM. The sampled entries are kept, so that `report.py` can list the names of
+their fields in a bug report.
 """
 
 from __future__ import annotations

@@ -1,8 +1,7 @@
 """Tests hsmctl's assumptions about AWS's services against one cluster, for `hsmctl doctor`.
 
 The tests cover IAM permissions, CloudWatch metrics, CloudTrail events, quotas, AZs and the state of restored clusters.
-They only read. `run.py` runs them in parallel; each returns a `Tested` result, made by `holds`, `wrong` or
-`not_tested`.
+They only read.
 """
 
 from __future__ import annotations

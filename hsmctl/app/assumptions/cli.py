@@ -1,13 +1,6 @@
 """Tests hsmctl's assumptions about cloudhsm-cli on one client host, for `hsmctl doctor`.
 
-hsmctl runs cloudhsm-cli in one of two modes: as an interactive session, or with a single command in each process. A
-*console* is the adapter that does so. Each mode has a *transcript*, which records the structure of every answer; its
-`surprises` are the differences from the format that hsmctl expects. Inside `with cli_trial(mode, listener)`, every
-console that is opened uses that mode and passes its answers to the listener, usually a transcript.
-
-`run.py` calls the tests, and each returns a `Tested` result: `holds` if the assumption is right, `wrong` if hsmctl
-needs a fix, `not_tested`, or a warning. `report.py` puts the transcripts into a bug report, and `library.py` reuses the
-key listing.
+`report.py` puts the transcripts of the answers into a bug report, and `library.py` reuses the key listing.
 """
 
 from __future__ import annotations
@@ -157,9 +150,6 @@ class CliAssumptions:
 
         A password is sent only if it has just worked, and if the host's `cli_mode` allows it. No further login is
         needed if `_test_keys` has already logged in with single commands.
-
-        A command in the transcript `is_refused` if it has never succeeded, and its message points to no other cause,
-        such as a wrong password.
         """
         if self._mode is None:
             return _NO_CLI

@@ -1,9 +1,7 @@
 """Tests hsmctl's assumptions about CloudHSM's PKCS#11 library, for `hsmctl doctor`.
 
 It logs in once, with a stored password, and checks the library's vendor mechanisms and slots. It also compares the keys
-that cloudhsm-cli listed with CloudWatch's key count. `run.py` calls the tests, and each returns a `Tested` result. A
-replica is the token through which the cluster is reached; it is implied if the context has no entry for it and the
-library is searched for on a client host.
+that cloudhsm-cli listed with CloudWatch's key count.
 """
 
 from __future__ import annotations

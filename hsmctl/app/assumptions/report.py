@@ -1,14 +1,9 @@
 """Describes a cluster's answers for the bug report of `doctor --out`, without names, ids or secrets.
 
 The input is what the tests of the assumptions have collected from cloudhsm-cli, its configuration file and the audit
-log. For cloudhsm-cli that is a `CommandRecord` for each command in each mode, interactive or single-command.
+log.
 
-A `Shape` describes JSON documents by the path of each *member*, a key of a JSON object. For `{"data": {"label":
-"tls"}}` and the path `("data", "label")`, its `types` has {"text"} and its `texts` has {"tls"}. The report keeps the
-paths and types, and replaces most values by their form, such as "digits".
-
-The `Anonymizer` puts `HIDDEN` in place of what may be private. Its `text` keeps only the ordinary and harmless words of
-a message, and its `member` hides a member's name if that may name a user or key.
+The report keeps the paths and types of their JSON members, and replaces most values by their form, such as "digits".
 """
 
 from __future__ import annotations
@@ -140,8 +135,7 @@ def _describe_text(member: str, text: str) -> str:
 def _describe_opcodes(entries: Iterable[AuditEntry], anonymizer: Anonymizer) -> list[dict[str, object]]:
     """Return a row for each opcode and each layout of its entries, with the number of such entries.
 
-    An entry's `lacks` names what hsmctl expected in it and could not read, such as "key handle". The row then says in
-    which log fields hsmctl looked (`FIELDS_FOR`).
+    If an entry `lacks` something, the row says in which log fields hsmctl looked (`FIELDS_FOR`).
     """
     counts: dict[tuple[str, str, tuple[str, ...]], int] = defaultdict(int)
     for entry in entries:

@@ -1,7 +1,7 @@
 """Runs the tests of all of hsmctl's assumptions about CloudHSM against one cluster.
 
 An *assumption* is a behaviour of AWS's API or client software that hsmctl relies on, such as the format of
-cloudhsm-cli's answers. Each `tests()` method returns the functions that test some of them, by the assumption's name.
+cloudhsm-cli's answers.
 
 `hsmctl doctor` calls `Assumptions.run` and shows the results. The tests that need only AWS run in parallel. Those of
 cloudhsm-cli, the PKCS#11 library and the audit log run in order, because they use each other's results. All share the

@@ -1,6 +1,6 @@
 """The command `completion`, which prints the script that makes a shell complete hsmctl's commands.
 
-click generates the script. `app/root.py` finds the command under the name `noun`, as it does in every command module.
+click generates the script.
 """
 
 from __future__ import annotations

@@ -1,8 +1,6 @@
 """The commands `config check`, `show`, `path`, `init` and `use-context`, and the group `config` itself.
 
-They work on the configuration file, and send nothing to AWS or an HSM. A context is a named group of settings in that
-file, as in kubectl. Each command builds a document, one of the dataclasses here, and a `View` says how it is printed as
-text or JSON. The other `config` commands are in the files beside this one.
+They work on the configuration file, and send nothing to AWS or an HSM.
 """
 
 from __future__ import annotations

@@ -1,7 +1,6 @@
 """The command `config get-contexts`, which lists the contexts and marks the current one.
 
-A context is a named group of settings in the configuration file, as in kubectl. The lab, hsmctl's emulation of
-CloudHSM, has its context in a file of its own, and is listed if that file exists.
+The lab has its context in a file of its own, and is listed if that file exists.
 """
 
 from __future__ import annotations

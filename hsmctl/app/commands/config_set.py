@@ -1,7 +1,6 @@
 """The commands `config set` and `config unset`, which edit settings in the configuration file.
 
-A key is a dotted path such as `clients.app1.host`, relative to a context, which is a named group of settings. A
-cluster's own settings are in a section `cluster.NAME` or `cluster.ID`. `ConfigFile` does the editing; this module
+A key is a dotted path such as `clients.app1.host`, relative to a context. `ConfigFile` does the editing; this module
 parses the arguments, chooses the context and the section, and validates user names and the settings of the UI.
 """
 

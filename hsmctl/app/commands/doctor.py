@@ -1,9 +1,8 @@
 """The command `doctor`, which checks hsmctl's installation and its assumptions about CloudHSM.
 
 The local checks are in this file: Python, SoftHSM, the configuration, the state folder, the credentials, stored
-passwords, and the lab, which is hsmctl's emulation of CloudHSM. The assumptions are tested against a cluster by
-`app/assumptions`. Each result becomes a `DoctorRow` with a next step, and `--out` writes an anonymous bug report.
-`app/root.py` finds the command under the name `noun`.
+passwords, and the lab. The assumptions are tested against a cluster by `app/assumptions`. Each result becomes a
+`DoctorRow` with a next step, and `--out` writes an anonymous bug report.
 """
 
 from __future__ import annotations

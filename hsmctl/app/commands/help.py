@@ -1,8 +1,7 @@
 """The command `help`, which shows pages of the manual, help texts of commands, and JSON schemas.
 
 A topic is a page of the manual, or a section that has a name of its own. Words that name neither a topic nor a command
-are searched for in the manual. `app/root.py` finds the command under the name `noun`, and each `View` here says how one
-kind of answer is printed as text or JSON.
+are searched for in the manual.
 """
 
 from __future__ import annotations

@@ -1,12 +1,4 @@
-"""The commands `journal verify` and `journal accept`.
-
-The journal is hsmctl's append-only record of changes. Its records are chained by hashes, so that a changed or deleted
-record can be detected. It is stored on this machine, or in the S3 bucket that a team shares. `Team` in `app/team.py`
-does the work, and this module prints the result.
-
-Lost entries can include *holds*, which block removals from a cluster, and *open operations*, which are unfinished
-changes. `break_glass` is the operator's reason for making a change although the settings say `protect`.
-"""
+"""The commands `journal verify` and `journal accept`."""
 
 from __future__ import annotations
 

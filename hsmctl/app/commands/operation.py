@@ -1,13 +1,4 @@
-"""The commands `operation list`, `show`, `resume` and `abandon`.
-
-An operation is a change that was started: a plan whose steps are recorded in the journal as they run. It stays open if
-it is interrupted or fails, and any process can then resume or abandon it. A playbook has the functions that run the
-steps. The dataclasses here are the documents that the commands print as text or JSON.
-
-An operation's `left` are its unfinished steps, and `found` are the results of the finished ones. It is `destructive` if
-an unfinished step cannot be undone; resuming it must then be confirmed again. `session.out.risk` is a warning about a
-danger that the operation leaves, which is printed before the answer.
-"""
+"""The commands `operation list`, `show`, `resume` and `abandon`."""
 
 from __future__ import annotations
 

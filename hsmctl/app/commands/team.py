@@ -1,9 +1,4 @@
-"""The commands `team status`, `unlock`, `offline` and `online`.
-
-A team shares hsmctl's state through an S3 bucket: the journal of changes, the locks that keep two changes of a cluster
-apart, and the holds that block deletions. `Team` in `app/team.py` does the work, and each `View` here says how a result
-is printed as text or JSON.
-"""
+"""The commands `team status`, `unlock`, `offline` and `online`."""
 
 from __future__ import annotations
 

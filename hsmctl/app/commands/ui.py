@@ -1,8 +1,8 @@
 """The command `ui`, which opens the terminal UI or saves one of its screens as an SVG picture.
 
 The UI itself is the package `hsmctl.screens`, which is imported only when this command runs. This module checks the
-options, starts the lab (the emulated CloudHSM) if it is needed, asks for MFA codes while the terminal is still free,
-and sends the log to a file. `app/root.py` finds the command under the name `noun`.
+options, starts the lab if it is needed, asks for MFA codes while the terminal is still free, and sends the log to a
+file.
 """
 
 from __future__ import annotations

@@ -1,8 +1,7 @@
 """The first part of `config setup`: chooses the AWS profile, the region and the clusters.
 
-`Setup` in `service.py` calls `AccountSetup.run`, which finds or creates a context (a named group of settings in the
-configuration file), saves it, and returns a connection to it for the later parts. The operator is asked only what
-options, the environment and AWS do not answer. A lab is hsmctl's emulation of CloudHSM on this machine.
+`Setup` in `service.py` calls `AccountSetup.run`, which finds or creates a context, saves it, and returns a connection
+to it for the later parts. The operator is asked only what options, the environment and AWS do not answer.
 """
 
 from __future__ import annotations

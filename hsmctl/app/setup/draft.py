@@ -1,8 +1,8 @@
 """The state that all parts of the guided setup (`config setup`) share.
 
-`SetupInterview` asks the questions, and collects what was skipped or has failed. `Draft` holds the context, the named
-group of settings that is being set up. An answer is first tried out without saving it, and is written to the
-configuration file as soon as it has worked, so an interrupted setup loses nothing.
+`SetupInterview` asks the questions, and collects what was skipped or has failed. `Draft` holds the context that is
+being set up. An answer is first tried out without saving it, and is written to the configuration file as soon as it has
+worked, so an interrupted setup loses nothing.
 """
 
 from __future__ import annotations

@@ -1,20 +1,8 @@
 """The second part of `config setup`: finds the client hosts of each cluster, tests them and saves them.
 
-A client host is a machine with the CloudHSM client, on which hsmctl runs cloudhsm-cli over SSH. The candidates are this
-machine and the "admitted" instances, those that the network lets reach the HSMs. A host "has a login" if hsmctl can run
-commands on it; `connection.consoles.names()` lists those hosts. A host can also be "recorded" without a login, so that
-only its network path is checked. A host "serves" a cluster if its configuration has an address of that cluster's HSMs,
-and none of another's.
-
-`Setup` in `service.py` calls `HostSetup.run`, which describes the steps. The `Draft` is the context (a named set of
-settings) that is being set up: `try_out` uses settings without saving them, `drop` discards those again, and `save`
-writes them. A section of the context holds the settings of one cluster. `section` returns None for a context's only
-cluster if it has no section; its settings then go into the context itself.
-
-The `conversation` talks to the operator, and its `answers` are the command's options. `ask` returns an empty text if
-the question is skipped or nobody can be asked. `ask_until_accepted(question, accept, first_answer)` repeats a question
-while `accept` raises an error, and returns False if it is skipped. `fail` shows an error, and `omit` notes something
-that will stay unchecked. Neither ends the setup.
+The candidates are this machine and the "admitted" instances, those that the network lets reach the HSMs. A host "has a
+login" if hsmctl can run commands on it; `connection.consoles.names()` lists those hosts. A host can also be "recorded"
+without a login, so that only its network path is checked.
 """
 
 from __future__ import annotations

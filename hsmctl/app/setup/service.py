@@ -1,12 +1,8 @@
 """Runs the guided setup behind `config setup` and the first start of the terminal UI.
 
 `Setup.run` goes through three parts: the account and its clusters (`account.py`), the client hosts (`hosts.py`), and
-the crypto users' passwords (`users.py`). It ends with a sync check of each cluster, which tests whether all HSMs hold
-the same keys. It only reads from AWS and from hosts; the answers are saved as a context in the configuration file.
-
-`Answers` are those that command-line options give in advance, and the `Dialog` asks for the rest. The `Draft` is the
-context as saved so far, with a connection on which settings can be tried out; `draft.drop()` returns that connection to
-the saved settings. An *omission* is something that stays unchecked: `omit` shows it and records it for the result.
+the crypto users' passwords (`users.py`). It ends with a sync check of each cluster. It only reads from AWS and from
+hosts; the answers are saved as a context in the configuration file.
 """
 
 from __future__ import annotations

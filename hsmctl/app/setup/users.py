@@ -3,14 +3,6 @@
 `Setup` in `service.py` calls `UserSetup.run` for each cluster with a working client host. The operator names a source
 or place, such as `secretsmanager:NAME`, and never the password itself. It is tested by a login and then saved. A
 skipped user becomes "count only": checks compare the number of its keys, but do not list them.
-
-The `Draft` is the context (the named set of settings) that is being set up. Its `try_out` applies settings without
-writing them, `drop` discards those, and `save` writes them. They go into the cluster's `section` of the context, or
-into the context itself if that is None, as for a context's only cluster.
-
-`checking_source` is the source from which a sync check would read a user's password under the present settings. A
-source `is_stored` if it can be read without a prompt. `omit` tells the operator that something stays unchecked, and
-records it.
 """
 
 from __future__ import annotations

@@ -1,7 +1,5 @@
 """The settings of hsmctl, as frozen dataclasses.
 
-As in kubectl, a *context* is a named set of everything needed for one environment: AWS profile and region, clusters,
-users, tokens and client hosts. The *lab* is hsmctl's local emulation of AWS and HSMs, and has a context of its own.
 `loader.py` reads the configuration file into these classes, and `editor.py` changes it.
 """
 

@@ -1,8 +1,7 @@
 """Says which client hosts a context has, from its settings alone, and suggests how to add one.
 
-A *context* is a named set of hsmctl's settings, and a *client* in it is a machine that uses the HSMs. hsmctl can run
-programs on a client that is `remote`, which means that it has a `host` (SSH) or an `exec` command, or that is named
-`local`. One with only a `source`, its identity in AWS, serves for network checks alone.
+hsmctl can run programs on a client that is `remote`, which means that it has a `host` (SSH) or an `exec` command, or
+that is named `local`. One with only a `source`, its identity in AWS, serves for network checks alone.
 """
 
 from __future__ import annotations

@@ -1,13 +1,10 @@
 """Derives the settings of one cluster from those of its context.
 
-A context, a named set of settings, can differ by cluster in two ways. A TOML table `cluster.ID` or `cluster.NAME`
-overrides settings for one cluster, where NAME is its Name tag; `context.cluster` holds these tables by ID or NAME. And
-the placeholder `{cluster}` in a password's source or in `customer_ca` stands for each cluster's name. `for_cluster`
-applies both.
+A context can differ by cluster in two ways. A TOML table `cluster.ID` or `cluster.NAME` overrides settings for one
+cluster, where NAME is its Name tag; `context.cluster` holds these tables by ID or NAME. And the placeholder `{cluster}`
+in a password's source or in `customer_ca` stands for each cluster's name. `for_cluster` applies both.
 
-A `Source` says where a password is read. Its `where` holds the words of the location, such as a path, a secret's name,
-or a command with its arguments. For example, the path `vault/{cluster}/admin` becomes `vault/prod/admin` for the
-cluster named prod.
+For example, the path `vault/{cluster}/admin` becomes `vault/prod/admin` for the cluster named prod.
 """
 
 from __future__ import annotations
@@ -142,10 +139,9 @@ def unassigned_clients(context: Context) -> tuple[ClientEntry, ...]:
 def _apply_table(context: Context, entry: ClusterEntry) -> Context:
     """Return the context with one cluster's table applied to its settings, and all tables removed.
 
-    `password` is the source of the crypto user's password, and `passwords` has the sources by user name. The result's
-    `password` is the first of these: the table's `password`; the table's `passwords` entry for the user; the context's
-    `password` if the user is the same, or else the context's `passwords` entry for that user. One user's password is
-    thus never tried for another.
+    The result's `password` is the first of these: the table's `password`; the table's `passwords` entry for the user;
+    the context's `password` if the user is the same, or else the context's `passwords` entry for that user. One user's
+    password is thus never tried for another.
 
     If that source is a prompt and the table lists the user in `count_only_users`, whose keys a sync check only counts,
     the source is dropped.

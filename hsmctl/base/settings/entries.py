@@ -1,9 +1,5 @@
 """The entries of a context: its PKCS#11 tokens, client hosts, cluster sections and other AWS accounts.
 
-A *context* is a named set of settings in the configuration file, such as `prod`. A *client host* is a machine with the
-CloudHSM client, on which hsmctl runs programs. A `Source` says where a password is read, such as a file or a secret in
-AWS; it is never the password itself.
-
 Each class mirrors one table of the configuration file, and its fields are that table's keys. `values.py` validates the
 tables and builds these objects.
 """

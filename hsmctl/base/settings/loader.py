@@ -1,8 +1,8 @@
-"""Reads the configuration file and selects the context (the named set of settings) for this run.
+"""Reads the configuration file and selects the context for this run.
 
 Command-line options override HSMCTL_* variables, which override the context, which overrides the defaults. An unknown
-key is refused with the most similar known key, and every error names the file and the key. The lab, hsmctl's emulation
-of AWS, is never the default: it is selected by its name or its folder.
+key is refused with the most similar known key, and every error names the file and the key. The lab is never the
+default: it is selected by its name or its folder.
 
 The AWS SDK reads AWS's own variables and files. Only AWS_ENDPOINT_URL is read here too, because the endpoint decides
 whether a context can be the lab.

@@ -1,8 +1,7 @@
 """Classifies a context's PKCS#11 tokens from the settings alone, without loading a library.
 
-A *context* is a named set of hsmctl's settings. It has an *entry* for each token, whose `module` is the path of its
-library. A token is either a CloudHSM cluster, reached through Client SDK 5, or another device such as SoftHSM. A
-context that has only other devices works without AWS, so commands skip their AWS calls for it.
+A token is either a CloudHSM cluster, reached through Client SDK 5, or another device such as SoftHSM. A context that
+has only other devices works without AWS, so commands skip their AWS calls for it.
 """
 
 from __future__ import annotations

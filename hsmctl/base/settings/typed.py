@@ -78,11 +78,7 @@ def typed_settings(values: Mapping[str, Any], above: str = "") -> dict[str, str]
 
 
 def typed_source(source: Source) -> str:
-    """Return the source of a secret as it is typed, such as `file:PATH`.
-
-    `source.where` has the parts of its location, such as a path, a keyring's service and user, or a command's words. An
-    `exact` command is one whose output is used even if it looks like a mistake.
-    """
+    """Return the source of a secret as it is typed, such as `file:PATH`."""
     if source.kind is SourceKind.PROMPT:
         return source.kind
     if source.kind is SourceKind.COMMAND:

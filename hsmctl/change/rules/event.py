@@ -1,8 +1,8 @@
 """The progress events that `Operations.apply` and `Operations.resume` yield; the CLI and the UI display them.
 
-An operation (a plan that was started) yields `OperationStarted`, then `StepStarted`, any `StepProgress` and `StepDone`
-for each step, and last `OperationFinished`. A step that waits before it starts can yield progress earlier. A failure is
-no event: it is raised as an exception.
+An operation yields `OperationStarted`, then `StepStarted`, any `StepProgress` and `StepDone` for each step, and last
+`OperationFinished`. A step that waits before it starts can yield progress earlier. A failure is no event: it is raised
+as an exception.
 """
 
 from __future__ import annotations

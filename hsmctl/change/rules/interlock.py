@@ -1,9 +1,7 @@
 """The names of the safety checks on a cluster's changes, and of the options that override some of them.
 
-A safety check is a precondition of a plan, such as "no last copy of a key is lost". It is repeated before the steps
-that depend on it, from the named strings that it has stored, its *inputs*. The checks are implemented in several areas
-that may not import each other, so their names are here. The names are stored with each plan in the journal, and must
-not change.
+The checks are implemented in several areas that may not import each other, so their names are here. The names are
+stored with each plan in the journal, and must not change.
 """
 
 from __future__ import annotations

@@ -3,8 +3,6 @@
 For example, after a plan has created a user, the settings should say where its password is stored. The plan carries
 that as `NewSettings`. `change/saving.py` either adds a step that writes them, or shows the equivalent `config set`
 command.
-
-A *context* is a named set of settings, and a *section* is the part of it that applies to one cluster.
 """
 
 from __future__ import annotations

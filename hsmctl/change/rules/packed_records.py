@@ -1,8 +1,7 @@
 """Keeps, in compressed form, the journal records that never go out of date, such as when a key was generated.
 
-The journal's *summary* is the small part of it that most commands read. It drops old operations, but must keep every
-record of the `LASTING_KINDS`, and there can be thousands. They are compressed in blocks, so that only a command that
-asks for them pays for parsing them.
+The journal's summary drops old operations, but must keep every record of the `LASTING_KINDS`, and there can be
+thousands. They are compressed in blocks, so that only a command that asks for them pays for parsing them.
 """
 
 from __future__ import annotations

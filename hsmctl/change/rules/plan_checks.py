@@ -33,9 +33,8 @@ class FoldedChecks:
 def fold_checks(plan: Plan) -> FoldedChecks:
     """Sort a plan's checks into groups, without duplicates.
 
-    A check `holds` if its requirement is true, and is `met` if it holds or the operator has waived it; checks that are
-    not met come first. A check `is_partial` if it lets the plan go on although it was not fully made. If it leaves the
-    same thing out in every run, its `limit` says what, and that sentence is shown instead of the check.
+    Checks that are not met come first. If a check leaves the same thing out in every run, its `limit` says what, and
+    that sentence is shown instead of the check.
 
     If the plan checks for a last copy of a key, incomplete comparisons of key counts are left out. That check reports
     the same missing data, and names the users whose keys were not listed.

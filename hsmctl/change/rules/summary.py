@@ -1,8 +1,6 @@
 """Computes the summary of a journal: the small part that commands still need, however long the journal grows.
 
-The journal records every operation (a plan that was started), and reading years of it would slow every command. An
-operation is open until it is closed as FINISHED, REFUSED (it failed before any change) or ABANDONED. Its `target` is
-the cluster, host or token that it changes, and its plan's `noun` is the command group, such as `mtls`.
+The journal records every operation, and reading years of it would slow every command.
 
 The summary has all open operations. Of the closed ones it has only the newest for each *topic*: a question that some
 command asks, such as "when was this user's password last set?". After three password changes, only the third is kept.

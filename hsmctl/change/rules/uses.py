@@ -1,9 +1,8 @@
 """Lets a step declare the names it uses that can mean something else in another process.
 
-An interrupted *operation*, a plan of steps that was started, may be resumed in another folder, with other settings or
-on a colleague's machine. There, `ca.pem` can be another file and `web1` another host. So each step lists its files,
-hosts, tokens and settings as `Uses`, and `change/surroundings.py` refuses to resume if one of them has changed its
-meaning. The *context* is the named set of settings that defines the hosts and PKCS#11 tokens.
+An interrupted operation may be resumed in another folder, with other settings or on a colleague's machine. There,
+`ca.pem` can be another file and `web1` another host. So each step lists its files, hosts, tokens and settings as
+`Uses`, and `change/surroundings.py` refuses to resume if one of them has changed its meaning.
 """
 
 from __future__ import annotations

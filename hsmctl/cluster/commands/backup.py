@@ -1,12 +1,4 @@
-"""The `backup` commands: list, copy, share, delete and undelete backups, and check their age.
-
-The work is done by the service `Backups`. A command that reads converts its result to the dataclasses below, which are
-also the JSON output; a `View` ties each to its schema name and its text form. A command that changes something passes a
-function that makes the plan to `run_change`, which shows, confirms and runs it.
-
-A *drill* is a restore test of a backup. A *parked* cluster has had all its HSMs deleted on purpose, so its keys exist
-only in a backup. `parking.risk` says what threatens that backup, such as its expiry.
-"""
+"""The `backup` commands: list, copy, share, delete and undelete backups, and check their age."""
 
 from __future__ import annotations
 

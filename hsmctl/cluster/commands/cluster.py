@@ -1,8 +1,6 @@
 """The commands `cluster list` and `cluster show`, and the `cluster` command group.
 
-Both commands only read. They convert AWS's description of a cluster to the dataclasses below, which are also the JSON
-output; a `View` ties each to its schema name and its text form. `cluster list` can query several regions and contexts
-(named configurations) in parallel. The group's other commands are imported from their modules only when they are used.
+The group's other commands are imported from their modules only when they are used.
 """
 
 from __future__ import annotations

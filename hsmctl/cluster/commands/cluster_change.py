@@ -1,10 +1,4 @@
-"""The commands `cluster create`, `delete`, `wait`, `tag`, `untag`, `modify` and `scale`.
-
-Except for `wait`, each passes `run_change` a function that gets a plan from the service `Clusters` or `Hsms`;
-`run_change` shows the plan, asks for confirmation and runs it. The decorator `@changes` adds the common options such as
-`--dry-run`. `@override_options` adds `--allow-…` options, whose reasons for overriding safety checks arrive as
-`waivers`.
-"""
+"""The commands `cluster create`, `delete`, `wait`, `tag`, `untag`, `modify` and `scale`."""
 
 from __future__ import annotations
 

@@ -1,13 +1,6 @@
 """The `hsm` commands: list, add, remove and replace HSMs, and wait for them.
 
-A command that changes something gets its plan from the service `Hsms`. `session.with_guards` adds the checks that
-clients can still connect and that no last copy of a key is lost; `run_change` then shows the plan, asks for
-confirmation and runs it. `read_ahead` and `reads_ahead` only save time: they start the requests that planning will need
-in the background.
-
-The decorators add options and pass them on in bundles. `@override_options` gives `waivers`, the operator's reasons for
-overriding checks, from the `--allow-…` options. `@changes` and `@updates_clients` give `options`, with `--dry-run`,
-`--confirm`, `--update-clients` and the like.
+`read_ahead` and `reads_ahead` only save time: they start the requests that planning will need in the background.
 """
 
 from __future__ import annotations
@@ -200,10 +193,9 @@ def replace_hsm(
 def _prepare_for_unequal_counts(plan: Plan, cluster: Cluster, replaced: str) -> Plan:
     """Adapt a replacement plan that can only run with `--allow-unequal`; return others unchanged.
 
-    `plan.unmet` are the checks that neither hold nor were waived, and a check's `waiver` is the option that would
-    override it. A normal replacement waits until all HSMs have the same key count, which never happens if the
-    `replaced` HSM differs. The adapted plan only waits until the new HSM has as many keys as those that remain. So it
-    can still finish if the operator waives the check afterwards in the terminal UI.
+    A normal replacement waits until all HSMs have the same key count, which never happens if the `replaced` HSM
+    differs. The adapted plan only waits until the new HSM has as many keys as those that remain. So it can still finish
+    if the operator waives the check afterwards in the terminal UI.
     """
     if not any(check.waiver == _ALLOW_UNEQUAL for check in plan.unmet):
         return plan

@@ -1,9 +1,8 @@
 """The command `iam policy`, which prints a least-privilege IAM policy for one kind of work.
 
-The kind of work is a `PolicyRole`, such as viewer or scaler. This module validates the options and joins the role's
-basic statements with those for what the settings name: passwords stored in AWS, roles in other accounts, and the team's
-shared state in S3. A *sink* is a secret or parameter in which hsmctl may also save a password. The policy is only
-printed; nothing is created in AWS.
+This module validates the options and joins the role's basic statements with those for what the settings name: passwords
+stored in AWS, roles in other accounts, and the team's shared state in S3. The policy is only printed; nothing is
+created in AWS.
 """
 
 from __future__ import annotations

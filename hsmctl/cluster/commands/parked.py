@@ -1,7 +1,7 @@
 """Ends a check early, with success, if the cluster is parked.
 
-A *parked* cluster was scaled to zero HSMs on purpose, and its keys are in a backup. Commands that need HSMs for their
-check call `end_if_parked` first, so that monitoring raises no alarm for such a cluster.
+Commands that need HSMs for their check call `end_if_parked` first, so that monitoring raises no alarm for such a
+cluster.
 """
 
 from __future__ import annotations

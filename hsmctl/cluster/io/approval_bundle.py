@@ -1,8 +1,7 @@
 """Reads and writes approval bundles, the files that carry a quorum token to its approvers.
 
-A *quorum token* is CloudHSM's request for approval of a change, which several users must sign. The command that needs
-approval writes a bundle and polls it with `collect`. Approvers add their signatures with `quorum sign`, either to the
-file itself or to copies in the same folder.
+The command that needs approval writes a bundle and polls it with `collect`. Approvers add their signatures with `quorum
+sign`, either to the file itself or to copies in the same folder.
 """
 
 from __future__ import annotations

@@ -1,7 +1,6 @@
 """The cloudhsmv2 calls that copy, delete, undelete, retain and share backups.
 
-The service `Backups` calls them from the steps of its plans. A request that changes something is sent only once; reads
-are retried. `aws_errors` turns boto3's exceptions into hsmctl's errors.
+A request that changes something is sent only once; reads are retried.
 """
 
 from __future__ import annotations

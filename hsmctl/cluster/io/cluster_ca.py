@@ -1,7 +1,6 @@
 """Reads the customer CA's certificate, and checks that it issued a cluster's certificate.
 
-The *customer CA* signed the cluster's certificate at initialization, and every client needs a copy to trust the HSMs.
-Its file is given with `--ca` or by the setting `customer_ca`. The code that installs or checks a client's copy uses
+The file is given with `--ca` or by the setting `customer_ca`. The code that installs or checks a client's copy uses
 this module to recognize a wrong or expiring CA.
 """
 

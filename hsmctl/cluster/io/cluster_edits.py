@@ -1,7 +1,6 @@
 """The cloudhsmv2 calls that change a cluster's backup retention, HSM type and tags.
 
-The service `Clusters` calls them from the steps of its plans. Each request is sent only once, and `aws_errors` turns
-boto3's exceptions into hsmctl's errors.
+Each request is sent only once.
 """
 
 from __future__ import annotations

@@ -1,8 +1,7 @@
 """Reads and changes the inbound rules of a cluster's security group in EC2.
 
 Plans such as those of `client add` and `client remove` use it to let client hosts reach the HSMs' ports, and to take
-that back. A *peer* is what one rule allows: a CIDR prefix or the id of a security group. A *source* is how the settings
-locate a client host: the id of an instance, network interface, subnet or security group, or a prefix.
+that back.
 """
 
 from __future__ import annotations

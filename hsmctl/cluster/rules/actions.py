@@ -1,7 +1,6 @@
 """Names the kinds of steps in plans that change clusters and HSMs.
 
-Each step of a plan has one of these values as its `action`, which selects the function that performs it. The journal
-stores the values so that an operation can be resumed, so they must not change.
+The journal stores the values so that an operation can be resumed, so they must not change.
 """
 
 from __future__ import annotations

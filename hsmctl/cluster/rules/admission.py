@@ -1,8 +1,7 @@
 """Decides which rules of a cluster's security group admit a client host, and which can be revoked.
 
 `client add` and `client remove` apply these functions to the rules that were read from EC2. A *peer* is what one rule
-allows: a CIDR prefix or the id of a security group. An *origin* is a network interface or prefix that a host connects
-from. hsmctl recognizes its own rules by their description.
+allows: a CIDR prefix or the id of a security group. hsmctl recognizes its own rules by their description.
 """
 
 from __future__ import annotations

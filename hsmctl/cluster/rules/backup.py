@@ -1,8 +1,7 @@
 """Decides whether a backup can be deleted, whether it is recent enough, and whom it is shared with.
 
 The service `Backups` passes in what it has read from AWS and the journal. It gets preconditions for its plans and the
-results for `backup check` (user guide, backups and sharing). A *drill* is a restore test of a backup. A *parked*
-cluster has no HSMs on purpose, so that its keys exist only in its last backup.
+results for `backup check` (user guide, backups and sharing).
 """
 
 from __future__ import annotations

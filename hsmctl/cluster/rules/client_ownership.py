@@ -1,7 +1,6 @@
 """Decides which cluster each entry in a client host's SDK configuration belongs to.
 
-A host has one configuration for each SDK component, such as the PKCS#11 library, with an entry for each cluster. An
-entry need not name its cluster's id, and its addresses may all be outdated. Code that checks or updates client hosts
+An entry need not name its cluster's id, and its addresses may all be outdated. Code that checks or updates client hosts
 asks `Ownership`, so that it leaves the entries of other clusters alone.
 
 A restored copy has the same CA and users as its original, and can get the addresses that the original gave up. So an

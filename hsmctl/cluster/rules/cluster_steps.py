@@ -1,9 +1,4 @@
-"""Builds the plan steps that create a cluster and wait for its state, and defines their inputs.
-
-A step is only data: an action, a sentence for the operator, the IAM permissions that it needs, and inputs that the
-journal stores as strings. `Clusters` in `cluster/clusters.py` puts these steps into plans, and reads the inputs back
-when it runs them.
-"""
+"""Builds the plan steps that create a cluster and wait for its state, and defines their inputs."""
 
 from __future__ import annotations
 

@@ -1,8 +1,7 @@
 """Compares the HSMs of a cluster by the counts, such as of keys, that they report to CloudWatch.
 
 The HSMs of a healthy cluster have the same count. An HSM's *gap* is the highest count minus its own: counts of 50, 50
-and 47 give gaps of 0, 0 and 3. The input, `Samples`, has each HSM's data points (`at` and `value`) by HSM id, oldest
-first.
+and 47 give gaps of 0, 0 and 3.
 
 The functions here align the samples by minute, and say how large the gaps are and when they began. The sync check and
 the safety checks of changes build on them; `lasting_gaps.py` decides whether a gap on a busy cluster means a loss.

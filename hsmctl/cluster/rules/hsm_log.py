@@ -49,10 +49,7 @@ class HsmLog:
 
     @property
     def format_doubt(self) -> str:
-        """A description of the events or fields that could not be parsed; empty if there are none.
-
-        An entry's `lacks` names what its opcode should have and could not be read, such as "key handle".
-        """
+        """A description of the events or fields that could not be parsed; empty if there are none."""
         if self.unreadable:
             return f"{pluralize(self.unreadable, 'log event')} could not be parsed"
         for entry in self.entries:

@@ -1,10 +1,5 @@
 """Builds the plan steps that add HSMs to a cluster and remove them, and checks their outcome.
 
-A step is only data: an action, a sentence for the operator, IAM permissions, the cluster `states` in which it may run,
-and inputs that the journal stores as strings. The `Inputs` classes convert to those strings with `stored`, and back
-with `of`. `Hsms` in `cluster/hsms.py` puts these steps into plans and runs them. Each step that has run adds named
-*results*, such as a new HSM's id, which later steps can read.
-
 Each step states how many HSMs its zone has afterwards, so it can be repeated safely: an HSM that CloudHSM replaced
 under a new id, and one whose creation got no answer, count like any other. The counts are of `existing_hsms`, which
 includes HSMs that are being created, but not those being deleted.

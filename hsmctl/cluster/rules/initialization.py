@@ -1,9 +1,7 @@
 """The rules of a cluster's initialization: its current stage, what may happen next, and its steps.
 
 `cluster init` and `cluster up` call these functions with the cluster as AWS describes it and with an `Initialization`,
-which is hsmctl's stored record of what was fetched, verified and signed so far. Its `csr_sha256`, `verified_sha256` and
-`signed_csr_sha256` identify the CSR at these three stages, and `signed_sha256` the resulting certificate; each is empty
-until its stage is reached.
+which is hsmctl's stored record of what was fetched, verified and signed so far.
 
 The order follows the user guide (initialize-cluster, verify-hsm-identity): create the first HSM, fetch the CSR, verify
 the hardware, sign the CSR with the operator's CA, call InitializeCluster, activate. The SHA-256 of the CSR is stored,

@@ -1,8 +1,7 @@
 """The number of HSMs and Availability Zones that a cluster is meant to have.
 
 The operator can state it with the settings `min_hsms` and `min_azs`; the default is two of each. Checks and audits
-report a cluster that is smaller. The safety checks before a change do not use these settings. A cluster with `min_hsms`
-0 may be *parked*, that is, left without HSMs on purpose.
+report a cluster that is smaller. The safety checks before a change do not use these settings.
 """
 
 from __future__ import annotations

@@ -1,9 +1,8 @@
 """Decides whether a cluster is parked, whether its keys are safe, and which addresses it had.
 
-A *parked* cluster was scaled to zero HSMs on purpose. Its keys are in its last backup, and its clients keep the old
-addresses. AWS does not say why a cluster has no HSMs, or which addresses they had, so both are derived from the setting
-`min_hsms` and from the *journal*. That is hsmctl's log of its own changes; an `Operation` is one change with its steps,
-and operations are passed oldest first.
+A parked cluster's keys are in its last backup, and its clients keep the old addresses. AWS does not say why a cluster
+has no HSMs, or which addresses they had, so both are derived from the setting `min_hsms` and from the journal.
+Operations are passed oldest first.
 
 Checks use `find_parking` to avoid a false alarm. Plans that add HSMs again use `old_addresses` and `address_advice`.
 """

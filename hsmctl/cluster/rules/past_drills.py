@@ -1,8 +1,7 @@
 """Reads the results of earlier restore tests from the journal.
 
-A *drill* (`backup drill`) restores a backup into a temporary cluster and checks it. The results let `backup check`
-report an unresolved failure, and keep other commands from recommending or relying on a backup that failed. Every
-`drills` parameter must be sorted newest first, as `past_drills` returns it.
+The results let `backup check` report an unresolved failure, and keep other commands from recommending or relying on a
+backup that failed. Every `drills` parameter must be sorted newest first, as `past_drills` returns it.
 """
 
 from __future__ import annotations

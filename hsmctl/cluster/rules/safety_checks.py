@@ -1,14 +1,6 @@
 """Safety checks before HSMs are removed, clusters deleted or migrated; each says how to fix what it finds.
 
-Each check returns a `Precondition`. It runs when a change is planned and again just before each removal. A result with
-`holds` false refuses the change, unless the operator gives the option in `waiver`. Data that cannot be read (an
-`Outcome` that is `Failed`) makes the result `unknown`, which normally refuses too. A result that is unknown and holds
-was checked only in part, and lets the change go on.
-
-`samples` are always CloudWatch's counts of token keys, by HSM. A *gap* says how far one HSM's count is behind
-another's. Its `size` is 0 if normal fluctuation explains the difference, `smallest` is the smallest loss that these
-counts would reveal, and `is_doubtful` means that the HSM was behind in every value but there are too few values to
-judge.
+`samples` are always CloudWatch's counts of token keys, by HSM.
 
 Sources: user guide (custom key stores, backups, HSM metrics), KMS developer guide (a key store needs two ACTIVE HSMs in
 two zones).

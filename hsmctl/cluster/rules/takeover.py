@@ -1,9 +1,8 @@
 """Builds the warning for a cluster that is initialized but not yet activated.
 
 In that state anyone who reaches the HSM can set the first admin's password, and so take the cluster over. Commands show
-the warning when they end or are interrupted. It is derived from the cluster's state in AWS, or from an *operation*: a
-started plan, for which the journal records each step's state. A step is UNCERTAIN if it was started and its result is
-unknown, and has `changed` something if it is done or uncertain.
+the warning when they end or are interrupted. It is derived from the cluster's state in AWS, or from the steps of an
+operation.
 """
 
 from __future__ import annotations

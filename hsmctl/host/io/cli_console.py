@@ -3,11 +3,8 @@
 A `CliConsole` runs the commands that need no login, and its `login` yields a `CliSession` for the others. Every login
 is preceded by `user list`, and passes the `LoginGate`, which keeps a refused password from being sent again.
 
-Commands go through a `CliChannel`, in one of two modes: one *interactive* process for many commands, or *single
-commands*, each in a process of its own. Unless the settings fix the mode, the first command tries the interactive one
-and falls back to the other; a `ModeChoice` remembers the result for the host. The interactive mode is preferred: every
-new process connects to every HSM again, and a single command has the PIN in its environment, which root and other
-processes of the same user can read.
+The interactive mode is preferred: every new process connects to every HSM again, and a single command has the PIN in
+its environment, which root and other processes of the same user can read.
 
 One channel (the "reader") serves all commands without a login and stays open. A login takes it over and closes it at
 the end.

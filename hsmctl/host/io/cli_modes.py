@@ -1,6 +1,5 @@
 """Remembers which mode of cloudhsm-cli works on a client host: interactive, or single commands.
 
-A client host is a machine on which hsmctl runs cloudhsm-cli, and a *console* is hsmctl's access to the program there.
 The host's settings can fix the mode; with AUTO, `CliChannel` tries both and calls `learn`. A host whose interactive
 mode did not start gets a file in hsmctl's state folder, so that later commands do not wait for it again. The files are
 a cache: one that is missing, damaged, old or not writable costs only that wait.

@@ -6,8 +6,7 @@ host, readable only by the login's user.
 
 A "token" here is a challenge that the HSM writes into a JSON file, and that must be signed for MFA or for a quorum. A
 `factor` is a user's signing key for that. An `approval` is the content of a quorum token file that the approvers have
-signed; None if the command needs no quorum. A `service` is a group of commands with its own quorum, and a `reference`
-is cloudhsm-cli's id of a key or trust anchor.
+signed; None if the command needs no quorum.
 """
 
 from __future__ import annotations

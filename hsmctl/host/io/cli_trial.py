@@ -1,9 +1,7 @@
 """Lets `doctor` and `config setup` watch cloudhsm-cli and force its mode, whichever service starts it.
 
-A *console* is hsmctl's access to cloudhsm-cli on one host. Its *mode* is either one interactive session, or a new
-process for each single command. Inside `with cli_trial(...)`, every console that is opened uses the given mode and
-passes its output to the listener. The values travel in a context variable, so the services in between need no extra
-parameters.
+Inside `with cli_trial(...)`, every console that is opened uses the given mode and passes its output to the listener.
+The values travel in a context variable, so the services in between need no extra parameters.
 """
 
 from __future__ import annotations

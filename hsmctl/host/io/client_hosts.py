@@ -1,4 +1,4 @@
-"""Connects to a client host by its name in the context, which is the selected set of hsmctl's settings.
+"""Connects to a client host by its name in the context.
 
 The result is a `LocalHost` for this machine, an `SshHost` for hsmctl's built-in SSH client, or an `ExecHost` for a host
 behind a command such as `kubectl exec`. If the built-in client cannot log in, the system's OpenSSH is tried as such a

@@ -1,9 +1,8 @@
 """Reads and changes the installation of Client SDK 5 on client hosts, for `client check` and its fixes.
 
-A component is one part of the SDK with its own configuration file, such as cloudhsm-cli or the PKCS#11 library (user
-guide, pkcs11-library-install and configure-sdk-5). All shell scripts here are constant and get their values on standard
-input. Changes go through AWS's configure tools where possible. Those accept no addresses for a file with several
-clusters, so hsmctl edits the servers of such an entry itself, and also an entry's cluster id.
+All shell scripts here are constant and get their values on standard input. Changes go through AWS's configure tools
+where possible. Those accept no addresses for a file with several clusters, so hsmctl edits the servers of such an entry
+itself, and also an entry's cluster id.
 """
 
 from __future__ import annotations
@@ -120,11 +119,9 @@ rm -f -- "$new"; exit 1""",
 
 
 class HostClients:
-    """The CloudHSM client on the client hosts of a context, which is the selected set of settings.
+    """The CloudHSM client on the client hosts of a context.
 
-    `host` is always the name of a client host, and `entry` holds its settings. Its `cli` and `config_folder` are paths
-    that replace AWS's defaults, and `sudo` says whether changes are made with `sudo -n`. `files.run` runs a command on
-    the host with the given standard input.
+    `host` is always the name of a client host, and `entry` holds its settings.
     """
 
     def __init__(self, hosts: HostConnections, entries: Sequence[ClientEntry], clock: Clock) -> None:

@@ -1,8 +1,7 @@
 """Opens cloudhsm-cli on a suitable client host. All code that reads users, keys or policies starts here.
 
-A host is suitable if it serves the cluster (its SDK is configured for it), trusts the cluster's CA and reaches its
-HSMs. The candidates come from the context, which is the selected set of hsmctl's settings, and `HostChoice` tries them
-in order. The result is a `CliConsole`.
+A host is suitable if it serves the cluster, trusts the cluster's CA and reaches its HSMs. The candidates come from the
+context, and `HostChoice` tries them in order. The result is a `CliConsole`.
 """
 
 from __future__ import annotations

@@ -1,8 +1,4 @@
-"""Connects to the configured client hosts on which hsmctl can run commands.
-
-The context, which is the selected set of hsmctl's settings, has a `ClientEntry` for each client. `CliConsoles` and
-`HostClients` use `ContextClients` to get a client's shared connection together with access to its files.
-"""
+"""Connects to the configured client hosts on which hsmctl can run commands."""
 
 from __future__ import annotations
 

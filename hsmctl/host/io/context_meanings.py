@@ -1,8 +1,7 @@
 """Describes what the names in a context stand for: where its client hosts, tokens and files are.
 
-A context is the selected set of hsmctl's settings. An operation (a plan that was started) stores these descriptions, so
-that a later resume can notice that a name now points somewhere else. Values that could be secret are left out or
-reduced to a short digest.
+An operation stores these descriptions, so that a later resume can notice that a name now points somewhere else. Values
+that could be secret are left out or reduced to a short digest.
 """
 
 from __future__ import annotations

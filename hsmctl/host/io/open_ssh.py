@@ -4,9 +4,8 @@
 never lets ssh prompt. If a login needs input, the operator opens a control master connection once, and hsmctl reuses
 it.
 
-A client host is a machine from which hsmctl reaches the HSMs. Its setting `exec` is a command that hsmctl runs to get
-there, in place of its own SSH connection. `config` is the SSH configuration file to use, or None for ssh's default, and
-`deadline` is a value of `time.monotonic()`.
+`config` is the SSH configuration file to use, or None for ssh's default, and `deadline` is a value of
+`time.monotonic()`.
 """
 
 from __future__ import annotations

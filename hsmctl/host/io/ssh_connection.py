@@ -3,8 +3,6 @@
 `HostConnections` calls `SshRoutes.connect` for a client host. Each hop is connected, has its host key checked and is
 logged in to before the next. All hosts behind a jump host share one connection to it, and its error if it fails, so
 twenty clients behind one bastion need one login there. That connection is closed with the last of them.
-
-A `deadline` is a value of `time.monotonic()`, and `SshSettings` are the ssh_config options that apply to one hop.
 """
 
 from __future__ import annotations

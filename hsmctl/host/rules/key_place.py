@@ -1,8 +1,8 @@
 """Prepares the location of a signing key, such as an MFA or quorum key, for a plan.
 
 The location (`place`) is a file on this machine, or a URI of a key on a token, which begins with `pkcs11:` (`SCHEME`).
-A plan is the list of steps of a change. It is stored and may be resumed from another folder, so it needs absolute
-paths, and lists in `Uses` the files and tokens that it depends on.
+A plan is stored and may be resumed from another folder, so it needs absolute paths, and lists in `Uses` the files and
+tokens that it depends on.
 """
 
 from __future__ import annotations

@@ -1,9 +1,8 @@
 """The data types and checks for mutual TLS (mTLS) between client hosts and HSMs.
 
-A trust anchor is a CA certificate, registered on the HSMs, that issues client certificates. Enforcement drops every
-connection without a client certificate at once. So the `mtls` commands keep a fixed order: register the anchor, check
-it on every HSM, give every client its certificate, check the connections, enforce. AWS gives no order (user guide,
-cluster mtls); this one is hsmctl's.
+Enforcement drops every connection without a client certificate at once. So the `mtls` commands keep a fixed order:
+register the anchor, check it on every HSM, give every client its certificate, check the connections, enforce. AWS gives
+no order (user guide, cluster mtls); this one is hsmctl's.
 """
 
 from __future__ import annotations

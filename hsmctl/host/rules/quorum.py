@@ -302,11 +302,7 @@ def with_repair_options(advice: str, users: Sequence[HsmUser], values: QuorumVal
 
 
 def next_approver_step(users: Sequence[HsmUser]) -> Command:
-    """Return the next step towards one more approver: register an admin, unlock or repair one, or create one.
-
-    An admin is `healthy` if it is not locked and is the same on all HSMs. Otherwise `troubles` lists its defects in the
-    order in which they are repaired.
-    """
+    """Return the next step towards one more approver: register an admin, unlock or repair one, or create one."""
     admins = [user for user in users if user.role == Role.ADMIN]
     for admin in admins:
         if admin.healthy and not admin.approves:

@@ -1,7 +1,6 @@
 """The Python wheels that key operations need on a client host, pinned by their SHA-256 hashes.
 
-For key operations, hsmctl runs its agent, a small program that loads the PKCS#11 library, in the host's Python. The
-agent needs python-pkcs11 and asn1crypto. `HostPython.wheel_set` selects the wheels that fit a host, and
+The agent needs python-pkcs11 and asn1crypto. `HostPython.wheel_set` selects the wheels that fit a host, and
 `io/wheel_files.py` obtains them.
 """
 

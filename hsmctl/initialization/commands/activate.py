@@ -1,8 +1,4 @@
-"""`cluster activate`: set the first admin's password and create a second admin.
-
-`Activations` builds the plan, and `run_change` shows it, asks for confirmation and runs it. hsmctl generates both
-passwords and saves each in a "sink", such as a file or a keyring entry.
-"""
+"""`cluster activate`: set the first admin's password and create a second admin."""
 
 from __future__ import annotations
 

@@ -1,16 +1,10 @@
 """`cluster init`: initialize a new cluster, either with all steps at once or with one command for each.
 
 The steps are `csr` (save the first HSM's certificate signing request), `verify` (check that the hardware is genuine),
-`sign` (sign the CSR with the customer CA) and `submit` (send the certificate to AWS). `Initializations` does the work
-and stores the progress, which `status` shows.
+`sign` (sign the CSR with the customer CA) and `submit` (send the certificate to AWS).
 
-`run` and `submit` change the cluster, so `run_change` has the operator confirm a plan first. `@changes` gives them
---dry-run, --confirm and --break-glass as `options`, and `@saves_settings` adds --save, which records the new cluster's
-settings in the context (the named set of settings in use). The other steps have no plan. They call `begin_change`,
-which refuses them if the context or the account allows no changes.
-
-`cluster up` shares two groups of options that are defined here. A command gets them as mappings of strings, which a
-plan can store: `authority` selects the CA, and `identity` says how the hardware is verified.
+The steps other than `run` and `submit` have no plan. They call `begin_change`, which refuses them if the context or the
+account allows no changes.
 """
 
 from __future__ import annotations

@@ -278,7 +278,7 @@ def _read_as_pem(path: str, read: Callable[[Path], str] = read_certificates) -> 
 def lab_authority(connection: Connection) -> Authority | None:
     """Return the lab's own customer CA; None outside the lab, where the operator must name a CA.
 
-    The lab is hsmctl's emulation of AWS and HSMs; only its context has `own_secrets` set.
+    Only the lab's context has `own_secrets` set.
     """
     certificate = connection.context.customer_ca
     if connection.context.conveniences.own_secrets and certificate:

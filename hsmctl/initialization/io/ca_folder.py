@@ -1,7 +1,7 @@
 """Implements a certificate authority (CA) whose encrypted key and certificate are files in one folder.
 
-The lab, hsmctl's emulation of AWS and HSMs, uses it as the customer CA that signs its clusters' CSRs. `ca_signing`,
-which imports the slow `cryptography`, is imported only when something is signed or created.
+The lab uses it as the customer CA that signs its clusters' CSRs. `ca_signing`, which imports the slow `cryptography`,
+is imported only when something is signed or created.
 """
 
 from __future__ import annotations

@@ -1,9 +1,6 @@
 """Defines the plan steps that activate a cluster, for `cluster activate` and `cluster up`.
 
-A step is only data, which the operation's journal stores; `initialization/activation.py` performs it. So a step never
-contains a password. It names the "sink", the place where the password is saved, such as `file:PATH`.
-
-A step's `effect` is DESTROY if it cannot be undone, and WAIT if it changes nothing and can be repeated.
+The journal stores a step, so it never contains a password, only the sink.
 """
 
 from __future__ import annotations

@@ -1,9 +1,7 @@
 """Decides whether a client host can be configured for a cluster without taking it away from another.
 
-`cluster up` asks this before it overwrites a host's Client SDK configuration. A `ClientState` is what was read from the
-host: one "component" for each configuration file, with an entry for each cluster. `own_tool` means that a configure
-tool of the SDK writes the file. An entry may have only HSM addresses and no cluster id, so addresses must be traced to
-clusters, including "parked" ones, whose HSMs are deleted for a time.
+`cluster up` asks this before it overwrites a host's Client SDK configuration. An entry may have only HSM addresses and
+no cluster id, so addresses must be traced to clusters, including parked ones.
 """
 
 from __future__ import annotations

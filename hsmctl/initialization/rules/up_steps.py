@@ -256,8 +256,7 @@ def _cluster_steps(cluster: Cluster, target: UpTarget) -> Iterator[Step]:
 def _first_hsm_steps(cluster: Cluster, first_hsm: list[tuple[Step, Step]]) -> Iterator[Step]:
     """Yield the steps that create the first HSM if there is none, and wait for HSMs already being created.
 
-    A step's `states` are the cluster states in which it may run; an empty set allows any. A cluster that needs no
-    activation, such as a restored one, becomes ACTIVE by itself, so that is awaited too.
+    A cluster that needs no activation, such as a restored one, becomes ACTIVE by itself, so that is awaited too.
     """
     states: frozenset[ClusterState] = frozenset()
     if needs_signature(cluster):
@@ -349,8 +348,7 @@ def group_steps_by_stage(steps: tuple[Step, ...]) -> dict[str, list[int]]:
 def has_addresses(state: ClientState, cluster: Cluster) -> bool:
     """Return whether each configuration that the SDK's tools manage on a host lists exactly the cluster's HSMs.
 
-    A "component" is one configuration file, and `own_tool` means that a configure tool writes it. Each HSM must be
-    listed by its IPv4 or its IPv6 address, and no other address may be.
+    Each HSM must be listed by its IPv4 or its IPv6 address, and no other address may be.
     """
     addresses_of_hsms = [{hsm.address, hsm.address6} for hsm in cluster.hsms]
     all_addresses = set().union(*addresses_of_hsms)

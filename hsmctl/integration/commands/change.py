@@ -1,9 +1,4 @@
-"""The commands `integration plan`, `integration apply` and `integration remove`.
-
-They set up or remove an integration: a server or program on a client host that uses keys on an HSM. `IntegrationPlans`
-builds the plan. `plan` prints it with the diff of each file, while `apply` and `remove` pass it to `run_change`, which
-asks for confirmation and runs it.
-"""
+"""The commands `integration plan`, `integration apply` and `integration remove`."""
 
 from __future__ import annotations
 

@@ -1,12 +1,4 @@
-"""The command `integration check`, and its output for people and for monitoring systems.
-
-An integration is a server or program on a client host that uses keys on an HSM. `IntegrationChecks` returns its
-findings. Each finding is the result of one check: `what` names the check, `says` is the message, and `fix` is the next
-step. `integration guide` reuses `exit_code` and `finding_lines`.
-
-A finding's `level` is BAD, UNKNOWN, WARN or OK, worst first; `worst` picks the worst of several, and UNKNOWN of none. A
-level has a symbol (`mark`) and a Nagios state, which is also called `level`.
-"""
+"""The command `integration check`, and its output for people and for monitoring systems."""
 
 from __future__ import annotations
 

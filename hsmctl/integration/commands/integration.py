@@ -1,7 +1,4 @@
-"""The command group `integration`, for servers and programs that use keys on an HSM.
-
-The command tree loads `noun`, which lists the subcommands from the other modules of this folder.
-"""
+"""The command group `integration`, for servers and programs that use keys on an HSM."""
 
 from __future__ import annotations
 

@@ -1,7 +1,6 @@
 """The commands `integration list` and `integration show`.
 
-An integration is a server or program that hsmctl has set up to use keys on an HSM. Its settings are stored in a JSON
-file on its client host, the record. These commands print the records, and do not check that the services work.
+These commands print the records, and do not check that the services work.
 """
 
 from __future__ import annotations

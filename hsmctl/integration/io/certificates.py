@@ -1,8 +1,7 @@
 """Parses the certificates of services, verifies their chains, and orders them as a TLS server sends them.
 
 `integration apply` uses this module to attach the operator's certificates to a key, and `integration check` to verify
-those on the host. Certificates are passed as PEM text. A `ServiceKey` holds the chain that the server sends in
-`certificate`, and the root, which is not sent, in `root`.
+those on the host. Certificates are passed as PEM text.
 """
 
 from __future__ import annotations
@@ -103,10 +102,7 @@ def chain_finding(integration: Integration, key: ServiceKey, sent_pem: str, now:
 
 
 def _build_chain(pem: str, now: datetime) -> CertificateChain:
-    """Build the chain of the first certificate in the PEM text from the certificates that follow it.
-
-    The chain's `path` is that certificate followed by its verified issuers, and `unused` has the other certificates.
-    """
+    """Build the chain of the first certificate in the PEM text from the certificates that follow it."""
     first, *others = x509.load_pem_x509_certificates(pem.encode())
     return CertificateChain.of(first, others, now)
 

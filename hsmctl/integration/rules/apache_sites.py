@@ -167,11 +167,7 @@ class ApacheConfiguration:
 
 
 def _virtual_host_listeners(virtual_host: Directive, inherited: Sequence[Directive]) -> Iterator[Listener]:
-    """Yield a listener for each address of a virtual host, which inherits directives from the main server.
-
-    In the listener, `site` marks it as a virtual host, `proxied` says that it expects the PROXY protocol, and `rejects`
-    that it answers every request with a 4xx status.
-    """
+    """Yield a listener for each address of a virtual host, which inherits directives from the main server."""
     body = [*inherited, *virtual_host.body]
     server_name = [directive.values[0] for directive in body if directive.name == "servername"][-1:]
     names = [re.sub(r"^\w+://|:[0-9]+$", "", name) for name in server_name]

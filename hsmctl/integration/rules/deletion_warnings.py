@@ -1,8 +1,8 @@
 """Adds warnings to plans that delete or change a key, crypto user, cluster or backup that a service needs.
 
-The services are integrations: servers and programs that hsmctl has set up to use keys on an HSM. They are known from
-the journal, hsmctl's log of operations, so that no client host has to be contacted. The `integration` commands write
-the three kinds of journal record below with `journal_fields`, and `add_service_warnings` reads them.
+The services are integrations, and are known from the journal, so that no client host has to be contacted. The
+`integration` commands write the three kinds of journal record below with `journal_fields`, and `add_service_warnings`
+reads them.
 """
 
 from __future__ import annotations

@@ -1,9 +1,8 @@
 """Computes the file changes that install, update or remove an integration on its host.
 
-An integration, a service that hsmctl sets up to use HSM keys, consists of parts. A part is either a whole file that
-hsmctl owns (`OwnFile`), or a block between two marker comments in someone else's file, such as nginx.conf
-(`MarkedBlock`). The functions here only transform text: plans show the resulting diffs, and `io/shell_files.py` writes
-the changes. The integration's name is part of the markers.
+A part is either a whole file that hsmctl owns (`OwnFile`), or a block between two marker comments in someone else's
+file, such as nginx.conf (`MarkedBlock`). The functions here only transform text: plans show the resulting diffs, and
+`io/shell_files.py` writes the changes. The integration's name is part of the markers.
 """
 
 from __future__ import annotations

@@ -1,13 +1,10 @@
 """Lists the files that an integration has on its host, and tells them from other people's files.
 
-An integration is a server or program that hsmctl sets up to use keys on an HSM. `parts_of` derives all its parts from
-its settings: whole files (`OwnFile`), and marked blocks in existing files. Plans write those parts, and `integration
-check` compares the host with them and reports a difference under the part's `topic`. A foreign file is one at such a
-path that hsmctl did not write; it is never replaced or deleted.
+`parts_of` derives all parts of an integration from its settings. Plans write those parts, and `integration check`
+compares the host with them and reports a difference under the part's `topic`. A foreign file is one at such a path that
+hsmctl did not write; it is never replaced or deleted.
 
-`integration.path(name)` is a file in the integration's own folder, /etc/hsmctl/integrations/NAME. That folder holds the
-*record*, `integration.json`, which stores the settings that were installed. Except for Oracle, it also has the files
-`pin` and `environment`, and the script `run`.
+Except for Oracle, the integration's folder has the files `pin` and `environment`, and the script `run`.
 """
 
 from __future__ import annotations

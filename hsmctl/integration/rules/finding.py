@@ -1,8 +1,6 @@
 """Builds and summarizes findings, the results of the single checks of an integration.
 
-An integration is a server or program on a client host that uses keys on an HSM. In a `Finding`, `what` is the name of
-the check, `says` the message for the operator, and `fix` the next step. `integration check` prints findings, and
-`required` turns them into the preconditions of a plan.
+`integration check` prints findings, and `required` turns them into the preconditions of a plan.
 """
 
 from __future__ import annotations

@@ -1,12 +1,4 @@
-"""Judges what was read from an integration's host: files, permissions, processes and limits.
-
-An integration is a server or program that hsmctl has set up to use keys on an HSM. `integration.path()` is its folder
-on the host, and `integration.command("apply")` the command that writes its files again.
-
-Its `parts` are what hsmctl would write for it: each is a whole file (`OwnFile`), or a block of lines in a file of the
-server. `host_files` is what the host has, by path. Each function returns findings with a topic (the name under which it
-is reported), a message and a fix. `integration check` prints them, and plans use some as preconditions.
-"""
+"""Judges what was read from an integration's host: files, permissions, processes and limits."""
 
 from __future__ import annotations
 

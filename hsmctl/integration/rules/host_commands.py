@@ -1,9 +1,4 @@
-"""Builds the commands that test a server's configuration and restart its service on a client host.
-
-`integration apply`, `remove` and `check` run them there with `ServiceHost.run`. An `Integration` holds the settings of
-the server or program that uses the HSM keys. `integration.path("run")` is a script that hsmctl writes, which starts a
-command with the service's environment.
-"""
+"""Builds the commands that test a server's configuration and restart its service on a client host."""
 
 from __future__ import annotations
 

@@ -1,8 +1,7 @@
 """Defines an integration: one server or program on a client host, and the HSM keys that it uses.
 
 Its settings, the record, are stored as JSON on that host, so that every operator sees the same state. All its other
-files are derived from the record. The lab is hsmctl's emulator of CloudHSM; a service that uses a lab cluster gets its
-own SoftHSM copy of the keys.
+files are derived from the record. A service that uses a lab cluster gets its own SoftHSM copy of the keys.
 """
 
 from __future__ import annotations

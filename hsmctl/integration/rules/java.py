@@ -1,12 +1,7 @@
 """Generates the files and variables with which Java programs and Tomcat use keys on an HSM.
 
-They connect through AWS's JCE provider or through SunPKCS11, as `Integration.library` says. `files.py` adds the result
-to the files that `integration apply` writes on the host: an `OwnFile` is a whole file, and a `MarkedBlock` is inserted
-into an existing one. The set-up follows the CloudHSM user guide, page third-offload-linux-jsse.
-
-An `Integration` holds the settings of one such program. Its `module` is the path of the provider's jar or of the
-PKCS#11 library, and `home` is Tomcat's configuration folder. `path(name)` is a file in the integration's own folder on
-the host, where the script `run` starts a command with the program's environment variables.
+They connect through AWS's JCE provider or through SunPKCS11, as `Integration.library` says. The set-up follows the
+CloudHSM user guide, page third-offload-linux-jsse.
 """
 
 from __future__ import annotations

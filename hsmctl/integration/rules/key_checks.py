@@ -1,9 +1,4 @@
-"""Judges the cluster, keys and certificates of an integration, a service that uses keys on an HSM.
-
-The callers read the data; each function here returns a finding with a level, a message and a fix. `integration check`
-prints the findings, and `integration apply` makes preconditions of some. A `Reading` is the key list of one replica, or
-the error of reading it. A replica is a PKCS#11 token or a single emulated HSM.
-"""
+"""Judges the cluster, keys and certificates of an integration."""
 
 from __future__ import annotations
 
@@ -112,7 +107,6 @@ def coverage_finding(identity: Identity, reported: Sequence[ReportedKey], connec
 def signing_finding(key: Key) -> Finding:
     """Check whether a private key can sign, and has only ever been in the HSM.
 
-    `key.attributes` names the PKCS#11 attributes that are true, and `key.unknown` those that the token does not report.
     An unreported `sign` is assumed to be true.
     """
     name = key.identity

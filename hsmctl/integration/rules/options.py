@@ -1,8 +1,7 @@
 """Holds and validates the options of `integration plan` and `integration apply`.
 
-These commands set up a server or program (the product) to use keys on an HSM. The values end up in the server's
-configuration files, so each must match a strict pattern that leaves no room for special characters.
-`commands/options.py` builds the `IntegrationOptions`, and `plans.py` has them checked here.
+The values end up in the server's configuration files, so each must match a strict pattern that leaves no room for
+special characters. `commands/options.py` builds the `IntegrationOptions`, and `plans.py` has them checked here.
 """
 
 from __future__ import annotations

@@ -6,14 +6,6 @@ For example, a new site on 10.0.0.5:443 takes that address away from an existing
 
 `server_configuration.py` builds `OtherSites` from the configuration on the host. The findings, each with a fix, become
 preconditions of `integration apply` and results of `integration check`.
-
-A `Listener` is one address with its ports, and prints as the file and line that define it. Its `ports` are a range:
-`EVERY_PORT` for an address such as 10.0.0.5:*, or None if an unresolved variable gives the port. `ANY` and `ANY6` are
-the addresses 0.0.0.0 and `::`.
-
-A listener is a `site` if it is a virtual host, which can share its port with others by name, and `default` if it is
-declared the default site. `rejects` means that it only refuses or redirects requests, `proxied` that it expects the
-PROXY protocol, and `conditional` that it depends on a condition that hsmctl cannot evaluate.
 """
 
 from __future__ import annotations

@@ -1,6 +1,5 @@
 """Plans the steps that change an integration's host, and defines the inputs that every step carries.
 
-An integration is a server or program on a client host that uses keys on an HSM; its settings as JSON are its record.
 `plans.py` puts the steps from `host_steps` into a plan. Each step carries the whole `IntegrationChange` as strings, so
 that another process can resume the operation from the journal.
 """
@@ -134,9 +133,9 @@ class IntegrationChange:
 def host_steps(change: IntegrationChange, files: FileChanges, service: ServiceState) -> Iterator[Step]:
     """Yield the steps on the host: back up, write, test, restart, check the handshake, and delete the backup.
 
-    A service of the lab, hsmctl's emulator, also gets a copy of the keys in its `lab_folder`. The restart is left out
-    if the host has no such service (`service.known` is false), and in a removal the test is then left out too. Only a
-    web server that stays gets the handshake.
+    A service of the lab also gets a copy of the keys in its `lab_folder`. The restart is left out if the host has no
+    such service (`service.known` is false), and in a removal the test is then left out too. Only a web server that
+    stays gets the handshake.
 
     Args:
         files: What is written, by path; None deletes the file.

@@ -1,13 +1,7 @@
 """Generates the configuration with which NGINX, Apache httpd or HAProxy serves a TLS site with HSM keys.
 
 `files.py` calls `server_parts` with the site's settings, an `Integration`, and `integration apply` writes the result on
-the host. An `OwnFile` is a whole file, and a `MarkedBlock` is inserted into the server's main configuration file. The
-set-up follows the CloudHSM user guide, page third-offload-linux-openssl.
-
-The site forwards requests to `upstream` (HOST:PORT), or answers with status 204 if that is empty. `library` is the
-OpenSSL engine or provider that reaches the HSM. `key_source` gives what the server names as its private key: a PKCS#11
-URI for the PKCS#11 engine, and otherwise the path of a file that refers to the key. `integration.path` gives a file in
-hsmctl's folder for this site, and `home` is the server's own configuration folder.
+the host. The set-up follows the CloudHSM user guide, page third-offload-linux-openssl.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """The options --share-with, --use-quorum and --manage-quorum of the commands that create a key.
 
 A command is decorated with `with_access_options`, calls `check_access` before it creates the key, and `grant_access`
-afterwards. `sharing_lines` prints the result. `TokenChoice` is the cluster or token that the command line selects.
+afterwards. `sharing_lines` prints the result.
 """
 
 from __future__ import annotations

@@ -2,13 +2,6 @@
 
 They create and store X.509 objects for private keys that never leave their cluster or token. `KeyCertificates` and
 `KeyImportExport` do the work; this file has the options, the notes for the operator and the output.
-
-`choice` is the cluster or token that the command line selects. A key may be named by a PKCS#11 URI, which can select
-the token too. `choice.single_token()` returns the *replicas* to try, which are HSMs of one cluster or a single token;
-it raises UsageError if the choice is ambiguous.
-
-`Imported` is a certificate parsed from a file. Its DER encoding is `template["value"]`, and after `with_issuers` its
-`certificates` are its chain, beginning with itself.
 """
 
 from __future__ import annotations

@@ -1,12 +1,7 @@
 """The commands that change existing keys: `key delete|disable|enable|set|rename|rotate|copy|share|unshare`.
 
 Each command turns key names or --filter into a `_Selection`, and gives `run_change` a function that asks a service for
-a `Plan`. The service lists the token's objects and calls the selection's `pick` on them. `run_change` shows the plan,
-asks for confirmation and runs it.
-
-`choice` is the cluster or token that the command line selects. Within its `explain_missing_key` block, the error for an
-unknown key also says which other crypto user may have that key. A *replica* is one HSM or token, and a *half* is the
-private or public key of a pair. A *bundle* is the file in which a key's quorum approvers sign a request.
+a `Plan`. The service lists the token's objects and calls the selection's `pick` on them.
 """
 
 from __future__ import annotations

@@ -3,10 +3,6 @@
 `KeyDerive` has the token compute the secret: `agree` does ECDH, and `expand` does HKDF. This file checks the options,
 and either writes the secret to a file or, for HKDF with --label, has it stored as a new key and waits until every HSM
 lists that key.
-
-`choice` holds the options that select the token, and the time limit. Its `single_token` returns the selected HSMs or
-token, and refuses a selection of unrelated tokens; `whole_cluster` adds the cluster's other HSMs. `break_glass` is the
-operator's reason for changing a protected context.
 """
 
 from __future__ import annotations

@@ -2,10 +2,6 @@
 
 This file turns the options into a `KeySpec`, lets `Keys.generate` create the key, and shares it if requested. `key
 import`, `key unwrap` and `key derive` reuse its option parsers, its exit code and its lines of output.
-
-A *replica* is an HSM or token; *coverage* says whether every HSM of a cluster has the key. `choice` is the cluster or
-token that the options select, and `access` has the users and quorum of --share-with and the quorum options. The result
-is a `CreatedKeys`, which is `late` if an HSM is known not to have listed the new key in time.
 """
 
 from __future__ import annotations

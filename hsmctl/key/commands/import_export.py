@@ -2,10 +2,6 @@
 
 `KeyFormats` parses a file into an `Imported`, and `KeyImportExport` stores it. `KeyExport` exports only public
 material. `key unwrap` and `key cert import` reuse the import options and the output from here.
-
-`choice` is the cluster or token that the command line selects; a key that is named by a PKCS#11 URI can narrow it. A
-*replica* is an HSM or token that holds keys. `choice.single_token()` returns the selected replicas, and refuses a
-selection that spans several clusters or tokens. `choice.whole_cluster()` adds the cluster's other HSMs.
 """
 
 from __future__ import annotations
@@ -373,7 +369,7 @@ def show_imported(
 
 
 def check_change_allowed(session: Session, choice: TokenChoice, break_glass: str) -> None:
-    """Raise an error if the context (the selected settings) or the account does not allow changes.
+    """Raise an error if the context or the account does not allow changes.
 
     Args:
         break_glass: The operator's reason for changing a protected context; empty if none was given.

@@ -1,7 +1,6 @@
 """The command group `hsmctl key`, which maps each subcommand to the module that defines it.
 
-A `Noun` is a group of commands, and a *verb* is one command in it. A module is imported only when one of its commands
-is needed, which keeps start-up fast.
+A module is imported only when one of its commands is needed, which keeps start-up fast.
 """
 
 from __future__ import annotations

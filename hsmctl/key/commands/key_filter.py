@@ -2,8 +2,7 @@
 
 A filter has plain text terms, which are matched against a key's columns, and conditions such as `owner:`, `shared:` or
 `age:`. Owners and sharing come from the *reports* of cloudhsm-cli, and ages from stored records; both are read only if
-a term needs them. A `Doubt` stands in for data that could not be read. A key for which a needed value is unknown is
-left out with a warning.
+a term needs them. A key for which a needed value is unknown is left out with a warning.
 """
 
 from __future__ import annotations
@@ -59,8 +58,7 @@ class KeyFilter:
     """A parsed filter. An invalid one raises UsageError before anything is read.
 
     For example, `db-* class:secret owner:app` has two text terms, of which the second names a column, and one
-    condition. A leading `!` negates a term. `choice` is the cluster or token that the command line selects, from which
-    owners and ages are read. `REPORTED` names the conditions that need cloudhsm-cli: owner, shared and quorum.
+    condition. A leading `!` negates a term.
 
     With `for_change`, the filter selects keys to change or delete and is stricter. Every term needs a value, and a key
     never matches because a value is missing. Ids and fingerprints (`RANDOM_COLUMNS`) match only if their column is

@@ -63,11 +63,7 @@ class KeySharing:
 
     @classmethod
     def of(cls, report: ReportedKey) -> KeySharing:
-        """Return the part of a report that PKCS#11 does not show.
-
-        `report.shared` has the coverage for each user, which is `FULL` if the key is shared with that user on every
-        HSM.
-        """
+        """Return the part of a report that PKCS#11 does not show."""
         return cls(
             reference=report.reference,
             owner=", ".join(report.owners),
@@ -102,7 +98,7 @@ SHARING_TITLES = ("reference", "owner", "shared with", "quorum")
 def key_rows(keys: Sequence[Key], token: str = "") -> list[KeyRow]:
     """Return a row for each key, with a fingerprint in its URI where that is needed to make it unique.
 
-    That is needed if several keys have the same `identity`: class, id and label. A key's `material` is its fingerprint.
+    That is needed if several keys have the same `identity`: class, id and label.
 
     Args:
         token: The token's label for the URIs; empty to leave it out.

@@ -2,12 +2,7 @@
 
 A PKCS#11 login sees only one crypto user's keys, and on a cluster only those of the one HSM that answers. These
 commands therefore also say what a list may lack: its *scope* tells whose keys were listed, and warnings name keys that
-are not on every HSM. Owners, sharing and quorums come from the *reports* of cloudhsm-cli, or are a `Doubt` if it cannot
-be used. `choice` is the cluster or token that the command line selects, and a *replica* is one HSM or token.
-
-`_build_list` reads, sorts and filters the keys, and `_show_list` prints the resulting `KeyList` through a `View`, which
-defines the output in each format. A view's `nothing` is the message for an empty list. The exit code PARTIAL (6) means
-that the list is incomplete, and UNKNOWN that the listing timed out.
+are not on every HSM.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """The commands `key sign`, `key verify` and `key mac`, for a file or standard input.
 
 This file collects the options in a `SignatureOptions`, streams the input to `KeySignatures`, and prints or writes the
-result. With --bundle, the file that a key's quorum approvers sign, `ApprovedSignatures` signs instead.
+result. With --bundle, `ApprovedSignatures` signs instead.
 """
 
 from __future__ import annotations

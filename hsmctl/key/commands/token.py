@@ -1,13 +1,6 @@
 """The commands `token list`, `token show` and `token doctor`.
 
-They describe the PKCS#11 tokens of the current context, hsmctl's named set of settings. `token doctor` also tries
-mechanisms with temporary session keys, because a token may list a mechanism that does not work. A *replica* is one HSM
-or token, and `TokenFacts` is its description of itself. A replica `is_implied` if it is the token of a cluster for
-which the context has no token entry.
-
-`TokenChoice` resolves --cluster and --on into replicas, and has the `seconds` that are left for the command. The
-`token_opener` logs in to the first replica that answers and calls a function with it. Its `read` may repeat that
-function on another replica; its `change` calls it only once.
+`token doctor` tries mechanisms with temporary session keys, because a token may list a mechanism that does not work.
 """
 
 from __future__ import annotations

@@ -2,11 +2,6 @@
 
 `KeyWrapping` does the work on the token. This file has the options, reads and writes the files, and prints how a
 *partner*, the holder of the RSA public key given with --to, can unwrap the result.
-
-Decorators bundle options into parameters. `choice` is the cluster or token that the options select, with the time limit
-in `seconds`. A key can be named by a PKCS#11 URI, which may select the token too (`narrow_to_uri`). `single_token`
-returns the HSMs or token to try, and refuses a choice of several unrelated ones. `wanted` has the label, attributes and
-sharing (`access`) of an imported key, and `break_glass` is the operator's reason for a change in a protected context.
 """
 
 from __future__ import annotations

@@ -4,9 +4,6 @@
 template, and encodes a token's public values for export. It also has the few local cryptographic steps that imports and
 signatures need.
 
-`file_parts` splits a file into *parts*, one for each object in it, such as a PEM block. A part has its type (`content`)
-and its bytes (`data`, mostly DER). A file in no known format has no parts.
-
 `kind` is the value of --kind: "auto", a key type from `_LENGTHS`, or an object to select from `_CONTENTS`. Nothing is
 guessed: raw bytes are read as a key only if `kind` names its type.
 """

@@ -3,8 +3,6 @@
 `AllKeyListings` builds an `AllKeys`; `key lint`, `key inventory` and `key list --all-users` read it. A user whose
 password is not stored cannot be listed, so the result has a *scope* that says whose keys it covers. Its `gap` is a
 `Doubt`: the reason why needed keys are missing, and the fix.
-
-The *context* is the selected set of hsmctl's settings. A *section* of it overrides settings for one cluster.
 """
 
 from __future__ import annotations

@@ -1,11 +1,6 @@
 """The checks of `key lint` that need only the attributes in a key listing: KY-01 to KY-06, KY-08 and KY-10.
 
-`lint.py` runs each `RuleCheck` on every key; the rules' texts are in `lint_rules.py`. A check returns
-`Broken(violation, fix)` for a violation, `Doubt(why, fix)` if it cannot decide, and None if the key passes.
-
-`key.attributes` has the names of the boolean attributes that are true, such as `extractable` for CKA_EXTRACTABLE.
-`key.unknown` has those that the token does not report, so a check that depends on one returns a `Doubt`. An attribute
-in neither set is false.
+`lint.py` runs each `RuleCheck` on every key; the rules' texts are in `lint_rules.py`.
 """
 
 from __future__ import annotations
@@ -202,11 +197,7 @@ def _conflicting_uses_violation(key: Key, pairs: Sequence[tuple[str, str]]) -> B
 
 
 def _check_no_transport_key(key: Key) -> RuleCheckResult:
-    """Check KY-10: no transport key may remain, because it can still wrap other keys.
-
-    A transport key is a temporary wrapping key that hsmctl creates to copy or import a key. Its label starts with
-    `PREFIX`.
-    """
+    """Check KY-10: no transport key may remain, because it can still wrap other keys."""
     if key.identity.label.startswith(PREFIX):
         return Broken("is a leftover transport key")
     return None

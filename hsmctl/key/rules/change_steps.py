@@ -1,8 +1,7 @@
 """Builds the plan steps that create, change and delete keys, and reads their inputs back.
 
 A step is stored in the journal, so its *inputs* are a mapping of strings. The key services use this file to convert
-keys, tokens and attribute values to and from that form. A key's `identity` is its class, id and label, and its
-`material` is its fingerprint. A step's `group` is its text without the key's name; a long plan shows each group once.
+keys, tokens and attribute values to and from that form.
 
 A key's *uses* are those of its flags encrypt, decrypt, sign, verify, wrap, unwrap and derive that are on. To *disable*
 a key is to turn them off. The journal then records the previous uses, and also the token, because several tokens can

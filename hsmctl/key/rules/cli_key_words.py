@@ -1,8 +1,7 @@
 """Builds the cloudhsm-cli arguments that generate or unwrap a key with a quorum, or sign with such a key.
 
 PKCS#11 can neither set a quorum nor pass approvals, so `NewKeyAccess` and `ApprovedSignatures` use cloudhsm-cli
-instead. The *words* that the functions return are command-line arguments. A `KeyAccess` has the crypto users with whom
-the new key is shared, and the numbers of approvals needed to use it and to manage it.
+instead. The *words* that the functions return are command-line arguments.
 
 The syntax follows the user guide: cloudhsm_cli-key-generate, cloudhsm_cli-key-unwrap and cloudhsm_cli-crypto-sign, with
 their subpages.

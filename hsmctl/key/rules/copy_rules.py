@@ -1,8 +1,7 @@
 """Decides whether keys may be copied from one token to another, and builds the plan steps of `key copy`.
 
 `KeyCopy` reads both tokens, the *ends* of the copy, and puts the preconditions that the `check_*` functions return into
-its plan. Except for `check_direction`, they return only failures. A key's `identity` is its class, id and label, and
-its `attributes` are the names of the boolean attributes that are true. The *context* is the settings in use.
+its plan. Except for `check_direction`, they return only failures.
 
 The last functions serve the running copy. `copy_template` gives the template of the new object. Copy and original are
 compared by their fingerprints (`material`), or by their *proofs*: the results of using each key on the same random

@@ -1,7 +1,6 @@
 """Builds the PKCS#11 templates of imported, unwrapped and derived objects from the operator's options.
 
-`Imported` is the parsed content of a file, and `ImportOptions` (`wanted`) holds the values of --label, --id, --for and
---attr. A template maps attribute names, in lower case and without CKA_, to their values.
+A template maps attribute names, in lower case and without CKA_, to their values.
 
 A *use* is an attribute that permits an operation, such as sign or unwrap. Every use is set explicitly, so that the
 result does not depend on a token's defaults.

@@ -2,8 +2,7 @@
 
 CloudHSM stores no date for a key. A key's *origin* is the date that hsmctl knows instead. It is exact if the journal
 shows that hsmctl created the key, and gives only a minimum age if the key was imported or first seen by a sync check. A
-key that a cluster generated is also no older than that cluster. The check returns `Broken` for a key that is too old,
-and `Doubt` if the age cannot be decided.
+key that a cluster generated is also no older than that cluster.
 """
 
 from __future__ import annotations

@@ -72,8 +72,7 @@ def missing_key_label_conflicts(
 ) -> tuple[Precondition, ...]:
     """Return a failed precondition for each label in `new` that belongs to a key on only some HSMs.
 
-    A precondition is a requirement of a change; one that has failed (`holds=False`) stops the change. Keys that every
-    HSM has are ignored here, because a search on the token finds them.
+    Keys that every HSM has are ignored here, because a search on the token finds them.
 
     Args:
         new: The class, id and label of each key that is about to be created or renamed.

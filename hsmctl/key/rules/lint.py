@@ -1,8 +1,8 @@
 """Runs the rules of `key lint` on a list of keys, and collects the results.
 
-`KeyLinter` calls `judge` with the keys, the options, and the `KeyRecords` that a listing lacks. Each rule's check
-returns `Broken` for a violation, or a `Doubt` if data is missing; such keys are *unjudged*. A *gap* means that some
-keys could not be listed at all. A rule with unjudged keys or a gap never counts as passed.
+`KeyLinter` calls `judge` with the keys, the options, and the `KeyRecords` that a listing lacks. A key is *unjudged* if
+data for a rule is missing. A *gap* means that some keys could not be listed at all. A rule with unjudged keys or a gap
+never counts as passed.
 """
 
 from __future__ import annotations
@@ -195,9 +195,7 @@ def _run_checks(keys: Sequence[Key], checks: Mapping[str, RuleCheck], options: L
 def _violations(keys: Sequence[Key], outcomes: Sequence[_Outcome]) -> tuple[Violation, ...]:
     """Return the violations, worst first. If both halves of a pair violate a rule, only the private key is reported.
 
-    The halves of a pair have the same id, label and owner. In a violation, `saw` says what is wrong, such as "is
-    extractable". `step` is a fix for this key in place of the rule's general one, and `stops` says what no longer works
-    after the fix.
+    The halves of a pair have the same id, label and owner.
 
     Args:
         keys: All listed keys; they decide whether a key's URI needs a fingerprint.

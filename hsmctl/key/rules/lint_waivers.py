@@ -1,8 +1,7 @@
 """Applies the operator's waivers to the result of `key lint`.
 
-A *waiver* is a setting that accepts a rule's findings until a date, optionally only for some keys, users or clusters.
-It can also accept keys that could not be checked. Accepted findings move to `LintResult.waived`, and waivers that have
-expired or match nothing cause a warning.
+A waiver can also accept keys that could not be checked. Accepted findings move to `LintResult.waived`, and waivers that
+have expired or match nothing cause a warning.
 """
 
 from __future__ import annotations

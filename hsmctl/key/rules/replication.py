@@ -3,10 +3,6 @@
 `KeyReplication` reads both clusters with cloudhsm-cli into `ClusterContent`, and puts the preconditions from here into
 the plan of `key copy --replicate`. A key has the same key reference on a cluster and its clones, and a key that the
 clone holds is never replaced. See the user guide on key replicate and user replicate.
-
-A `ReportedKey` is one key as `key list --verbose` prints it. *Coverage* is cloudhsm-cli's word for whether every HSM
-has a key or user, and is FULL if so. A key's `owners` and `shared` map user names to such a coverage, and `differing`
-names the attributes on which the HSMs disagree.
 """
 
 from __future__ import annotations

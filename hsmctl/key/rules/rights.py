@@ -3,9 +3,6 @@
 *Rights* are the boolean attributes that permit something: uses such as sign, and values such as extractable=true or
 sensitive=false. Some tokens ignore parts of a template, so `new_keys.py` removes the `excess_rights` from every new
 key. Copies and rotations use `restrictions_of` to pass an original's restrictions on.
-
-`key.attributes` names the boolean attributes that are true, and `key.unknown` those that the token does not report.
-`HALVES` maps the three classes of keys to the words "secret", "private" and "public"; certificates are not in it.
 """
 
 from __future__ import annotations

@@ -3,9 +3,6 @@
 `KeyRotation` passes cloudhsm-cli's report of the old key, and puts the resulting preconditions into its plan. Just
 before the old key is disabled, `still_same_users` confirms that all of its users have the new key. The `Inputs` classes
 are the stored form of what those later checks need.
-
-A key has two quorum values: the number of approvals needed to use it, and the number needed to manage it. In a report,
-`owners` and `shared` map each user to a "coverage", which is `FULL` if every HSM lists that user for the key.
 """
 
 from __future__ import annotations

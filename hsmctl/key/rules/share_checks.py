@@ -1,12 +1,8 @@
 """The preconditions for sharing and unsharing a key of a cluster, and for other changes that need its owner.
 
-The key services pass cloudhsm-cli's reports of keys and users, and put the results into their plans. *Coverage* says
-whether every HSM has a key, a user or a share; it is `FULL` if so. A key's `owners` and `shared` map user names to that
-coverage.
+The key services pass cloudhsm-cli's reports of keys and users, and put the results into their plans.
 
-A key with a quorum needs approvals from its owner and shared users, who sign a *bundle* file. Its `manage_quorum`
-applies to changes such as sharing, and its `use_quorum` to using it. See the user guide, cloudhsm_cli-key-share and
-key-quorum-auth-chsm-cli.
+See the user guide, cloudhsm_cli-key-share and key-quorum-auth-chsm-cli.
 """
 
 from __future__ import annotations

@@ -1,9 +1,4 @@
-"""Matches cloudhsm-cli's key reports to PKCS#11 keys, and checks sharing and quorums for the lint rule KY-09.
-
-A *report* (`ReportedKey`) has what PKCS#11 does not show: the key's owner, the users it is shared with, and its quorum
-values. Many key services use the matching functions. The check returns `Broken` for a violation, `Doubt` if it cannot
-decide, and None if the key passes.
-"""
+"""Matches cloudhsm-cli's key reports to PKCS#11 keys, and checks sharing and quorums for the lint rule KY-09."""
 
 from __future__ import annotations
 

@@ -1,15 +1,10 @@
 """The commands `kms key list` and `kms key usage`, which only read.
 
-They cover KMS keys in CloudHSM key stores and KMS keys with imported material; `KmsKeyReader` fetches the data. A key
-of a key store has a backing key, the AES key in the cluster that holds its material. `--compare` finds backing keys
-that are missing, and orphans whose KMS key was deleted.
+They cover KMS keys in CloudHSM key stores and KMS keys with imported material; `KmsKeyReader` fetches the data.
+`--compare` finds backing keys that are missing, and orphans whose KMS key was deleted.
 
-`reach` holds the options that `admin_options` adds, such as --cluster and --admin; they say how `--compare` logs in. A
-result's `unknown` has a sentence for each thing that could not be read. These are printed as warnings and give the exit
-code PARTIAL (6), unless a key has a problem, which gives NO (1).
-
-A `View` ties a result to its output: the name of its JSON schema, its text (`lines`), and the text for an empty result
-(`nothing`).
+A result's `unknown` has a sentence for each thing that could not be read. These are printed as warnings and give the
+exit code PARTIAL (6), unless a key has a problem, which gives NO (1).
 """
 
 from __future__ import annotations

@@ -1,9 +1,4 @@
-"""The commands that change KMS keys: `kms key create`, `import`, `enable`, `disable`, `delete` and `undelete`.
-
-Each passes `run_change` a function that builds a plan with `KmsKeys` or `KmsImport`. `run_change` shows the plan, asks
-for confirmation and runs it. A waiver is an option, such as `--now REASON`, that overrides one safety check of the
-plan; `run_waived` applies those.
-"""
+"""The commands that change KMS keys: `kms key create`, `import`, `enable`, `disable`, `delete` and `undelete`."""
 
 from __future__ import annotations
 

@@ -1,7 +1,4 @@
-"""The command group `kms`, with its subgroups `store` and `key` and the command `kms choose`.
-
-The command tree loads `noun`, which collects the commands (`verbs`) of the other modules in this folder.
-"""
+"""The command group `kms`, with its subgroups `store` and `key` and the command `kms choose`."""
 
 from __future__ import annotations
 

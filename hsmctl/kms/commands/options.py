@@ -1,7 +1,6 @@
 """The options and helpers that several `kms` commands share.
 
-A waiver is an option, such as `--allow-outage REASON`, with which the operator overrides one safety check of a plan. A
-command declares it with `waiver`, and runs its plan with `run_waived`.
+A command declares an override with `waiver`, and runs its plan with `run_waived`.
 """
 
 from __future__ import annotations

@@ -1,7 +1,6 @@
 """The commands `kms store list`, `kms store show` and `kms store preflight`, which only read.
 
-A key store is a KMS custom key store that keeps its keys in a CloudHSM cluster, where KMS logs in as the crypto user
-kmsuser. `StoreChecks` evaluates what KMS requires of that cluster. This module converts the results to rows, which are
+`StoreChecks` evaluates what KMS requires of a key store's cluster. This module converts the results to rows, which are
 printed as text or JSON, and chooses the exit code.
 """
 

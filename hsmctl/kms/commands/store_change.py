@@ -1,10 +1,4 @@
-"""The commands that change a KMS key store: `kms store create`, `connect`, `disconnect`, `repair` and `delete`.
-
-A key store keeps its keys in a CloudHSM cluster, where KMS logs in as the crypto user kmsuser. Each command builds a
-plan with `KeyStores`; `run_change` or `run_waived` shows it, asks for confirmation and runs it. `@waiver` adds an
-option that overrides a safety check, and its reason arrives in `**why`. `@admin_options()` adds the options for the
-cluster and the admin's login, which arrive in `reach`.
-"""
+"""The commands that change a KMS key store: `kms store create`, `connect`, `disconnect`, `repair` and `delete`."""
 
 from __future__ import annotations
 

@@ -1,7 +1,4 @@
-"""Names the kinds of steps in the plans of the `kms` commands.
-
-Each step of a plan has one action, by which `kms/playbook.py` finds the function that performs it.
-"""
+"""Names the kinds of steps in the plans of the `kms` commands."""
 
 from __future__ import annotations
 

@@ -65,11 +65,7 @@ def check_expiry(expires: datetime | None, now: datetime) -> None:
 
 
 def can_be_wrapped(key: Key) -> Precondition:
-    """Return the precondition that the token can wrap the key with the public key of KMS.
-
-    A precondition is a requirement of the import, and `holds` says whether it is met. `key.attributes` names the key's
-    boolean PKCS#11 attributes that are true.
-    """
+    """Return the precondition that the token can wrap the key with the public key of KMS."""
     why = ""
     if "extractable" not in key.attributes:
         why = "it is not extractable"

@@ -1,8 +1,7 @@
 """Builds the rows of `kms key list`, each with any problem and its fix.
 
-A KMS key in a CloudHSM key store has a backing key: an AES key in the cluster whose label is the KMS key's ARN.
-`key_reading.py` reads both sides, and uses these functions to report missing and orphaned backing keys, failed key
-stores, and imported material that expires.
+`key_reading.py` reads the KMS keys and their backing keys, and uses these functions to report missing and orphaned
+backing keys, failed key stores, and imported material that expires.
 """
 
 from __future__ import annotations

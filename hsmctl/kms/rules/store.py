@@ -1,7 +1,7 @@
 """The connection states and errors of KMS key stores, and the command to suggest for each.
 
-A key store keeps its keys in a CloudHSM cluster, where KMS logs in as the crypto user kmsuser. The `kms store` commands
-and their plans use this module to choose a key store, to require a state of it, and to validate names and passwords.
+The `kms store` commands and their plans use this module to choose a key store, to require a state of it, and to
+validate names and passwords.
 """
 
 from __future__ import annotations

@@ -1,9 +1,4 @@
-"""TagResource, UntagResource and ListTags of the CloudHSM API in the lab, hsmctl's local emulator of AWS.
-
-Clusters and backups can have tags. Each operation takes the `Members` of the request (its JSON object as a dict) and
-returns those of the answer; `cloudhsm.py` dispatches to it. `context` holds the records of the region, which are
-changed in place.
-"""
+"""TagResource, UntagResource and ListTags of the CloudHSM API in the lab."""
 
 from __future__ import annotations
 

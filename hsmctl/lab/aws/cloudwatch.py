@@ -1,8 +1,7 @@
 """Copies the metrics and audit logs of the lab's HSMs into CloudWatch and CloudWatch Logs.
 
-The lab is hsmctl's local emulation of CloudHSM. The library moto emulates both CloudWatch services for it, but knows
-nothing of the HSMs. So `MotoService` calls a "mirror" before each request, which writes the latest data straight into
-moto's backend.
+The library moto emulates both CloudWatch services for the lab, but knows nothing of the HSMs. So `MotoService` calls a
+"mirror" before each request, which writes the latest data straight into moto's backend.
 """
 
 from __future__ import annotations

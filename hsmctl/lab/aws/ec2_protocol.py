@@ -1,4 +1,4 @@
-"""Reads requests and writes answers in EC2's query protocol, for the lab, hsmctl's emulation of AWS.
+"""Reads requests and writes answers in EC2's query protocol, for the lab.
 
 A request is a URL-encoded form, and an answer is XML. The XML element names come from botocore's service model of EC2.
 In that model a *shape* is the description of a type, and a *member* is a field of a structure or the item of a list,

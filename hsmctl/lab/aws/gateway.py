@@ -1,4 +1,4 @@
-"""The single HTTP endpoint of the lab (the local CloudHSM emulator), served by the lab's daemon.
+"""The single HTTP endpoint of the lab, served by the lab's daemon.
 
 AWS requests need a known access key id. They are passed to the router, and errors are written in AWS's format. Paths
 below `/_hsmctl/` are "control calls", with which the lab's own commands talk to the daemon: `health` is open to all,

@@ -4,7 +4,7 @@ The library moto handles the EC2 requests and holds the rules. A copy is kept in
 long before moto is loaded.
 
 The lab also has built-in rules, which admit client hosts in other networks. They are not in moto, but only in the
-network document (the lab's own description of its network). A second file lists those that users have revoked.
+network document. A second file lists those that users have revoked.
 """
 
 from __future__ import annotations

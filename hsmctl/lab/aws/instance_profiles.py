@@ -1,8 +1,8 @@
 """IAM instance profiles for the lab's client hosts, which pose as EC2 instances.
 
-These instances exist only in the network document, the lab's own description of its network. The library moto, which
-emulates IAM and the rest of EC2, does not have them. So an association is stored in moto as a tag on the instance id,
-where it survives a restart. `network_operations.py` calls both public functions.
+These instances exist only in the network document. The library moto, which emulates IAM and the rest of EC2, does not
+have them. So an association is stored in moto as a tag on the instance id, where it survives a restart.
+`network_operations.py` calls both public functions.
 """
 
 from __future__ import annotations

@@ -79,11 +79,7 @@ class EmulatedKms:
                 self._state.save()
 
     def _dispatch(self, call: AwsRequest, request: Members) -> Members | None:
-        """Return the members of an operation's answer: empty if it has no output, and None if moto has to answer.
-
-        Key stores and keys are dicts in which capitalized names are those of the KMS API; a key's `aliases` lists its
-        alias names.
-        """
+        """Return the members of an operation's answer: empty if it has no output, and None if moto has to answer."""
         state = self._state
         match call.operation:
             case name if name in kms_stores.OPERATIONS:

@@ -1,4 +1,4 @@
-"""The journal that makes moto, the library behind most of the lab's AWS services, survive a restart.
+"""The journal that makes moto survive a restart.
 
 moto keeps its state in memory only. So `MotoService` appends every successful request that changes something to this
 journal, with the random seed that it ran with. Replaying the requests with the same seeds restores the state with the

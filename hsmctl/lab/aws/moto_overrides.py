@@ -1,4 +1,4 @@
-"""Corrections to moto, the library that emulates most AWS services for the lab.
+"""Corrections to moto.
 
 For a few operations moto's answer is wrong or too slow. The router calls the handlers of this file instead; each
 answers by itself, or adjusts the request to moto or moto's answer.

@@ -1,9 +1,8 @@
 """Stores users' changes to the lab's routes, network ACLs and links, so that a suggested fix can be tried out.
 
-The lab is hsmctl's local emulator of AWS; it uses the library moto for all that it does not emulate itself. Its network
-is a "document" of describe results, which is rebuilt for each request. So a change is stored as its API request and
-replayed on each new document, with the functions of `network_edits.py`. A change that was made during an injected
-network fault ends with that fault; otherwise the fault could not be injected a second time.
+The network document is rebuilt for each request. So a change is stored as its API request and replayed on each new
+document, with the functions of `network_edits.py`. A change that was made during an injected network fault ends with
+that fault; otherwise the fault could not be injected a second time.
 """
 
 from __future__ import annotations

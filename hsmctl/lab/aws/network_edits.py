@@ -1,8 +1,7 @@
 """The operations of EC2 and Direct Connect that change the lab's emulated network. They refuse what AWS refuses.
 
-The network is a "document": a dict whose sections, such as `RouteTables`, hold rows in the format of AWS's describe
-operations. Each edit takes the document and a request's parameters, changes the document in place, and returns the
-members of the answer. `network_changes.py` calls the edits, and replays them whenever the document is rebuilt.
+Each edit takes the network document and a request's parameters, changes the document in place, and returns the members
+of the answer. `network_changes.py` calls the edits, and replays them whenever the document is rebuilt.
 """
 
 from __future__ import annotations

@@ -1,11 +1,9 @@
-"""Answers the describe operations of EC2 and Direct Connect in the lab, hsmctl's local emulation of AWS.
+"""Answers the describe operations of EC2 and Direct Connect in the lab.
 
 The lab's router passes each such request to a handler from `network_describe_handlers`. A handler's type is `Gap`, a
-function from request to response, because it fills a gap in moto, the library that emulates the rest of EC2.
+function from request to response, because it fills a gap in moto.
 
-The handlers answer from the "network document", the lab's own description of its VPCs and links, whose sections hold
-rows in AWS's format. `EC2` and `DIRECT_CONNECT` have, by operation name, the function that selects the rows, and a
-`_model` encodes them as AWS's XML or JSON. moto has copies of some of these objects.
+The handlers answer from the network document. moto has copies of some of its objects.
 
 In the lab's region, EC2's answers merge both: they add the objects that users created in moto, except those that belong
 to a VPC of the document. They also show users' changes to a cluster's security group, and to whether its subnets assign

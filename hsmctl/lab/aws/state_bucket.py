@@ -1,7 +1,7 @@
 """Creates the S3 bucket that every lab offers for trying out a team's shared hsmctl state (journal and locks).
 
-The bucket is private, and encrypted with AWS's KMS key for S3. It lives in moto, the library that emulates S3 for the
-lab; `MotoService` calls `create_state_bucket` before each S3 request.
+The bucket is private, and encrypted with AWS's KMS key for S3. It lives in moto; `MotoService` calls
+`create_state_bucket` before each S3 request.
 """
 
 from __future__ import annotations

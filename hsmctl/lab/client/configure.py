@@ -1,9 +1,8 @@
 """`python -m hsmctl.lab.client.configure ROOT COMPONENT WORDS…`: the lab's emulated configure tools.
 
-The lab is hsmctl's emulation of CloudHSM. Like configure-cli and configure-pkcs11 of SDK 5, this program edits the
-configuration file of COMPONENT in the installation at ROOT (user guide, configure-sdk-5, configure-tool-params5). The
-HSM addresses come from the command line, or from DescribeClusters, which it calls with the credentials of its
-environment.
+Like configure-cli and configure-pkcs11 of SDK 5, this program edits the configuration file of COMPONENT in the
+installation at ROOT (user guide, configure-sdk-5, configure-tool-params5). The HSM addresses come from the command
+line, or from DescribeClusters, which it calls with the credentials of its environment.
 
 The file is JSON, with the members `logging` and `clusters`. Each entry of the list `clusters` has a `type` and a
 `cluster`. The latter holds the settings: `cluster_id` (optional), `servers` (the HSMs), `hsm_ca_file` and `options`.

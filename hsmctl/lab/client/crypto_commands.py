@@ -1,12 +1,7 @@
 """The commands of the lab's emulated cloudhsm-cli that use keys: sign, verify, wrap and unwrap.
 
-`cloudhsm_cli.py` calls a handler with the running tool (`session`) and the parsed command line (`asked`), and prints
-the result as the `data` of the JSON answer. The algorithm is the last word of the command, as in `crypto sign ecdsa`.
-See the user guide: cloudhsm_cli-crypto, cloudhsm_cli-key-wrap and -unwrap.
-
-Each handler turns its filters into key references with `select_key`. `ask_one` then sends the request `key use` to one
-random HSM of the cluster, which does the cryptography and returns base64 in `result`; a refusal raises CommandError.
-`session.approval` adds the signed quorum token of `--approval` to a request, if that option is given.
+The algorithm is the last word of the command, as in `crypto sign ecdsa`. See the user guide: cloudhsm_cli-crypto,
+cloudhsm_cli-key-wrap and -unwrap.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
 """Runs the lab's emulated client hosts, each an OpenSSH sshd on the loopback address.
 
-They stand in for the EC2 instances on which hsmctl runs cloudhsm-cli over SSH. The supervisor (the lab's main process)
-starts them as the lab's own user, and writes an SSH configuration that reaches them. A host's folder has its host key,
-the user's key, known_hosts, the emulated SDK and the home folder for logins.
+They stand in for the EC2 instances on which hsmctl runs cloudhsm-cli over SSH. The supervisor starts them as the lab's
+own user, and writes an SSH configuration that reaches them. A host's folder has its host key, the user's key,
+known_hosts, the emulated SDK and the home folder for logins.
 """
 
 from __future__ import annotations
@@ -37,8 +37,7 @@ _log = logging.getLogger(__name__)
 class EmulatedHost:
     """The client host whose files are in one folder.
 
-    `plan` describes the emulated AWS network as this host sees it. `plan.host` is the host's number, from 1, and
-    `plan.topology` says how it is connected to the HSMs, for example by VPC peering.
+    `plan` describes the emulated AWS network as this host sees it.
     """
 
     def __init__(self, lab: LabFolder, plan: NetworkPlan) -> None:

@@ -20,7 +20,7 @@ PID_FILE = "sshd.pid"
 def host_of_connection(lab: LabFolder, client_port: int, hsm_port: int) -> str:
     """Return the name of the host whose process connected from `client_port` to `hsm_port`.
 
-    The name is empty for the emulated KMS, which runs in the supervisor, the lab's main process.
+    The name is empty for the emulated KMS, which runs in the supervisor.
 
     Args:
         lab: The emulator's folder. `further_clients` has a subfolder for each host after the first, and the file `lock`

@@ -1,12 +1,7 @@
 """The commands of the lab's emulated cloudhsm-cli that list, change, share and replicate keys.
 
-`cloudhsm_cli.py` calls a handler with the running tool (`session`) and the parsed command line (`asked`), and prints
-the result as the `data` of the JSON answer (user guide, cloudhsm_cli-key and its pages). A listing merges the entries
-of all connected HSMs, and shows `inconsistent` where they differ. A page token is an offset.
-
-A `cluster` holds the connections to the emulated HSMs, and sends them named requests such as `key list`. `stream_from`
-yields the parts of one HSM's answer, `group_by_answer` groups all HSMs by equal answers, and `change` makes a change on
-each HSM in turn. `session.approval` adds the signed quorum token of `--approval`, if that option is given.
+See the user guide, cloudhsm_cli-key and its pages. A listing merges the entries of all connected HSMs, and shows
+`inconsistent` where they differ. A page token is an offset.
 
 The key availability check lets a token key be created or used only when it is available on two HSMs. The client reports
 its failure only after a long wait (user guide, manage-key-sync; 87 s reported in RadiumGu/pix-proxy-samples).

@@ -1,9 +1,7 @@
 """The commands of the lab's emulated cloudhsm-cli that generate and import keys.
 
-`cloudhsm_cli.py` calls a handler with the running tool (`session`) and the parsed command line (`asked`), and prints
-the result as the `data` of the JSON answer (user guide, cloudhsm_cli-key-generate and its pages). A handler builds a
-`key generate` request for one HSM, which answers after the key was replicated to the others. Sharing is then set on
-each HSM in turn.
+A handler builds a `key generate` request for one HSM, which answers after the key was replicated to the others. Sharing
+is then set on each HSM in turn (user guide, cloudhsm_cli-key-generate and its pages).
 """
 
 from __future__ import annotations

@@ -1,9 +1,8 @@
 """Stands in for hsmctl's agent and CloudHSM's PKCS#11 library on the lab's client host.
 
-The agent is the program that hsmctl starts to load a PKCS#11 library. The lab has no loadable library, so this module
-reads the agent's requests from standard input and forwards them to an emulated HSM. Like the real library, it reads
-cloudhsm-pkcs11.cfg, has one slot for each cluster, connects from the client host, and logs in on every HSM. It reveals
-neither which HSM answers nor how many keys other users have.
+The lab has no loadable library, so this module reads the agent's requests from standard input and forwards them to an
+emulated HSM. Like the real library, it reads cloudhsm-pkcs11.cfg, has one slot for each cluster, connects from the
+client host, and logs in on every HSM. It reveals neither which HSM answers nor how many keys other users have.
 
 For the client `local`, hsmctl runs it as `python -m hsmctl.lab.client.library LIBRARY`.
 """

@@ -1,14 +1,8 @@
 """The `cluster mtls` commands of the lab's emulated cloudhsm-cli: trust anchors and enforcement.
 
-`cloudhsm_cli.py` calls a handler with the running tool (`session`) and the parsed command line (`asked`), and prints
-the result as the `data` of the JSON answer (user guide, cloudhsm_cli-cluster-mtls and its pages).
-
-A `cluster` holds the connections to the emulated HSMs. `ask_all` sends a request to each HSM and returns the answers,
-and `change` makes a change on each in turn. `session.approval` adds the signed quorum token of `--approval`, if that
-option is given.
-
 If some HSMs already have a trust anchor, registering it fails with a message but still adds it to the other HSMs, as
-was observed on real clusters. Only the list shows the result.
+was observed on real clusters. Only the list shows the result. See the user guide, cloudhsm_cli-cluster-mtls and its
+pages.
 """
 
 from __future__ import annotations

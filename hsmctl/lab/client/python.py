@@ -1,8 +1,8 @@
 """Intercepts the start of hsmctl's agent on a lab's client host: `python -m … LIBRARY PYTHON WORDS…`.
 
-The agent is the Python program that hsmctl sends to a host to load a PKCS#11 library. The lab compiles nothing, so its
-libcloudhsm_pkcs11.so (LIBRARY) cannot be loaded. If the agent is asked to load that file, the stand-in in `library.py`
-answers instead. For every other library, the agent runs as it was sent, in the machine's own PYTHON.
+The lab compiles nothing, so its libcloudhsm_pkcs11.so (LIBRARY) cannot be loaded. If the agent is asked to load that
+file, the stand-in in `library.py` answers instead. For every other library, the agent runs as it was sent, in the
+machine's own PYTHON.
 """
 
 from __future__ import annotations

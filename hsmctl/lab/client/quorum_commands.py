@@ -1,13 +1,7 @@
 """The `quorum token-sign` commands of the lab's emulated cloudhsm-cli.
 
-`cloudhsm_cli.py` calls a handler with the running tool (`session`) and the parsed command line (`asked`), and prints
-the result as the `data` of the JSON answer (user guide, cloudhsm_cli-qm-token and its pages). A quorum token consists
-of one random value from each connected HSM; concatenated, they are its approval data. It is written to a file, to which
-the approvers add their signatures.
-
-On a connected cluster, `ask_all` runs a named operation on every HSM and returns one answer for each, and `change`
-makes a change on each HSM in turn. `common_value` gives the value on which all HSMs agree, or "inconsistent".
-`coverage` gives "full" if all HSMs have an item, or "inconsistent".
+A quorum token consists of one random value from each connected HSM; concatenated, they are its approval data. It is
+written to a file, to which the approvers add their signatures (user guide, cloudhsm_cli-qm-token and its pages).
 """
 
 from __future__ import annotations

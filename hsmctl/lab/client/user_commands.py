@@ -1,12 +1,7 @@
 """The commands of the lab's emulated cloudhsm-cli for activation, login and user management.
 
-`cloudhsm_cli.py` calls a handler with the running tool (`session`) and the parsed command line (`asked`), and prints
-the result as the `data` of the JSON answer (user guide, cloudhsm_cli-user and its pages).
-
 Users are not replicated, so a listing shows `inconsistent` where the HSMs differ, and `cluster.change` sends a request
-to each connected HSM. Its parameter `settled` is the refusal code of an HSM that does not need the change, which is an
-error only if all HSMs give it. `session.approval` returns the quorum signatures from the file of `--approval` as
-request arguments, or nothing without that option.
+to each connected HSM (user guide, cloudhsm_cli-user and its pages).
 
 "Token" never means a PKCS#11 token here. `--token` names a file with one challenge from each HSM, which the user signs
 to prove possession of a private key, and `tokens` are that file's entries.

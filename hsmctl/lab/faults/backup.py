@@ -1,9 +1,7 @@
 """The lab's injectable backup faults: `backup-key-missing`, `backup-damaged` and the one-time event `backup-taken`.
 
-The lab is hsmctl's local emulator of CloudHSM, and a fault is a failure that it imitates until that is cleared. A
-one-time event is a fault whose `kind.lasts` is false. The fault injector calls `prepare` once, and `apply` whenever the
-fault is injected or cleared, or the lab restarts; `active` tells which faults are in force. A backup's "content" is the
-id of the folder that holds its keys, as SoftHSM object files, and `lab.node` returns that folder.
+A backup's "content" is the id of the folder that holds its keys, as SoftHSM object files, and `lab.node` returns that
+folder.
 
 AWS lists a damaged backup as READY. What restoring it does is not documented; here the HSM cannot be created (see
 `effect.py`).

@@ -1,8 +1,7 @@
 """The lab's injectable faults of an HSM's TLS certificate: `certificate-wrong` (unknown CA) and `certificate-expired`.
 
-The fault injector calls `prepare` once, and `apply` whenever the fault is injected or cleared, or the lab restarts. The
-invalid ("false") certificate is stored beside the real one, which is not changed. `cryptography` is imported on first
-use.
+The invalid ("false") certificate is stored beside the real one, which is not changed. `cryptography` is imported on
+first use.
 """
 
 from __future__ import annotations

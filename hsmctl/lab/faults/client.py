@@ -1,8 +1,7 @@
 """The lab's injectable faults of the first client host: stale HSM addresses, a wrong CA, or a stricter cloudhsm-cli.
 
-Each fault edits files of the host's emulated CloudHSM client. The fault injector calls `prepare` once to compute the
-edits, and `apply` whenever the fault is injected or cleared, or the lab restarts. Clearing restores the previous file,
-unless the client was reconfigured in the meantime.
+Each fault edits files of the host's emulated CloudHSM client. Clearing restores the previous file, unless the client
+was reconfigured in the meantime.
 """
 
 from __future__ import annotations

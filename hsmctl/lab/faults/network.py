@@ -1,9 +1,8 @@
 """The lab's injectable network faults, such as a missing route or a VPN tunnel that is down.
 
-The lab's network is a "document": a dict whose sections hold rows in the format of EC2's and Direct Connect's describe
-operations. `lab_network.py` builds a healthy document for each request and passes it to `with_faults`, so a cleared
-fault needs no undo. Each fault also names the finding that `hsmctl net explain` must report for it in each topology,
-which is the way the client host is connected.
+`lab_network.py` builds a healthy network document for each request and passes it to `with_faults`, so a cleared fault
+needs no undo. Each fault also names the finding that `hsmctl net explain` must report for it in each topology, which is
+the way the client host is connected.
 """
 
 from __future__ import annotations

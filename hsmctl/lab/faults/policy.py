@@ -1,8 +1,7 @@
 """The lab's injectable faults of HSM policies: a different quorum value, missing mTLS trust anchors, enforced mTLS.
 
-The one-time event `quorum-expired` is handled here too. The fault injector calls `prepare` once, and `apply` whenever
-the fault is injected or cleared, or the lab restarts. Clearing restores the previous policies, unless they were changed
-in the meantime. `cryptography` is imported on first use.
+The one-time event `quorum-expired` is handled here too. Clearing restores the previous policies, unless they were
+changed in the meantime. `cryptography` is imported on first use.
 """
 
 from __future__ import annotations

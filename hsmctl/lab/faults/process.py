@@ -1,9 +1,7 @@
 """The handlers of the lab's injectable faults of HSM processes, of replication, and of AWS services.
 
-The lab is hsmctl's local emulator of CloudHSM, in which each HSM (a "node") is a process. The fault injector calls
-`prepare` once, and `apply` whenever a fault is injected or cleared, or the lab restarts. These handlers do only what
-must happen at that moment, such as killing a process. The lasting effects are looked up where they matter (see
-`effect.py` and `control_plane.py`).
+These handlers do only what must happen when a fault is injected or cleared, such as killing a process. The lasting
+effects are looked up where they matter (see `effect.py` and `control_plane.py`).
 """
 
 from __future__ import annotations
@@ -37,8 +35,7 @@ class ProcessFaults:
 
         While `node-down` or `node-killed` is active (`keeps_stopped`), the process is stopped; the latter kills it
         first. Once such a fault is cleared, the dead process is started again. In every other case, the process is
-        given the delay of `node-slow` and the freeze of `node-frozen`, or neither. `hsm.place` holds the HSM's id,
-        cluster and address.
+        given the delay of `node-slow` and the freeze of `node-frozen`, or neither.
         """
         hsm = self.fleet.hsm(str(fault.hsm))
         if self.effects.keeps_stopped(hsm.place.hsm_id):

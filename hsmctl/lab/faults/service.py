@@ -1,8 +1,7 @@
 """The lab's injectable faults of the CloudHSM service: a replaced, DEGRADED or never ACTIVE HSM, and a swapped CSR.
 
-The fault injector calls `prepare` once, and `apply` whenever a fault is injected or cleared, or the lab restarts. Both
-work on the records of the emulated CloudHSM API, through functions that have the signature of its operations.
-`hsm-stuck` and `hsm-failed` need no change here; `effect.py` looks them up when an HSM is created.
+`prepare` and `apply` work on the records of the emulated CloudHSM API, through functions that have the signature of its
+operations. `hsm-stuck` and `hsm-failed` need no change here; `effect.py` looks them up when an HSM is created.
 """
 
 from __future__ import annotations

@@ -1,7 +1,6 @@
 """The lab's injectable faults of HSM users: a user differs on one HSM, or is missing there.
 
-The fault injector calls `prepare` once, and `apply` whenever a fault is injected or cleared, or the lab restarts. A
-fault's `detail` has the user without any faults (`before`), the user's position in the HSM's list (`place`) and the
+A fault's `detail` has the user without any faults (`before`), the user's position in the HSM's list (`place`) and the
 changed fields (`edit`), so several faults of one user can be combined.
 
 An operator can repair the user with the usual commands. Clearing the fault restores the previous user, unless the user

@@ -1,6 +1,6 @@
-"""The emulated HSMs of the lab, which is hsmctl's local imitation of AWS CloudHSM.
+"""The emulated HSMs of the lab.
 
-Each HSM is one process (a "node") with a SoftHSM folder that has one token for each crypto user. The supervisor, the
-lab's main process, manages them through `fleet.py`. Comments cite pages of the CloudHSM user guide; UNCONFIRMED marks
-behavior that has not been verified against the real service.
+Each HSM is one process (a "node") with a SoftHSM folder that has one token for each crypto user. The supervisor manages
+them through `fleet.py`. Comments cite pages of the CloudHSM user guide; UNCONFIRMED marks behavior that has not been
+verified against the real service.
 """

@@ -1,8 +1,8 @@
 """`python -m hsmctl.lab.hsm FOLDER`: the process of one emulated HSM.
 
-The supervisor (the lab's main process) starts it and exchanges JSON lines with it: commands arrive on standard input,
-and answers and events leave on standard output. Clients connect separately, over TLS. When standard input is closed,
-the process exits after the current PKCS#11 call.
+The supervisor starts it and exchanges JSON lines with it: commands arrive on standard input, and answers and events
+leave on standard output. Clients connect separately, over TLS. When standard input is closed, the process exits after
+the current PKCS#11 call.
 """
 
 from __future__ import annotations

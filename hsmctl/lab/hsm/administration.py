@@ -2,8 +2,8 @@
 
 The handlers of cloudhsm-cli's requests (`user_requests.py`, `policy_requests.py`, `key_requests.py`) get an
 `Administration` as their `hsm` argument. Its `node` holds the keys, and runs the SoftHSM library, the *module*. Every
-change is written to a file before it takes effect, and is sent as an event to the supervisor, the lab's main process,
-which keeps the audit log.
+change is written to a file before it takes effect, and is sent as an event to the supervisor, which keeps the audit
+log.
 
 Three things are called a token. A *SoftHSM token* stores the keys of one crypto user. A *quorum token* is a request
 that other users approve by signing it. An *MFA token file* holds each HSM's login challenge with the user's signature.

@@ -1,9 +1,9 @@
 """Writes the audit logs of the emulated HSMs in the format that CloudHSM delivers to CloudWatch Logs.
 
-The supervisor (the lab's main process) passes the events of each HSM process to `AuditTrail`, and the emulated
-CloudWatch Logs reads the entries back. Each HSM has one stream, numbered without gaps; an `HsmPlace` gives the ids of
-the HSM and its cluster. Entries follow the user guide (interpreting audit logs), so operations that use a key are not
-logged. Certificate storage has its own stream, which is named after the cluster and holds JSON.
+The supervisor passes the events of each HSM process to `AuditTrail`, and the emulated CloudWatch Logs reads the entries
+back. Each HSM has one stream, numbered without gaps; an `HsmPlace` gives the ids of the HSM and its cluster. Entries
+follow the user guide (interpreting audit logs), so operations that use a key are not logged. Certificate storage has
+its own stream, which is named after the cluster and holds JSON.
 """
 
 from __future__ import annotations

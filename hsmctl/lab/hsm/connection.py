@@ -1,8 +1,8 @@
 """Answers the requests of one client connection to an emulated HSM.
 
 `listener.py` creates a `ClientConnection` for each TLS connection. The base class answers PKCS#11 requests in the
-protocol of hsmctl's agent, the program that loads a PKCS#11 library; this class adds the requests of the emulated
-cloudhsm-cli. PKCS#11 requests hold the restart lock, so that SoftHSM is restarted only between them.
+protocol of hsmctl's agent; this class adds the requests of the emulated cloudhsm-cli. PKCS#11 requests hold the restart
+lock, so that SoftHSM is restarted only between them.
 """
 
 from __future__ import annotations

@@ -1,9 +1,7 @@
 """Copies the contents of an emulated HSM to a new HSM or into a backup.
 
-The contents are its SoftHSM tokens, users, policies and certificate. Each HSM (a "node") and each backup keeps them in
-a `NodeFolder`, with a `NodeRecord` that holds the HSM's id, cluster and PINs. `Fleet`, the manager of the HSM
-processes, uses this for CreateHsm and for backups. A running HSM is asked to make the copy itself; the folder of a
-stopped one is read directly. Key faults, which are damage that the lab injects into keys on request, are undone in the
+The contents are its SoftHSM tokens, users, policies and certificate. `Fleet` uses this for CreateHsm and for backups. A
+running HSM is asked to make the copy itself; the folder of a stopped one is read directly. Key faults are undone in the
 copy.
 """
 

@@ -1,9 +1,8 @@
 """Creates, starts, stops, replaces and removes the HSM processes of one lab.
 
-The supervisor (the lab's main process) has one `Fleet`, which the emulated CloudHSM API and the `hsmctl lab` commands
-call. An HSM exists as long as it has a folder, so a restarted supervisor continues with the same HSMs. `Effects` tells
-which injected faults are active, and an `HsmPlace` holds an HSM's id, cluster, zone and address. A process that died is
-restarted only by `repair`, and not while a fault keeps it stopped.
+The supervisor has one `Fleet`, which the emulated CloudHSM API and the `hsmctl lab` commands call. An HSM exists as
+long as it has a folder, so a restarted supervisor continues with the same HSMs. A process that died is restarted only
+by `repair`, and not while a fault keeps it stopped.
 """
 
 from __future__ import annotations

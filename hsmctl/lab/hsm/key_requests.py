@@ -2,15 +2,11 @@
 
 `connection.py` finds the handler in `OPERATIONS`, and calls it with the HSM, the connection's login and the request's
 JSON arguments. A handler returns the JSON answer or raises Refused with cloudhsm-cli's message. Permissions follow the
-user guide (cloudhsm_cli-key and its pages); UNCONFIRMED marks what was not verified against real CloudHSM.
+user guide (cloudhsm_cli-key and its pages).
 
 The HSM stores its keys in SoftHSM. The handlers edit SoftHSM's object files directly, through `hsm.node.keyring`. So
 they hold `hsm.node.lock`, which keeps SoftHSM out, and call `force_rescan` after a change to make it read the files
 again. Requests identify a key by its key reference; inside the HSM, its `name` is that of its object file.
-
-A key can have a *quorum*: a number of approvals that its management or its use needs. These two are the quorum's
-*services*. The client gets a *quorum token*, a random value for approvers to sign, and sends the signatures as
-`approval`.
 """
 
 from __future__ import annotations

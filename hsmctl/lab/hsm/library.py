@@ -1,15 +1,15 @@
 """Makes SoftHSM behave like CloudHSM's PKCS#11 library (SDK 5.18): what it shows and what it refuses.
 
-The lab, hsmctl's emulator, runs one process for each HSM. There `EmulatedLibrary.install` replaces entries of SoftHSM's
-function list with the handlers below, so the emulation gets exactly the calls that the real library would. A handler
-applies CloudHSM's rules and passes the call on to SoftHSM, or raises CallFailed to return a CKR_* error.
+In each HSM's process, `EmulatedLibrary.install` replaces entries of SoftHSM's function list with the handlers below, so
+the emulation gets exactly the calls that the real library would. A handler applies CloudHSM's rules and passes the call
+on to SoftHSM, or raises CallFailed to return a CKR_* error.
 
 SoftHSM has no crypto users, so each user gets a SoftHSM token in a slot of its own. A slot therefore stands for a user.
 A key that is shared with a user is a copy in that user's token.
 
 The handlers take the C arguments as integers, pointers included; `words(address)` reads and writes the CK_ULONGs there.
 Unless a handler says otherwise, `address` and `count` are a template's CK_ATTRIBUTE array and its length. An object's
-*form* is its class and key type. UNCONFIRMED marks behaviour that is not confirmed for real CloudHSM.
+*form* is its class and key type.
 
 The settings are those of `configure-pkcs11` on the lab's client host. Callers must hold the HSM's module lock
 (`Node.lock`).

@@ -8,7 +8,6 @@ The constants are CKM_* numbers unless marked otherwise, and those with `_VENDOR
 key wraps: `_NO_PAD` is RFC 3394, `_PKCS5_PAD` the same after PKCS#5 padding, and `_ZERO_PAD` RFC 5649. `_KW` and `_KWP`
 are the standard numbers of the two RFCs.
 
-A `RawMechanism` is a CK_MECHANISM, and its `fields(n)` splits the parameter structure into its n numbers and pointers.
 `cryptography` is imported on first use.
 """
 

@@ -5,7 +5,6 @@ quotas). They apply to a cluster, and so to each of its HSMs, which have the sam
 because each has a handle; AWS does not document this.
 
 A `key_request` describes the new key by its `kind`, such as RSA, and its `size`; the kinds in `PAIRED` are key pairs.
-`Refused` carries the name of a PKCS#11 return value and a message.
 """
 
 from __future__ import annotations

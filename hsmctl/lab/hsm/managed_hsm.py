@@ -1,4 +1,4 @@
-"""One emulated HSM as seen by the supervisor, the lab's main process.
+"""One emulated HSM as seen by the supervisor.
 
 `Fleet` keeps a `ManagedHsm` for each HSM. It starts and stops the HSM's process, and sends it changes of users,
 policies and certificates. While the process is not running, changes of users and policies are written to its folder

@@ -1,9 +1,8 @@
 """The core of an emulated HSM's process (a "node"): its folder, SoftHSM module, keys and users.
 
 Each crypto user has a SoftHSM token. Calls that create or delete objects are enclosed in `begin` and `finish`, which
-find the affected object files and send a numbered report to the supervisor, the lab's main process. The supervisor
-replicates the files to the other HSMs and acknowledges the number. Until then the report stays in the outbox on disk,
-so it survives a crash.
+find the affected object files and send a numbered report to the supervisor. The supervisor replicates the files to the
+other HSMs and acknowledges the number. Until then the report stays in the outbox on disk, so it survives a crash.
 
 This module imports little, because there can be 32 of these processes.
 """

@@ -3,9 +3,6 @@
 The emulated PKCS#11 library and the key requests of cloudhsm-cli search here. SoftHSM decrypts every object for each
 search, which takes a third of a second with 10,000 keys; with this index, finding one key costs about as much as in a
 small HSM. Callers must hold the HSM's module lock (`Node.lock`).
-
-Each crypto user has a SoftHSM token: a folder named after the user, with a file for each object. A shared key is a copy
-under the same file name in the other user's folder. `token_key` is the key with which SoftHSM encrypts attributes.
 """
 
 from __future__ import annotations

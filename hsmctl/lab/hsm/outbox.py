@@ -1,8 +1,7 @@
 """Stores the changes of one emulated HSM until they are replicated to all other HSMs.
 
-Each user has a SoftHSM token, the folder `tokens/USER`, with one file for each object. An *entry* is a `ChangeReport`
-about one call that may create or delete such objects. It is stored as a JSON file in the folder `outbox`, named by its
-rising number.
+An *entry* is a `ChangeReport` about one call that may create or delete such objects. It is stored as a JSON file in the
+folder `outbox`, named by its rising number.
 
 `Node` calls `begin` before such a call, and `finish` afterwards with the names of the affected files. If the process is
 killed in between, `unsettled` works out these names at its next start. An entry is "settled", and deleted, when all

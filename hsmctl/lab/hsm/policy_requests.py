@@ -3,13 +3,6 @@
 `connection.py` finds the handler in `OPERATIONS`, and calls it with the HSM, the connection's login and the request's
 JSON arguments. A handler returns the JSON answer or raises Refused, with a PKCS#11 return value (empty if none applies)
 and a message. The rules follow the user guide (cloudhsm_cli-qm-token, cloudhsm_cli-cluster-mtls and their pages).
-
-A *service* is a group of admin commands, and its *quorum value* is the number of approvals that they need. An admin
-gets a *quorum token* for the service, has it signed by the approvers, and sends the signatures with the change in
-`args["approval"]`. `hsm.approve` verifies them and uses up the token, or raises Refused. A service without a quorum
-needs no approval.
-
-`hsm.policies` is immutable: a method such as `with_value` returns a copy, and only `set_policies` changes the HSM.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Starts and controls the process of one emulated HSM, from the supervisor (the lab's main process).
+"""Starts and controls the process of one emulated HSM, from the supervisor.
 
 `ManagedHsm` uses this class. Commands go to the process as JSON lines on its standard input. A thread reads its
 standard output, matches answers to commands by id, and passes events to a callback. The other end is `__main__.py`.

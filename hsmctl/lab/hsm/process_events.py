@@ -1,7 +1,4 @@
-"""Handles the events that the emulated HSMs' processes send to the supervisor, the lab's main process.
-
-The *lab* is hsmctl's local emulation of CloudHSM. Each of its HSMs keeps one SoftHSM token for each crypto user, with
-one file for each object. A `place` holds an HSM's id, cluster and address.
+"""Handles the events that the emulated HSMs' processes send to the supervisor.
 
 An event is a JSON object whose field `event` gives its kind. The kind `said` carries a `text` for the lab's log; all
 other kinds go to the audit log. Some of them also cause work. `activated` is passed on to the callback of that name.

@@ -1,8 +1,7 @@
 """Fills the folder of an emulated HSM: as an empty HSM, as a clone, or with another crypto user.
 
-The files are written directly, with one SoftHSM token for each crypto user, in a folder named after that user.
-`NodeRecord` is the HSM's stored description: its id and type (`place`), and the slots and internal PINs of its tokens.
-Except for `add_token`, these functions must only be used while the HSM is not running.
+The files are written directly, with one SoftHSM token for each crypto user, in a folder named after that user. Except
+for `add_token`, these functions must only be used while the HSM is not running.
 
 A SoftHSM token is a folder with one file for each key, and the file `token.object` (`TOKEN_OBJECT`). SoftHSM encrypts
 the private objects with the *token key*. `token.object` holds the token's label, its serial number, and the token key

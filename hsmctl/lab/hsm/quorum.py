@@ -9,8 +9,7 @@ Approvers sign the SHA-256 digest of the approval data, which contains the numbe
 then brings data and signatures to `Quorum.approve`. A token can be used once, and expires with its connection or after
 a timeout (user guide, quorum-auth-chsm-cli).
 
-The first argument of `Refused` is a PKCS#11 return value, and is empty here because none applies. `cryptography` is
-imported on first use.
+`cryptography` is imported on first use.
 """
 
 from __future__ import annotations

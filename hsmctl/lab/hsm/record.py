@@ -1,8 +1,7 @@
 """The file node.json in the folder of an emulated HSM, which says what the HSM is.
 
 It holds the HSM's id, cluster and address, what it was cloned from, and the slot and internal PIN of each crypto user's
-SoftHSM token. The supervisor (the lab's main process) writes it when it creates the HSM, and the HSM's process reads it
-at its start.
+SoftHSM token. The supervisor writes it when it creates the HSM, and the HSM's process reads it at its start.
 """
 
 from __future__ import annotations

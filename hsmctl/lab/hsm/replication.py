@@ -1,9 +1,8 @@
 """Replicates created and deleted keys between the emulated HSMs of a cluster, as CloudHSM does.
 
-HSM processes report their changes to the supervisor (the lab's main process), where one thread applies them in order to
-the other HSMs' object files. A missing file alone never causes a change. Cloning runs in the same thread, so a clone
-gets every object exactly once. A change waits if a frozen process has locked the target's folder, or if an injected
-fault delays it.
+HSM processes report their changes to the supervisor, where one thread applies them in order to the other HSMs' object
+files. A missing file alone never causes a change. Cloning runs in the same thread, so a clone gets every object exactly
+once. A change waits if a frozen process has locked the target's folder, or if an injected fault delays it.
 
 Pending changes are lost when the supervisor ends, but the HSM that reported them reports them again. Users are not
 replicated.

@@ -1,8 +1,7 @@
 """Adds IPv6 to the lab's emulated network, for clusters that are created as DUALSTACK.
 
 Only root could add addresses to this machine, so each IPv6 address is the IPv4-mapped form (RFC 4291) of a loopback
-address. `add_ipv6` edits the network document: a dict whose sections hold rows in the format of EC2's describe
-operations.
+address.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""`hsmctl lab context`: prints settings with which hsmctl uses the lab (the local emulator) like a real AWS account.
+"""`hsmctl lab context`: prints settings with which hsmctl uses the lab like a real AWS account.
 
-A context is a named set of hsmctl settings, in TOML. Unlike the built-in context of `--lab`, this "ordinary" one goes
-through an AWS profile, which is printed too. The lab's own program generates both texts.
+Unlike the built-in context of `--lab`, this "ordinary" one goes through an AWS profile, which is printed too. The lab's
+own program generates both texts.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""`hsmctl lab fault`: lists, injects and clears failures in the lab, the local CloudHSM emulator.
+"""`hsmctl lab fault`: lists, injects and clears failures in the lab.
 
 Faults are for training, and for seeing how hsmctl's checks report them. The commands pass each request to the lab's own
-program through `LabProgram`. The `View` constants at the end say how each result is printed as text and JSON.
+program through `LabProgram`.
 """
 
 from __future__ import annotations

@@ -1,8 +1,6 @@
-"""`hsmctl lab`: the commands that inspect, stop and delete the lab, an emulated CloudHSM on this machine.
+"""`hsmctl lab`: the commands that inspect, stop and delete the lab.
 
-They need no configured context, and pass the work to `LabRunner`. `noun` groups them with the lab commands of the other
-files, and the `View` constants say how each result is printed as text and JSON. The lab's daemon is called the
-supervisor, and the process of an emulated HSM a node.
+They need no configured context, and pass the work to `LabRunner`.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""`hsmctl lab scenario`: lists and plays scripted incidents on the lab, the local CloudHSM emulator.
+"""`hsmctl lab scenario`: lists and plays scripted incidents on the lab.
 
 A scenario is a TOML file, shipped with hsmctl or written by the user, whose steps inject faults, create keys and wait.
 `lab_client/scenario.py` parses and runs it; this file has the commands and their output.

@@ -1,8 +1,7 @@
-"""`hsmctl lab up`: starts the lab, an emulated CloudHSM on this machine, and creates its cluster.
+"""`hsmctl lab up`: starts the lab, and creates its cluster.
 
 The cluster is created with the same steps as a real one, and an interrupted `lab up` continues where it stopped. This
-file checks the options and prints the result; `LabRunner` does the work. `was_typed(NAME)` tells whether the user gave
-an option on the command line.
+file checks the options and prints the result; `LabRunner` does the work.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Controls the lab (the local CloudHSM emulator) by running its program, `python -m hsmctl.lab`.
+"""Controls the lab by running its program, `python -m hsmctl.lab`.
 
 Each method of `LabProgram` runs one command in a subprocess, and converts the JSON that it prints to the dataclasses of
 `values.py`. An error that the program reports is raised as the same `HsmctlError`. Nothing of the lab is imported here.

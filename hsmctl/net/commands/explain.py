@@ -4,8 +4,8 @@ The command analyzes a snapshot of the AWS network configuration and sends no pa
 from AWS or a file, together with the clients, HSMs and ports to check. `explained` analyzes that into a `NetReport`,
 and `document` converts the report to what is printed.
 
-Each combination of client, HSM, port and address family is a "pair" with its own verdict and findings. The text output
-draws one path for each cause of failure, with its fix; `_monitoring_result` serves monitoring formats such as Nagios.
+The text output draws one path for each cause of failure, with its fix; `_monitoring_result` serves monitoring formats
+such as Nagios.
 """
 
 from __future__ import annotations

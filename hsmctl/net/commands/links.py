@@ -4,10 +4,8 @@ A link is a VPC peering, a transit gateway peering, a VPN tunnel or a Direct Con
 their state come from a snapshot of the AWS network configuration. Their history of the last day comes from CloudWatch,
 and is left out when the snapshot is read from a file.
 
-The command loads an *inquiry*, which is the snapshot with the clients and HSMs to check. `explain` follows the path of
-each *pair* of a client and an HSM, and `client_links` collects the links of each client. A client without links either
-needs none, as in the HSMs' own VPC, or its path could not be read or found. `why_no_links` returns a finding only in
-the latter case, and the client is then listed as unknown.
+A client without links either needs none, as in the HSMs' own VPC, or its path could not be read or found.
+`why_no_links` returns a finding only in the latter case, and the client is then listed as unknown.
 """
 
 from __future__ import annotations

@@ -1,13 +1,10 @@
 """`net probe`: connect from client hosts to the HSMs, and compare the results with `net explain`.
 
-A probe is a real TCP connection, normally with a TLS handshake, from one client to one port of one HSM. The "static"
-verdict is what `net explain` predicts for the same connection from the AWS network configuration, which it reads from
-AWS or from a snapshot file. Each output row combines the two and says whether they agree.
+The "static" verdict is what `net explain` predicts for the same connection from the AWS network configuration, which it
+reads from AWS or from a snapshot file. Each output row combines the two and says whether they agree.
 
-The command selects the clients, gets the static verdicts, runs the probes and prints the rows. Clients are registered
-in the *context*, a named set of hsmctl's settings. A probe needs a client on which hsmctl can run commands. A static
-verdict needs the client's `source` setting: its instance, interface or address in AWS. `PORTS[0]` is 2223, the port
-that Client SDK 5 uses.
+A probe needs a client on which hsmctl can run commands. A static verdict needs the client's `source` setting: its
+instance, interface or address in AWS.
 """
 
 from __future__ import annotations
@@ -407,8 +404,7 @@ def _analyze_snapshot_file(
 ) -> tuple[Cluster, Mapping[_PairKey, PairResult], tuple[str, ...]]:
     """Return a stand-in cluster with the snapshot's HSMs, the static verdicts, and no warnings.
 
-    The `inquiry` is the parsed snapshot with the clients, HSMs and ports to analyze. `asked=None` drops its choice of
-    one HSM.
+    `asked=None` drops its choice of one HSM.
     """
     inquiry = options.load_snapshot_file(replace(net_options, typed_clients=())).inquiry
     cluster = Cluster(cluster_id="", state=ClusterState.ACTIVE, region="", hsms=inquiry.hsms)

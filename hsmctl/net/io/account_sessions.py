@@ -1,8 +1,7 @@
 """Opens AWS sessions in other accounts, for network paths that cross accounts.
 
-The *context*, the named set of settings in use, names a role to assume or a profile to use for each such account. The
-readers of the network configuration and of VPN and Direct Connect metrics get their sessions here. `self.aws` is the
-session in the context's own account, and `self.plane.region` is its region.
+The context names a role to assume or a profile to use for each such account. The readers of the network configuration
+and of VPN and Direct Connect metrics get their sessions here.
 """
 
 from __future__ import annotations

@@ -1,8 +1,5 @@
 """Works out which AWS account owns each resource of a network snapshot, and which accounts were read.
 
-A snapshot is a JSON object with one "section" for each kind of resource, such as `Vpcs`, which lists the rows that AWS
-returned. `ACTIONS` maps each section to the IAM action that reads it, and a `Row` gives typed access to a JSON object.
-
 AWS leaves the resources of other accounts out of its responses without an error. But a row that refers to such a
 resource also names its owner, or is part of something that does. The path analysis uses this to tell a resource that is
 hidden from one that does not exist, and the collector to choose the accounts to query.

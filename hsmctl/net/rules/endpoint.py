@@ -2,8 +2,7 @@
 
 A `Client` is what the operator names: an instance, interface, security group, subnet, address or range. `locate.py`
 resolves a client or an HSM to an `Endpoint`: one address, with its interface and subnet, between which the path
-analysis follows packets. VPCs, subnets, interfaces and instances are parsed from the rows of a network snapshot. A
-`family` is the IP version, 4 or 6.
+analysis follows packets. VPCs, subnets, interfaces and instances are parsed from the rows of a network snapshot.
 """
 
 from __future__ import annotations

@@ -304,10 +304,10 @@ def _check_sources(
 ) -> Iterator[tuple[AccessSource, tuple[PairResult, ...]]]:
     """Yield each allowed, unregistered source with the results of its paths to one HSM.
 
-    A `PairResult` has the verdict for one client, HSM, port and IP version. Allowed prefixes come first. Each is split
-    wherever a subnet, route or rule has a narrower prefix, so that all addresses of a part are treated alike and one
-    address can stand for the part. For example, a subnet 10.0.1.0/24 splits an allowed 10.0.0.0/23 into two /24 parts.
-    The interfaces of allowed groups follow, once for each IP version that they have.
+    Allowed prefixes come first. Each is split wherever a subnet, route or rule has a narrower prefix, so that all
+    addresses of a part are treated alike and one address can stand for the part. For example, a subnet 10.0.1.0/24
+    splits an allowed 10.0.0.0/23 into two /24 parts. The interfaces of allowed groups follow, once for each IP version
+    that they have.
 
     Args:
         prefixes: The addresses of the registered clients and HSMs, which are skipped.

@@ -474,8 +474,7 @@ def aws_command(*words: str) -> AwsCommand:
 def merge_parts(name: str, parts: Mapping[Cidr, PairResult]) -> PairResult:
     """Merge the results for the parts of an address range into one result for the client `name`.
 
-    It has the verdict and paths of the worst part, and every finding with the parts that it concerns. A verdict's
-    `rank` is its position in `NetVerdict`, so the highest is the worst.
+    It has the verdict and paths of the worst part, and every finding with the parts that it concerns.
     """
     worst = max(parts.values(), key=lambda pair: pair.verdict.rank)
     findings: dict[tuple[object, ...], NetFinding] = {}

@@ -1,13 +1,10 @@
 """Adds to a finding why part of the network was not read: AWS's error, or the account that owns it.
 
-The network analysis works on a *snapshot*, which has one *section* of AWS's responses for each kind of resource. The
-rules that follow a path only notice that something is missing there, and `add_reason` completes their findings. A
-finding's `evidence` is a tuple of the ids that it is about: those of resources, and of their account if it names one.
+The rules that follow a path only notice that something is missing in the snapshot, and `add_reason` completes their
+findings.
 
-`Accounts` knows who owns each resource and which accounts were read. A resource's *hidden owner* is its account if that
-is known and was not read; otherwise it is empty. For such a resource, the fix is the setting that gives hsmctl access
-to that account. It must not be an IAM permission, because no policy in the caller's account shows another account's
-resources.
+For a resource of an account that was not read, the fix is the setting that gives hsmctl access to that account. It must
+not be an IAM permission, because no policy in the caller's account shows another account's resources.
 """
 
 from __future__ import annotations

@@ -4,7 +4,7 @@ A rule or route for a single address stops working when the HSM, container or in
 `explain.py` follows a path, it uses these functions to *widen* each `Endpoint`, one end of the connection. That sets
 `ranges`, the prefixes that a fix names instead of the address; `own_group`, a security group that means only this
 client or cluster; and `shared_with`, a phrase for the other hosts that the prefixes include. The path is still checked
-for the single address. A `Snapshot` is the network configuration as it was read from AWS.
+for the single address.
 """
 
 from __future__ import annotations

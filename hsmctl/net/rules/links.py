@@ -245,9 +245,8 @@ def _links_towards(snapshot: Snapshot, site: Endpoint, hsm: Endpoint) -> SiteLin
 def _expand_site_link(snapshot: Snapshot, site_link: SiteLink, site: Endpoint) -> list[Link]:
     """Convert a checked site connection to links: one for a virtual interface, or one per tunnel of a VPN.
 
-    A finding `decides` if it makes the path blocked, unknown or degraded, and `blocks` if it alone stops the
-    connection. A finding that blocks makes the link down, unless all such findings are only about routes: then it is up
-    but `lacks_route`. Without one, missing data makes its state unknown.
+    A finding that blocks makes the link down, unless all such findings are only about routes: then it is up but
+    `lacks_route`. Without one, missing data makes its state unknown.
     """
     kind = _KINDS[site_link.kind]
     link = Link(kind=kind, id=site_link.id, state=LinkState.UP, serves=site_link.serves, family=site.address.family)

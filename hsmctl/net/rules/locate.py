@@ -1,12 +1,7 @@
 """Finds a client or an HSM in a network snapshot: its address, interface and subnet.
 
 This is the first step of `net explain`, which then follows packets between the two resulting `Endpoint`s. If an end
-cannot be found, findings say why. Other findings are about the end itself, such as a stopped instance. A `family` is
-the IP version, 4 or 6.
-
-The `Snapshot` holds what EC2's describe operations returned, by resource id. A section such as `interfaces` is None if
-it was not read, and `is_incomplete` if it may lack existing resources; a finding then reports missing data instead of a
-missing resource. A *hidden* VPC is one inside which no account that was read can see.
+cannot be found, findings say why. Other findings are about the end itself, such as a stopped instance.
 """
 
 from __future__ import annotations

@@ -1,8 +1,7 @@
 """Lists the hosts of a client that is a security group, a subnet or an address range.
 
-`explain.py` checks the path of each such member separately. The members are the network interfaces in the *snapshot*,
-the network configuration as it was read from AWS, without those of the HSMs (`hsm_interface_ids`). A `family` is the IP
-version, 4 or 6.
+`explain.py` checks the path of each such member separately. The members are the network interfaces in the snapshot,
+without those of the HSMs (`hsm_interface_ids`).
 """
 
 from __future__ import annotations

@@ -1,8 +1,7 @@
 """Builds the findings for data that the network analysis needs but the snapshot lacks.
 
-A snapshot has one section of AWS's responses for each resource kind. A rule that misses something reports one of these
-findings, which makes the verdict unknown: missing data never counts as open or as blocked. `add_reason` in
-`hidden_owners.py` later adds why the data is missing.
+A rule that misses something reports one of these findings, which makes the verdict unknown: missing data never counts
+as open or as blocked. `add_reason` in `hidden_owners.py` later adds why the data is missing.
 """
 
 from __future__ import annotations

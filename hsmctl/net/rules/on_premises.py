@@ -3,10 +3,6 @@
 The on-premises network is called a "site", and a link is a VPN connection or a Direct Connect virtual interface.
 `on_premises_link.py` checks each link by itself. This module leaves out those that serve other networks, and combines
 the rest: one working link is enough, so a broken link beside it only degrades the path.
-
-The `Snapshot` holds what was read from AWS; a section of it, such as `vpns`, is None if it was not read. A "gap" is a
-finding about such missing data. A link's verdict is, from best to worst, reachable, degraded, unknown or blocked. A
-finding's direction is FORWARD for the client's requests, RETURN for the HSM's replies, or BOTH.
 """
 
 from __future__ import annotations

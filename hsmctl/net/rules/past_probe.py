@@ -1,9 +1,8 @@
 """Converts the results of connection tests ("probes") to and from a cluster's stored history.
 
-`net probe` stores the result for each client and HSM address as an `Observation`, the general record of what a command
-has read of a cluster. A failed probe stays an open problem until a later probe replaces it or it is dismissed.
-`status`, the screens and the check before deleting HSMs read the results with `past_probes`. The keys in an
-observation's `details` are a stored format.
+`net probe` stores the result for each client and HSM address as an `Observation`. A failed probe stays an open problem
+until a later probe replaces it or it is dismissed. `status`, the screens and the check before deleting HSMs read the
+results with `past_probes`. The keys in an observation's `details` are a stored format.
 """
 
 from __future__ import annotations

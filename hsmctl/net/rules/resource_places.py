@@ -1,6 +1,5 @@
 """Works out the AWS account and region (the "place") of each resource in a network snapshot.
 
-A *snapshot* is the network configuration as it was read from AWS; a kind of resource that was not read is None in it.
 `runnable_fixes.py` uses the places to say where the AWS CLI command of a fix must be run.
 """
 

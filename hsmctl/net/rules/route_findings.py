@@ -74,10 +74,7 @@ def ambiguous_prefix_lists(
 
 
 def report_shadowed_route(table: RouteTable, choice: RouteChoice, direction: Direction) -> Iterator[NetFinding]:
-    """Report the route to a peering or gateway, if any, that the chosen, failing route takes precedence over.
-
-    `choice.runner_up` is the next best matching route with another target, and its prefix.
-    """
+    """Report the route to a peering or gateway, if any, that the chosen, failing route takes precedence over."""
     if choice.runner_up is None or choice.route.kind is TargetKind.LOCAL:
         return
     cidr, route = choice.runner_up

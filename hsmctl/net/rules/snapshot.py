@@ -7,9 +7,6 @@ resource kind. `missing_data.py` lists the sections; `DxConnections` and `VifRou
 
 A section that is null or absent was not read, whereas an empty section was read and has no resources. That is why a
 rule checks `snapshot.vpns is None` before it concludes anything from a missing resource.
-
-A `Row` wraps any JSON object of the document. Its `has` is false for null, and its `need` methods raise `IncompleteRow`
-if a required field is absent.
 """
 
 from __future__ import annotations

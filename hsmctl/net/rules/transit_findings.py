@@ -1,14 +1,10 @@
 """Builds the findings about transit gateways, with the AWS CLI commands that fix them.
 
 `transit_path.py` follows a packet and calls these functions when it meets a problem. The `check_*` functions examine
-one attachment themselves. `direction` says whether the packet is the client's request (`FORWARD`) or the HSM's reply. A
-parameter `new_routes` has the commands for static routes that would fix the problem; if it is empty, the fix usually
-only shows the existing routes.
+one attachment themselves. A parameter `new_routes` has the commands for static routes that would fix the problem; if it
+is empty, the fix usually only shows the existing routes.
 
-In `make_finding`, `evidence` has the ids of the resources that show the problem. The fix is to be run in the account
-and region of the first of them, or of `fix_at` if that is given. `cause_of` is the code of another finding that this
-one explains. A `FixStep` with `creates` names what its command would create, so that only one of several such commands
-is run. A code that ends in `OPAQUE` means that hsmctl cannot check that part of the path.
+A code that ends in `OPAQUE` means that hsmctl cannot check that part of the path.
 
 Sources: transit gateway guide, "How transit gateways work" (Availability Zones, route table association and
 propagation, black-hole routes), "Transit gateway peering attachments" (static routes only).

@@ -1,7 +1,7 @@
 """Suggests static routes for a transit gateway route table that does not lead to a packet's destination.
 
 `transit_path.py` puts the resulting AWS CLI commands into its findings. `path` is the packet's path so far, with the
-network snapshot and the destination; a "site" is an on-premises network.
+network snapshot and the destination.
 
 A static route beats a propagated one and does not fail over, and a blackhole route may keep other networks apart. So no
 fix removes a route, and none leads to a link that is down. Source: transit gateway guide, "Route evaluation order".

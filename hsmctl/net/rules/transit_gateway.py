@@ -3,9 +3,7 @@
 It also decides whether security group rules can name a group on the other side of a gateway. `transit_path.py` uses all
 this to follow a packet.
 
-The input is a *snapshot*, the collected answers of EC2's API, in which a `Row` is one JSON object. A row's `need…`
-methods are for required members, and `text` gives "" for an absent one. A state that is absent counts as the working
-state.
+A state that is absent counts as the working state.
 
 Sources: transit gateway guide, "How transit gateways work" (Availability Zones, route evaluation order, route table
 association), "Transit gateway peering" (static routes only), "Security group referencing".

@@ -1,10 +1,8 @@
 """Follows a packet through transit gateways: in by an attachment, through route tables, and out again.
 
 `vpc_path.py` calls one of the `enter_from_*` functions. They append hops and findings to `path`, and return the subnets
-of the VPC in which the packet may come out. A "site" is an on-premises network; `near` and `far` are the VPC
-attachments by which the packet enters and leaves. A route's `attachments` are its next hops, each a tuple of attachment
-id, resource type and resource id. `new_routes` gives the commands that would create the missing static routes, which a
-finding offers as its fix.
+of the VPC in which the packet may come out. `near` and `far` are the VPC attachments by which the packet enters and
+leaves.
 
 Each step uses the route table of the attachment through which the packet came in. If there is no usable route, the path
 continues as if there were one to the destination's VPC, so that the rest is checked too. Source: transit gateway guide,

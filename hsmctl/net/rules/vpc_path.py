@@ -2,17 +2,10 @@
 
 `explain.py` calls the public functions for the request and the reply between a client and an HSM. They walk through a
 snapshot of the AWS network configuration and return a `PacketPath`: the hops, such as ACL, route table, peering, ACL.
-Each hop has findings, which say what is wrong or could not be checked there. After a problem the walk continues to the
-destination, so that all problems are found.
+After a problem the walk continues to the destination, so that all problems are found.
 
-The private functions extend `path` in place. `add_findings` attaches to the hop that was added last. `via=True` marks a
-gateway, peering or appliance, by which request and reply are later compared to detect asymmetric routing.
-`limit_references` records whether security group rules that name the other end's group still match after a hop. Where
-AWS has several alternatives, such as NAT addresses, `path.choose` takes the one with the index `flow.way`, and the
-caller repeats the walk for the others.
-
-A "site" is an on-premises network. An endpoint there has no `vpc_id` and no `subnet`; one in a VPC that no readable
-account can see has only the `vpc_id`. A section of the snapshot, such as `peerings`, is None if it was not read.
+The private functions extend `path` in place. Where AWS has several alternatives, such as NAT addresses, `path.choose`
+takes the one with the index `flow.way`, and the caller repeats the walk for the others.
 
 `_FOLLOW` has one function for each type of route target. The findings are built in `route_findings`. Connections to
 other VPCs and to sites have their own modules: `peering`, `transit_path`, `on_premises`.

@@ -1,8 +1,6 @@
 """Advises what to do about a stored password that may be outdated, for example after a refused login.
 
-`PasswordPlaces` fills in a `StoredPassword`, whose `history` and `fix` go into the message for the operator. A place is
-a text that names a store, such as `secretsmanager:hsm/app`; the context is the group of settings that says which place
-is read.
+`PasswordPlaces` fills in a `StoredPassword`, whose `history` and `fix` go into the message for the operator.
 
 The advice is never to set the stored password on the HSMs: it may have been replaced because it leaked, and
 applications that have the new one would lock the user. Nor does the advice change a place that another cluster reads.

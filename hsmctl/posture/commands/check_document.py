@@ -1,7 +1,6 @@
 """The answer of `posture check`. It is printed as JSON, and every other output format is made from it.
 
-Scripts read these fields, so their names and words must stay. `broken` means failed, and `kept` means passed. A field
-`says` holds a sentence for people.
+Scripts read these fields, so their names and words must stay. `broken` means failed, and `kept` means passed.
 """
 
 from __future__ import annotations

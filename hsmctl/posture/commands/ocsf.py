@@ -1,7 +1,7 @@
 """Writes the results of `posture check` for `-o ocsf`, as events of the Open Cybersecurity Schema Framework.
 
 Each result of a rule becomes one event of the class Compliance Finding (2003) in schema 1.5. The numbers in this module
-are the schema's ids. The outcome BROKEN means failed, and KEPT means passed.
+are the schema's ids.
 """
 
 from __future__ import annotations
@@ -35,12 +35,7 @@ _STATUS_RESOLVED = 4
 
 
 def ocsf(shown: PostureShown) -> str:
-    """Return an event for each rule that applies, as JSON Lines.
-
-    `shown` is the result of the audit, with a row for each rule and `scope`, the id of a cluster or of the account. A
-    row's `says` is the requirement, and its `observations` are the single findings. WAIVED means that the configuration
-    accepts a failure.
-    """
+    """Return an event for each rule that applies, as JSON Lines."""
     rows = (row for row in shown.rules if row.outcome != PostureOutcome.NOT_APPLICABLE)
     return "".join(f"{json.dumps(_event(row, shown), ensure_ascii=False)}\n" for row in rows)
 

@@ -1,7 +1,6 @@
 """The commands `posture snapshot` and `posture diff`, which save security settings and show what has changed since.
 
-A snapshot lists objects such as HSMs, users and trails with their values, and is stored as JSON. The baseline is the
-snapshot in the state folder, one for each context, that `posture diff` compares with by default.
+The baseline is the snapshot in the state folder, one for each context, that `posture diff` compares with by default.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Draws the two SVG charts of the HTML posture report: the outcomes of the rules by chapter, and the HSMs by zone.
 
-All lengths are in the units of the SVG's viewBox. The outcome BROKEN means failed, and KEPT means passed.
+All lengths are in the units of the SVG's viewBox.
 """
 
 from __future__ import annotations

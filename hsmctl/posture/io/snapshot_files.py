@@ -1,8 +1,6 @@
 """Reads a posture snapshot from a file, for `posture diff`.
 
-The file is the JSON answer of `posture snapshot`. It lists the security-relevant `objects` of an account, such as
-clusters and users, each with its kind, name, scope (the cluster or account that has it) and values. `unread` has the
-kinds that could not be read.
+The file is the JSON answer of `posture snapshot`.
 """
 
 from __future__ import annotations

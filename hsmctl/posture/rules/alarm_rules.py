@@ -1,9 +1,6 @@
 """The posture rules about CloudWatch alarms and notifications of deletions (LG-06, LG-07 and LG-08).
 
-Each decorator declares a rule. Its function gets the fact that `needs` names and all facts of the cluster or account,
-and yields findings: `broken` (failed), `kept` (passed), `unknown` or `not_applicable`. An alarm counts only if it can
-fire and its notification reaches somebody. A watch is an EventBridge rule or a metric filter that matches deletions in
-CloudHSM.
+An alarm counts only if it can fire and its notification reaches somebody.
 """
 
 from __future__ import annotations
@@ -157,11 +154,7 @@ def fires(alarm: MetricAlarm, values: Sequence[float]) -> bool:
 
 
 def _judge_recipients(name: str, recipients: Sequence[Recipient]) -> PostureFinding:
-    """Return the best finding about the recipients of an alarm or watch; `name` begins its sentence.
-
-    A recipient's `problem` says why it reaches nobody, and `unread` why that is not known. `owner` is set for an SNS
-    topic of another account.
-    """
+    """Return the best finding about the recipients of an alarm or watch; `name` begins its sentence."""
 
     def judge_recipient(recipient: Recipient) -> PostureFinding:
         if recipient.problem:

@@ -1,8 +1,4 @@
-"""The posture rules about a cluster's backups and their copies in other regions (BK).
-
-Each decorator declares a rule. Its function gets the fact that `needs` names and all facts of the cluster, and yields
-findings: `broken` (failed), `kept` (passed), `unknown` or `not_applicable`.
-"""
+"""The posture rules about a cluster's backups and their copies in other regions (BK)."""
 
 from __future__ import annotations
 

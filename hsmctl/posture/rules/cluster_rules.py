@@ -1,14 +1,6 @@
 """The posture rules about a cluster's availability (AV), and about its certificates and compliance (CR).
 
-Each decorator declares a rule. Its function gets the fact that `needs` names and all facts of the cluster, and yields
-findings: `broken` (failed), `kept` (passed), `unknown` or `not_applicable`. Whatever `status`, `sync check` and `client
-check` have already judged is converted to findings, and not judged again: `findings_from_status` converts the status
-lines of some topics, or yields its `default` if there are none.
-
-After their sentence, `broken` and `unknown` can take `about` and a fix. `about` names the thing that the finding
-concerns, such as an AZ or a host, which a waiver can match. A rule whose failed findings are all `mild` is at most of
-medium severity. `facts.size` is the number of HSMs and AZs that the cluster is meant to have, and `REDUNDANT_MINIMUM`
-is 2. A parked cluster has no HSMs on purpose.
+Whatever `status`, `sync check` and `client check` have already judged is converted to findings, and not judged again.
 """
 
 from __future__ import annotations
@@ -167,11 +159,10 @@ def check_drift(report: CoverageReport, facts: ClusterFacts) -> Iterator[Posture
 def _status_drift_findings(report: CoverageReport, facts: ClusterFacts) -> Iterator[PostureFinding]:
     """Yield the problems with keys and users that `status` knows, except those that the report judged anew.
 
-    A `Subject` is one part of what a sync check covers, such as the users or the keys of one crypto user. A problem
-    from an earlier sync check (`sync_finding`) is dropped in three cases. First, it is a difference in counts, and the
-    report has new counts. Second, the report has seen its `Subject` completely, or has a problem of its own there.
-    Third, it is about the number of users (`USER_METRIC`), and the report explains that by a user whom some HSM lacks
-    (`UserDefect.COVERAGE`).
+    A problem from an earlier sync check (`sync_finding`) is dropped in three cases. First, it is a difference in
+    counts, and the report has new counts. Second, the report has seen its `Subject` completely, or has a problem of its
+    own there. Third, it is about the number of users (`USER_METRIC`), and the report explains that by a user whom some
+    HSM lacks (`UserDefect.COVERAGE`).
 
     A key or user that no HSM lists any more (`GONE`) stays a problem even if its `Subject` was checked, because it may
     be lost rather than repaired. A problem that came from no sync check stays too.

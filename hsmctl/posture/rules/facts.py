@@ -1,8 +1,7 @@
 """The facts that the posture check has read about a cluster and its AWS account, before any rule judges them.
 
 A fact is a field of `ClusterFacts` or `AccountFacts`, and rules name the facts that they need by these field names.
-`posture.py` reads only the needed ones. Most facts are an `Outcome`: `Ok` with the value, or `Failed` with the error
-that prevented reading it.
+`posture.py` reads only the needed ones.
 """
 
 from __future__ import annotations

@@ -1,13 +1,5 @@
 """Writes the fixes that hsmctl's security audit suggests for IAM users, roles and client hosts.
 
-A `Principal` is an IAM user or role with its policies. `grants(principal, action)` returns its statements that allow
-the action.
-
-An `AccessPath` says how a principal can do dangerous `actions`. If `means` is empty, its own policies allow them.
-Otherwise `means` is the IAM or STS action by which it first gets more permissions, and `through` the principal whose
-permissions it takes over, if any. For example, a user can delete HSMs by means of `sts:AssumeRole`, through an admin
-role.
-
 A fix is a command only if it locks out nobody who could use MFA. Services and federated sessions never can, so their
 roles get advice in words.
 """

@@ -8,14 +8,6 @@ An actor is the user or role whose credentials were stolen, and the means is the
 escalates. A takeover is assuming a role, passing it to a service, rewriting its trust policy, joining a group, or
 creating credentials for a user. For example, if alice may create an access key for bob, who may delete clusters, then
 her way has the means `iam:CreateAccessKey` and goes through bob.
-
-A verdict (`IamDecision`) is NO, unknown or YES, in this order, so the `min` of verdicts is their "and", and the `max`
-is their "or". Only NO is false. An unknown verdict also carries its reason; `verdict.answer` is the verdict without it,
-for comparing certainty alone.
-
-`evaluator.may` gives the verdict of a principal's policies on one request without MFA and from an outside network.
-`evaluator.sample_resources` yields made-up resources that stand for all of a kind, including one for each pattern that
-the actor is granted. `grants` only finds Allow statements for an action, whatever their resources and conditions.
 """
 
 from __future__ import annotations
@@ -242,9 +234,6 @@ class PrincipalReach:
 
     def _can_remove_policy(self, actor: Principal, statement: PolicyStatement) -> tuple[IamDecision, str]:
         """Return whether the actor can get rid of the statement's policy, and by which action.
-
-        `statement.source` is the ARN of a managed policy, or of the user, role or group that has the policy inline.
-        `actor.attached` maps each managed policy to its holder: the actor or one of its groups.
 
         The actor can leave the group that holds the policy, delete or overwrite an inline policy, write a new version
         of a customer managed policy, or detach any managed policy.

@@ -1,17 +1,8 @@
 """The posture (security audit) rules about the account's root user, IAM users and roles (IA).
 
-Each decorator declares a rule. Its function gets the field of `AccountFacts` that `needs` names, and all facts. It
-yields findings: `broken` (failed), `kept` (passed), `unknown` or `not_applicable`, with a sentence, the resource that
-it is `about`, and a fix. If the needed fact could not be read, the rule is unknown. A fact in `also_needs` is `Ok` or
-`Failed`, and the function must handle both.
-
-`users` come from IAM's credential report, where `keys_since` has the creation time of each active access key.
-`principals` are the users and roles with their policies.
-
 Several rules ask who could do a dangerous action with stolen credentials, that is, without MFA and from an outside
 network. `iam_reach.py` answers that from the policies, also for users and roles that could first grant themselves the
-action or assume another role. Its verdicts are ordered NO, unknown (with a `doubt`), YES. So `min` is their "and",
-`max` is their "or", and only NO is false.
+action or assume another role.
 """
 
 from __future__ import annotations
@@ -440,11 +431,7 @@ class _Rights:
 
 
 def _describe_way(way: AccessPath) -> str:
-    """Return in words how a user or role gets to do the actions.
-
-    `way.means` is the IAM or STS action that it needs first, if any, and `way.through` the principal whose permissions
-    that gives it.
-    """
+    """Return in words how a user or role gets to do the actions."""
     actions = ", ".join(way.actions)
     if way.through:
         return f"{way.means} gives it the permissions of {way.through.name}"

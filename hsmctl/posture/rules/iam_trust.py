@@ -1,12 +1,7 @@
 """Evaluates trust policies: who can assume a role without MFA and from an outside network.
 
 The security checks of the AWS account report a role with dangerous permissions only if stolen credentials can get into
-it; `Trust.exposure_of` answers that. A verdict (`IamDecision`) is YES, NO (which is false) or unknown. The `min` of
-verdicts is their "and", and the `max` is their "or".
-
-The imported `decide` evaluates policy statements. It adds the condition keys of a thief's requests, which have no MFA
-and come from a foreign address or VPC. The other condition keys are passed to it as a `Context`. There, a name that
-ends in `:` or `/` stands for all keys with that prefix, and `FREELY` marks a value that the caller can choose.
+it; `Trust.exposure_of` answers that.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
 """Collects the posture rules, and judges a cluster or the account by them.
 
 `posture.py` asks `needed_facts` what to read, and passes the facts to `judge_cluster` and `judge_account`. Each rule's
-function yields findings. This module applies the waivers, with which the configuration accepts a finding until a date,
-and sorts the results. A fact that could not be read makes its rules unknown, and never passed.
+function yields findings. This module applies the waivers and sorts the results. A fact that could not be read makes its
+rules unknown, and never passed.
 """
 
 from __future__ import annotations

@@ -1,8 +1,4 @@
-"""The posture rules about the audit logs that HSMs write to CloudWatch Logs (LG-04, LG-05 and LG-09).
-
-Each decorator declares a rule. Its function gets the fact that `needs` names and all facts of the cluster, and yields
-findings: `broken` (failed), `kept` (passed), `unknown` or `not_applicable`.
-"""
+"""The posture rules about the audit logs that HSMs write to CloudWatch Logs (LG-04, LG-05 and LG-09)."""
 
 from __future__ import annotations
 

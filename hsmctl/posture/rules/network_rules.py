@@ -1,8 +1,6 @@
 """The posture rules about a cluster's subnets and security group (NW).
 
-Each decorator declares a rule. Its function gets the fact that `needs` names and all facts of the cluster, and yields
-findings: `broken` (failed), `kept` (passed), `unknown` or `not_applicable`. A registered client is a host or address
-range that hsmctl's configuration lists as a client of the cluster.
+A registered client is a host or address range that hsmctl's configuration lists as a client of the cluster.
 """
 
 from __future__ import annotations

@@ -2,7 +2,7 @@
 
 The function of a rule yields findings, which it makes with `broken`, `kept`, `unknown` and `not_applicable`. These are
 the words of the JSON answer, which also calls a finding an observation. People read "failed" for broken and "passed"
-for kept. A waiver is an entry in the configuration that accepts a finding until a date.
+for kept.
 """
 
 from __future__ import annotations

@@ -1,10 +1,7 @@
-"""What a rule of the posture check, hsmctl's audit of clusters and their account, consists of.
+"""What a rule of the posture check consists of.
 
 A rule is a function in one of the modules `*_rules.py`, below `@cluster_rule(...)` or `@account_rule(...)`. The
 decorator's arguments are the fields of `PostureRule`. `judge.py` collects the rules of these modules and runs them.
-
-A *fact* is one kind of data that was read for the audit, such as the keys. A *finding* is one result of a rule, good or
-bad. A *waiver* is an entry in the configuration that accepts a failed finding.
 """
 
 from __future__ import annotations

@@ -1,8 +1,6 @@
 """Converts the facts of the posture check to a snapshot, which `posture diff` later compares with another.
 
-The posture check is a security audit. Its *facts* are what it has read from AWS and a client host, one field of
-`AccountFacts` or `ClusterFacts` for each topic. A fact is `Ok` with a value, `Failed` with an error, or a plain value
-such as the cluster itself. The `_Source` tables say which function converts each fact.
+The `_Source` tables say which function converts each fact.
 
 A snapshot lists the objects that matter for security, such as HSMs, users and trails, each with its values as text. It
 has no secrets and no keys. It also lists what could not be read, so that a missing object does not look deleted.

@@ -1,7 +1,6 @@
 """Compares two posture snapshots for `posture diff`, and gives each change a severity.
 
-A snapshot lists objects such as HSMs, users and trails, each with its values as text. An object is identified by its
-kind, its name and its scope, which is the id of its cluster or account.
+An object is identified by its kind, its name and its scope, which is the id of its cluster or account.
 """
 
 from __future__ import annotations

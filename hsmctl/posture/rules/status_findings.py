@@ -1,9 +1,4 @@
-"""Converts the problems that `hsmctl status` reports to findings of posture rules, so that both commands agree.
-
-A posture rule is one requirement of the audit `posture check`. Its findings are BROKEN (failed), KEPT (passed), UNKNOWN
-or NOT_APPLICABLE. A `Problem` is any line of the status, even a good one; its `topic` is the area, such as backups, and
-its `cause` the kind of fault.
-"""
+"""Converts the problems that `hsmctl status` reports to findings of posture rules, so that both commands agree."""
 
 from __future__ import annotations
 

@@ -1,8 +1,6 @@
 """The posture rules about the account's CloudTrail trails (LG-01, LG-02, LG-03 and LG-10).
 
-Each decorator declares a rule. Its function gets the trails that cover the region and all facts of the account, and
-yields findings: `broken` (failed), `kept` (passed), `unknown` or `not_applicable`. One good trail is enough to pass a
-rule. `trail.unread` is the reason why a trail's status could not be read.
+One good trail is enough to pass a rule.
 """
 
 from __future__ import annotations

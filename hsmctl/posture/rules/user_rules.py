@@ -1,16 +1,6 @@
 """The posture rules about a cluster's HSM users and quorums (US), and about mutual TLS (CR-05).
 
-Each decorator declares a rule. Its function gets the fact `policies`, which is a client host's report on users, quorum
-values and trust anchors, and all facts of the cluster. It yields findings: `broken` (failed), `kept` (passed),
-`unknown` or `not_applicable`.
-
-CloudHSM has a quorum value for each "service" (`QuorumTopic`): `user` for managing users, `quorum` for changing these
-values, and `cluster` for mTLS. An approver is an admin who has registered a key for quorum authentication. A bundle is
-the file in which a command collects their approvals, so a suggested command gets `--bundle` if a quorum applies to it.
-
-In `report.evidence`, `users`, `values` and `anchors` are None if they were not read. `values` has the approvals that
-each service needs: 0 if its quorum is off, and None if the HSMs disagree. A user's `locked` is `true`, `false`,
-`inconsistent` or `unknown`, and `mfa` is `enabled`, `inconsistent` or empty.
+A suggested command gets `--bundle` if a quorum applies to it.
 """
 
 from __future__ import annotations

@@ -1,9 +1,6 @@
 """The command `cluster capacity`, which shows how much of each limit is used, with a forecast.
 
-`Capacities` measures the limits on keys, users, sessions, HSMs and clusters. Each `LimitUse` has a `level` (bad,
-unknown, warn or ok), and a `finding` that puts it in words with a fix. This module prints them as a table, as JSON, or
-as a result for monitoring systems, and derives the exit code from the worst of them. For a *parked* cluster, which has
-no HSMs on purpose, the command only says so and exits with 0.
+For a parked cluster, the command only says so and exits with 0.
 """
 
 from __future__ import annotations

@@ -1,9 +1,4 @@
-"""The command `backup drill`, which tests that a backup can be restored.
-
-A drill, or restore test, restores the backup into a temporary cluster, compares that with a manifest, and deletes it
-again. A manifest is a signed list of the original cluster's keys and users. `Drills` builds the plan, `run_change` has
-it confirmed, and this module then prints the verdict.
-"""
+"""The command `backup drill`, which tests that a backup can be restored."""
 
 from __future__ import annotations
 

@@ -1,9 +1,4 @@
-"""Formats the findings of `recovery report`, `cluster what-if` and `cluster capacity`.
-
-A `RecoveryFinding` is the result of one check: a topic, a level, a message in `says`, and a fix. A level has a status
-symbol in `mark.glyph`, and its Nagios state in `level`. `finding_lines` renders findings for the terminal, whose width
-and `-o wide` are in `page`. `check_of` summarizes them for monitoring formats such as `-o nagios`.
-"""
+"""Formats the findings of `recovery report`, `cluster what-if` and `cluster capacity`."""
 
 from __future__ import annotations
 

@@ -1,7 +1,5 @@
 """The commands `recovery report`, `recovery manifest` and `recovery clean`.
 
-A restore test (a drill in the code) restores a backup into a temporary cluster and compares it with a manifest, a
-signed list of keys and users. `manifest` signs such a list, and `clean` deletes what an unfinished test has left.
 `report` has two parts: `home` says whether the cluster can be restored in its own region, and `standby` whether another
 region could take over.
 """

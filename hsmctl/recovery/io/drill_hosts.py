@@ -30,8 +30,7 @@ _REMOVE_SCRIPT = f'{_SET_FILE_PATH}; rm -f -- "$file"'
 class HostDrillFiles(Service):
     """Writes and removes the configuration file for a temporary cluster on a client host.
 
-    `host` is always the name of a client host in hsmctl's settings. Its `entry` there may override the paths of
-    cloudhsm-cli and of its configuration folder.
+    `host` is always the name of a client host in hsmctl's settings.
     """
 
     def takes_own_file(self, host: str) -> bool:

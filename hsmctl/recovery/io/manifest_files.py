@@ -1,8 +1,6 @@
 """Signs, writes, reads and verifies manifest files.
 
-A manifest lists the keys and users of a healthy cluster: `recovery manifest` writes it, and `backup drill` compares a
-restored backup with it. It is a JSON file, with the signature in FILE.sig and the public key in FILE.pem, like a
-posture report.
+A manifest is a JSON file, with the signature in FILE.sig and the public key in FILE.pem, like a posture report.
 """
 
 from __future__ import annotations

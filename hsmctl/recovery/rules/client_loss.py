@@ -45,9 +45,8 @@ class ClientFacts:
 def entries_for(state: ClientState, cluster: Cluster) -> dict[str, ConfiguredCluster]:
     """Return the cluster's entry in the configuration of each Client SDK component that uses it, by component.
 
-    A component is a part of the SDK with its own configuration file, such as the PKCS#11 library. `entry_for` also
-    returns a file's only entry if that has no cluster id. Such an entry could be for any cluster, so it counts only if
-    it has the address of one of this cluster's HSMs.
+    `entry_for` also returns a file's only entry if that has no cluster id. Such an entry could be for any cluster, so
+    it counts only if it has the address of one of this cluster's HSMs.
     """
     entries = {
         component.name: component.configuration.entry_for(cluster.cluster_id)

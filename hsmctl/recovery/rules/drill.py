@@ -1,8 +1,7 @@
 """Decides the verdict of a restore test (drill), and reads past results from the journal.
 
-A drill restores a backup into a temporary cluster, and compares that with a manifest, a signed list of the source
-cluster's keys and users. `drills.py` passes both to `judge_drill`. Manifest and backup are from different times, so
-`Interim` blames each difference on the backup, on a change in between, or on an unknown cause. Hidden keys are those
+`drills.py` passes the restored cluster and the manifest to `judge_drill`. Manifest and backup are from different times,
+so `Interim` blames each difference on the backup, on a change in between, or on an unknown cause. Hidden keys are those
 that no user of the manifest could list; they are only counted.
 """
 

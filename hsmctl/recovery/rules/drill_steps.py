@@ -1,8 +1,7 @@
 """Defines the steps of a restore test (drill) and their stored inputs.
 
-A drill restores a backup into a temporary cluster, compares that with a manifest (a signed list of keys and users), and
-deletes it again. `drills.py` appends `drill_steps` to the plan that creates the cluster. The inputs are stored as
-strings in the journal, so that another process can resume the drill.
+`drills.py` appends `drill_steps` to the plan that creates the cluster. The inputs are stored as strings in the journal,
+so that another process can resume the drill.
 """
 
 from __future__ import annotations

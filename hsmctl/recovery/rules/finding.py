@@ -1,8 +1,4 @@
-"""Defines the finding, the result of one check of `recovery report`, `cluster what-if` or `cluster capacity`.
-
-The other modules in this folder create findings. The commands print them, and take their exit code from the worst
-level.
-"""
+"""Defines the finding, the result of one check of `recovery report`, `cluster what-if` or `cluster capacity`."""
 
 from __future__ import annotations
 

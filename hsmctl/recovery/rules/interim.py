@@ -1,13 +1,10 @@
 """Decides whether a difference in a restore test is the backup's fault, or a change in the cluster.
 
-A restore test compares a restored backup with a manifest, a list of the cluster's keys and users from another time.
 `judge_drill` asks `Interim` about each difference, and fails the test only for those blamed on the backup. There are
 two kinds of evidence. The audit logs show what changed between the two times. And what both an older manifest and
 today's cluster have must also have existed when the backup was taken.
 
-The logs name a key by its handle, which is its key reference as a number. `CREATES` are the opcodes that make a key,
-and `TOMBSTONE` is the one that deletes a token key. The backup may rightly lack a key that was deleted after an older
-manifest, or created before a newer one.
+The backup may rightly lack a key that was deleted after an older manifest, or created before a newer one.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
 """Finds the keys that would be lost with some HSMs because no remaining HSM has a copy.
 
-`cluster what-if` passes the ids of the lost and the remaining HSMs, and prints the findings. In the lab, hsmctl's
-emulator, each HSM's keys can be listed separately, so the answer is exact. A real cluster reports only each HSM's key
-count, and whether a key is on every HSM (its coverage), so the answer can be unknown.
+`cluster what-if` passes the ids of the lost and the remaining HSMs, and prints the findings. In the lab each HSM's keys
+can be listed separately, so the answer is exact. A real cluster reports only each HSM's key count, and whether a key is
+on every HSM (its coverage), so the answer can be unknown.
 """
 
 from __future__ import annotations

@@ -2,7 +2,7 @@
 
 A standby region needs a copy of a backup, enough quota, client hosts, and ideally a clone: a cluster that was restored
 from such a copy. `recovery/report.py` reads the regions, and the functions here return findings with a level, a message
-and a fix. A drill is a restore test. See the CloudHSM user guide, pages copy-backup-to-region and cloned-clusters.
+and a fix. See the CloudHSM user guide, pages copy-backup-to-region and cloned-clusters.
 """
 
 from __future__ import annotations

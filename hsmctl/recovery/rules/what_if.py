@@ -1,8 +1,7 @@
 """Works out what the loss of an HSM, a zone or the region would mean for a cluster.
 
 `cluster what-if` has the `LossFacts` read once, calls `simulate_loss` for each assumed `Loss`, and prints the findings.
-They cover the remaining HSMs and throughput, the keys, the clients and KMS key stores. An `Outcome` holds a value or
-the error of reading it, and an error gives a finding of the level unknown.
+They cover the remaining HSMs and throughput, the keys, the clients and KMS key stores.
 """
 
 from __future__ import annotations

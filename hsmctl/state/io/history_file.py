@@ -2,9 +2,8 @@
 
 It contains labels, ids and counts, but no secret. Its tables are:
 
-`checks`: a row for each sync check, a comparison of the keys on all HSMs. `scope` names what was compared, usually a
-cluster id. `says` is the result as a sentence, `exit` the exit code and `keys` the number of keys. Old rows are
-deleted.
+`checks`: a row for each sync check. `scope` names what was compared, usually a cluster id. `says` is the result as a
+sentence, `exit` the exit code and `keys` the number of keys. Old rows are deleted.
 
 `replicas`: a row for each HSM or token that a check read separately. `keys` is its key count, or NULL if it could not
 be read. `wrong` counts its keys that differed.

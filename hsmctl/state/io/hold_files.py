@@ -1,7 +1,6 @@
 """Stores this machine's holds, each in a file `holds/CLUSTER.json` in the state folder.
 
-A *hold* is a mark on a cluster: until an operator releases it, hsmctl deletes none of the cluster's HSMs or keys. So a
-file that cannot be read is an error that blocks deletions too, and never means "no hold". A team's shared state stores
+A file that cannot be read is an error that blocks deletions, and never means "no hold". A team's shared state stores
 holds as the same text.
 
 Format 1: {"v": 1, "cluster_id", "reason", "set_at" (RFC 3339), "set_by"}.

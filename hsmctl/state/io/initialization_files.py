@@ -1,8 +1,7 @@
 """Stores how far each cluster's initialization has come, so that a later command can continue it.
 
-An initialization fetches the cluster's CSR, verifies the hardware, has the CSR signed and submits the certificate. That
-can take several commands, for example with an offline CA. The folder `ceremony/CLUSTER/` in the state folder has the
-progress (`ceremony.json`), the CSR and certificates as PEM (the *documents*), and a log for auditors
+An initialization can take several commands, for example with an offline CA. The folder `ceremony/CLUSTER/` in the state
+folder has the progress (`ceremony.json`), the CSR and certificates as PEM (the *documents*), and a log for auditors
 (`transcript.txt`).
 
 Only their owner can read the files, and private keys are never stored here. Format 1 of `ceremony.json` has `"v": 1`

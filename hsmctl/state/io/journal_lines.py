@@ -1,7 +1,7 @@
 """Opens and parses this machine's journal file, and tracks which of its lines are damaged.
 
-The journal is the append-only record of changes: one JSON object on each line, which stores in `previous` the SHA-256
-of the line before it. `FileJournal` and its summary cache both read it through this module.
+The journal has one JSON object on each line, which stores in `previous` the SHA-256 of the line before it.
+`FileJournal` and its summary cache both read it through this module.
 
 Two kinds of record excuse earlier damage. `recovered` follows a line that a crash left incomplete. `damage-accepted`
 lists the lines that an operator has acknowledged with `doctor --repair`.

@@ -1,7 +1,6 @@
 """Caches the summary of this machine's journal in a file beside it, so that a command reads only new lines.
 
-The journal is the append-only record of changes, and its *summary* the small part that most commands need, such as the
-open operations. `FileJournal` gets the summary and the list of damaged lines from here.
+`FileJournal` gets the summary and the list of damaged lines from here.
 
 The cache has the checksum of the journal's bytes that it covers. Whenever the journal's size or times have changed, the
 checksum is compared again. If lines were only appended, they are added to the summary; a journal that was edited,

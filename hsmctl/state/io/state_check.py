@@ -1,9 +1,8 @@
 """Checks the files of this machine's state folder for `hsmctl doctor`.
 
-The folder has the journal (the log of changes), holds (marks that block deletions from a cluster), locks and results of
-checks. This module finds a full disk, wrong owners and modes, damaged files and files of a newer release. Each problem
-has a next step for the operator. If it can be fixed without losing anything, it also has a function that `doctor
---repair` calls.
+This module finds a full disk, wrong owners and modes, damaged files and files of a newer release. Each problem has a
+next step for the operator. If it can be fixed without losing anything, it also has a function that `doctor --repair`
+calls.
 """
 
 from __future__ import annotations

@@ -1,10 +1,8 @@
 """Selects the local journal records that are uploaded when a context starts to use a team's bucket.
 
-The *journal* is the append-only record of changes, and an *operation* is a plan that was started, with several records.
-A *context* is a named set of settings, such as `prod` or `test`. All contexts of a machine write to one local journal,
-but each can have its own S3 bucket. When `prod` *joins* its bucket, `SharedState` must upload the records of production
-clusters, and none of those of `test`. A record does not name its context, so this is decided by the AWS account,
-clusters, HSMs and tokens that it mentions.
+All contexts of a machine write to one local journal, but each can have its own S3 bucket. When `prod` *joins* its
+bucket, `SharedState` must upload the records of production clusters, and none of those of `test`. A record does not
+name its context, so this is decided by the AWS account, clusters, HSMs and tokens that it mentions.
 """
 
 from __future__ import annotations

@@ -4,9 +4,8 @@ Reading them needs a login or a client host, which `status` usually does without
 certificates stores a `CertificateReading`, and `certificate_list.py` judges them later. The certificates that AWS
 reports with the cluster are not stored.
 
-A reading is kept in the `details` of an *observation*, the history's record of what one command saw; earlier releases
-ignore it. The newest reading of a kind and host replaces the one before. The field names of both classes are a stored
-format.
+A reading is kept in the `details` of an observation; earlier releases ignore it. The newest reading of a kind and host
+replaces the one before. The field names of both classes are a stored format.
 """
 
 from __future__ import annotations

@@ -1,8 +1,7 @@
 """Defines the entries of a team's shared journal, and checks the hashes that link them.
 
 An *entry* is one numbered object in the S3 bucket. It has *records*, which are JSON objects with a `kind` and their
-time in `at`, and *documents*: named texts, of which the latest counts. One such document is a hold, which blocks
-deletions in a cluster until another document releases it.
+time in `at`, and *documents*: named texts, of which the latest counts.
 
 `EntryLog` feeds the entries in order to a `Chain`. That accumulates the current documents, the summary of the records
 (in a `Summarizer`), and any damage: entries that are missing, changed or unreadable. A chain can be stored and

@@ -1,9 +1,8 @@
 """Defines the files in which a team's bucket stores the results of sync checks.
 
-A sync check compares the keys on a cluster's HSMs; its *scope* names what it compared, usually a cluster id. The checks
-of one scope on one UTC day are in `checks/DAY/HASH.jsonl.gz`, one on each line, where HASH comes from the scope. So
-`SharedHistory` can fetch a period of one cluster without reading the rest. In a line, `troubles` are the keys that
-differed.
+The checks of one scope on one UTC day are in `checks/DAY/HASH.jsonl.gz`, one on each line, where HASH comes from the
+scope. So `SharedHistory` can fetch a period of one cluster without reading the rest. In a line, `troubles` are the keys
+that differed.
 """
 
 from __future__ import annotations

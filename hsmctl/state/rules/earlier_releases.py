@@ -1,15 +1,8 @@
 """Converts the results that releases up to commit ee147d6c store into observations.
 
-An *observation* is today's record of what one command could see of a cluster and what was wrong there
-(`observation.py`); a cluster's `Memory` holds all of them. Those releases instead store rows of problems on this
-machine (`ProblemRow`), and the verdicts of sync checks (`PastCheck`). `recall` converts both with
-`with_earlier_releases`, so that a problem which was found before an upgrade, or by a colleague with an old release,
-still shows in `status`.
-
-Each finding of an observation has a `Subject`, the part of the cluster that it is about, such as the keys of the user
-`app`. A later observation can close the finding if its `scope.subjects`, the parts that it saw completely, include that
-subject. `scope.method` is READING if each HSM (replica) was read separately, and REPORT if the result came from what
-AWS and a client host report about the whole cluster.
+Those releases store rows of problems on this machine (`ProblemRow`), and the verdicts of sync checks (`PastCheck`).
+`recall` converts both with `with_earlier_releases`, so that a problem which was found before an upgrade, or by a
+colleague with an old release, still shows in `status`.
 
 The old data stays where it is, so such a release can go on using the folder and the bucket. Each item is converted
 once: the `Memory` notes the times of the checks and of the last row that it has.
@@ -123,9 +116,8 @@ def _convert_check(check: PastCheck, rows: Sequence[ProblemRow]) -> Observation:
 def _key_findings(check: PastCheck) -> Iterator[StoredFinding]:
     """Yield a finding for each key that differed in a check which read each HSM separately.
 
-    A `Cell` is the state of one key on one HSM, such as MISSING or DIFFERENT; a lower `rank` is worse. The finding's
-    cause is the key's worst state, and its `hsms` are those with that state. HEALING means missing, but so new that it
-    may still be being copied. The `holders` have a good copy: they were read, and the key did not differ there.
+    The finding's cause is the key's worst state, and its `hsms` are those with that state. The `holders` have a good
+    copy: they were read, and the key did not differ there.
     """
     hsm_ids = [replica.name for replica in check.replicas if replica.keys is not None]
     cells_by_key: dict[Identity, dict[str, Cell]] = defaultdict(dict)

@@ -1,8 +1,5 @@
 """Serializes a cluster's `Memory` as compressed JSON, for the local history and for a team's bucket.
 
-A memory is the stored *observations* of one cluster: what each command could see, and what it found wrong (its
-*findings*). A later observation that sees the same part of the cluster can close an earlier problem.
-
 The JSON names here are a stored format, which different releases share. They stay when a field is renamed in the code,
 and a field that is added needs a default.
 """

@@ -1,9 +1,5 @@
 """Derives a cluster's unresolved problems from its stored observations, for `status`, the UI and safety checks.
 
-An *observation* is the stored result of one command, such as a sync check. Its `findings` are what was wrong, and its
-`sightings` say what became of keys and users that were reported earlier. Its `scope.subjects` are the parts of the
-cluster that it saw completely and on every HSM, such as the keys of one crypto user.
-
 The observations are replayed in the order of storage (`position`). A finding opens a problem. Only a later observation
 with evidence closes it: the thing was seen to be correct or deleted, its owner or cluster is gone, or an operator
 dismissed the problem. Age makes a problem unknown, never OK.

@@ -1,8 +1,6 @@
 """Defines the result of a sync check as the history stores it.
 
-A sync check compares the keys on the HSMs of a cluster, or on several PKCS#11 tokens. A *replica* is one HSM or token
-whose keys were read separately. The comparison is a table of keys by replicas, and a `Cell` is one value in it. Only
-the totals and the cells that differed are stored, which is enough to show later since when a key differs.
+Only the totals and the cells that differed are stored, which is enough to show later since when a key differs.
 """
 
 from __future__ import annotations

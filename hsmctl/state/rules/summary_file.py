@@ -1,8 +1,7 @@
 """Packs and unpacks the stored summary of a journal, for the local cache file and for a team's bucket.
 
-The *journal* is hsmctl's append-only record of changes, and its *summary* is the small part of it that most commands
-need. The summary can always be rebuilt from the records, so content that is damaged or has another format is ignored
-instead of being an error.
+The summary can always be rebuilt from the records, so content that is damaged or has another format is ignored instead
+of being an error.
 
 The content is gzip of two lines: `summary FORMAT SHA256`, and the JSON that this hash covers.
 """

@@ -1,9 +1,8 @@
 """Turns the options that `status` and `metrics` share into a reader for each region.
 
-A *context* is a named set of settings with its own AWS credentials, so `--contexts` and `--regions` can select several
-accounts and regions. Each combination gets a `RegionReader` with two functions: one returns the status of its clusters,
-and one its *unfinished work* (interrupted operations, and what restore tests left behind). `read_regions` then calls
-them all in parallel.
+Each combination of `--contexts` and `--regions` gets a `RegionReader` with two functions: one returns the status of its
+clusters, and one its *unfinished work* (interrupted operations, and what restore tests left behind). `read_regions`
+then calls them all in parallel.
 """
 
 from __future__ import annotations

@@ -1,11 +1,10 @@
 """Builds the answer of `hsmctl status` from the results of all regions.
 
 `-o json` prints these dataclasses as they are, so their field names are a public format; `status_view.py` turns them
-into text. A *finding* is one `Problem` of a cluster, or with the severity ok a check that passed. A *drill* is a
-restore test.
+into text.
 
-The answer also says what was not checked, so that "No problems" is not read as more than it is. For example, without
-`--all` the keys are only counted, not listed.
+The answer says what was not checked, so that "No problems" is not read as more than it is. For example, without `--all`
+the keys are only counted, not listed.
 """
 
 from __future__ import annotations

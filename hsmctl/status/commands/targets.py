@@ -1,8 +1,7 @@
 """The command `metrics targets`, and the set-up of probes that it shares with `metrics serve`.
 
 For a large fleet, Prometheus scrapes each cluster as a target of its own: a *probe* of `/probe?cluster=ID` on one of
-several exporters. This command prints these targets for Prometheus's file discovery. A *place* is one region of one
-context.
+several exporters. This command prints these targets for Prometheus's file discovery.
 """
 
 from __future__ import annotations

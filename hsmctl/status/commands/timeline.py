@@ -156,8 +156,7 @@ def _cluster_id(session: Session, cluster: str | None) -> str:
 def _exit_code(timeline: Timeline) -> ExitCode:
     """Return 6 if a source is incomplete, or, if no AWS source could be read, the code for the reason.
 
-    `timeline.looked` are all sources, and `unread` the incomplete ones. An AWS source whose error is a Conflict does
-    not know the cluster.
+    An AWS source whose error is a Conflict does not know the cluster.
 
     Raises Conflict if there is such a source, and no events were found.
     """

@@ -7,8 +7,7 @@ so nothing serious is hidden. A parameter named `cause` is such a causing proble
 what kind of thing is wrong.
 
 `adjust_for_repairs` is for the terminal UI. While an operator *repairs* a cluster by replacing an HSM, it shows the
-expected side effects as part of that repair. A problem's `remedy.repair` is its checklist of steps, and `due` is the
-step to take now. The checklist has a `title` only if it replaces an HSM.
+expected side effects as part of that repair.
 """
 
 from __future__ import annotations

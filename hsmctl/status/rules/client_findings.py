@@ -1,10 +1,5 @@
 """Reports for `status` whether clients can use a cluster's HSMs; `cluster_status` calls these functions.
 
-Each `judge_…` function yields `Problem`s, the lines of `status`; a check that passed is one with the severity OK. A
-problem has a few words for a table (`brief`), a sentence (`says`), the name of what it is `about`, and the strength of
-its evidence (`grade`). Its remedy has a `fix`, which a script may run, or a `suggestion`, on which an operator must
-decide.
-
 There are three kinds of evidence. The analysis of the AWS network configuration is made in this run. The results of
 *probes* (real connection tests, by `net probe`) were stored by earlier commands. So were the problems with a host's SDK
 configuration, such as outdated HSM addresses.

@@ -1,12 +1,7 @@
 """Judges for `status` what DescribeClusters says of a cluster: its state, HSMs, zones and HSM type.
 
-`cluster_status` calls these functions. Each gives `Problem` values, which with the severity OK stand for a check that
-passed. `brief` is the text for a table cell, `says` the full sentence, and `cause` the category that code branches on.
-A `Remedy` has the next step: as `fix` if a script may run it, and as `suggestion` if an operator must decide.
-
-The numbers of HSMs and zones are compared with the *intended size*, the settings `min_hsms` and `min_azs`. A *parked*
-cluster is one whose HSMs were all deleted on purpose, so that its keys exist only in a backup. For the states, see
-"life cycle" in the CloudHSM user guide.
+The numbers of HSMs and zones are compared with the *intended size*, the settings `min_hsms` and `min_azs`. For the
+states, see "life cycle" in the CloudHSM user guide.
 """
 
 from __future__ import annotations

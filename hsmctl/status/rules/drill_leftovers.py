@@ -1,9 +1,7 @@
 """Finds what unfinished restore tests have left in AWS, for `status` and `recovery clean`.
 
-A *drill* (restore test) restores a backup into a temporary cluster, checks it, and deletes that cluster and the backups
-that AWS takes of it. If the drill stops early, HSMs go on costing money, or backups with all keys remain. A temporary
-cluster is recognized by its tag. Once it is deleted, the drill's operation in the journal still tells which backups
-were its own.
+If the drill stops early, HSMs go on costing money, or backups with all keys remain. A temporary cluster is recognized
+by its tag. Once it is deleted, the drill's operation in the journal still tells which backups were its own.
 """
 
 from __future__ import annotations

@@ -5,9 +5,7 @@ which they become the `parts`; nothing is dropped. An alarm among the parts make
 operation of hsmctl that has finished. A failed call is not joined to others.
 
 The sources share no ids, so events are matched by time, caller (`who`) and `subject`, which is the key handle or user
-name that an audit log entry is about. An event's `what` is its API operation, opcode or kind of journal record. Names
-that begin with `CN_` are opcodes of the audit log; `CN_TOMBSTONE_OBJECT` deletes a key. `failed` is the error text or
-empty, and the `reference` of a journal record is its operation's id.
+name that an audit log entry is about.
 
 What applications do all day, such as deleting a key that they made a minute ago, is downgraded from an alarm to a
 change.

@@ -21,8 +21,7 @@ from hsmctl.sync.rules.key_labels import ListedLabel, label_at
 def with_labels(events: Sequence[TimelineEvent], listed_labels: Iterable[ListedLabel]) -> Iterator[TimelineEvent]:
     """Yield the events, each with the label of its key if that is known.
 
-    An event's `what` is its opcode, where TOMBSTONE is the deletion of a token key, and its `subject` is the key's
-    handle in hex. Events of the lowest importance, SESSION, get no label.
+    Events of the lowest importance, SESSION, get no label.
 
     Args:
         events: The events of all HSMs, because only one of them may have logged a creation or deletion.

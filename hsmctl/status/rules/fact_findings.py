@@ -1,15 +1,6 @@
 """Judges for `status` a cluster's HSM health, KMS key stores, backups, limits, holds and interrupted operations.
 
-`cluster_status` calls each function with one of the facts that were read. Each yields `Problem` values, which with the
-severity OK stand for a check that passed. What is not known is never OK: an HSM without a health metric is unknown, not
-healthy.
-
-A `Problem` has a few words for a table cell (`brief`), a sentence (`says`), and the thing that it concerns (`about`).
-Its `grade` is the strength of the evidence, and None if there is none. Its remedy is a `fix` if a script may run it
-unattended, and a `suggestion` if a person must decide.
-
-A *drill* is a restore test. A *hold* is an operator's mark that blocks deletions in the cluster. `Samples` are
-CloudWatch's values by HSM id, oldest first.
+What is not known is never OK: an HSM without a health metric is unknown, not healthy.
 """
 
 from __future__ import annotations

@@ -4,8 +4,7 @@
 Because reading and judging are apart, the terminal UI can replace one fact and judge again without asking AWS.
 
 A fact from outside is an `Outcome`: `Ok` with a value, or `Failed` with the error, which is reported as unknown. None
-means that it was not requested, and is not reported. An *observation* is the stored result of an earlier command, and a
-*sync check* compares the keys and users on the HSMs.
+means that it was not requested, and is not reported.
 """
 
 from __future__ import annotations

@@ -1,10 +1,5 @@
 """Converts the results of the client check that `status --all` has just run into problems.
 
-That check gives a `ClientFinding` for each *component* of the Client SDK on each host (`cli`, the PKCS#11 library and
-so on) and each aspect (`what`), such as its addresses or its connection. `Facts` is all that `status` has read about a
-cluster; its `client_checks` has each host's findings or error, and is None if the check did not run. A `Problem` is one
-line of `status`.
-
 Only causes are reported. If a host has wrong addresses, for example, its failure to connect is left out, and the same
 fault in three components is one problem.
 """

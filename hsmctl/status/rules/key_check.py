@@ -4,9 +4,6 @@ Equal key counts do not prove equal keys. That takes a sync check that logs in a
 user, which a schedule runs less often than metrics are collected. These functions answer from a cluster's status and
 its stored checks, so a failed check still fails between two runs. The metrics and `metrics write --require-keys` use
 them.
-
-`status.problems` are the findings of `hsmctl status`. `status.facts` is the data behind them, or None if it was not
-read. Its `memory` holds the stored checks, which count as none if they could not be read.
 """
 
 from __future__ import annotations

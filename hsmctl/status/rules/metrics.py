@@ -1,8 +1,7 @@
 """Converts the status of clusters to Prometheus metrics: each finding as a level, and the numbers behind it.
 
 `metrics serve` and `metrics write` pass in a *collection*, the result of reading all regions once; `io/prometheus.py`
-formats what is returned. A *finding* is a problem or a check that passed. *Unfinished work* is an interrupted
-operation, or what a restore test has left in AWS. Each private generator yields the series of one metric.
+formats what is returned. Each private generator yields the series of one metric.
 
 Levels are 0 ok, 1 warning, 2 critical and 3 unknown. A number that is unknown has no series, so that it cannot be
 mistaken for zero.

@@ -1,13 +1,11 @@
 """Updates a cluster's facts with what the terminal UI has learnt since it read them.
 
-`Facts` is all that `status` reads about a cluster in order to find its problems. A fact is `Ok` with a value, `Failed`,
-or None if it was not read. The UI refreshes its sources at different rates. Before it judges a cluster, it merges a
-newer description of the cluster, or the report of its own sync check (the comparison of the HSMs' keys and users), into
-the older facts. The result should be what a new `hsmctl status` would find.
+The UI refreshes its sources at different rates. Before it judges a cluster, it merges a newer description of the
+cluster, or the report of its own sync check, into the older facts. The result should be what a new `hsmctl status`
+would find.
 
-Other processes store results too. An *observation* is what one command saw of a cluster. A `Memory` is the cluster's
-stored observations, and its `position` grows with each new one. `is_overtaken` and `has_other_problems` compare two
-memories to tell whether what the UI shows is out of date.
+Other processes store results too. `is_overtaken` and `has_other_problems` compare two memories to tell whether what the
+UI shows is out of date.
 """
 
 from __future__ import annotations

@@ -1,13 +1,11 @@
 """Attaches to each problem of a cluster the steps that the operator should take; `cluster_status` calls it.
 
 `sync/rules/next_steps.py` decides the steps from the cluster's whole *situation*, because they depend on each other.
-For a key that is missing on one HSM, for example, they include setting a *hold* (a block on deletions) and replacing
-that HSM, and which is *due* depends on what was done already.
+For a key that is missing on one HSM, for example, they include setting a hold and replacing that HSM, and which is
+*due* depends on what was done already.
 
 This module chooses the rule for each problem, and stores the result as its `Remedy`. A *repair* is the same steps as
-the numbered list that the terminal UI shows. `facts` is all that was read about the cluster, with its settings. A
-problem that a sync check found has a `sync_finding`; if that check ran earlier, the finding comes with the steps that
-were stored then.
+the numbered list that the terminal UI shows.
 """
 
 from __future__ import annotations
@@ -114,7 +112,6 @@ def _with_hsm_steps(problem: Problem, situation: Situation, facts: Facts) -> Pro
     """Add the steps for a failed or changing HSM or, if the problem is not about one HSM, for the cluster.
 
     `with_resumption` makes resuming an interrupted operation the due step, if that operation blocks a change of HSMs.
-    An HSM is `settled` unless it is being created or deleted, or its state is unknown.
     """
     hsm = next((hsm for hsm in situation.cluster.hsms if hsm.hsm_id == problem.about), None)
     if hsm is None or problem.topic is not StatusTopic.HSM:
@@ -151,8 +148,8 @@ def _cluster_steps(problem: Problem, situation: Situation, facts: Facts) -> Step
 def _with_steps(problem: Problem, steps: Sequence[NextStep], repair: Repair | None = None) -> Problem:
     """Make these steps the problem's remedy; without steps, return the problem unchanged.
 
-    Scripts may run a remedy's `fix`, while a person decides on its `suggestion`. So the first due step that replaces an
-    HSM (`StepAction.REPLACE`) is only the suggestion, and the first other due step is the fix.
+    The first due step that replaces an HSM (`StepAction.REPLACE`) is only the suggestion, and the first other due step
+    is the fix.
 
     Args:
         repair: The numbered list for the terminal UI; by default it is built from the steps.

@@ -5,11 +5,7 @@ first backup takes a while. `cluster_status` passes all its problems through `al
 the severity *pending*. Each allowance needs evidence that the thing is new, and expires, so an old HSM without metrics
 is still reported.
 
-`Facts` is all that `status` has read about the cluster. Its `coverage` is the result of comparing the HSMs' keys and
-users (the sync check), whose `evidence.counts` has CloudWatch's latest values by metric and HSM id.
-
-A `Problem` has a `cause`, a sentence (`says`), the HSMs that it concerns (`hsms`) and a subject (`about`). Two causes
-can mean that CloudWatch has no values for an HSM yet:
+Two causes can mean that CloudWatch has no values for an HSM yet:
 
 - NO_METRIC comes from the health check. The HSMs in `hsms` have no recent HsmUnhealthy metric.
 - NOT_SEEN comes from the sync check, for anything that it could not see. It matters here only if the finding is of the

@@ -2,15 +2,11 @@
 
 `hsmctl status`, the metrics, `posture` and the terminal UI all call `cluster_status`. It collects the findings of the
 other modules in this folder, marks as pending what only needs time, adds next steps, sorts worst first, and links
-symptoms to their causes. A *finding* is a `Problem`, which with the severity OK stands for a check that passed.
+symptoms to their causes.
 
 A fact that could not be read gives an unknown finding, never an ok one; a fact that was not requested gives none. The
 rules come from the CloudHSM user guide (life cycle, backups, quotas, HSM metrics, hsm1 to hsm2 migration) and the KMS
 developer guide (key stores).
-
-Among the facts, `coverage` is this run's evidence on whether all HSMs have the same keys and users, and `reach` the
-analysis of the clients' network paths. `memory` has the *observations*, the stored results of earlier commands, from
-which the *stored problems* come. `parking` is set for a cluster that is kept without HSMs on purpose.
 """
 
 from __future__ import annotations

@@ -1,7 +1,6 @@
 """Reports for `status` whether all HSMs of a cluster have the same keys, users and policies.
 
-The input is `Facts`, everything that was read about one cluster, and the output is `Problem`s, the lines of `status`. A
-check that passed is a `Problem` too, with the severity OK. There are three entry points:
+There are three entry points:
 
 `judge_open_problems` converts the *open problems*: what earlier sync checks have stored, and no later one has seen
 fixed. Only checks that logged in can name a key.
@@ -12,13 +11,6 @@ If the key `orders` is known to be missing, a count that is lower by 1 is left o
 reported.
 
 `judge_last_check` adds one line about the sync checks themselves.
-
-Both sources hold `SyncFinding`s. The `kind` and `name` of one say what it is about, such as a key and its label, or a
-count and its metric. Its severity is DRIFT if something is wrong, UNSEEN if something could not be checked, and NOTE if
-it is only worth knowing.
-
-`KEY_METRIC` counts an HSM's keys, and `USER_METRIC` how many more users it can take. A *lasting gap* is a key count
-that has been lower than the others for 15 minutes.
 """
 
 from __future__ import annotations
@@ -361,11 +353,6 @@ def _has_own_problem(unseen: SyncFinding, facts: Facts, clients_with_problems: s
 
 def judge_open_problems(facts: Facts) -> Iterator[Problem]:
     """Yield the stored problems with keys, users, policies and client set-ups.
-
-    An `OpenProblem` has the stored `finding`, and in `found_in` the stored result of the command that last reported it;
-    that has a `verdict` only if it was a sync check. The finding's `details` are the whole `SyncFinding`, unless only a
-    sentence was stored. `current_finding` rebuilds the `SyncFinding`, worded for the present, or returns None if there
-    are no details.
 
     A problem with details is yielded once for each identity and cause, so the two halves of a key pair are one. Keys
     without details are summed up in one further problem, without those that were only being copied (`is_new`). Any

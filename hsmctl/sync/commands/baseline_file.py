@@ -1,9 +1,8 @@
 """Reads and writes the JSON file of `sync check --baseline` and `--save-baseline`.
 
-A baseline is the list of keys at one time. A later check compares with it to notice a key that every HSM has lost. Each
-key is stored with its identity (class, id and label) and its fingerprints (`Material`), such as a check value or a
-digest of the public key. `keys` are those that the configured user saw, and `further_keys` those that only other crypto
-users saw. The file holds no secret.
+A later check compares with the baseline to notice a key that every HSM has lost. Each key is stored with its identity
+(class, id and label) and its fingerprints (`Material`), such as a check value or a digest of the public key. `keys` are
+those that the configured user saw, and `further_keys` those that only other crypto users saw. The file holds no secret.
 """
 
 from __future__ import annotations
@@ -76,11 +75,7 @@ def save_baseline(path: Path, baseline: Baseline) -> None:
 
 
 def _key_entries(keys: KeyValues) -> Iterator[Mapping[str, object]]:
-    """Yield the JSON object of each key, with its id, label and digests in hex.
-
-    A fingerprint's `kind` says what it was computed from. `by` names the vendor, because vendors compute check values
-    differently; it is empty for a kind that has only one definition.
-    """
+    """Yield the JSON object of each key, with its id, label and digests in hex."""
     for identity, materials in keys.items():
         fingerprints = [
             {"kind": material.kind.value, "by": material.by, "digest": material.digest.hex()}

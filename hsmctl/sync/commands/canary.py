@@ -1,9 +1,4 @@
-"""Defines `sync canary`, which creates a test key (a canary) and measures how fast it reaches every HSM.
-
-The service `Canaries` does the work; this file turns its result into text, JSON and a result for monitoring systems. A
-replica is an HSM or PKCS#11 token whose keys can be read separately. A canary's `coverage` is cloudhsm-cli's answer to
-whether every HSM has the key, which is needed if one token stands for a whole cluster.
-"""
+"""Defines `sync canary`, which creates a test key (a canary) and measures how fast it reaches every HSM."""
 
 from __future__ import annotations
 

@@ -3,8 +3,6 @@
 Each argument is a side. A side consists of one or more replicas, that is HSMs or PKCS#11 tokens that are read
 separately; a `Reading` is one replica's keys or its error. The keys of each side are merged and then compared. If both
 sides are clusters, their settings, users and policies are compared too; the output calls these facts.
-
-A grade says how a result is known: `proved` cryptographically, or `reported` by AWS or the HSM.
 """
 
 from __future__ import annotations

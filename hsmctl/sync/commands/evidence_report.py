@@ -1,10 +1,5 @@
 """Builds and prints the answer of `sync check` for a real cluster: JSON, text and the monitoring result.
 
-The HSMs of a real cluster cannot be listed one by one, so it is judged by evidence in three levels: `control`
-(CloudWatch's counts), `host` (users and policies from cloudhsm-cli on a client host) and `login` (the keys of crypto
-users). A "gap" is the amount by which one HSM's count is behind the others, and a "lasting gap" is a count that stays
-behind.
-
 The document is called `CoverageDocument` after cloudhsm-cli's word for whether an object is on every HSM.
 `coverage_document` builds it from the check's result, and everything else here renders that document.
 """

@@ -1,8 +1,7 @@
 """Defines `sync history`, which lists earlier sync checks, and `sync report`, which summarizes them.
 
-Every `sync check` stores a `PastCheck`. Its scope names what was checked: cluster ids, or token names if there was no
-cluster. A replica is an HSM or token that was read separately; for each, the report draws a sparkline of the number of
-keys that differed there. A key flaps if it went out of sync more than once.
+For each replica, the report draws a sparkline of the number of keys that differed there. A key flaps if it went out of
+sync more than once.
 """
 
 from __future__ import annotations

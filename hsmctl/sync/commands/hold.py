@@ -1,8 +1,7 @@
 """Defines `sync hold set`, `sync hold list` and `sync hold release`.
 
-A hold is a stored mark on a cluster. Until it is released, hsmctl refuses to remove the cluster's HSMs or keys, because
-an HSM may have the only copy of a key. The commands work on hsmctl's stored state (`session.state_connection`), on this
-machine or shared with a team, and change nothing in the cluster.
+The commands work on hsmctl's stored state (`session.state_connection`), on this machine or shared with a team, and
+change nothing in the cluster.
 """
 
 from __future__ import annotations

@@ -1,9 +1,8 @@
 """Builds the line about the last sync check that `user list` and `client check` add to their output.
 
-A sync check finds out whether all HSMs of a cluster hold the same keys and users. These two commands read only a part
-of a cluster, so a clean result could be mistaken for a healthy cluster. The line says when the last sync check ran, and
-which problems are *open*: found by an earlier command, and not seen fixed since. It is built from the stored results of
-those commands (`memory.observations`); nothing is read from the HSMs.
+These two commands read only a part of a cluster, so a clean result could be mistaken for a healthy cluster. The line
+says when the last sync check ran, and which problems are open. It is built from the stored results of earlier commands
+(`memory.observations`); nothing is read from the HSMs.
 """
 
 from __future__ import annotations

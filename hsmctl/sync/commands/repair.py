@@ -1,8 +1,7 @@
 """Defines `sync repair`, which makes the attributes or the sharing of a key equal on every HSM.
 
-The service `KeyRepair` builds a plan, and `run_change` shows it, asks for confirmation and runs it. The plan first sets
-a *hold*, a stored mark that blocks the removal of the cluster's HSMs and keys. The key's value is never changed. A key
-that an HSM lacks cannot be repaired here, so the command prints what to do instead.
+The plan first sets a hold. The key's value is never changed. A key that an HSM lacks cannot be repaired here, so the
+command prints what to do instead.
 """
 
 from __future__ import annotations

@@ -1,10 +1,4 @@
-"""Defines the command group `sync` and its main command, `sync check`.
-
-`check_sync` turns the options into a `SyncRequest`, and the service `SyncChecks` runs it. The result is of one of two
-kinds. An `EvidenceResult` judges a real cluster by CloudWatch's counts and cloudhsm-cli's reports. A `ComparisonResult`
-compares replicas, which are HSMs or tokens that were read separately. The functions below print either kind, and advise
-the operator on settings that would let the check see more.
-"""
+"""Defines the command group `sync` and its main command, `sync check`."""
 
 from __future__ import annotations
 
@@ -293,11 +287,7 @@ def _show_evidence(session: Session, result: EvidenceResult, request: SyncReques
 
 
 def _advise_password(session: Session, result: EvidenceResult) -> None:
-    """Say how to cover the keys that a passing check has left out, unless the settings accept that.
-
-    `scope.fix` is the next step for a crypto user whose keys are required and were not listed; it is empty if there is
-    no such user.
-    """
+    """Say how to cover the keys that a passing check has left out, unless the settings accept that."""
     scope = result.report.evidence.key_scope
     if scope and scope.fix:
         session.out.advise(scope.fix)

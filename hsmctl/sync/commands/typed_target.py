@@ -1,10 +1,7 @@
 """Resolves what the operator typed on the command line into the cluster or tokens to check.
 
 The `sync` commands pass a `TypedTarget` to `SyncChecks`, which calls its methods within the time limit. It implements
-the protocol `Target`. A replica is a token or an HSM that can be read separately.
-
-A context is a named set of settings. Its `clusters` are the ids to which it is limited, if any, and `account` lists
-only those by default. Its `tokens` are PKCS#11 tokens, each of which may name the `cluster` that it belongs to.
+the protocol `Target`.
 """
 
 from __future__ import annotations

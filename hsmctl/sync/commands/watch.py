@@ -1,9 +1,8 @@
 """Defines `sync watch`, which repeats the sync check and prints one line for each change of its result.
 
 A check gives either a `CoverageReport`, which judges a real cluster by CloudWatch and cloudhsm-cli and consists of
-findings, or a comparison of replicas (HSMs or tokens that are read separately). This file compares two successive
-reports of the first kind; `rules/changes.py` does so for the second. The subject of a change is the key, replica or
-finding that changed.
+findings, or a comparison of replicas. This file compares two successive reports of the first kind; `rules/changes.py`
+does so for the second. The subject of a change is the key, replica or finding that changed.
 """
 
 from __future__ import annotations

@@ -1,8 +1,7 @@
 """Finds the changes between two successive comparisons of the same replicas, for `sync watch`.
 
-A replica is an HSM or token whose keys are read separately. A `Report` has a row for each key, and in it a `Cell` with
-the key's state on each replica, such as missing or different. A change is a new verdict, a replica that became readable
-or unreadable, a key that appeared or disappeared, or a new state of a key on one replica.
+A change is a new verdict, a replica that became readable or unreadable, a key that appeared or disappeared, or a new
+state of a key on one replica.
 """
 
 from __future__ import annotations

@@ -1,9 +1,9 @@
 """Counts on how many HSMs or tokens each key is, for `sync check --min-copies`.
 
-A comparison (`Report`) has a row for each key and a column for each replica, which is an HSM or token that was read
-separately. Usually a replica is one copy. But a cluster's token stands for all its HSMs, so for it the cluster's
-`CoverageReport` is needed, which says how many HSMs lack a key. For example, a key on a SoftHSM token and in a cluster
-of three HSMs, one of which lacks it, has three copies.
+A comparison (`Report`) has a row for each key and a column for each replica. Usually a replica is one copy. But a
+cluster's token stands for all its HSMs, so for it the cluster's `CoverageReport` is needed, which says how many HSMs
+lack a key. For example, a key on a SoftHSM token and in a cluster of three HSMs, one of which lacks it, has three
+copies.
 """
 
 from __future__ import annotations

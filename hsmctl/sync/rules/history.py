@@ -1,12 +1,7 @@
 """Turns sync checks into history entries, and summarizes those entries for `sync report`.
 
-A sync check either compares replicas, which are HSMs or tokens that it reads separately (`Report`), or relies on what
-AWS and a client host report about the whole cluster (`CoverageReport`). Both are stored as a `PastCheck`, whose scope
-names the clusters or tokens that were checked.
-
-Its `troubles` have an entry for each key and replica on which the key was *wrong*. The entry's `cell` says how: missing
-or different (`ERRORS`), or still changing or being copied (`UNSETTLED`). The summary says how often checks passed, how
-long problems lasted, and which keys flap, that is, became wrong more than once.
+The summary says how often checks passed, how long problems lasted, and which keys flap, that is, became wrong more than
+once.
 """
 
 from __future__ import annotations

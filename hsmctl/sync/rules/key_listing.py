@@ -1,9 +1,8 @@
 """Merges what each crypto user of a cluster lists into one list of keys.
 
-A crypto user sees only its own keys, shared keys and public keys. The service `KeyListings` starts with an empty
-`ClusterKeyListing` and adds each user's keys, error or reason for being skipped; every `with_…` method returns a new
-value. So the result also says whose keys are not in it. Keys are matched by their key reference, the number by which
-cloudhsm-cli identifies them.
+The service `KeyListings` starts with an empty `ClusterKeyListing` and adds each user's keys, error or reason for being
+skipped; every `with_…` method returns a new value. So the result also says whose keys are not in it. Keys are matched
+by their key reference, the number by which cloudhsm-cli identifies them.
 """
 
 from __future__ import annotations

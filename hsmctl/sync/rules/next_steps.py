@@ -4,9 +4,9 @@
 one is `due`; if several are due, the operator chooses. Nothing is stored as done: the steps are derived afresh from the
 `Situation`, which has the cluster, the journal and the stored results of earlier checks (`observations`).
 
-For example, hsm-a lacks a key. The advice is to set a *hold*, a mark that makes hsmctl refuse deletions on the cluster,
-and to wait the 15 minutes (`SETTLED`) that a key may take to reach every HSM. Then the operator either asks AWS
-Support, or adds an HSM, verifies that it has the key, releases the hold and removes hsm-a.
+For example, hsm-a lacks a key. The advice is to set a hold, and to wait the 15 minutes (`SETTLED`) that a key may take
+to reach every HSM. Then the operator either asks AWS Support, or adds an HSM, verifies that it has the key, releases
+the hold and removes hsm-a.
 
 A *faulty* HSM lacks a key, and a *failed* HSM is degraded or unhealthy. A *purchase* is an HSM that hsmctl has ordered.
 A check learns of keys in three ways: from CloudWatch's key *counts* of each HSM, from a *listing* of one crypto user's

@@ -1,14 +1,11 @@
 """Connects the findings of a sync check with the problems that earlier checks have stored.
 
-A sync check compares the HSMs of a cluster, and returns a `SyncFinding` for each defect, such as "key db-kek is missing
-on hsm-a". The finding is stored, and is an `OpenProblem` until a later check closes it. `from_details` rebuilds the
-`SyncFinding` from the stored JSON. `current_finding` words an open problem as it stands now, for `status`.
-`merge_with_earlier_checks` gives a fresh finding the age and the HSMs that were known before.
+`from_details` rebuilds the `SyncFinding` from the stored JSON. `current_finding` words an open problem as it stands
+now, for `status`. `merge_with_earlier_checks` gives a fresh finding the age and the HSMs that were known before.
 
-A finding's `hsms` have the defect, its `candidates` may have it, and its `holders` are known to have the key or user.
-Its `clues` are the sentences of evidence that the operator sees. A check usually infers the HSMs from the audit logs
-and the *counts*, CloudWatch's numbers of keys and users on each HSM. A check that reads each HSM separately is more
-reliable; the last finding of such a check is kept as the problem's `reading`.
+A check usually infers the HSMs from the audit logs and the *counts*, CloudWatch's numbers of keys and users on each
+HSM. A check that reads each HSM separately is more reliable; the last finding of such a check is kept as the problem's
+`reading`.
 """
 
 from __future__ import annotations

@@ -1,17 +1,15 @@
 """Presents a repair as a numbered checklist, such as "step 4 of 8", for `status` and the screens.
 
-A sync check reports each problem as a finding, and `next_steps.py` gives the finding its steps. A step is *due* if it
-can be taken now. That list of steps changes as the repair proceeds, so this file maps the due step to a row of a fixed
-list: eight rows for a key that an HSM lacks, and three for a failed HSM. Other problems get a *plain list*, with one
-row for each step.
+The steps from `next_steps.py` change as the repair proceeds, so this file maps the due step to a row of a fixed list:
+eight rows for a key that an HSM lacks, and three for a failed HSM. Other problems get a *plain list*, with one row for
+each step.
 
-A key that an HSM lacks is repaired by replacing that HSM. The eight rows are: set a hold (the mark that blocks
-deletions on a cluster), wait 15 minutes for AWS to copy the key, find the faulty HSM, add an HSM, verify that it has
-the key, release the hold, remove the faulty HSM, and check the cluster.
+A key that an HSM lacks is repaired by replacing that HSM. The eight rows are: set a hold, wait 15 minutes for AWS to
+copy the key, find the faulty HSM, add an HSM, verify that it has the key, release the hold, remove the faulty HSM, and
+check the cluster.
 
 A row is ticked only if what it says is true. So a row before the current one may have no tick: it was skipped, or was
-not needed. The `Situation` holds the cluster, its hold, its stored checks, and its purchases, which are the HSMs that
-hsmctl has ordered.
+not needed.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The options of a sync check, which finds out whether all HSMs hold the same keys.
+"""The options of a sync check.
 
 Commands and screens build a `SyncRequest` and pass it to `SyncChecks.check`. It says what to read and for how long. Its
 `Requirements` are what the check must show besides equal keys.

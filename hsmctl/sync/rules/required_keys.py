@@ -1,16 +1,14 @@
 """The rules of `sync check --require-keys`, the option for scheduled checks.
 
-A sync check finds out whether all HSMs of a cluster hold the same keys. Each crypto user can list only the keys that
-they own or share, so the keys of users who do not log in show only in CloudWatch's counts.
+Each crypto user can list only the keys that they own or share, so the keys of users who do not log in show only in
+CloudWatch's counts.
 
 The option changes the exit code in two directions. It is stricter about scope: the check fails unless every crypto
 user's keys were listed, apart from *accepted* users, whose keys may be compared by count alone (`kmsuser` and the
 setting `count_only_users`). It is more lenient about time: keys that are being copied and HSMs that are joining pass,
 so that a busy cluster raises no false alarm.
 
-A `CoverageReport` is the result for a real cluster, and a `Report` compares HSMs or tokens directly. A *gap* is a
-finding that says whose keys were not listed. A finding's `NextStep`s are advice for the operator, who chooses one of
-those that are `due`.
+A *gap* is a finding that says whose keys were not listed.
 """
 
 from __future__ import annotations

@@ -1,13 +1,10 @@
 """Joins what a sync check has found into its final verdict, sentence and exit code.
 
 There are two kinds of result. An `EvidenceResult` judges a real cluster by what AWS and a client host report. A
-`ComparisonResult` compares *replicas*, which are HSMs or PKCS#11 tokens whose keys were listed separately. `checks.py`
-starts with a plain result, and each `with_…` function returns it with one more aspect: the clusters behind the tokens,
-or a requirement such as `--min-copies`.
+`ComparisonResult` compares replicas. `checks.py` starts with a plain result, and each `with_…` function returns it with
+one more aspect: the clusters behind the tokens, or a requirement such as `--min-copies`.
 
-The exit code NO (1) means that something is wrong, PARTIAL (6) that something could not be checked, and UNKNOWN (3)
-that there was no answer. A crypto user sees only some of an HSM's keys, so a check may cover fewer keys than exist. The
-keys that it covers are its *scope*.
+The keys that a check covers are its *scope*.
 """
 
 from __future__ import annotations
@@ -146,9 +143,8 @@ def with_listed_keys(result: ComparisonResult, required: Mapping[str, RequiredUs
 def with_requirements(result: ComparisonResult, requirements: Requirements) -> ComparisonResult:
     """Return the result under the baseline, --min-copies, --require and --require-scope.
 
-    A baseline is a saved list of keys that must all still exist unchanged. `requirements.copies` is the number of HSMs
-    or tokens that must hold each key. A token that stands for a cluster counts once for each HSM with the key, so
-    copies are not counted if the evidence of a cluster could not be read.
+    A token that stands for a cluster counts once for each HSM with the key, so copies are not counted if the evidence
+    of a cluster could not be read.
 
     A key that is missing, changed or has too few copies gives the exit code NO. It gives only PARTIAL if a replica or
     some of its objects could not be read, because the key may be there. Sentences about such keys are put before the
@@ -184,10 +180,6 @@ def _with_baseline(result: ComparisonResult, baseline: Baseline, missing_key_exi
     crypto user who could not list them now (`unread_users`); those keys are not called missing. Any other key that is
     gone or has another value fails the check. A user with keys of whom the baseline has nothing (`uncovered_users`) is
     only mentioned.
-
-    `key_scopes` says for each cluster which crypto users listed their keys (`listed_by`) and which did not
-    (`unlisted`), and whether that covers every key (`complete`). `baseline.further_keys` has, by user name, the keys of
-    users other than the replicas' own.
 
     Args:
         missing_key_exit_code: The exit code if keys are missing or changed.

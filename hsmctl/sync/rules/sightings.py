@@ -1,16 +1,14 @@
 """Decides what became of a key or user about which an earlier sync check stored a problem.
 
-The result is a `Sighting`, which the new check stores in its *observation*, the record of what it saw. `key_sightings`
-first looks at the new listing of keys: a key is `IN_ORDER` (consistent, which closes the problem) or `ABSENT`. For an
-absent key or user, `logged_sighting` then searches the HSMs' audit logs: it is `DELETED`, which also closes the
-problem, or there is `NO_DELETION`, which means that it is lost.
+The result is a `Sighting`, which the new check stores in its observation. `key_sightings` first looks at the new
+listing of keys: a key is `IN_ORDER` (consistent, which closes the problem) or `ABSENT`. For an absent key or user,
+`logged_sighting` then searches the HSMs' audit logs: it is `DELETED`, which also closes the problem, or there is
+`NO_DELETION`, which means that it is lost.
 
 For example, a key is reported at 10:00 to be on one HSM only, and no HSM lists it at 11:00. It is `ABSENT`. If the
 complete logs still have no deletion at 11:15, it becomes `NO_DELETION`.
 
 The hard part is to recognize the same key, because labels repeat and key references (handles, in the logs) are reused.
-A *subject* is a part of the cluster that a check can see completely, such as `keys_of(user)`. In the logs, `CREATES`
-are the opcodes that make a key, `INSERT` is an HSM receiving a copy of a key, and `TOMBSTONE` a deletion.
 """
 
 from __future__ import annotations

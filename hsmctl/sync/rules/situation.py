@@ -1,12 +1,10 @@
 """Gathers what the advice for an operator depends on, besides the problem itself.
 
 `next_steps.py` and `repair_list.py` get a `Situation` and ask it questions, such as whether a replacement was ordered
-already or an HSM may have the last copy of a key. It combines the cluster as AWS describes it, its hold (a mark that
-blocks deletions), its observations and the journal (hsmctl's record of changes).
+already or an HSM may have the last copy of a key. It combines the cluster as AWS describes it, its hold, its
+observations and the journal.
 
-An *observation* is the stored result of an earlier command, and only that of a sync check has a `verdict`. Its `scope`
-says which HSMs and subjects it covered, and by which method. A *reading* is a check that read each HSM separately.
-"Recent" means within the last 24 hours.
+A *reading* is a check that read each HSM separately. "Recent" means within the last 24 hours.
 
 `leaving` holds the ids of HSMs that the advice would remove. The *removal guard* is the set of checks that refuse to
 delete an HSM with the last copy of a key or user. Its rules are reused here, so that advice and guard agree.

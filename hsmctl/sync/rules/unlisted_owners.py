@@ -5,7 +5,7 @@ The safety check before an HSM's removal, and the advice to the operator, need t
 
 An HSM that has missed or lost one key was out of step with the others, so it may also have a key that they lack. Counts
 cannot rule that out: one key too many and one too few leave the count as it was. So such an HSM is safe to remove only
-if every user's keys were listed. All of this is derived from observations, the stored results of earlier checks.
+if every user's keys were listed. All of this is derived from observations.
 """
 
 from __future__ import annotations

@@ -1,8 +1,7 @@
-"""The verdicts of a sync check, which finds out whether all HSMs hold the same keys.
+"""The verdicts of a sync check.
 
 They are shared by both kinds of check: that of a real cluster by what AWS and cloudhsm-cli report, and the direct
-comparison of HSMs or tokens. Each verdict has its word, its symbol, its Nagios level and its exit code; the last two
-default to OK.
+comparison of HSMs or tokens.
 """
 
 from __future__ import annotations

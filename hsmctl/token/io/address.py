@@ -1,7 +1,7 @@
 """Parses the address string that says where a token is, and so how to open a channel to it.
 
 A token is reached through a PKCS#11 library (*module*) on this machine, through one on a client host, or over TLS if it
-is an HSM (*node*) of the lab, hsmctl's local emulation of CloudHSM.
+is an HSM (*node*) of the lab.
 """
 
 from __future__ import annotations

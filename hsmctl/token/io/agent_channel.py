@@ -1,8 +1,8 @@
-"""Opens the byte channel to an agent, the separate program that makes the PKCS#11 calls for one token.
+"""Opens the byte channel to the agent of one token.
 
 For a library on this machine, the agent is started as a child process, so that a library which crashes or hangs cannot
-take hsmctl with it. An HSM of the lab, hsmctl's local emulation of CloudHSM, answers the same requests over two nested
-TLS layers. Every deadline is a `time.monotonic` value, and is checked again before each wait.
+take hsmctl with it. An HSM of the lab answers the same requests over two nested TLS layers. Every deadline is a
+`time.monotonic` value, and is checked again before each wait.
 """
 
 from __future__ import annotations

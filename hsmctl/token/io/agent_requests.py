@@ -1,11 +1,10 @@
 """Turns operations on a token's keys into requests to its agent, and the replies into `Key` objects.
 
-The agent is the separate program that makes the PKCS#11 calls. An open `Token` (`agent_tokens.py`) offers the three
-classes here as `token.objects`, `token.uses` and `token.speed`, and gives them the function that sends a request.
-Requests and replies are JSON, with bytes in hex. A request that may have changed something is never repeated here.
+An open `Token` (`agent_tokens.py`) offers the three classes here as `token.objects`, `token.uses` and `token.speed`,
+and gives them the function that sends a request. Requests and replies are JSON, with bytes in hex. A request that may
+have changed something is never repeated here.
 
-A `template` maps PKCS#11 attribute names, in lower case and without CKA_, to their values. A key's `material` is its
-fingerprint: a digest of its public parts, or else its key check value.
+A `template` maps PKCS#11 attribute names, in lower case and without CKA_, to their values.
 """
 
 from __future__ import annotations

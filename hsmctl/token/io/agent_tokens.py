@@ -1,20 +1,13 @@
 """Opens PKCS#11 tokens, logs in, and exchanges requests with their agents.
 
-hsmctl never loads a PKCS#11 library itself. An *agent*, a separate program, does, and a *conversation* is one
-connection to it, with its own child process or socket. `Tokens.open` takes a `Replica`, which is one HSM or token with
-its address. It starts a conversation, logs in, and yields the conversation as a `Token` object. A parameter or field
-`wanted` picks one of the library's PKCS#11 tokens by `label`, `serial` or `slot`.
+A *conversation* is one connection to an agent, with its own child process or socket. `Tokens.open` takes a `Replica`.
+It starts a conversation, logs in, and yields the conversation as a `Token` object. A parameter or field `wanted` picks
+one of the library's PKCS#11 tokens by `label`, `serial` or `slot`.
 
-CKR_*, TLS and socket errors are converted to hsmctl's errors here and nowhere else. The *lab* is hsmctl's local
-emulation of CloudHSM.
+CKR_*, TLS and socket errors are converted to hsmctl's errors here and nowhere else.
 
 Two limits apply to each request. The `deadline`, on the monotonic clock, ends the whole conversation. The `silence` is
 the number of seconds that the agent may take for its next reply.
-
-Client SDK 5 has a *key availability check*, which refuses, after a long wait, any key that fewer than two HSMs have. A
-`LibrarySetup` says how CloudHSM's library is configured for the replica: `checks_availability` means that this check is
-on, and `refuses_every_key` that the cluster also has too few HSMs to pass it. `private_configuration` is set if the
-host knows several clusters, and is a copy of its configuration with only the wanted one.
 
 A refused login is never repeated: five wrong ones lock the user, which may be the one the application uses.
 """

@@ -1,4 +1,4 @@
-"""Runs the agent, the program that makes PKCS#11 calls, on a client host that has the library.
+"""Runs the agent on a client host that has the library.
 
 Nothing needs to be installed for it and nothing stays there: a shell script picks the host's best Python, and the
 agent's source code and then all requests go through the standard input of that one SSH session. Apart from the names of

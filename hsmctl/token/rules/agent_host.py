@@ -1,7 +1,6 @@
 """The errors and hints for a client host on which the agent cannot run.
 
-The agent is the Python program that hsmctl sends to a client host to make PKCS#11 calls. It needs Python 3.9 or newer,
-and the package python-pkcs11 for anything beyond listing and comparing keys.
+The agent needs Python 3.9 or newer, and the package python-pkcs11 for anything beyond listing and comparing keys.
 """
 
 from __future__ import annotations

@@ -3,8 +3,8 @@
 For RSA and ECDSA the data is hashed on this machine, as CloudHSM's own library does (user guide, PKCS#11 mechanisms).
 So data of any size can be signed, on every token that signs digests.
 
-CBC and CTR data is divided into requests here, and the agent, which makes the PKCS#11 calls, divides those into pieces
-that CloudHSM accepts. GCM data cannot be divided and is refused above its limit.
+CBC and CTR data is divided into requests here, and the agent divides those into pieces that CloudHSM accepts. GCM data
+cannot be divided and is refused above its limit.
 """
 
 from __future__ import annotations

@@ -43,11 +43,7 @@ class CloudHsmToken:
     """Returns whether the cluster is known to be in FIPS mode. It is called only if that matters."""
 
     def generate_limit(self, spec: KeySpec) -> Limit | None:
-        """Return why CloudHSM cannot generate this key, or None.
-
-        `spec.size` is a text: the bits, the curve or the parameter set. `spec.attributes` has the boolean attributes by
-        "half", which is `secret`, `private` or `public`.
-        """
+        """Return why CloudHSM cannot generate this key, or None."""
         if spec.kind is KeyKind.X25519:
             return Limit(
                 "CloudHSM does not support X25519 keys",
@@ -186,7 +182,7 @@ def _type_limit(key_type: str, curve: str) -> Limit | None:
 def _attribute_limit(key_type: str, object_class: ObjectClass, attributes: Mapping[str, object]) -> Limit | None:
     """Return why CloudHSM refuses these attributes for a key of this type and class, or None.
 
-    A "use" is a usage attribute such as `sign` or `wrap`. `derive` is not checked.
+    `derive` is not checked.
     """
     for name in ("private", "sensitive"):
         if attributes.get(name) is False:

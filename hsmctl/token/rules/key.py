@@ -1,7 +1,7 @@
 """The values that describe keys and other objects on a PKCS#11 token, and keys that are to be created.
 
-A `Key` is what a listing shows of one object on one *replica*, which is an HSM or a token. Its `Identity` says which
-objects of different replicas correspond.
+A `Key` is what a listing shows of one object on one replica. Its `Identity` says which objects of different replicas
+correspond.
 
 Two things show whether corresponding keys hold the same value. The `Material` is a fingerprint from readable
 attributes, such as the check value. The `Proof` needs the key to be used: each replica encrypts or signs the same

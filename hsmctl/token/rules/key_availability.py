@@ -23,7 +23,7 @@ class KeyUnavailable(Conflict):
     def reference(self) -> str:
         """The key reference in the message, as cloudhsm-cli writes it; empty if the message has none.
 
-        A key reference is the number by which CloudHSM identifies a key. The message has it in hex or in decimal.
+        The message has it in hex or in decimal.
         """
         match = re.search(r"Key (0x[0-9a-fA-F]{1,16}|[0-9]{1,20}) does not meet", self.why)
         if match is None:

@@ -3,10 +3,6 @@
 PKCS#11 has no link between the two *halves* of a pair. Most tools give them one id, but cloudhsm-cli and AWS's JCE
 provider give them two labels and no id. So the halves are matched by id, then by label, then by public value or check
 value. Names match two keys only if their types and values do not contradict that.
-
-A listing has up to two values of a key. `material` is its own fingerprint: a digest of its public value, or else its
-24-bit key check value. `pair_hint`, only of EC keys, is what the other half has as its fingerprint: the digest of the
-point for a private key, and the check value for a public key.
 """
 
 from __future__ import annotations

@@ -3,9 +3,6 @@
 The library can be configured for several clusters, but AWS does not document how their slots are numbered or named. A
 login to the wrong one would count towards locking a user. So hsmctl starts the library with a private configuration
 that has only the wanted cluster, and then expects exactly one slot.
-
-`replica` is the token that is being opened. Its `cluster_id` is empty if its entry in the settings names no cluster;
-`known_cluster_id` is then the cluster that the command asked about.
 """
 
 from __future__ import annotations

@@ -1,16 +1,12 @@
 """Decides which keys a deep sync check may use, and makes the results of that use comparable.
 
-To prove that two *replicas* (HSMs or tokens) hold the same secret or private key, each uses the key on the same
-challenge. The result is the key's *proof*, usually a digest that can be compared directly. ECDSA signatures are random,
-so they are verified against a public key first, and replaced by a digest of that public key. For that, the proof of a
-public EC key holds its point, and that of a certificate the certificate.
+To prove that two replicas hold the same secret or private key, each uses the key on the same challenge. The result is
+the key's *proof*, usually a digest that can be compared directly. ECDSA signatures are random, so they are verified
+against a public key first, and replaced by a digest of that public key. For that, the proof of a public EC key holds
+its point, and that of a certificate the certificate.
 
-HSMs log every use of a key and may count it. So outside the lab, hsmctl's emulation, a key is used only if the setting
-`deep_allow` includes it and nothing known about it forbids that. Functions that need a cryptographic library are passed
-in.
-
-An `Inventory` lists the objects of one replica, and a `Reading` is a replica with its inventory or its error. An
-`Identity`, the tuple of class, id and label, names the same key on all replicas.
+HSMs log every use of a key and may count it. So outside the lab a key is used only if the setting `deep_allow` includes
+it and nothing known about it forbids that. Functions that need a cryptographic library are passed in.
 """
 
 from __future__ import annotations
@@ -67,7 +63,7 @@ Spread = Callable[[Callable[[Inventory], tuple[Key, ...]], Iterable[Inventory]],
 def challenge(nonce: bytes, identity: Identity) -> bytes:
     """Return the input that this key processes in the run with this nonce.
 
-    The agent, the program that calls the PKCS#11 library and uses the keys, computes the same value.
+    The agent computes the same value.
     """
     number = _CLASSES[identity.object_class].to_bytes(4, "big")
     name = number + len(identity.key_id).to_bytes(4, "big") + identity.key_id + identity.label

@@ -1,8 +1,8 @@
 """The values that say where keys are read, and what was read there.
 
 A `Replica` is one place where keys can be listed separately: a PKCS#11 token, a whole CloudHSM cluster (its library
-shows it as one token), or a single HSM of the lab, hsmctl's emulation. An `Inventory` is the list of its objects, and a
-`Reading` is a replica with its inventory or its error. An *entry* is a token's table in the settings.
+shows it as one token), or a single HSM of the lab. An `Inventory` is the list of its objects, and a `Reading` is a
+replica with its inventory or its error. An *entry* is a token's table in the settings.
 """
 
 from __future__ import annotations

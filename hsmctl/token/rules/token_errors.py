@@ -65,7 +65,7 @@ _DIAGNOSIS = {
 def library_of(replica: Replica) -> LibraryKind:
     """Return the kind of library, by its file name. A token that stands in for a cluster counts as CloudHSM.
 
-    The replica is the token or HSM. Its address is the library's path with a prefix and a query, as in
+    The replica's address is the library's path with a prefix and a query, as in
     `module:/usr/lib/libsofthsm2.so?token=A`, or `tls:HOST:PORT` for an emulated HSM.
     """
     file = replica.address.partition("?")[0].rpartition("/")[2]

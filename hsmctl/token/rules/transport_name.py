@@ -1,7 +1,6 @@
 """Names transport keys, and chooses the OAEP hash that is used with them.
 
-A transport key is a temporary key that wraps another key on its way into or between tokens. Each gets a random id and a
-label made from it, so that deleting it afterwards cannot hit any other key.
+Each key gets a random id and a label made from it, so that deleting it afterwards cannot hit any other key.
 """
 
 from __future__ import annotations

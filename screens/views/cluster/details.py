@@ -1,8 +1,4 @@
-"""Builds two parts of the HSMs tab: a cluster's certificate chains and its running changes.
-
-`ClusterScreen` puts the lines into its panes. A line is `Spans`, a tuple of (text, style role) pairs, and `sign` turns
-a `Mark` into a coloured symbol such as a tick.
-"""
+"""Builds two parts of the HSMs tab: a cluster's certificate chains and its running changes."""
 
 from __future__ import annotations
 

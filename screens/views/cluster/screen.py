@@ -1,8 +1,7 @@
 """The HSMs tab: a table of one cluster's HSMs, with details of the selected HSM and of the cluster.
 
 The screen reads nothing itself. It draws `self.fleet`, the shared state that background reads keep current, and the
-base class calls `show` when that changes. `HsmFigures` holds one HSM's health mark and its counts of keys, users and
-sessions. A *mark* is a status symbol such as ✓, and the *verdict* is the banner above the table.
+base class calls `show` when that changes.
 """
 
 from __future__ import annotations
@@ -113,10 +112,8 @@ class ClusterScreen(ClusterBaseScreen):
     def show(self) -> None:
         """Redraw the table, the panes and the session plot from the shared state.
 
-        `status.facts` is the data that the status check has read. Its `sessions` is `Ok` with CloudWatch's samples for
-        each HSM, or `Failed` with the error. The plot gets the samples of all HSMs and keeps the highest in each
-        column. They are sorted by time and then value, because the last one is printed as the current figure of the
-        busiest HSM.
+        The plot gets the samples of all HSMs and keeps the highest in each column. They are sorted by time and then
+        value, because the last one is printed as the current figure of the busiest HSM.
         """
         cluster = self.cluster
         status = self.fleet.statuses.get(self.cluster.cluster_id)
@@ -234,11 +231,7 @@ class ClusterScreen(ClusterBaseScreen):
             return figures.keys
 
         def problem_text(hsm: Hsm) -> str:
-            """Return an HSM's problem for the table; empty if it has none.
-
-            `figures.state` is the problem in a few words, and `behind` says that the HSM has a problem and fewer keys
-            than another.
-            """
+            """Return an HSM's problem for the table; empty if it has none."""
             figures = self._figures[hsm.hsm_id]
             if figures.behind:  # the sentence about its key fits only into the details
                 return figures.state

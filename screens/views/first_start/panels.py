@@ -1,8 +1,7 @@
 """The two panels that `hsmctl ui` offers when nothing is configured: connect to AWS, or try the lab.
 
-`AwsPanel` collects the profile, region and name of the first *context* (a named set of connection settings) and posts
-`SetupWanted`. `LabPanel` starts the *lab*, an emulation of AWS and HSMs on this machine, optionally with a fault to
-find, and posts `Chosen`. The first-start app handles both messages.
+`AwsPanel` collects the profile, region and name of the first context and posts `SetupWanted`. `LabPanel` starts the
+lab, optionally with a fault to find, and posts `Chosen`. The first-start app handles both messages.
 """
 
 from __future__ import annotations

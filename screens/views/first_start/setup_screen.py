@@ -1,8 +1,7 @@
 """The screen that asks the questions of `hsmctl config setup` at the first start of the UI.
 
 It runs the same `Setup` service as the command, on a thread, and acts as that service's dialog: the service calls `ask`
-and `tell`. Both post a message to the UI thread, and `ask` blocks on a future until the user answers. The result is a
-saved *context*, a named set of connection settings.
+and `tell`. Both post a message to the UI thread, and `ask` blocks on a future until the user answers.
 """
 
 from __future__ import annotations

@@ -1,8 +1,6 @@
 """The texts that the fleet screen, the list of all clusters, shows while it has no cluster to list.
 
-That is the case before AWS has answered, after AWS has failed, and in an empty region. `LastKnown` is the summary that
-the previous run of the UI saved. Each function returns lines as `Spans`, tuples of (text, style role) pairs; a verdict
-is the banner at the top of the screen.
+That is the case before AWS has answered, after AWS has failed, and in an empty region.
 """
 
 from __future__ import annotations

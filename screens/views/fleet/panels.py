@@ -1,8 +1,7 @@
 """The "All clusters" pane of the fleet screen: HSMs by zone, keys, sessions, backups and more.
 
 The panels are plain text laid out in columns, not widgets. `FleetScreen` passes `FleetPanels.lines` to a pane, which
-calls it with its size. The data comes from each cluster's `ClusterStatus` and its `Facts`, the raw values that the
-status check read; each of those is `Ok`, `Failed`, or None if it was not read.
+calls it with its size.
 """
 
 from __future__ import annotations

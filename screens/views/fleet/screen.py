@@ -130,7 +130,7 @@ class FleetScreen(OverallScreen):
 
         A token offers its keys, and a context without AWS offers nothing else. Without a selected cluster, the footer
         offers a new cluster and a refresh, and the details (DESCRIBE) of an error from AWS. If the error is that the
-        lab, hsmctl's emulation of AWS, is stopped, it offers FIX instead, which opens the next step for a problem.
+        lab is stopped, it offers FIX instead, which opens the next step for a problem.
 
         A cluster offers the most urgent of three actions: finishing its initialization, fixing its problem, or checking
         it now. MORE lists the other screens.

@@ -1,17 +1,6 @@
 """The columns, sort order and banner of the fleet screen's table of clusters and PKCS#11 tokens.
 
-`FleetScreen` imports this module only when the first data arrives, to start faster. `FleetState` is the shared state of
-all clusters. It has each cluster's *status* (what `hsmctl status` reports), the problems found in it, and the *check*:
-the UI's last comparison of the keys on the cluster's HSMs.
-
-A column has `text` for filtering and sorting, and `draw` for the styled cell, which is `Spans`: a tuple of (text,
-style) pairs. A column with `from_width` is hidden in a narrower table. A *verdict* is the banner's content: a `Mark` (a
-status symbol), a word and a sentence.
-
-No symbol may look better than the cluster's known problems. So `sign_of(subject, known_problems, mark)` returns the
-worse of `mark` (by default a pass) and the worst problem that the predicate `subject` selects. It also turns a pass
-into "not checked" if the status is outdated. `verdict_of` does the same for a whole verdict, and `sign` only draws a
-mark.
+`FleetScreen` imports this module only when the first data arrives, to start faster.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Asks for the settings that a context still lacks before a cluster can be created in it.
 
-A context is a named set of connection settings in the configuration file. The wizard for a new cluster calls
-`ask_for_context`. The form saves the answers, and `ContextCompleted` tells the app to switch to the updated context.
+The wizard for a new cluster calls `ask_for_context`. The form saves the answers, and `ContextCompleted` tells the app
+to switch to the updated context.
 """
 
 from __future__ import annotations

@@ -1,19 +1,7 @@
 """The wizard for a new cluster: the steps of `hsmctl cluster up` on the left, the selected one on the right.
 
-It also finishes an existing cluster, all at once or one step at a time. An *operation* is a plan recorded in the
-journal, possibly by another process; a *run* (`RunningChange`) is a change that this UI executes. The wizard changes
-nothing itself: it opens the forms of the commands. `fleet` is the UI's shared state, with all clusters and runs.
-
-Each step of the wizard is a `Stage`, and `ClusterProgress` says how far the cluster is, from AWS and the journal.
-`passed` maps each completed stage to its mark, and `current` is the next stage, or None after the last. `operation` is
-the cluster's last `cluster up`, which is also the `open_operation` while it has steps left. `interrupted` lists the
-cluster's unfinished operations that no process is running. `after_pause` is the command that continues once an offline
-CA has signed the CSR.
-
-The progress also describes the initialization alone. `status.stage` is no `Stage` but an `InitializationStep`, the
-state reached so far, such as VERIFIED. `initialization` has the stored hashes of the verified CSR and the signed
-certificate, each empty until that step is done. `sources` says whom the security group lets reach an HSM that is not
-activated yet; it is None if there is no such danger.
+It also finishes an existing cluster, all at once or one step at a time. The wizard changes nothing itself: it opens the
+forms of the commands.
 """
 
 from __future__ import annotations

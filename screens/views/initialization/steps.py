@@ -1,13 +1,6 @@
 """The texts of the wizard for a new cluster: a summary and a detailed view of each step.
 
 A step of the wizard is a `Stage`, and may cover several steps of the plan of `hsmctl cluster up`.
-`InitializationScreen` calls these functions and shows the result; a line is `Spans`, a tuple of (text, style role)
-pairs.
-
-`ClusterProgress` holds the cluster and what is known of its stages. `passed` maps each completed stage to a mark, which
-is UNPROVEN if the cluster is past that stage but nothing records how it went. `records` has the journal's steps for
-each stage, `initialization` the stored results of verifying and signing, and `operation.found` the values that finished
-steps have returned, such as `client`, the name of the client host.
 """
 
 from __future__ import annotations

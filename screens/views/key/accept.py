@@ -1,7 +1,6 @@
 """The form with which the operator accepts a key's lint findings, such as "is extractable".
 
-Accepting creates *waivers*: entries in the configuration file, with a reason and an expiry date, that suppress those
-findings. The Keys tab opens the form for the selected key.
+The Keys tab opens the form for the selected key.
 """
 
 from __future__ import annotations

@@ -1,11 +1,4 @@
-"""Builds the detail pane of the Keys tab: a key's problems and their fixes, then its attributes.
-
-A `KeyGroupRow` is a single key or a key pair; its `halves` are the PKCS#11 objects in it, the secret or private key
-first, and its `sync` says whether every HSM has the same key. A *violation* is a broken rule of `hsmctl key lint`
-(KY-01 and so on), and `accepted` lists those that the operator has waived with a reason. A *report* is what
-`cloudhsm-cli` says about one half, such as its owner and quorum. *Material* is a digest that identifies a key's value
-without revealing it. A line is `Spans`, a tuple of (text, style role) pairs.
-"""
+"""Builds the detail pane of the Keys tab: a key's problems and their fixes, then its attributes."""
 
 from __future__ import annotations
 
@@ -148,10 +141,7 @@ def _general_facts(row: KeyGroupRow) -> Iterator[Fact]:
 
 
 def _access_facts(report: ReportedKey) -> Iterator[Fact]:
-    """Yield a key's owners, the users it is shared with, and the approvals needed to use or manage it.
-
-    `report.shared` maps each user to its cluster coverage, which is `FULL` if the key is shared on every HSM.
-    """
+    """Yield a key's owners, the users it is shared with, and the approvals needed to use or manage it."""
     users = []
     for user, coverage in sorted(report.shared.items()):
         if coverage == FULL:

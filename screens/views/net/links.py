@@ -1,8 +1,4 @@
-"""Draws the Network tab's table of *links*: the VPC peerings, VPN tunnels and Direct Connect interfaces of a client.
-
-`NetScreen` calls `link_lines` for the selected client. `Histories` holds each link's recent states, and a line is
-`Spans`, a tuple of (text, style role) pairs.
-"""
+"""Draws the Network tab's table of *links*: the VPC peerings, VPN tunnels and Direct Connect interfaces of a client."""
 
 from __future__ import annotations
 

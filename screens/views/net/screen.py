@@ -1,13 +1,10 @@
 """The Network tab: a matrix of which client can reach which HSM, and the selected path in detail.
 
 Results have two sources, both kept in a `Reachability`: the analysis of AWS's network configuration, with a
-`PairResult` for each client and HSM, and *probes*, which are real connection tests from client hosts. Its `answers` are
-the results of probes run here, and `past_tests` the stored ones. A pair's `primary` is the main reason why it is not
-reachable, or None if it is. A *link* is a peering, VPN or Direct Connect on the path.
+`PairResult` for each client and HSM, and *probes*, which are real connection tests from client hosts.
 
 A matrix row is a `PathsOfClient`. Each column is an Availability Zone with a cell for each HSM; the *pitch* is the
-width of that cell. `sign_of` gives the symbol of a path's result, or that of a problem known from another source if it
-is worse.
+width of that cell.
 """
 
 from __future__ import annotations

@@ -1,12 +1,4 @@
-"""Builds the Clients, Backups and Capacity panels of a cluster's Overview tab and of the fleet screen.
-
-The input is the cluster's `ClusterStatus`, which is None until it has been read. Its `findings` are all results of
-`hsmctl status`, its `problems` those that are not OK, and its `facts` the raw values behind them.
-
-A `Mark` is a status symbol, whose `tone` is its colour; `NO_FINDING` is the tick for "nothing wrong". `sign_of(matches,
-known_problems, mark)` returns the mark of the worst known problem that matches, or `mark` if that is worse, so that all
-screens agree. A line is `Spans`, a tuple of (text, style role) pairs.
-"""
+"""Builds the Clients, Backups and Capacity panels of a cluster's Overview tab and of the fleet screen."""
 
 from __future__ import annotations
 

@@ -382,8 +382,7 @@ class OverviewScreen(ClusterBaseScreen):
     def _verdict(self, room: Size) -> list[Spans]:
         """Return the banner, followed by a line with a symbol for each area of the cluster's health.
 
-        An area whose mark is None has nothing to report, and gets a muted dash. The line is a sequence of spans, each a
-        text and its colour role.
+        An area whose mark is None has nothing to report, and gets a muted dash.
         """
         cluster = self.cluster
         note = " · ".join(filter(None, (cluster.cluster_id, cluster.hsm_type, cluster.mode.replace("_", "-"))))

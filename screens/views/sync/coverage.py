@@ -2,8 +2,7 @@
 
 To its clients a cluster is one token, so no cell can name the HSM that lacks a key. The evidence in a `CoverageReport`
 is indirect: the *coverage* that `cloudhsm-cli` reports for each key and user ("full" if it is on every HSM),
-CloudWatch's counts for each HSM, and audit logs. A `Clue` is one piece of evidence, with a title, a sentence and its
-source. `SyncScreen` shows the results.
+CloudWatch's counts for each HSM, and audit logs. `SyncScreen` shows the results.
 """
 
 from __future__ import annotations
@@ -115,8 +114,7 @@ def compared_rows(report: CoverageReport, *, unfolded: bool) -> Iterator[Compare
     `report.compared` sums up by kind what the findings leave: the items that agree, and those that were not seen. A
     kind that was checked gets a tick (REPORTED), and any other is marked UNPROVEN.
 
-    `unfolded` replaces the row of the checked keys with one row for each key that no problem names. The report's
-    `problems` are the findings that decide its verdict, which mere notes do not.
+    `unfolded` replaces the row of the checked keys with one row for each key that no problem names.
     """
     yield from map(finding_row, report.findings)
     for item in report.compared:

@@ -1,9 +1,4 @@
-"""Draws three panes of the Sync tab: the evidence for a finding, other ways to check, and earlier checks.
-
-A finding's evidence is a chain of `Clue`s, each with a title, a sentence (`says`) and a source. A clue whose source is
-"inferred" is hsmctl's own conclusion. `SyncScreen` calls these functions with the size of a pane, and they return as
-much as fits, as lines of (text, style role) pairs.
-"""
+"""Draws three panes of the Sync tab: the evidence for a finding, other ways to check, and earlier checks."""
 
 from __future__ import annotations
 

@@ -1,15 +1,10 @@
 """The Sync tab's key matrix, with a row for each key and a cell for each replica, and its detail panes.
 
-A *replica* is an HSM or a PKCS#11 token whose keys can be read separately. Replicas are numbered in the order of the
-check and grouped by zone (`group`); a table column is one zone, and the *pitch* is the width of one replica in it. Keys
-that agree are combined into one row, which still shows the replicas that could not be read.
+Replicas are numbered in the order of the check and grouped by zone (`group`); a table column is one zone, and the
+*pitch* is the width of one replica in it. Keys that agree are combined into one row, which still shows the replicas
+that could not be read.
 
-The input is a `SyncCheck`, the last or running comparison of the replicas' keys. Its `report` is the comparison so far,
-and its `judgement` wraps that report with summaries for the screen; both are None until there is a result. Lines are
-returned as `Spans`, tuples of (text, style role) pairs.
-
-A `Cell` is the state of one key on one replica; HEALING means missing, but so new that AWS may still be copying it. A
-row's `cells` follow the order of `report.readings`, which has only the replicas that have answered; `_report_indexes`
+A row's `cells` follow the order of `report.readings`, which has only the replicas that have answered; `_report_indexes`
 maps the check's order to that one.
 """
 

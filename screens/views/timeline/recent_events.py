@@ -1,8 +1,6 @@
 """Reads and draws the events of a cluster's last 24 hours, for the Overview and Users tabs.
 
-A `Timeline` merges events from sources such as CloudTrail, the HSMs' audit logs and hsmctl's journal. Its `happenings`
-are the events, oldest first, and `unread` lists the sources that failed. The `read_…` functions block, so the screens
-call them on a thread.
+The `read_…` functions block, so the screens call them on a thread.
 """
 
 from __future__ import annotations

@@ -1,17 +1,10 @@
 """Turns what a sync check has read from a real cluster into findings, one for each problem.
 
-`ClusterEvidence` holds what was read, in three levels: `control` (CloudWatch's counts), `host` (cloudhsm-cli on a
-client host, without a login) and `login` (the keys of crypto users). A field that was not read is None or empty. This
-file reports connections, logins, unhealthy HSMs, missing counts, quorum values and mutual TLS, and adds the findings
-about keys, users and counts from the files beside it. The caller, `judge`, derives the check's verdict from them.
+This file reports connections, logins, unhealthy HSMs, missing counts, quorum values and mutual TLS, and adds the
+findings about keys, users and counts from the files beside it. The caller, `judge`, derives the check's verdict from
+them.
 
-A finding is built as `SyncFinding(kind, name, says, severity, level)`: its topic, the HSM, host, metric or other thing
-that it is about, what is wrong with that thing, how bad that is, and the level that showed it. `headline` is a whole
-sentence to show instead of `name` and `says`, and `effect` gives the consequence. `repair` is a single command that
-fixes it. `steps` is fuller advice, each a `NextStep(action, title, explanation, command)`.
-
-The severity DRIFT means that something is wrong, UNSEEN that it could not be checked, and NOTE that it is only worth
-knowing. One cause is reported once: a failed login of a locked user appears only as the finding about that user.
+One cause is reported once: a failed login of a locked user appears only as the finding about that user.
 """
 
 from __future__ import annotations
@@ -280,11 +273,10 @@ def _quorum_findings(
 ) -> Iterator[SyncFinding]:
     """Report quorum values that differ between HSMs, and too few approvers.
 
-    An *approver* is an admin whose signing key is registered on every connected HSM. A value on which the HSMs disagree
-    is repaired by setting it again, which takes three approvers. With fewer, the advice is to switch that quorum off by
-    setting it to 1, provided that changing a quorum needs no approval itself (the value of the service `quorum` is 0).
-    Otherwise only the administrators can help. Changes of quorums that are missing from some HSM's audit log are
-    attached as `clues`; only logs without known gaps (`whole_logs`) are compared.
+    A value on which the HSMs disagree is repaired by setting it again, which takes three approvers. With fewer, the
+    advice is to switch that quorum off by setting it to 1, provided that changing a quorum needs no approval itself
+    (the value of the service `quorum` is 0). Otherwise only the administrators can help. Changes of quorums that are
+    missing from some HSM's audit log are attached as `clues`; only logs without known gaps (`whole_logs`) are compared.
 
     The largest quorum needs one spare approver. For a quorum of 2, three approvers pass, two give a NOTE, and one is
     DRIFT.
@@ -335,8 +327,7 @@ def _mtls_findings(evidence: ClusterEvidence) -> Iterator[SyncFinding]:
     """Report mTLS enforcement that differs between HSMs, and trust anchors that an HSM lacks.
 
     `enforcement` is cloudhsm-cli's word. It is `none` or `cluster` (the `MtlsEnforcement` values) if the HSMs agree,
-    and empty if it was not read; any other word is reported. An anchor's `coverage` is `FULL` if every HSM has it, and
-    `UNKNOWN` if cloudhsm-cli did not say.
+    and empty if it was not read; any other word is reported.
     """
     kind = EvidenceKind.ANCHOR
     enforcement = evidence.enforcement

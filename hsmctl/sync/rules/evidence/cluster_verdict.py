@@ -4,11 +4,6 @@ The HSMs of a real cluster cannot be read one by one without special means. The 
 CloudWatch's counts of keys and users, and what cloudhsm-cli on a client host reports about all HSMs together. That
 never proves that the HSMs are equal, so the best verdict is "no difference seen", not "in sync". A known error counts
 more than missing evidence.
-
-In a `ClusterEvidence`, the listings are `keys`, `users`, `anchors` (the trust anchors of mutual TLS) and `values` (the
-quorum values). Each is None if it was not requested or not answered. `counts` has CloudWatch's latest values by metric
-and HSM, and `series` has all that were read. `key_scope` says which crypto users have listed their keys; a crypto user
-sees only its own and shared keys.
 """
 
 from __future__ import annotations

@@ -1,8 +1,7 @@
 """Reports key and user counts that differ between HSMs by more than the listed keys and users explain.
 
 CloudWatch publishes each HSM's counts once a minute. They are the only sign of a missing key whose owner hsmctl cannot
-log in as, but they are a hint and not a proof. A gap is how far an HSM's count is behind the highest: with 500, 500 and
-498 keys, the third HSM has a gap of 2.
+log in as, but they are a hint and not a proof.
 
 A gap that has lasted 15 minutes fails the check (DRIFT). A shorter one is a NOTE, because a copy may be in progress. If
 CloudWatch has less than 15 minutes of counts, the check is incomplete (UNSEEN).
@@ -138,8 +137,7 @@ def _base_finding(evidence: ClusterEvidence, metric: str, says: str, severity: S
     """Return what all findings about counts have in common; `says` describes the counts.
 
     If the keys or users were not listed, the advice is a sync check, which lists them. If they were, the listing did
-    not explain the counts, so the finding names the remaining reasons. `EvidenceLevel.CONTROL` says that the evidence
-    is from AWS's API and not from a client host.
+    not explain the counts, so the finding names the remaining reasons.
     """
     listing = evidence.keys if metric == KEY_METRIC else evidence.users
     steps: tuple[NextStep, ...] = ()

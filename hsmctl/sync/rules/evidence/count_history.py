@@ -1,9 +1,8 @@
 """Finds out which HSMs are behind in CloudWatch's recent counts of keys or users.
 
-A gap is how far an HSM's count is below the highest: with 500, 500 and 498 keys, the third HSM has a gap of 2. On a
-quiet cluster one minute's gaps are meaningful. On a busy cluster, whose counts change all the time, new keys cause gaps
-that come and go, so only those that persist count. The rules use the gaps to name the HSM that lacks a key or user, and
-to report losses that no listing shows.
+On a quiet cluster one minute's gaps are meaningful. On a busy cluster, whose counts change all the time, new keys cause
+gaps that come and go, so only those that persist count. The rules use the gaps to name the HSM that lacks a key or
+user, and to report losses that no listing shows.
 """
 
 from __future__ import annotations
@@ -31,9 +30,6 @@ class CountHistory:
     `_latest` has the newest count of each HSM by its id, and `_counts` the counts of these HSMs by minute. CloudWatch's
     values arrive at different times, so only some minutes have a count for every HSM. `_minutes` lists these common
     minutes as (minute, counts by HSM id), oldest first. `evidence.at` is taken as the current time.
-
-    `trend.lasting` has the gaps that have persisted, by HSM id. `trend.smallest` is the smallest loss that these counts
-    would show.
     """
 
     def __init__(self, evidence: ClusterEvidence, metric: str) -> None:

@@ -6,10 +6,7 @@ listed (`listing_details`), and the next check compares its own keys with them (
 For example, a check at 10:00 lists the key A on every HSM and does not list B. At 10:05 both are missing on one HSM. B
 was created after 10:00, so AWS may still be copying it. A had been everywhere, so it cannot be a copy in progress.
 
-`evidence` is all that the running check has read. Its `keys` are cloudhsm-cli's *listing*, made while logged in as the
-crypto users `as_users`; None if there is none. Its `missing_keys` are the token keys that some HSM lacks, and its
-`overdue_keys` those of them that are not new. `memory` has the stored results (*observations*) of earlier checks. A
-*detail* is a named JSON value in an observation.
+A *detail* is a named JSON value in an observation.
 """
 
 from __future__ import annotations

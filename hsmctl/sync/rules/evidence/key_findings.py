@@ -6,16 +6,9 @@ never says on which HSM. For a missing key, the `KeyLocator` infers the HSM from
 This file words the result with no more certainty than it has, and adds the evidence (`Clue`s) and the possible repairs.
 For example: "Key web is missing, probably on hsm-a".
 
-A key's `location` has the HSMs that lack it (`hsms`), that may lack it (`candidates`) and that have it (`holders`). Its
-`cause` is *half deleted* if some HSMs logged the key's deletion and others still have it, *lost* if the HSMs that lack
-it once had it and logged no deletion, and otherwise MISSING.
-
 AWS gets 15 minutes to copy a key. A key is *young* (`is_young`) if it is known to have been made less than 15 minutes
 ago, and no check has yet seen it on every HSM. It is *new* (`is_new`) if it is young and has no open problem from an
-earlier check, other than being copied. Its `age` holds what audit logs and earlier checks know about its past.
-
-The severities are DRIFT (the HSMs differ) and ATTRIBUTES (only attributes do), which fail the check; UNSEEN (it cannot
-be told), which makes the check incomplete; and NOTE (not known to be wrong).
+earlier check, other than being copied.
 """
 
 from __future__ import annotations
@@ -341,8 +334,7 @@ def _repairable_key_finding(key: ReportedKey, users: Sequence[str], evidence: Cl
 def _repair_choices(key: ReportedKey, users: Sequence[str]) -> Iterator[tuple[str, dict[str, str]]]:
     """Yield each value that the operator can choose as the right one: its title and its option of `sync repair`.
 
-    `key.differing` names the attributes that are `inconsistent`. `REPAIRABLE` has, for those that can be set, the
-    values that every HSM still accepts. An owner's access cannot be changed by sharing.
+    An owner's access cannot be changed by sharing.
     """
     if "label" in key.differing:
         yield "Set the label", {"--set": Blank("label=LABEL")}

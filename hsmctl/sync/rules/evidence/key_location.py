@@ -7,11 +7,11 @@ has a gap of 1 and probably lacks that key.
 
 Counts and logs arrive minutes late, gaps can cancel, and copies that AWS makes are not logged. So an HSM is certain
 only after a gap was steady for 15 minutes (`SETTLED`) and has no other explanation. A gap that is too large, or older
-than a key, says nothing about that key. A cluster is *quiet* if its counts rarely change, and else *busy*.
+than a key, says nothing about that key.
 
 `KeyLocator.locate` names the HSMs that lack the key, *candidates* that may lack it, and *holders* that have it. There
 are only candidates if no gap is large enough, if counts and logs disagree, or if an HSM is joining, degraded or
-disconnected. Each `Clue` is one sentence of evidence for the operator.
+disconnected.
 """
 
 from __future__ import annotations

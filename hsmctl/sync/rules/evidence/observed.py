@@ -1,17 +1,12 @@
 """Converts the report on a real cluster into an `Observation`, the form in which a check is stored.
 
 `status` and the guards of a removal derive the open problems from these observations. `observe_report` builds one, and
-`as_sync_check` adds the verdict of a full sync check. An observation has three parts. Its *scope* is the subjects that
-the check saw completely; a *subject* is one part of the cluster, such as the users or the keys of one crypto user. Its
-*findings* are what was wrong. Its *sightings* say what became of earlier problems: in order, absent or deleted.
+`as_sync_check` adds the verdict of a full sync check.
 
 The scope must be exact, because a stored problem can be closed by a check that covers its subject. For example, a check
 that could not log in as `billing` must leave that user's missing key open.
 
-`report.evidence` is what was read, at three levels: CONTROL (AWS and CloudWatch), HOST (cloudhsm-cli on a client host,
-without a login) and LOGIN (cloudhsm-cli as the crypto users `as_users`). A part that was not read, such as `users` or
-`keys`, is None. `reaches_all` says that the client host was connected to all HSMs. CloudWatch's counts are not stored,
-because `status` reads them itself.
+CloudWatch's counts are not stored, because `status` reads them itself.
 """
 
 from __future__ import annotations

@@ -48,9 +48,8 @@ def _keys_behind_refusal(user: str, reference: str, memory: Memory) -> list[Seen
     These are the user's keys that an earlier `--via each-hsm` found on one HSM only, unless the error names another
     key. Otherwise it is the key that the error names, or one without a name.
 
-    The earlier results are the problems that are still open. A problem's `reading` is its finding from when each HSM
-    was last read separately, and `holders` are the HSMs that had the key then. A problem with `vanished_in` is skipped,
-    because a later check no longer listed its key at all.
+    The earlier results are the problems that are still open. A problem with `vanished_in` is skipped, because a later
+    check no longer listed its key at all.
 
     Args:
         reference: The key reference in the error; empty if it has none.

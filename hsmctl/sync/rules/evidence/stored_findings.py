@@ -1,8 +1,7 @@
 """Converts a sync finding to and from the JSON values in which it is stored.
 
 The values become the `details` of a stored problem, on this machine or in a team's S3 bucket. From them `status` shows
-the problem's evidence and steps without running a check. A clue is one piece of that evidence, and troubles are what is
-wrong with a user.
+the problem's evidence and steps without running a check.
 
 The names here are a stored format, which older and newer releases share. They stay when a field of the finding is
 renamed, and a field that is added must be read with a default.

@@ -1,8 +1,6 @@
 """Builds a baseline, the list of keys at one time, and finds what has changed since.
 
-If every HSM has lost the same key, the HSMs still agree; only `sync check --baseline` notices. The input is readings:
-the keys of each replica (an HSM or token), read as the replica's own crypto user and perhaps as further ones. A key is
-identified by class, id and label, and its value by fingerprints (`Material`), such as a check value.
+If every HSM has lost the same key, the HSMs still agree; only `sync check --baseline` notices.
 
 Each crypto user is compared separately, so that the keys of one who cannot log in are not called missing. A key counts
 as changed only if its old and new fingerprints can be compared and none of them is the same.
@@ -62,11 +60,7 @@ class BaselineChanges:
 
 
 def make_baseline(readings: Sequence[Reading], taken_at: datetime) -> Baseline:
-    """Return a baseline of the token keys in these readings. Unreadable replicas are ignored.
-
-    Each readable replica gives an `Inventory`. Its `by_user` maps each crypto user to the keys that it sees, the
-    replica's own user first; `users` are those names, and `keys` are the keys of all of them together.
-    """
+    """Return a baseline of the token keys in these readings. Unreadable replicas are ignored."""
     inventories = inventories_of(readings)
     own_users = {inventory.users[0] for inventory in inventories}
     own_keys: list[Key] = []
@@ -158,10 +152,7 @@ def _fingerprints_by_identity(keys: Iterable[Key]) -> KeyValues:
 
 
 def _are_comparable(earlier: Materials, current: Materials) -> bool:
-    """Return whether both sets have a fingerprint of the same kind and vendor, so that a difference is real.
-
-    `Material.by` is the vendor, which matters because vendors compute check values differently.
-    """
+    """Return whether both sets have a fingerprint of the same kind and vendor, so that a difference is real."""
     return bool(
         {(material.kind, material.by) for material in earlier} & {(material.kind, material.by) for material in current}
     )

@@ -1,9 +1,8 @@
 """Compares one key across all replicas, which gives one row of the sync report.
 
-A replica is an HSM or token that is read separately. Keys are matched by identity: class, id and label. A holding is
-what one replica has under that identity, usually one key. The row has a `Cell` for each replica: an error (missing,
-different, attributes), a passing state (changing, healing), unreadable, or how well an equal copy is known (unproven,
-reported, proved).
+Keys are matched by identity: class, id and label. A holding is what one replica has under that identity, usually one
+key. The row has a `Cell` for each replica: an error (missing, different, attributes), a passing state (changing,
+healing), unreadable, or how well an equal copy is known (unproven, reported, proved).
 
 A key's value is compared in two independent ways, and it is different if either differs. Its fingerprint (`material`)
 is a check value or a digest of its public part. Its proof is the result of using it once, with `--deep`. "Usual" means
@@ -55,11 +54,7 @@ class ComparedKey:
 
     @property
     def worst(self) -> Cell:
-        """Return the worst cell, ignoring unreadable replicas.
-
-        A lower `rank` is worse. The order is missing, different, attributes, changing, healing, unproven, reported,
-        proved.
-        """
+        """Return the worst cell, ignoring unreadable replicas."""
         return _worst(self.cells)
 
     @property

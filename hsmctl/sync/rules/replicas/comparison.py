@@ -1,10 +1,7 @@
 """Compares the keys of several replicas: which keys differ, how well the others are known, and the verdict.
 
-A replica is anything that should hold a set of keys and can be read separately: a lab HSM, an on-premises HSM, any
-PKCS#11 token, or a cluster seen through its client library. `compare` takes a `Reading` of each, which is its
-`Inventory` of keys or an error. The `Report` has a row for each identity (class, id and label), with a `Cell` for the
-key's state on each replica. The `ERRORS` among these states are missing, different and other attributes. The
-`UNSETTLED` ones are changing and still being copied.
+`compare` takes a `Reading` of each, which is its `Inventory` of keys or an error. The `Report` has a row for each
+identity (class, id and label), with a `Cell` for the key's state on each replica.
 
 A replica that could not be read never counts as equal. One that is `absent` is not ready yet, such as an HSM that is
 being created. A key without a fingerprint, such as a check value, is unproven, and fingerprints of different kinds are
@@ -197,8 +194,7 @@ class Report:
     def unread_keys(self) -> tuple[str, ...]:
         """Return why some keys of readable replicas were not read.
 
-        Either a crypto user could not list its keys, or the library refused to read objects that it had found. An
-        inventory's `gap` is the sentence about those objects.
+        Either a crypto user could not list its keys, or the library refused to read objects that it had found.
         """
         gaps = [
             f"on {reading.replica.name}, {reading.outcome.value.gap}"
@@ -236,8 +232,8 @@ class Report:
     def _verdict_words(self) -> str:
         """The verdict as a sentence with its numbers.
 
-        `scope.keys` is a phrase such as "380 of 412 keys". A replica whose name begins with `hsm-` is a single HSM. If
-        only one replica was read, nothing was compared, and the sentence says so.
+        A replica whose name begins with `hsm-` is a single HSM. If only one replica was read, nothing was compared, and
+        the sentence says so.
         """
         verdict = self.verdict.capitalize()
         count = len(self.rows)

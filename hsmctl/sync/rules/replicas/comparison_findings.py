@@ -1,14 +1,5 @@
 """Converts a comparison of a cluster's HSMs or tokens into an `Observation`, the form in which a check is stored.
 
-The input is a `Report`: a table with a row for each key and a column for each HSM or token. A column comes from one
-`Reading`, which is a key list or an error. A `Cell` is the key's state there, such as MISSING, or HEALING if the key is
-new and still being copied. `row.worst` is the worst cell of a row, apart from unreadable ones.
-
-An observation has three parts. Its *findings* say what is wrong. Its *subjects* are the parts of the cluster that the
-check saw completely, such as the keys of one crypto user. Its *sightings* say whether the key of an earlier problem is
-now in order or absent. `status` and the safety checks of a removal derive the open problems from the stored
-observations: a finding opens a problem, and the subjects and sightings of a later observation can close it.
-
 `observe_hsms` is for a check that read single HSMs. It stores each differing key with the HSMs that have and lack it.
 `observe_tokens` stores only the verdict, because tokens show nothing about single HSMs.
 """
@@ -261,8 +252,7 @@ def row_finding(report: Report, row: ComparedKey) -> SyncFinding:
     drift.
 
     The cause is a failed proof if --deep has used keys (`report.uses`) and all copies of this key have the same
-    fingerprint (`material`): only the use can then have shown the difference. `row.holdings` has the copies on each
-    HSM.
+    fingerprint (`material`): only the use can then have shown the difference.
     """
     cells = zip(report.readings, row.cells, strict=True)
     hsm_ids = tuple(reading.replica.name for reading, cell in cells if cell is row.worst)

@@ -1,9 +1,5 @@
 """Keeps a comparison of keys from reporting differences that are only a matter of timing.
 
-A `Report` is a table. It has a column for each *replica* (an HSM or token), in the order of `readings`, and a row for
-each key. A `Cell` is the key's state on one replica; the `ERRORS` are missing, another value and other attributes.
-`differences` are the rows with an error. An `Identity` is a key's class, id and label.
-
 Replicas are read at different moments, so a key that is created or deleted in between looks missing on some. A
 difference is therefore reported only if the replica shows it again in a second reading, and if another replica, read
 after that, still holds the key. Otherwise its cell becomes `CHANGING`. `replica_check.py` does the reading.
@@ -49,8 +45,7 @@ def replicas_to_compare(report: Report) -> frozenset[int]:
 def with_proofs(second: Inventory, first: Inventory) -> Inventory:
     """Return the second inventory with the proofs of the first, so that no key is used twice.
 
-    A proof is the result of using a key with `--deep`. It is carried over only if identity and fingerprint are
-    unchanged.
+    A proof is carried over only if identity and fingerprint are unchanged.
     """
     proofs = {(key.identity, key.material): key.proof for key in first.keys if key.proof}
     if not proofs:

@@ -1,14 +1,7 @@
 """Compares the keys of two sides for `sync diff`. A side is one HSM or token, or a whole cluster.
 
-A *replica* is an HSM or token that was read separately, and its *reading* has its keys (an inventory) or an error. The
-readings of each side are merged into one with all their keys, and the two merged readings are compared as in a sync
+The readings of each side are merged into one with all their keys, and the two merged readings are compared as in a sync
 check. If a side's own replicas disagree, that is reported separately.
-
-Each row of the report is one key, with two *cells*: its state on the first and on the second side. The errors are
-MISSING, DIFFERENT (another key value) and ATTRIBUTES, and `report.differences` has the rows with one of them. Equal
-keys are PROVED if that was shown cryptographically, REPORTED if only reported values agree, and UNPROVEN if no value
-could be compared. `row.worst` is the worse cell, ignoring an UNREADABLE side. A row's `holdings` are the keys that each
-side has under that name.
 """
 
 from __future__ import annotations

@@ -1,9 +1,7 @@
 """Finds the replicas on which a key deviates: in type and length, fingerprint, proof or attributes.
 
 `compared_key.py` turns the answers into the key's row of the report. Each `usual_…` function takes the holdings, which
-are what each replica (an HSM or token) has under one class, id and label, and says for each whether it has the usual
-value. A fingerprint (`material`) is a check value or a digest of the public part, and a proof is the result of using
-the key once.
+are what each replica has under one class, id and label, and says for each whether it has the usual value.
 
 The usual value is the most common one. With the values A, A and B, the third replica deviates. With A and B there is a
 tie, so no value is usual and both deviate. A value that a replica does not report is not compared.
@@ -155,10 +153,7 @@ _NO_DIGEST = ("", "", b"")
 
 
 def _attributes_of_one(holdings: Sequence[Holding], ignored: frozenset[str]) -> tuple[list[bool], tuple[str, ...]]:
-    """Implement `usual_attributes` for holdings of one key, attribute by attribute.
-
-    A key's `attributes` are the names of those that are true, and `unknown` those that its token does not report.
-    """
+    """Implement `usual_attributes` for holdings of one key, attribute by attribute."""
     reported_attributes = [(holding[0].attributes, holding[0].unknown) for holding in holdings]
     if reported_attributes.count(reported_attributes[0]) == len(reported_attributes):
         return [True] * len(reported_attributes), ()

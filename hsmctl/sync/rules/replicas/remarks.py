@@ -2,7 +2,7 @@
 
 These are keys that share class, id and label, RSA key pairs whose halves do not match, an HSM that is nearly full,
 session keys, which are not compared, and audit logs that cannot show whether a missing key is new. `sync check` prints
-them as warnings. A replica is one of the HSMs or tokens, and an `Inventory` is its keys.
+them as warnings.
 """
 
 from __future__ import annotations

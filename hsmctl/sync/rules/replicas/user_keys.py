@@ -47,7 +47,7 @@ def added_keys_by_user(keys_by_user: Mapping[str, tuple[Key, ...]]) -> Iterator[
 def without_users(reading: Reading, users: Collection[str]) -> Reading:
     """Return a replica's result without the keys that only these users see. Its own user always stays.
 
-    A `Reading` is a replica with its inventory or its error; one with an error is returned unchanged.
+    A reading with an error is returned unchanged.
     """
     if not isinstance(reading.outcome, Ok):
         return reading
