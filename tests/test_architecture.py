@@ -1,4 +1,4 @@
-"""Tests the project's rules: imports at start-up, top-level files and pinned packages."""
+"""Tests the project's rules: imports at start-up, jobs with one place, top-level files and pinned packages."""
 
 from __future__ import annotations
 
@@ -25,6 +25,24 @@ def test_start_up_imports_no_slow_package(arguments: list[str]) -> None:
     )
     run = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True)
     assert run.stdout.splitlines()[-1] == "HEAVY"
+
+
+@pytest.mark.parametrize(
+    ("pattern", "place"),
+    [
+        pytest.param(
+            r'get_paginator|[nN]ext(Token|Marker)|"Marker"|ContinuationToken', "aws/control_plane.py", id="paging"
+        ),
+        pytest.param(r'get_partition_for_region|"aws-(cn|us-gov)|"arn:aws:', "aws/partition.py", id="partitions"),
+        pytest.param(r"and [{][^}]*[}] more", "base/text_format.py", id="and N more"),
+        # The agent must list keys on hosts that have only the standard library.
+        pytest.param(r"len[(].*[)] < 0x80|bytes[(][[].*len[(].*[]][)] [+]", "agent/object_reader.py", id="DER by hand"),
+    ],
+)
+def test_a_job_is_done_in_one_place(pattern: str, place: str) -> None:
+    search = ["git", "grep", "-lE", pattern, "hsmctl/*.py", "screens/*.py", ":!hsmctl/lab"]
+    files = subprocess.run(search, cwd=ROOT, capture_output=True, text=True, check=True).stdout.split()
+    assert files == [f"hsmctl/{place}"]
 
 
 def test_the_top_level_holds_only_the_agreed_files() -> None:

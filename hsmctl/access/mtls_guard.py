@@ -20,6 +20,7 @@ from hsmctl.base.command import Blank, Command, waive
 from hsmctl.base.errors import Conflict, HsmctlError, UsageError
 from hsmctl.base.evidence import Failed, Grade, Ok
 from hsmctl.base.fanout import fan_out
+from hsmctl.base.text_format import and_more
 from hsmctl.change.rules.plan import Plan, Precondition
 from hsmctl.cluster.clusters import Clusters
 from hsmctl.connection import Service
@@ -119,7 +120,7 @@ class MtlsGuard(Service):
         )
         gaps = [gap.sentence.removesuffix(".") for gap in exposure.gaps]
         if len(gaps) > 1:
-            gaps = [gaps[0], f"and {len(gaps) - 1} more could not be checked"]
+            gaps = [gaps[0], f"{and_more(len(gaps) - 1)} could not be checked"]
         return [*(access.source.name for access in exposure.opened), *gaps]
 
     def check_host(self, cluster: Cluster, state: ClientState, new_path: str = "") -> tuple[Precondition, ...]:

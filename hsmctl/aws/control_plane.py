@@ -23,6 +23,14 @@ if TYPE_CHECKING:
     from mypy_boto3_cloudhsmv2.type_defs import BackupTypeDef, CertificatesTypeDef, ClusterTypeDef, HsmTypeDef
 
 Page = TypeVar("Page", bound=Mapping[str, Any])
+_TOKEN_PARAMETERS = {
+    "NextToken": "NextToken",
+    "nextToken": "nextToken",
+    "Marker": "Marker",
+    "NextMarker": "Marker",
+    "NextContinuationToken": "ContinuationToken",
+}
+"""The name of a pagination token in the next request, by its name in a response."""
 
 
 class ControlPlane:
@@ -139,18 +147,21 @@ class ControlPlane:
         return self._new_client_for_changes()
 
 
-def pages(operation: Callable[..., Page], marker: str = "NextToken", /, **request: object) -> Iterator[Page]:
-    """Call a boto3 operation repeatedly, and yield each page. boto3's own paginators take too long to load.
-
-    Args:
-        marker: The name of the pagination token, in both the request and the response.
-    """
-    while True:
-        page = operation(**request)
+def pages(operation: Callable[..., Page], /, **request: object) -> Iterator[Page]:
+    """Call a boto3 operation repeatedly, and yield each page. boto3's own paginators take too long to load."""
+    page = operation(**request)
+    yield page
+    while token := next_page_token(page):
+        page = operation(**request, **token)
         yield page
-        if not page.get(marker):
-            return
-        request[marker] = page[marker]
+
+
+def next_page_token(page: Mapping[str, Any]) -> dict[str, str]:
+    """Return the parameter that requests the page after this one; empty for the last page."""
+    parameters = _TOKEN_PARAMETERS
+    if "Buckets" in page:  # in a listing of objects, this member only repeats the request
+        parameters = {"ContinuationToken": "ContinuationToken"}
+    return {parameter: page[member] for member, parameter in parameters.items() if page.get(member)}
 
 
 def rows(operation: Callable[..., Mapping[str, Any]], member: str, /, **request: object) -> list[Any]:

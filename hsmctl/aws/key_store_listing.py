@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
+from hsmctl.aws.control_plane import pages
 from hsmctl.aws.errors import aws_errors
 from hsmctl.aws.key_store import KeyStore
 
@@ -23,15 +24,10 @@ class AwsKeyStores:
 
         Raises Denied if IAM does not allow kms:DescribeCustomKeyStores, and Unreachable if KMS does not answer.
         """
-        stores: list[KeyStore] = []
-        request: dict[str, Any] = {}
         with aws_errors("kms:DescribeCustomKeyStores"):
-            while True:
-                answer = self._aws().client("kms").describe_custom_key_stores(**request)
-                stores += [_parse_store(raw) for raw in answer["CustomKeyStores"] if raw.get("CloudHsmClusterId")]
-                if not answer.get("Truncated"):
-                    return tuple(stores)
-                request["Marker"] = answer["NextMarker"]
+            answers = pages(self._aws().client("kms").describe_custom_key_stores)
+            stores = [raw for answer in answers for raw in answer["CustomKeyStores"]]
+            return tuple(_parse_store(raw) for raw in stores if raw.get("CloudHsmClusterId"))
 
 
 def _parse_store(raw: dict[str, Any]) -> KeyStore:

@@ -17,6 +17,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
+from hsmctl.aws.control_plane import pages
 from hsmctl.aws.errors import DENIED, IamDenial, aws_errors
 from hsmctl.aws.secret_formats import password_in, with_password
 from hsmctl.base.command import AwsCommand, Command
@@ -222,11 +223,8 @@ class AwsPassword:
         return None
 
     def _list_parameters(self, operation: str, **request: object) -> Iterator[dict[str, Any]]:
-        while page := self._call(operation, **request):
+        for page in pages(lambda **token: self._call(operation, **request, **token) or {"Parameters": ()}):
             yield from page["Parameters"]
-            if not page.get("NextToken"):
-                return
-            request["NextToken"] = page["NextToken"]
 
     def _name_to_write(self) -> str:
         """Return the name of the parameter: AWS reads one by its ARN, but writes and deletes only by name.

@@ -28,6 +28,7 @@ from hsmctl.aws.connection_errors import ca_bundle_in_use, tls_error
 from hsmctl.aws.control_plane import ControlPlane as ControlPlane
 from hsmctl.aws.errors import aws_errors
 from hsmctl.aws.foreign_answers import iam_action, refuse_foreign
+from hsmctl.aws.partition import partition_of
 from hsmctl.aws.silence import SHORTEST_WAIT, Silences
 from hsmctl.base.errors import Denied, HsmctlError, UsageError
 from hsmctl.base.loopback import EMULATOR_ENDPOINT_HINT, is_loopback
@@ -217,7 +218,7 @@ class Aws:
         """Return the regions with CloudHSM in the session's partition that the account has enabled."""
         current_region = self._named_region()
         with aws_errors("AWS configuration"):
-            partition = self._session.get_partition_for_region(current_region) if current_region else "aws"
+            partition = partition_of(current_region or "")
             sdk_regions = list(self._boto3.get_available_regions("cloudhsmv2", partition_name=partition))
         try:
             with aws_errors("ec2:DescribeRegions"):

@@ -69,10 +69,22 @@ def exact_size(size: int) -> str:
     return pluralize(size, "byte")
 
 
+def and_more(count: int) -> str:
+    """Return the words that end a list from which `count` entries were left out."""
+    return f"and {count:,} more"
+
+
+def join_first_names(names: Sequence[str], most: int) -> str:
+    """Join the first `most` names, and say how many more there are: `a, b and 2 more`."""
+    shown = ", ".join(names[:most])
+    if len(names) > most:
+        return f"{shown} {and_more(len(names) - most)}"
+    return shown
+
+
 def list_numbers(noun: str, numbers: Sequence[int], most: int = 3) -> str:
     """Format the noun and the first of its numbers: `line 4`, `lines 4, 7, 9 and 12 more`."""
-    more = f" and {len(numbers) - most:,} more" if len(numbers) > most else ""
-    return f"{noun}{'' if len(numbers) == 1 else 's'} {', '.join(map(str, numbers[:most]))}{more}"
+    return f"{noun}{'' if len(numbers) == 1 else 's'} {join_first_names(list(map(str, numbers)), most)}"
 
 
 def shorten(name: str, width: int) -> str:
@@ -89,8 +101,8 @@ def short_label(label: str) -> str:
 
 
 def list_names(names: Sequence[str]) -> str:
-    """List the first three names and say how many more there are: `a, b, c and 2 more`."""
-    return printable(", ".join(map(short_label, names[:3]))) + (f" and {len(names) - 3:,} more" if names[3:] else "")
+    """List the first three names, shortened and escaped, and say how many more there are."""
+    return printable(join_first_names(list(map(short_label, names)), 3))
 
 
 def clip_long_words(line: str) -> str:

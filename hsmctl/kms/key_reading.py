@@ -17,7 +17,7 @@ from hsmctl.base.command import Command
 from hsmctl.base.errors import Denied, HsmctlError, NotFound, Unreachable
 from hsmctl.base.evidence import Failed, Ok, Outcome
 from hsmctl.base.fanout import fan_out
-from hsmctl.base.text_format import pluralize
+from hsmctl.base.text_format import join_first_names, pluralize
 from hsmctl.change.rules.plan import Precondition
 from hsmctl.connection import Service
 from hsmctl.host.approval import AdminAccess
@@ -137,7 +137,7 @@ class KmsKeyReader(Service):
         except (Denied, Unreachable) as error:
             return Precondition(what=what, holds=False, unknown=True, why=str(error))
         if names := [key.name for key in keys if key.store_id == store.store_id and matches(key)]:
-            return Precondition(what=what, holds=False, why=_short_name_list(names))
+            return Precondition(what=what, holds=False, why=join_first_names(names, _MAX_NAMES_SHOWN))
         return Precondition(
             what=what, holds=not errors, unknown=bool(errors), why=_describe_errors(errors) if errors else ""
         )
@@ -237,14 +237,8 @@ def _observe(compared: KmsKeyList, store: KeyStore, now: datetime) -> Observatio
     return Observation(at=now, scope=Scope(subjects=frozenset(subjects)), findings=findings)
 
 
-def _short_name_list(names: Sequence[str]) -> str:
-    return ", ".join(names[:_MAX_NAMES_SHOWN]) + (
-        f" and {len(names) - _MAX_NAMES_SHOWN} more" if len(names) > _MAX_NAMES_SHOWN else ""
-    )
-
-
 def _describe_errors(errors: Mapping[str, HsmctlError]) -> str:
     return (
-        f"{pluralize(len(errors), 'KMS key')} cannot be read ({_short_name_list(sorted(errors))}): "
+        f"{pluralize(len(errors), 'KMS key')} cannot be read ({join_first_names(sorted(errors), _MAX_NAMES_SHOWN)}): "
         f"{errors[min(errors)]}"
     )

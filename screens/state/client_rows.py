@@ -16,7 +16,6 @@ from typing import NamedTuple
 
 from hsmctl.screens.state.fleet_state import KnownProblems
 from hsmctl.screens.state.mark_rank import rank
-from hsmctl.screens.state.short_names import join_first_names
 from hsmctl.screens.state.signs import (
     NO_FINDING,
     client_subject,
@@ -34,7 +33,7 @@ from hsmctl.base.findings import FindingLevel
 from hsmctl.base.fix import NO_FIX, Fix
 from hsmctl.base.marks import Mark, Tone
 from hsmctl.base.settings.entries import ClientEntry
-from hsmctl.base.text_format import pluralize
+from hsmctl.base.text_format import join_first_names, pluralize
 from hsmctl.base.time_limit import end_of_limit
 from hsmctl.connection import Connection
 from hsmctl.host.rules.client_check import TUNNEL, ClientFinding, ClientState

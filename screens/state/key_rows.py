@@ -25,7 +25,6 @@ from typing import NamedTuple
 
 from hsmctl.screens.state.fleet_state import KnownProblems
 from hsmctl.screens.state.mark_rank import rank
-from hsmctl.screens.state.short_names import join_first_names
 from hsmctl.screens.state.signs import (
     NO_FINDING,
     deciding_problem,
@@ -40,7 +39,7 @@ from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict
 from hsmctl.base.findings import RuleSeverity
 from hsmctl.base.marks import Mark, Tone
-from hsmctl.base.text_format import pluralize
+from hsmctl.base.text_format import join_first_names, pluralize
 from hsmctl.base.time_limit import seconds_left
 from hsmctl.cluster.rules.count_gaps import SETTLED
 from hsmctl.connection import Connection

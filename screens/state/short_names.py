@@ -1,9 +1,9 @@
-"""Shortens the names of clusters, regions, AZs and states, and lists of names, for narrow table cells."""
+"""Shortens the names of clusters, regions, AZs and states for narrow table cells."""
 
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
@@ -13,14 +13,6 @@ if TYPE_CHECKING:
 def state_word(state: str) -> str:
     """Shorten a state as AWS writes it: `ACTIVE`, `CREATE…`."""
     return state.upper().replace("_IN_PROGRESS", "…")
-
-
-def join_first_names(names: Sequence[str], most: int) -> str:
-    """Join the first `most` names, and say how many more there are."""
-    shown = ", ".join(names[:most])
-    if len(names) > most:
-        return f"{shown} and {len(names) - most} more"
-    return shown
 
 
 def cluster_name(cluster: Cluster) -> str:

@@ -26,7 +26,6 @@ from hsmctl.screens.state.cluster_verdict import problem_verdict
 from hsmctl.screens.state.command import ArgumentKind, UiCommand, form_command, report_command
 from hsmctl.screens.state.command_list import CHECK, FILTER
 from hsmctl.screens.state.context_session import ContextSession
-from hsmctl.screens.state.short_names import join_first_names
 from hsmctl.screens.views.initialization.screen import UP
 from hsmctl.screens.widgets.banner import verdict_lines
 from hsmctl.screens.widgets.column import TableColumn
@@ -43,7 +42,7 @@ from hsmctl.app.form_fields import FieldValues, Form
 from hsmctl.aws.cluster import Backup, BackupState, Cluster
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.marks import Mark
-from hsmctl.base.text_format import age, instant
+from hsmctl.base.text_format import age, instant, join_first_names
 from hsmctl.cluster.rules.past_drills import PastDrill, past_drills, unresolved_failure
 from hsmctl.connection import Connection
 from hsmctl.posture.rules.backup_rules import OLDEST_COPY

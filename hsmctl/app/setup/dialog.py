@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Protocol
 
 from hsmctl.base.marks import Mark
+from hsmctl.base.text_format import and_more
 
 ALL = "all"
 SKIP = "skip"
@@ -50,7 +51,7 @@ class SetupQuestion:
         lines = [self.about] if self.about else []
         lines += [f"{number:>3}  {value:<{width}}  {says}".rstrip() for number, (value, says) in enumerate(listed, 1)]
         if len(self.choices) > len(listed):
-            lines.append(f"     and {len(self.choices) - len(listed):,} more, which you can give by name")
+            lines.append(f"     {and_more(len(self.choices) - len(listed))}, which you can give by name")
         return lines
 
     def answer(self, typed: str) -> str:

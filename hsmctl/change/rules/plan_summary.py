@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import replace
 
-from hsmctl.base.text_format import pluralize, short_label
+from hsmctl.base.text_format import join_first_names, pluralize, short_label
 from hsmctl.change.rules.plan import Plan, Precondition, Step
 
 _MOST_LISTED = 10
@@ -70,7 +70,4 @@ def _merge_checks(checks: Sequence[Precondition]) -> Precondition:
 
 
 def _first_labels(labels: Sequence[str]) -> str:
-    named = ", ".join(map(short_label, sorted(labels)[:_MOST_NAMED]))
-    if len(labels) > _MOST_NAMED:
-        return f"{named} and {len(labels) - _MOST_NAMED:,} more"
-    return named
+    return join_first_names(list(map(short_label, sorted(labels))), _MOST_NAMED)

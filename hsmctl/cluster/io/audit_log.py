@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from typing import Any
 
+from hsmctl.aws.control_plane import next_page_token, pages
 from hsmctl.aws.errors import aws_errors
 from hsmctl.base.errors import Conflict
 from hsmctl.cluster.rules.audit_log import AuditEntry, parse_audit_entry
@@ -52,20 +53,16 @@ class AwsAuditLog(Service):
         if CloudWatch Logs did not answer.
         """
         oldest = (since - _STREAM_TIME_DELAY).timestamp() * 1000
-        request: dict[str, Any] = {"logGroupName": _log_group_name(cluster_id)}
-        hsm_ids: list[str] = []
         with aws_errors("logs:DescribeLogStreams"):
             try:
-                while True:
-                    page = self.aws.client("logs").describe_log_streams(**request)
-                    hsm_ids += [
-                        stream["logStreamName"]
-                        for stream in page["logStreams"]
-                        if stream.get("lastEventTimestamp", oldest) >= oldest
-                    ]
-                    if not page.get("nextToken"):
-                        return tuple(hsm_ids)
-                    request["nextToken"] = page["nextToken"]
+                return tuple(
+                    stream["logStreamName"]
+                    for page in pages(
+                        self.aws.client("logs").describe_log_streams, logGroupName=_log_group_name(cluster_id)
+                    )
+                    for stream in page["logStreams"]
+                    if stream.get("lastEventTimestamp", oldest) >= oldest
+                )
             except self.aws.client("logs").exceptions.ResourceNotFoundException as error:
                 raise Conflict(
                     f"no log group {_log_group_name(cluster_id)}",
@@ -125,15 +122,16 @@ class AwsAuditLog(Service):
 
     def _events(self, request: dict[str, Any], most: int) -> tuple[list[Mapping[str, Any]], bool]:
         """Return the first events, and whether more may follow. A page can be empty although more follow."""
+        if not most:
+            return [], True
         events: list[Mapping[str, Any]] = []
         with aws_errors("logs:FilterLogEvents"):
-            while len(events) < most:
-                page = self.aws.client("logs").filter_log_events(**request, limit=most - len(events))
-                events += page["events"]
-                if not page.get("nextToken"):
-                    return events, False
-                request = {**request, "nextToken": page["nextToken"]}
-        return events, True
+            filter_events = self.aws.client("logs").filter_log_events
+            for page in pages(lambda **token: filter_events(**request, **token, limit=most - len(events))):
+                events.extend(page["events"])
+                if len(events) >= most:
+                    return events, bool(next_page_token(page))
+        return events, False
 
 
 def _filter_request(

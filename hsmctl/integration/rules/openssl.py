@@ -20,10 +20,6 @@ from hsmctl.integration.rules.file_parts import OwnFile, lines
 from hsmctl.integration.rules.integration import BY_REFERENCE, HsmLibrary, Integration, Product, ServiceKey
 from hsmctl.integration.rules.plain_text import openssl_value
 
-_SEQUENCE = 0x30
-_VISIBLE_STRING = 0x1A
-_UTF8_STRING = 0x0C
-
 
 def openssl_variables(integration: Integration, pin: str) -> Mapping[str, str]:
     """Return the server's environment variables: the PIN for AWS's libraries, and the path of openssl.cnf."""
@@ -110,14 +106,9 @@ def _key_uri(integration: Integration, key: ServiceKey) -> str:
 
 def _uri_pem(uri: str) -> str:
     """Wrap a URI in the PEM format that pkcs11-provider accepts wherever a program reads a key file."""
-    encoded = _encode_der(
-        _SEQUENCE, _encode_der(_VISIBLE_STRING, b"PKCS#11 Provider URI v1.0") + _encode_der(_UTF8_STRING, uri.encode())
-    )
+    from asn1crypto import core
+
+    members = [core.VisibleString("PKCS#11 Provider URI v1.0"), core.UTF8String(uri)]
+    encoded = core.SequenceOf(members, spec=core.Any).dump()
     body = wrap(base64.b64encode(encoded).decode(), 64)
     return lines("-----BEGIN PKCS#11 PROVIDER URI-----", *body, "-----END PKCS#11 PROVIDER URI-----")
-
-
-def _encode_der(tag: int, value: bytes) -> bytes:
-    """Encode a DER element. A length from 128 on has the long form, which begins with its own number of bytes."""
-    length = len(value).to_bytes((len(value).bit_length() + 7) // 8)
-    return bytes([tag] if len(value) < 0x80 else [tag, 0x80 | len(length)]) + length + value

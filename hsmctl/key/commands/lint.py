@@ -21,7 +21,7 @@ from hsmctl.base.errors import Conflict, ExitCode, HsmctlError, Unreachable
 from hsmctl.base.findings import RuleSeverity
 from hsmctl.base.marks import Mark
 from hsmctl.base.scale import NagiosState
-from hsmctl.base.text_format import count_of_total, pluralize, short_label, user_names
+from hsmctl.base.text_format import and_more, count_of_total, pluralize, short_label, user_names
 from hsmctl.cli.parameters import Rare
 from hsmctl.cli.session import Session
 from hsmctl.cli.table import wrap_words
@@ -312,7 +312,7 @@ def _violation_words(violation: str, owner: str, rows: Sequence[LintRow], page: 
         return [names[0] + of_owner, *violation.split()]
     words = [f"{len(rows):,} keys{of_owner}, each {violation}:", *names]
     if len(rows) > len(names):
-        words.append(f"and {len(rows) - len(names):,} more (-o wide)")
+        words.append(f"{and_more(len(rows) - len(names))} (-o wide)")
     return words
 
 

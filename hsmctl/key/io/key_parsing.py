@@ -87,13 +87,15 @@ def parse_certificate(der: bytes) -> Imported:
 
 
 def _import_certificate(certificate: x509.Certificate) -> Imported:
+    from asn1crypto import core
+
     template: Values = {
         "class": 1,
         "certificate_type": 0,
         "value": certificate.public_bytes(Encoding.DER),
         "subject": certificate.subject.public_bytes(),
         "issuer": certificate.issuer.public_bytes(),
-        "serial_number": _der_integer(certificate.serial_number),
+        "serial_number": core.Integer(certificate.serial_number).dump(),
     }
     return Imported(
         object_class=ObjectClass.CERTIFICATE,
@@ -172,9 +174,3 @@ def import_private(private: PrivateKey) -> Imported:
 
 def _public_key_der(public: PublicKey) -> bytes:
     return public.public_bytes(Encoding.DER, serialization.PublicFormat.SubjectPublicKeyInfo)
-
-
-def _der_integer(value: int) -> bytes:
-    """Encode CKA_SERIAL_NUMBER as a DER INTEGER."""
-    raw = value.to_bytes(max(value, ~value).bit_length() // 8 + 1, signed=True)
-    return bytes([2, len(raw)]) + raw

@@ -119,6 +119,8 @@ def pss_only_error() -> UsageError:
 
 def public_values(public: PublicKey) -> tuple[Values, str]:
     """Return the PKCS#11 attributes of a public key, and the name of its algorithm."""
+    from asn1crypto import core
+
     if isinstance(public, rsa.RSAPublicKey):
         numbers = public.public_numbers()
         values: Values = {
@@ -129,26 +131,19 @@ def public_values(public: PublicKey) -> tuple[Values, str]:
         return values, f"RSA-{public.key_size}"
     if isinstance(public, ed25519.Ed25519PublicKey):
         point = public.public_bytes(Encoding.Raw, PublicFormat.Raw)
-        params = bytes.fromhex("130c656477617264733235353139")
-        return {"key_type": _EDWARDS, "ec_params": params, "ec_point": _octet_string(point)}, "Ed25519"
+        params = core.PrintableString("edwards25519").dump()
+        return {"key_type": _EDWARDS, "ec_params": params, "ec_point": core.OctetString(point).dump()}, "Ed25519"
     if isinstance(public, x25519.X25519PublicKey):
         point = public.public_bytes(Encoding.Raw, PublicFormat.Raw)
-        params = bytes.fromhex("06032b656e")
-        return {"key_type": _MONTGOMERY, "ec_params": params, "ec_point": _octet_string(point)}, "X25519"
+        params = core.ObjectIdentifier("1.3.101.110").dump()
+        return {"key_type": _MONTGOMERY, "ec_params": params, "ec_point": core.OctetString(point).dump()}, "X25519"
     name = EC_NAMES.get(public.curve.name)
     if name is None:
         raise UsageError(
             f"unsupported curve {public.curve.name}", f"supported: {', '.join(EC_CURVES)}", "use another key"
         )
     point = public.public_bytes(Encoding.X962, PublicFormat.UncompressedPoint)
-    return {"key_type": _EC, "ec_params": _PARAMS[name], "ec_point": _octet_string(point)}, f"EC {name}"
-
-
-def _octet_string(data: bytes) -> bytes:
-    """Encode a DER OCTET STRING, the form of CKA_EC_POINT."""
-    if len(data) < 0x80:
-        return bytes([0x04, len(data)]) + data
-    return bytes([0x04, 0x81, len(data)]) + data
+    return {"key_type": _EC, "ec_params": _PARAMS[name], "ec_point": core.OctetString(point).dump()}, f"EC {name}"
 
 
 def number_bytes(value: int) -> bytes:
@@ -163,12 +158,14 @@ def ml_dsa_public_key(value: bytes) -> bytes:
 
     Raises UsageError if its length is none of those in FIPS 204.
     """
+    from asn1crypto import core
+
     for size, last_arc in _ML_DSA.items():
-        algorithm = bytes.fromhex("300b06096086480165030403") + bytes([last_arc])
-        # The DER up to the raw key: a SEQUENCE header, the algorithm, and a BIT STRING header with no unused bits.
-        prefix = b"\x30\x82" + (size + 18).to_bytes(2) + algorithm + b"\x03\x82" + (size + 1).to_bytes(2) + b"\0"
-        if len(value.removeprefix(prefix)) == size:
-            return prefix + value[-size:]
+        raw_key = value[-size:]
+        algorithm = core.SequenceOf([f"2.16.840.1.101.3.4.3.{last_arc}"], spec=core.ObjectIdentifier)
+        key_info: bytes = core.SequenceOf([algorithm, core.OctetBitString(raw_key)], spec=core.Any).dump()
+        if len(raw_key) == size and value in (raw_key, key_info):
+            return key_info
     raise UsageError(
         "cannot read the ML-DSA public key", f"its value has {len(value)} bytes", "name it with type=public"
     )

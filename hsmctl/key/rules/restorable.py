@@ -10,6 +10,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from datetime import datetime, timedelta
 
 from hsmctl.aws.cluster import Backup, BackupState
+from hsmctl.base.text_format import join_first_names
 from hsmctl.key.rules.key_age import KeyOrigin, KeyOrigins
 from hsmctl.token.rules.key import Key, ObjectClass
 
@@ -89,7 +90,4 @@ def _expiry_text(backup: Backup, backup_time: datetime, retention_days: int | No
 
 def _key_names_text(keys: Sequence[Key]) -> str:
     names = list(dict.fromkeys(str(key.identity) for key in keys))
-    first_names = ", ".join(names[:_MOST_NAMED])
-    if len(names) > _MOST_NAMED:
-        return f"{first_names} and {len(names) - _MOST_NAMED:,} more"
-    return first_names
+    return join_first_names(names, _MOST_NAMED)

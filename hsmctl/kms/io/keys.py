@@ -12,6 +12,7 @@ from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Any, cast
 
+from hsmctl.aws.control_plane import pages
 from hsmctl.aws.errors import aws_errors
 from hsmctl.connection import Service
 from hsmctl.kms.rules.key import KmsKey, KmsOrigin, NewKmsKey
@@ -143,11 +144,7 @@ class AwsKmsKeys(Service):
 
     def _list_all(self, operation: str, member: str, **parameters: object) -> list[dict[str, str]]:
         """Call a paginated operation, and return the items under `member` from all its pages."""
-        return [
-            row
-            for page in self.aws.client("kms").get_paginator(operation).paginate(**parameters)
-            for row in page[member]
-        ]
+        return [row for page in pages(getattr(self.aws.client("kms"), operation), **parameters) for row in page[member]]
 
 
 def _parse_key(metadata: Mapping[str, Any]) -> KmsKey:

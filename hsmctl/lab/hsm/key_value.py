@@ -300,8 +300,9 @@ def _ec_point(key: ec.EllipticCurvePrivateKey) -> bytes:
 
 def octet_string(point: bytes) -> bytes:
     """A point as a DER octet string, the format of CKA_EC_POINT."""
-    length = bytes([len(point)]) if len(point) < 0x80 else bytes([0x81, len(point)])
-    return b"\x04" + length + point
+    from asn1crypto.core import OctetString
+
+    return bytes(OctetString(point).dump())
 
 
 def _integer_bytes(value: int) -> bytes:

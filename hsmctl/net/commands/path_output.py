@@ -14,7 +14,7 @@ from functools import lru_cache
 
 from hsmctl.base.command import advice_lines
 from hsmctl.base.marks import Mark
-from hsmctl.base.text_format import pluralize, shorten
+from hsmctl.base.text_format import and_more, pluralize, shorten
 from hsmctl.cli.table import USUAL_WIDTH, display_width, wrap_words
 from hsmctl.net.rules.finding import FindingCode, Hop, HopKind, NetFinding, NetSeverity, NetVerdict, PairResult
 
@@ -249,7 +249,7 @@ def _similar_pairs(drawn_row: PairRow, rows: Sequence[PairRow]) -> Iterator[str]
             text += ","
         yield text
     if len(rows) > _MAX_SIMILAR:
-        yield f"and {len(rows) - _MAX_SIMILAR:,} more"
+        yield and_more(len(rows) - _MAX_SIMILAR)
 
 
 def _finding_lines(finding: NetFindingRow, columns: int, printed_fixes: set[str], *, wide: bool) -> Iterator[str]:

@@ -13,6 +13,7 @@ from dataclasses import dataclass, replace
 from datetime import datetime
 from typing import TYPE_CHECKING, Any
 
+from hsmctl.aws.control_plane import next_page_token, pages
 from hsmctl.aws.errors import IamDenial, aws_errors
 from hsmctl.base.errors import HsmctlError, Unreachable, UsageError
 from hsmctl.connection import Connection, Service
@@ -25,7 +26,6 @@ from hsmctl.net.rules.json_row import row_of
 if TYPE_CHECKING:
     from botocore.client import BaseClient
 
-_PAGE_TOKEN_NAMES = ("NextToken", "nextToken")
 _NOT_OFFERED = ("InvalidAction", "UnsupportedOperation")
 """EC2's error codes for a feature that a region does not have."""
 _INSTANCE_FIELDS = frozenset({"InstanceId", "Tags", "Key", "Value", "State", "Name", "Platform"})
@@ -110,10 +110,9 @@ class AwsNetwork(Service):
             Unreachable: AWS returned only part of the rows.
         """
         token: Mapping[str, str] = {}
-        while True:
-            answer = self._call(client, operation, {**operation.fixed, **request, **token})
+        for answer in pages(lambda **paging: self._call(client, operation, {**operation.fixed, **request, **paging})):
             yield from _kept_rows(answer, operation)
-            next_token = {name: answer[name] for name in _PAGE_TOKEN_NAMES if answer.get(name)}
+            next_token = next_page_token(answer)
             # Old versions of botocore return no token for SearchTransitGatewayRoutes, only a flag that there are more.
             if not next_token and not answer.get("AdditionalRoutesAvailable"):
                 return

@@ -19,6 +19,7 @@ from hsmctl.base.errors import ExitCode
 from hsmctl.base.findings import RuleSeverity
 from hsmctl.base.marks import Mark
 from hsmctl.base.scale import NagiosState
+from hsmctl.base.text_format import and_more
 from hsmctl.cli.output import Format
 from hsmctl.cli.parameters import Completed, timeout_option
 from hsmctl.cli.session import Session
@@ -140,7 +141,7 @@ def _brief_text(row: PostureRuleRow) -> str:
     if len(first) > _LONGEST_IN_LIST or commands_in(first):
         return row.says
     if others:
-        return first + f", and {len(others)} more"
+        return first + f", {and_more(len(others))}"
     return first
 
 
@@ -212,7 +213,7 @@ def _rule_lines(row: PostureRuleRow, shown: PostureShown, page: Page) -> Iterato
         words = [says] if commands_in(says) else says.split()  # a command is never wrapped
         yield from wrap_words("  –", words, page.width, 4)
     if len(findings) > len(listed):
-        yield f"  – and {len(findings) - len(listed)} more (-o wide)"
+        yield f"  – {and_more(len(findings) - len(listed))} (-o wide)"
     for says in dict.fromkeys(finding.says for finding in row.observations if finding.waiver):
         yield from wrap_words("  –", f"waived: {says}".split(), page.width, 4)
     if row.outcome == PostureOutcome.BROKEN:

@@ -14,7 +14,7 @@ from xml.etree.ElementTree import Element
 
 from hsmctl import __version__
 from hsmctl.base.findings import RuleSeverity
-from hsmctl.base.text_format import pluralize
+from hsmctl.base.text_format import and_more, pluralize
 from hsmctl.posture.io.html_elements import Child, page, tag
 from hsmctl.posture.io.report_drawings import SYMBOLS, chapter_bars, draw_zones, outcome_counts
 from hsmctl.posture.posture import PostureReport
@@ -100,7 +100,7 @@ def _summary_chapter(report: PostureReport) -> Iterator[Child]:
         head = tag("tr", tag("th", "Severity"), tag("th", "Rule"), tag("th", "Finding"), tag("th", "Why it matters"))
         yield tag("table", head, *rows)
     if more := broken[_RULES_IN_SUMMARY:]:
-        yield tag("p", f"and {len(more)} more, in the chapters below", class_="muted")
+        yield tag("p", f"{and_more(len(more))}, in the chapters below", class_="muted")
 
 
 def _verdict(broken: Sequence[PostureResult], passed_count: int, unknown_count: int) -> str:
@@ -121,7 +121,7 @@ def _verdict(broken: Sequence[PostureResult], passed_count: int, unknown_count: 
 def _summary_cells(result: PostureResult) -> Iterator[Element]:
     """Yield two table cells for a failed rule: its first finding, and why the rule matters."""
     first, *others = (finding for finding in result.observations if finding.outcome is result.outcome)
-    yield tag("td", shorten(first.says, 100, placeholder=" …"), f" and {len(others):,} more" if others else "")
+    yield tag("td", shorten(first.says, 100, placeholder=" …"), f" {and_more(len(others))}" if others else "")
     yield tag("td", result.rule.why)
 
 

@@ -72,15 +72,10 @@ class AwsAccountAccess(Service):
         """Return all users, groups and roles with their policies, except the roles that only AWS services can use."""
         details: dict[str, list[dict[str, Any]]] = {}
         with aws_errors("iam:GetAccountAuthorizationDetails"):
-            request: dict[str, Any] = {"Filter": _KINDS, "MaxItems": _PAGE_SIZE}
-            while True:
-                page = self._iam.get_account_authorization_details(**request)
+            for page in pages(self._iam.get_account_authorization_details, Filter=_KINDS, MaxItems=_PAGE_SIZE):
                 for name, rows in page.items():
                     if isinstance(rows, list):
                         details.setdefault(name, []).extend(rows)
-                if not page.get("IsTruncated"):
-                    break
-                request["Marker"] = page["Marker"]
         return tuple(_parse_principals(details))
 
     def host_roles(self, instance_ids: Sequence[str]) -> Mapping[str, str]:

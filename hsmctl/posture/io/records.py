@@ -93,7 +93,7 @@ class AwsAccountRecords(Service):
         """Return whether the bucket is known to belong to another account."""
         try:
             with aws_errors("s3:ListAllMyBuckets"):
-                bucket_pages = pages(self.aws.client("s3").list_buckets, "ContinuationToken", Prefix=bucket)
+                bucket_pages = pages(self.aws.client("s3").list_buckets, Prefix=bucket)
                 return all(row["Name"] != bucket for page in bucket_pages for row in page.get("Buckets", ()))
         except HsmctlError:
             return False
@@ -162,7 +162,7 @@ class AwsAccountRecords(Service):
 
     def _metric_filters(self, account: str, region: str) -> Iterator[EventWatch]:
         with aws_errors("logs:DescribeMetricFilters"):
-            filter_pages = list(pages(self._logs.describe_metric_filters, "nextToken"))
+            filter_pages = list(pages(self._logs.describe_metric_filters))
         for row in (row for page in filter_pages for row in page["metricFilters"]):
             if operations := deletions_matched_by_filter(row.get("filterPattern", ""), account, region):
                 yield EventWatch(
@@ -214,7 +214,7 @@ class AwsAccountRecords(Service):
         """Return the log group of a cluster's audit logs. Raises Conflict if there is none."""
         name = f"{_LOG_GROUP_PREFIX}{cluster_id}"
         with aws_errors("logs:DescribeLogGroups"):
-            group_pages = pages(self._logs.describe_log_groups, "nextToken", logGroupNamePrefix=name)
+            group_pages = pages(self._logs.describe_log_groups, logGroupNamePrefix=name)
             groups = [row for page in group_pages for row in page["logGroups"]]
         if not groups or groups[0]["logGroupName"] != name:
             raise Conflict(
@@ -223,7 +223,7 @@ class AwsAccountRecords(Service):
                 SERVICE_ROLE,
             )
         with aws_errors("logs:DescribeLogStreams"):
-            stream_pages = pages(self._logs.describe_log_streams, "nextToken", logGroupName=name)
+            stream_pages = pages(self._logs.describe_log_streams, logGroupName=name)
             streams = frozenset(row["logStreamName"] for page in stream_pages for row in page["logStreams"])
         return AuditLogGroup(hsm_ids=streams, kept_days=groups[0].get("retentionInDays"))
 

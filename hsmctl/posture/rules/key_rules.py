@@ -14,7 +14,7 @@ from functools import partial
 
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.findings import RuleSeverity
-from hsmctl.base.text_format import pluralize
+from hsmctl.base.text_format import join_first_names, pluralize
 from hsmctl.key.rules.lint import LintResult
 from hsmctl.key.rules.lint_rules import RULES, Violation
 from hsmctl.key.rules.lint_waivers import key_name
@@ -50,9 +50,7 @@ def _key_findings(rule_id: str, lint: LintResult, _: ClusterFacts) -> Iterator[P
             violations_by_kind[violation.saw, violation.key.owner if has_several_users else ""].append(violation)
     for (saw, owner), violations in violations_by_kind.items():
         labels = sorted(name_with_reference(key_name(violation.key), violation.reference) for violation in violations)
-        names = ", ".join(labels[:_MAX_NAMED_KEYS])
-        if len(labels) > _MAX_NAMED_KEYS:
-            names += f" and {len(labels) - _MAX_NAMED_KEYS} more"
+        names = join_first_names(labels, _MAX_NAMED_KEYS)
         if owner:
             names += f" of {owner}"
         yield broken(f"{names}: {saw}", about=key_name(violations[0].key) if len(labels) == 1 else "")

@@ -15,9 +15,10 @@ from contextlib import closing
 from dataclasses import dataclass
 from datetime import timedelta
 from email.utils import parsedate_to_datetime
-from functools import cached_property
+from functools import cached_property, partial
 from typing import Any, Protocol
 
+from hsmctl.aws.control_plane import rows
 from hsmctl.aws.errors import aws_errors
 from hsmctl.base.clock import Clock
 from hsmctl.base.command import AwsCommand
@@ -91,17 +92,10 @@ class S3Bucket:
     def versions(self, folder: str, after: str = "") -> Mapping[str, str]:
         """Return the ETag, by key, of each object in a folder whose key sorts after `after`."""
         prefix = self._url.prefix
-        etags_by_key = dict[str, str]()
         start = {"StartAfter": prefix + after} if after else {}
-        while True:
-            with aws_errors("s3:ListBucket"):
-                page = self._call("list_objects_v2", Prefix=prefix + folder, **start)
-            etags_by_key |= {
-                s3_object["Key"].removeprefix(prefix): s3_object["ETag"] for s3_object in page.get("Contents", ())
-            }
-            if not page.get("IsTruncated"):
-                return etags_by_key
-            start = {"ContinuationToken": page["NextContinuationToken"]}
+        with aws_errors("s3:ListBucket"):
+            s3_objects = rows(partial(self._call, "list_objects_v2"), "Contents", Prefix=prefix + folder, **start)
+        return {s3_object["Key"].removeprefix(prefix): s3_object["ETag"] for s3_object in s3_objects}
 
     def get(self, key: str) -> BucketObject | None:
         """Return the object, or None if there is none. One that is too large gets an empty body, as if damaged."""

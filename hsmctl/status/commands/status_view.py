@@ -27,7 +27,7 @@ from hsmctl.base.evidence import Grade
 from hsmctl.base.fix import Fix
 from hsmctl.base.marks import Mark
 from hsmctl.base.scale import NagiosState
-from hsmctl.base.text_format import age
+from hsmctl.base.text_format import age, and_more
 from hsmctl.cli.problem_text import MORE_IN_WIDE, ProblemText, problem_lines
 from hsmctl.cli.table import Column, table
 from hsmctl.cli.view import Case, MonitoringResult, Page, View
@@ -340,7 +340,7 @@ def _monitoring_line(shown: StatusShown) -> str:
 
     details = [*problems[:_MAX_NAMED], *unfinished]
     if len(problems) > _MAX_NAMED:
-        details.append(f"and {len(problems) - _MAX_NAMED} more")
+        details.append(and_more(len(problems) - _MAX_NAMED))
     line = shown.says
     if details:
         line += ": " + "; ".join(details)

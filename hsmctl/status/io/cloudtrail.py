@@ -12,8 +12,10 @@ import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime
+from itertools import islice
 from typing import Any
 
+from hsmctl.aws.control_plane import next_page_token, pages
 from hsmctl.aws.errors import aws_errors
 from hsmctl.connection import Connection, Service
 from hsmctl.status.rules.timeline import CloudTrailEvent
@@ -95,16 +97,15 @@ class AwsCloudTrail(Service):
         }
         events: list[CloudTrailEvent] = []
         with aws_errors("cloudtrail:LookupEvents"):
-            for count in range(1, self._pages + 1):
-                page = self.aws.client("cloudtrail", self._region).lookup_events(**request)
+            event_pages = pages(self.aws.client("cloudtrail", self._region).lookup_events, **request)
+            for count, page in enumerate(islice(event_pages, self._pages), 1):
                 events += map(_parse_event, page["Events"])
-                if not page.get("NextToken"):
+                if not next_page_token(page):
                     return CloudTrailEvents(events=events)
                 if if_few and events:
                     covered_span = until - events[-1].at
                     if covered_span * _FEW_PAGES <= (until - since) * count:
                         break
-                request["NextToken"] = page["NextToken"]
         return CloudTrailEvents(events=events, cut=True)
 
 

@@ -14,6 +14,7 @@ from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import HsmctlError, TimedOut
 from hsmctl.base.evidence import Failed
 from hsmctl.base.fix import Fix
+from hsmctl.base.text_format import join_first_names
 from hsmctl.state.rules.past_check import Cell
 from hsmctl.status.rules.problem import Cause, Problem, Remedy, StatusSeverity, StatusTopic
 from hsmctl.sync.rules.replicas.compared_key import ComparedKey
@@ -126,7 +127,4 @@ def reason_of(error: HsmctlError) -> str:
 
 
 def _names_text(names: Sequence[str]) -> str:
-    text = ", ".join(names[:_MOST_NAMED])
-    if len(names) > _MOST_NAMED:
-        text += f" and {len(names) - _MOST_NAMED} more"
-    return text
+    return join_first_names(names, _MOST_NAMED)

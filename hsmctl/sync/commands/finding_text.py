@@ -12,7 +12,7 @@ from dataclasses import replace
 from datetime import datetime, timedelta
 
 from hsmctl.base.fix import Fix
-from hsmctl.base.text_format import age, short_label
+from hsmctl.base.text_format import age, join_first_names, short_label
 from hsmctl.sync.rules.evidence.cluster_evidence import Clue, NextStep, StepAction
 from hsmctl.sync.rules.next_steps import ATTACH_EVIDENCE
 
@@ -89,7 +89,4 @@ def further_keys_note(names: Sequence[str]) -> str:
     """Return a line that names the other keys which the same HSMs lack; empty if there are none."""
     if not names:
         return ""
-    note = f"Also missing: {', '.join(map(short_label, names[:_MOST_NAMED]))}"
-    if len(names) > _MOST_NAMED:
-        note += f" and {len(names) - _MOST_NAMED:,} more"
-    return note
+    return f"Also missing: {join_first_names(list(map(short_label, names)), _MOST_NAMED)}"

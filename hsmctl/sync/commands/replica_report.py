@@ -24,7 +24,15 @@ from hsmctl.base.errors import ExitCode
 from hsmctl.base.evidence import Failed
 from hsmctl.base.marks import Mark, Tone
 from hsmctl.base.scale import NagiosState
-from hsmctl.base.text_format import count_of_total, instant, list_names, pluralize, short_label, user_names
+from hsmctl.base.text_format import (
+    count_of_total,
+    instant,
+    join_first_names,
+    list_names,
+    pluralize,
+    short_label,
+    user_names,
+)
 from hsmctl.cli.table import Column, table
 from hsmctl.cli.view import Case, MonitoringResult, Page, View
 from hsmctl.state.rules.past_check import Cell
@@ -275,10 +283,7 @@ def _remark_line(row: RemarkRow) -> str:
     """Return a remark in one line, with the names of its first keys."""
     if not row.keys:
         return row.says
-    names = ", ".join(row.keys[:_MOST_NAMED])
-    if len(row.keys) > _MOST_NAMED:
-        names += f" and {len(row.keys) - _MOST_NAMED} more"
-    return f"{names}: {row.says}"
+    return f"{join_first_names(row.keys, _MOST_NAMED)}: {row.says}"
 
 
 def replica_row(reading: Reading) -> ReplicaRow:

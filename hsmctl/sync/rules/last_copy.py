@@ -24,7 +24,7 @@ from urllib.parse import quote
 
 from hsmctl.base.command import Command, join_text, waive
 from hsmctl.base.evidence import Grade
-from hsmctl.base.text_format import instant, list_names, pluralize, printable
+from hsmctl.base.text_format import and_more, instant, list_names, pluralize, printable
 from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.interlock import LAST_COPY_WAIVER, UNCHECKED_WAIVER, SafetyCheck
 from hsmctl.change.rules.plan import Precondition
@@ -398,7 +398,7 @@ def no_last_copy(cluster_id: str, risks: RemovalRisks, inputs: LastCopyInputs) -
     if risks.copies:
         sentences = [copy.says for copy in risks.copies[:_MOST_NAMED]]
         if unnamed_count := len(risks.copies[_MOST_NAMED:]):
-            sentences.append(f"and {unnamed_count:,} more")
+            sentences.append(and_more(unnamed_count))
         why = "; ".join(sentences)
         if not any(copy.is_unlisted for copy in risks.copies):
             why = _append_unlisted_owners(why, risks)

@@ -14,7 +14,7 @@ from dataclasses import dataclass, field, replace
 
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import Conflict, NotFound, UsageError
-from hsmctl.base.text_format import shell_word
+from hsmctl.base.text_format import and_more, shell_word
 from hsmctl.token.rules.key import CLASS_NUMBERS, LONGEST_LABEL, Key, ObjectClass, text
 from hsmctl.token.rules.key_pairs import JoinedBy, KeyGroup, distinct_keys, group_of
 from hsmctl.token.rules.key_purpose import HALVES
@@ -122,7 +122,7 @@ class AmbiguousName(Conflict):
         else:
             names = list(map(uri_for, shown))
             hint = "specify one of them by its URI"
-        rest = f" and {len(keys) - _MOST_SHOWN} more" if len(keys) > _MOST_SHOWN else ""
+        rest = f" {and_more(len(keys) - _MOST_SHOWN)}" if len(keys) > _MOST_SHOWN else ""
         super().__init__(f"{len(keys)} objects match {name.text}", ", ".join(names) + rest, hint)
         self.name = name
         self.keys = keys

@@ -28,7 +28,7 @@ from textual.geometry import Size
 from hsmctl.aws.cluster import Cluster, Hsm
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.marks import Mark
-from hsmctl.base.text_format import age, clock_time
+from hsmctl.base.text_format import age, and_more, clock_time
 
 _NAME_WIDTH = 15
 """The width of a metric's name to the left of its one-line plot."""
@@ -130,7 +130,7 @@ def peer_lines(hsms: Sequence[HsmFigures], hsm_id: str, room: Size) -> Iterator[
         keys_role = TextRole.BAD if hsm.behind else TextRole.PLAIN
         yield align_left_and_right(name, count_cells(keys, sessions, keys_role, TextRole.PLAIN), room.width)
     if len(visible_hsms) < len(ordered):
-        yield ((f"   and {len(ordered) - len(visible_hsms)} more; 2 lists all", TextRole.MUTED),)
+        yield ((f"   {and_more(len(ordered) - len(visible_hsms))}; 2 lists all", TextRole.MUTED),)
 
 
 def count_text(number: float | None) -> str:

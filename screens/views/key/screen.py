@@ -66,7 +66,7 @@ from hsmctl.base.fix import Fix
 from hsmctl.base.marks import Mark, Tone
 from hsmctl.base.progress import Activity, record_activity
 from hsmctl.base.row_filter import Filter, FilterTerm
-from hsmctl.base.text_format import clock_time, pluralize
+from hsmctl.base.text_format import and_more, clock_time, pluralize
 from hsmctl.key.all_keys import visible_keys
 from hsmctl.key.keys import ReplicaListing
 from hsmctl.key.keys_so_far import keys_so_far
@@ -681,7 +681,7 @@ class KeyScreen(ClusterOrTokenScreen):
             for row in self.chosen[:_MAX_NAMED_KEYS]
         ]
         if more > 0:
-            lines.append(((f"  and {more:,} more", TextRole.STRONG),))
+            lines.append(((f"  {and_more(more)}", TextRole.STRONG),))
         if user := ", ".join(self._acting_users(form)):
             lines.append((("  Logs in as the owner, ", TextRole.MUTED), (user, TextRole.STRONG)))
         return lines

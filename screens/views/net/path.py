@@ -16,7 +16,6 @@ from typing import NamedTuple
 from hsmctl.screens.state.capitals import capital
 from hsmctl.screens.state.mark_rank import rank
 from hsmctl.screens.state.reachability import PathsOfClient, Reachability
-from hsmctl.screens.state.short_names import join_first_names
 from hsmctl.screens.widgets.column import fit_spans, share_room, wrap_text
 from hsmctl.screens.widgets.detail import heading
 from hsmctl.screens.widgets.glyph import SPACE, Spans, TextRole, keycap, role, sign
@@ -26,7 +25,7 @@ from textual.geometry import Size
 from hsmctl.base.command import begins_with_aws
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.marks import Mark
-from hsmctl.base.text_format import instant, pluralize
+from hsmctl.base.text_format import instant, join_first_names, pluralize
 from hsmctl.host.rules.probe import ProbeResult
 from hsmctl.net.rules.acl import denying_rule
 from hsmctl.net.rules.finding import FindingCode, Hop, HopKind, NetFinding, NetPath, NetVerdict, PairResult

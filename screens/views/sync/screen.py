@@ -41,7 +41,6 @@ from hsmctl.screens.state.command_list import ALL_KEYS, CHECK, EVIDENCE, FILTER,
 from hsmctl.screens.state.context_session import ContextSession, ShownToken
 from hsmctl.screens.state.hints import error_text
 from hsmctl.screens.state.shared_forms import COMPARE
-from hsmctl.screens.state.short_names import join_first_names
 from hsmctl.screens.state.signs import (
     NO_FINDING,
 )
@@ -73,7 +72,7 @@ from hsmctl.base.evidence import Ok
 from hsmctl.base.fix import NO_FIX, Fix
 from hsmctl.base.home_paths import expand_home
 from hsmctl.base.marks import Mark, Tone
-from hsmctl.base.text_format import age, pluralize
+from hsmctl.base.text_format import age, join_first_names, pluralize
 from hsmctl.state.rules.open_problems import ProblemStanding
 from hsmctl.status.rules.problem import Cause, Problem
 from hsmctl.sync.rules.evidence.cluster_evidence import Clue, EvidenceKind, NextStep, StepAction, SyncFinding

@@ -29,7 +29,6 @@ from hsmctl.screens.state.command_list import ALARMS, CHECK, FILTER, OPEN, SESSI
 from hsmctl.screens.state.context_session import ContextSession
 from hsmctl.screens.state.events import SOURCES, event_mark, event_title, read_events
 from hsmctl.screens.state.hints import error_text
-from hsmctl.screens.state.short_names import join_first_names
 from hsmctl.screens.widgets.banner import verdict_lines
 from hsmctl.screens.widgets.column import TableColumn
 from hsmctl.screens.widgets.detail import note_lines
@@ -41,7 +40,7 @@ from textual.geometry import Size
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import UsageError
 from hsmctl.base.marks import Mark
-from hsmctl.base.text_format import instant, pluralize, shorten
+from hsmctl.base.text_format import instant, join_first_names, pluralize, shorten
 from hsmctl.base.time_limit import seconds_left
 from hsmctl.cli.time_options import in_utc
 from hsmctl.status.rules.event_groups import EventGroup, group_repeated_events, resource_text

@@ -24,6 +24,7 @@ from hsmctl.base.evidence import Grade
 from hsmctl.base.fix import NO_FIX, Fix
 from hsmctl.base.marks import Mark
 from hsmctl.base.scale import NagiosState, Scale
+from hsmctl.base.text_format import join_first_names
 from hsmctl.cluster.rules.audit_log import AuditEntry, find_missing_entries
 from hsmctl.cluster.rules.count_gaps import SETTLED
 from hsmctl.host.rules.mtls import Anchor
@@ -273,10 +274,7 @@ def password_step(stored: StoredPassword) -> NextStep:
 
 def some_hsms(hsm_ids: Sequence[str]) -> str:
     """Join the first three HSM ids for a sentence, and add how many more there are."""
-    names = ", ".join(hsm_ids[:_MOST_NAMED])
-    if len(hsm_ids) > _MOST_NAMED:
-        names += f" and {len(hsm_ids) - _MOST_NAMED} more"
-    return names
+    return join_first_names(hsm_ids, _MOST_NAMED)
 
 
 def format_minute(moment: datetime) -> str:
