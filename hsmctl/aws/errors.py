@@ -186,7 +186,7 @@ def convert_client_error(action: str, error: ClientError, renewal: str) -> Hsmct
 
     The first case that applies decides. A missing permission, a wrong clock, expired or unknown credentials and a
     disabled region give Denied. A request that KMS, CloudHSM or S3 refuses as such gives Conflict, but S3's status 403
-    gives Denied. Status 501, with which hsmctl's emulation of AWS (the lab) answers an action that it lacks, gives
+    gives Denied. Status 501, with which the lab answers an action that it lacks, gives
     UsageError. Everything else is Unreachable, and its hint says whether trying again may help.
     """
     code = error.response["Error"]["Code"]

@@ -114,7 +114,7 @@ class Output:
         warning.
 
         Args:
-            origin: The account and region that answered, and whether that was AWS or the lab, hsmctl's emulation.
+            origin: The account and region that answered, and whether that was AWS or the lab.
             code: The command's exit code.
         """
         if self.risk and self.format in (Format.TABLE, Format.WIDE):

@@ -24,7 +24,7 @@ def with_runnable_commands(document: T, context: ShellContext, cluster: str | No
     """Return the document or text with the cluster and context added to its suggested commands.
 
     Args:
-        context: What a suggested command needs in order to use the same named set of settings (*context*) as the
+        context: What a suggested command needs in order to use the same context as the
             running one.
         cluster: The cluster for commands that name none. A row's own `cluster_id` takes precedence.
         in_one_line: Whether each piece of advice must be one line, as in JSON.

@@ -37,7 +37,7 @@ class ClientHost(Protocol):
 
     @property
     def name(self) -> str:
-        """The name of the host in the context, which is the selected set of hsmctl's settings."""
+        """The name of the host in the context."""
         ...
 
     @property

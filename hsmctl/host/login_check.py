@@ -35,7 +35,7 @@ class LockedUserCheck:
         """Prepare the check.
 
         Args:
-            console: Returns the object that opens cloudhsm-cli on a client host, a machine that can reach the cluster.
+            console: Returns the object that opens cloudhsm-cli on a client host.
             gate: The next gate, which every login that passes this check goes through.
         """
         self._console = console

@@ -103,7 +103,7 @@ class ServiceHostStep:
         self.host.files.save(self.change.paths, self.change.saved)
 
     def copy_lab_keys(self) -> None:
-        """Give the service's user its own copy of the keys of the lab, hsmctl's emulated cluster."""
+        """Give the service's user its own copy of the keys of the lab."""
         integration = self.change.integration
         user = CloneUser(owner=integration.user, cluster_id=integration.cluster_id, pin=self._open_keys().pin)
         self.connection.use(LabRunner).clone_for(integration.name, integration.lab_folder, user)

@@ -36,7 +36,7 @@ class KeyLinter(Service):
             all_keys: The listing. `replica` is the HSM or PKCS#11 token that was listed, `inventory` has its keys,
                 `scope` says which crypto users' keys are included, and `gap` says which needed keys are missing.
             replicas: All HSMs or tokens on which the keys may have been created. They are not contacted; their names
-                select the records of the journal, hsmctl's log of changes.
+                select the records of the journal.
             options: The operator's choices for the check.
         """
         origins = self.origins(all_keys.replica, [other.name for other in replicas])

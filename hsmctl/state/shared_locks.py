@@ -158,7 +158,7 @@ class SharedLocks:
     def hold(self, name: str, account: str = "") -> Iterator[None]:  # noqa: ARG002 - the interface
         """Hold both locks on the target `name` during the `with` block, for all accounts: a bucket has one lease.
 
-        The journal, the team's log of changes, is synchronized once the lease is taken, so the block sees all that
+        The journal is synchronized once the lease is taken, so the block sees all that
         earlier holders have sent. `running_change` only postpones saving the journal's summary until the end.
 
         A failure of the bucket is raised, unless the operator has run `team offline`. `unless_offline` then turns it

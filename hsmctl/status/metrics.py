@@ -32,7 +32,7 @@ class MetricsCollector:
 
     clock: Clock
     regions: Sequence[RegionReader]
-    """A reader for each region of each selected context, a named set of settings with its own AWS credentials."""
+    """A reader for each region of each selected context."""
     environment: str
     """The value of the label `environment`: `aws`, or `lab` for hsmctl's emulator."""
     context: str = ""

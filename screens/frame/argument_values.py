@@ -59,7 +59,7 @@ def argument_values(screen: DataScreen, takes: ArgumentKind) -> Sequence[str]:
             return sorted({key.identity.key_id.hex() for key in _compared_keys(screen) if key.identity.key_id})
         case ArgumentKind.TOKEN:
             names = [token.name for token in screen.session.connection.context.tokens]
-            # On AWS a whole cluster is one token. Only the lab, which emulates AWS, has one for each HSM.
+            # On AWS a whole cluster is one token. Only the lab has one for each HSM.
             if not screen.session.conveniences.hsms_are_tokens:
                 names += [cluster.cluster_id for cluster in screen.session.fleet.clusters or ()]
             elif screen.cluster:

@@ -101,7 +101,7 @@ def needs_initialization(screen: CommandTarget) -> bool:
 
 
 def in_lab(screen: CommandTarget) -> bool:
-    """Return whether the context is that of the lab, which emulates AWS and HSMs."""
+    """Return whether the context is that of the lab."""
     return screen.session.lab
 
 

@@ -45,7 +45,7 @@ def read_circumstances(connection: Connection, clusters: Sequence[Cluster], *, l
     Raises HsmctlError if the refused logins or the lab's faults cannot be read.
 
     Args:
-        lab: Whether the clusters are those of the lab, the local emulator, whose injected faults are then read too.
+        lab: Whether the clusters are those of the lab, whose injected faults are then read too.
     """
     from hsmctl.lab_client.io.lab_program import LabProgram
     from hsmctl.net.rules.past_probe import past_probes

@@ -86,7 +86,7 @@ CONTEXT_KEYS: Keys = {
     "price_per_hour": SettingType.PRICE,
     "waivers": SettingType.WAIVERS,
 }
-"""The keys of a context, which is a named set of settings such as the AWS profile, region and users."""
+"""The keys of a context."""
 LAB_KEYS: Keys = {
     **CONTEXT_KEYS,
     "access_key_id": SettingType.TEXT,
@@ -94,7 +94,7 @@ LAB_KEYS: Keys = {
     "closed_groups": SettingType.FLAG,
     "workload": SettingType.FLAG,
 }
-"""The keys of the context of the lab, hsmctl's emulated CloudHSM, which has some of its own."""
+"""The keys of the context of the lab, which has some of its own."""
 TOKEN_KEYS: Keys = {
     "name": SettingType.TEXT,
     "module": SettingType.LIBRARY,

@@ -28,7 +28,7 @@ class SafetyCheck(StrEnum):
     SETTLED = "settled"
     """No HSM is being added or removed."""
     HOLD = "hold"
-    """The cluster has no hold, the mark with which an operator blocks deletions."""
+    """The cluster has no hold."""
     CONNECTED = "every-hsm-connected"
     """The client host is connected to every HSM."""
     KEY_STORE = "key-store"

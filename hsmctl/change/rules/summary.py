@@ -48,7 +48,7 @@ class JournalSummary:
     operations: tuple[Operation, ...]
     """The open operations and the closed ones that still matter, oldest first."""
     records: tuple[Record, ...]
-    """The latest record of each cluster's hold (a block on deletions) and of each key store's error, those of test keys
+    """The latest record of each cluster's hold and of each key store's error, those of test keys
     that may still exist, and the results of all restore tests."""
     addresses: tuple[tuple[str, str], ...]
     """Each cluster's id with every address that its HSMs had, the last used last."""

@@ -100,7 +100,7 @@ def settled(cluster: Cluster) -> Precondition:
 
 
 def no_hold(cluster_id: str, hold: Outcome[Hold | None]) -> Precondition:
-    """Check that the cluster is not on hold, a mark that blocks deletions until it is released.
+    """Check that the cluster is not on hold.
 
     A team keeps its holds in a shared bucket. If they cannot be read, the check fails; it is waived if the operator has
     allowed changes without the bucket (`offline`).

@@ -56,7 +56,7 @@ def skipped_host(
     as Python.
 
     Args:
-        name: The name of the client host, a machine through which hsmctl reaches the HSMs.
+        name: The name of the client host.
         serves: Whether the host had been found to be configured for the cluster before it failed.
         has_other_hosts: Whether the cluster has more client hosts, which a fix may then cover too.
     """

@@ -6,13 +6,13 @@ the command's errors.
 
 A *replica* is one PKCS#11 token to open; several are tried in turn. There are three kinds:
 
-1. An *entry* is a token that is configured in the *context*, the named settings in use (`context.tokens`). For example,
+1. An *entry* is a token that is configured in the context (`context.tokens`). For example,
 `--on softhsm` selects the entry of that name.
 
 2. An *implied* token has no entry. It is a real cluster, which PKCS#11 shows as one token, reached through a client
 host. `--cluster` or `--on` selects it by the cluster's name or id.
 
-3. A single HSM (`is_single_hsm`) can be opened only in the *lab*, hsmctl's emulation of CloudHSM. A lab's context has
+3. A single HSM (`is_single_hsm`) can be opened only in the lab. A lab's context has
 `hsms_are_tokens`.
 """
 

@@ -40,7 +40,7 @@ def import_warnings(records: Iterable[Mapping[str, object]], keys: Sequence[Key]
     Keys are matched by class, id and fingerprint, because the label may have changed since.
 
     Args:
-        records: The entries of the journal, hsmctl's log of changes. That of an import has the original's `class`, `id`
+        records: The entries of the journal. That of an import has the original's `class`, `id`
             and `material` (its fingerprint), as `key_inputs` writes them, and the `kms_key_id`.
         keys: The keys that are to be deleted.
     """

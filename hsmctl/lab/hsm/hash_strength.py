@@ -18,7 +18,7 @@ def checks_hash_strength(folder: NodeFolder, record: NodeRecord) -> bool:
     """Return whether the check applies to the keys of this HSM: it is in FIPS mode, and the fault is active.
 
     Args:
-        folder: The HSM's folder, which lies two levels below that of the lab, the local emulator.
+        folder: The HSM's folder, which lies two levels below that of the lab.
         record: The HSM's stored description; its `place` has the cluster, the address and the mode.
     """
     fault_file = Installation.in_host_folder(LabFolder(folder.path.parent.parent).client).etc / STRICT_HASH_FILE

@@ -139,7 +139,7 @@ class EmulatedLibrary:
             keyring: Reads the HSM's keys directly from SoftHSM's object files.
             names: An index of those files, by label and id.
             others: Returns, for a slot, a logged-in session of every other user who has objects.
-            send_event: Sends a message to the supervisor, the lab's main process, which writes the audit log.
+            send_event: Sends a message to the supervisor, which writes the audit log.
         """
         self._folder = folder
         self._record = record

@@ -1,1 +1,1 @@
-"""The emulated network of the lab (the local CloudHSM emulator): its addresses, VPCs, and links to client hosts."""
+"""The emulated network of the lab: its addresses, VPCs, and links to client hosts."""

@@ -182,7 +182,7 @@ def _follows_from_failed_hsm(problem: Problem, failed: Problem) -> bool:
 
 
 def _is_hold_for(problem: Problem, key_problem: Problem, facts: Facts) -> bool:
-    """Return whether `problem` is a hold (a block on deletions) that was set because of the key's problem.
+    """Return whether `problem` is a hold that was set because of the key's problem.
 
     That is assumed if the journal says that keys were known to differ when it was set, or if it was set after the key's
     problem began.

@@ -200,7 +200,7 @@ def watch_sync(
         session.out.format = Format.JSONL
     code = int(ExitCode.OK)
     context = session.connection.context
-    # In the lab, hsmctl's emulator, each HSM can be read as a token; that is the default here.
+    # In the lab, each HSM can be read as a token; that is the default here.
     if via is None and context.conveniences.hsms_are_tokens and not context.tokens:
         via = LAB_NODE
     request = SyncRequest(via=via, names=names, reads_tokens=bool(names), in_background=True)

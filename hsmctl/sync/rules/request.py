@@ -13,7 +13,7 @@ if TYPE_CHECKING:
     from hsmctl.sync.rules.replicas.baseline import Baseline
 
 LAB_NODE = "lab-node"
-"""The value of `--via` that reads each HSM of the lab, hsmctl's emulator, as a token of its own."""
+"""The value of `--via` that reads each HSM of the lab as a token of its own."""
 EACH_HSM = "each-hsm"
 """The value of `--via` that reads each HSM of a real cluster separately through a client host."""
 

@@ -156,7 +156,7 @@ def is_cloudhsm(replica: Replica) -> bool:
 
 
 def _is_lab(replica: Replica) -> bool:
-    """Return whether this is an HSM of the lab, hsmctl's local emulation; only those have a `tls:` address."""
+    """Return whether this is an HSM of the lab; only those have a `tls:` address."""
     return replica.address.startswith("tls:")
 
 
