@@ -13,7 +13,7 @@ password yet. Neither is true of a restored cluster.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
 from hashlib import sha256
@@ -45,13 +45,14 @@ from hsmctl.cluster.io.subnets import AwsClusterPlacement
 from hsmctl.cluster.output_kinds import CA_FILE, CSR_FILE
 from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.cluster.rules.cluster_steps import NewCluster
+from hsmctl.cluster.rules.creation_checks import HSM_TYPE
 from hsmctl.cluster.rules.initialization import expiry_warnings
 from hsmctl.cluster.rules.offline_ca import LaterOptions
 from hsmctl.cluster.rules.safety_checks import existing_hsms
 from hsmctl.cluster.safety_checks import Waivers
 from hsmctl.cluster.zones import HsmZones
 from hsmctl.connection import Service
-from hsmctl.host.rules.user import Role, check_name
+from hsmctl.host.rules.user import UNKNOWN, HsmUser, Role, check_name
 from hsmctl.initialization.absent_users import absent_users, absent_users_warning, further_users
 from hsmctl.initialization.host_proofs import ALLOW_UNREACHABLE, HostProofs, Proofs
 from hsmctl.initialization.initialization import Initializations
@@ -59,6 +60,7 @@ from hsmctl.initialization.io.activation import CliActivation
 from hsmctl.initialization.io.ca_choice import NamedAuthorities
 from hsmctl.initialization.new_cluster_settings import NewClusterSettings
 from hsmctl.initialization.rules.activation_steps import FIRST_ADMIN
+from hsmctl.initialization.rules.host_use import foreign_side_entries
 from hsmctl.initialization.rules.up_steps import (
     NOUN,
     ClientInputs,
@@ -165,7 +167,7 @@ class ClusterUp(Service):
         self.use(CliActivation).host(existing or request.name)  # raises if there is none
         if existing:
             new = request.new
-            creation_proofs = Proofs()
+            creation_proofs = Proofs(warnings=self._unapplied_option_warnings(existing, new))
             cluster = existing
         else:
             new = self._apply_creation_defaults(request)
@@ -204,7 +206,7 @@ class ClusterUp(Service):
         Args:
             cluster: The existing cluster, or a placeholder without an id if the plan creates it.
             new: The settings for creating the cluster; their defaults are filled in only if it does not exist.
-            creation_proofs: The preconditions and warnings for creating the cluster; empty if it exists.
+            creation_proofs: The preconditions and warnings about the options for creating the cluster.
             inherited: The settings that a restored cluster takes from its original, or None.
         """
         hosts = self.use(UpHosts).choose(cluster, may_switch=bool(request.switch_client))
@@ -264,6 +266,19 @@ class ClusterUp(Service):
         if original := self._find_listed_original(new.backup):
             cluster = replace(cluster, certificates=Certificates(cluster=original.certificates.cluster))
         return replace(cluster, source_backup_id=new.backup)
+
+    def _unapplied_option_warnings(self, cluster: Cluster, new: NewCluster) -> tuple[str, ...]:
+        """Name the options for creating a cluster that are no defaults, and that this existing one does not match."""
+        differs = {
+            "--subnet": {*new.subnets} not in (set(), {*self.context.subnets.values()}, {*cluster.subnets.values()}),
+            "--type": new.hsm_type not in (HSM_TYPE, cluster.hsm_type),
+            "--network-type": new.network_type not in ("", cluster.network_type.upper()),
+            "--retention": new.retention_days not in (None, cluster.backup_retention_days),
+            "--tag": not new.tags.items() <= cluster.tags.items(),
+        }
+        if options := [option for option in differs if differs[option]]:
+            return (f"{cluster.cluster_id} exists with other values, so these are not applied: {', '.join(options)}",)
+        return ()
 
     def _apply_creation_defaults(self, request: UpRequest) -> NewCluster:
         """Fill in the options' defaults: a restored cluster has the backup's mode, and the original's subnets."""
@@ -362,7 +377,8 @@ class ClusterUp(Service):
         # A plan that pauses for an offline CA sets the client up only when it is continued.
         if needs_signature(cluster) or any(step.action == UpAction.SET_UP_CLIENT for step in steps):
             advice = self.use(UpHosts).new_host_advice(cluster)
-            proofs += Proofs((*change_checks(hosts.main, advice), *ca_file_checks(hosts.main, cluster, anchor)))
+            ca_files = self.use(UpHosts).outdated_ca_files(hosts.main.state, cluster, anchor)
+            proofs += Proofs((*change_checks(hosts.main, advice), *ca_file_checks(hosts.main.state, cluster, ca_files)))
         proofs += host_proofs.check_cli(hosts.main.name, cluster)
         if zones or needs_activation(cluster):
             pauses = steps[-1].action == UpAction.EXPORT_CSR
@@ -430,7 +446,8 @@ class ClusterUp(Service):
     def _client_inputs(self, cluster: Cluster, request: UpRequest, host: UpHost, anchor: str | None) -> ClientInputs:
         """Return the inputs of the step that sets up a host; `host.use` is true if it serves another cluster."""
         inputs = ClientInputs(host=host.name)
-        if host.use and request.switch_client:
+        has_side_use = not host.is_configured and foreign_side_entries(host.state, cluster)
+        if request.switch_client and (host.use or has_side_use):
             inputs = replace(inputs, switch=request.switch_client)
         if anchor:
             inputs = replace(inputs, anchor_sha256=self.use(CertificateChecker).fingerprint(anchor))
@@ -450,7 +467,7 @@ class ClusterUp(Service):
         For a cluster that is still to be initialized, it is that of the CA which has already signed the CSR, or else
         that of the CA in the options. Any other cluster has its CA already. Then the result is the first certificate
         that is not shown to be of another CA, from the state folder, the options, the original of a restore, the
-        context or the client hosts.
+        context or the client hosts. A renewed certificate of that CA is preferred, unless only a host has it.
 
         Raises UsageError if a CA must sign and none is given.
 
@@ -474,11 +491,12 @@ class ClusterUp(Service):
             authorities.known_certificate(choice),
             *self._cas_of_original(request),
             self._context_ca(cluster),
-            *(pem for host in (hosts.main, *hosts.others) for pem in host.state.ca_files.values()),
         )
-        for pem in candidates:
-            if pem and self.use(UpHosts).is_cluster_ca(pem, cluster):
-                return pem
+        host_cas = (pem for host in (hosts.main, *hosts.others) for pem in host.state.ca_files.values())
+        fitting = [pem for pem in (*candidates, *host_cas) if pem and self.use(UpHosts).is_cluster_ca(pem, cluster)]
+        if fitting:
+            renewals = (pem for pem in fitting if pem in candidates and _ca_key(pem) == _ca_key(fitting[0]))
+            return max((fitting[0], *renewals), key=lambda pem: self.use(CustomerCas).expires_at(pem, cluster))
         if authorities.known_certificate(choice):
             why = f"it did not issue the certificate of {cluster.cluster_id or request.name}"
             fix = "give the certificate with which the cluster was initialized; its clients have it as customerCA.crt"
@@ -539,18 +557,21 @@ class ClusterUp(Service):
         _check_distinct(users)
         if request.new.backup:
             return users[0], ()
-        existing_names = set()
+        existing: dict[str, HsmUser] = {}
         if needs_activation(cluster):
             users = [replace(user, kept=self._describe_password_step(user.name, user.sink, cluster)) for user in users]
         elif host.is_configured and cluster.active_hsms:
             try:
-                existing_names = {user.name for user in self.use(UserAccounts).list(cluster, host.name).users}
+                existing = {user.name: user for user in self.use(UserAccounts).list(cluster, host.name).users}
             except Unreachable:
                 if not awaits_admission:
                     raise
         admin, *others = users
-        missing_users = tuple(user for user in others if user.name not in existing_names)
-        if existing_names:
+        for user in others:
+            if user.name in existing and existing[user.name].coverage != UNKNOWN:
+                user.check_existing(existing[user.name])
+        missing_users = tuple(user for user in others if user.name not in existing)
+        if existing:
             for user in missing_users:
                 self._describe_password_step(
                     user.name, user.sink, cluster
@@ -641,7 +662,9 @@ class ClusterUp(Service):
         if anchor:
             ca = checker.describe(anchor)
             yield Precondition.to_compare(f"the CA is {ca.subject}", ca.sha256)
-        if context_ca and not (anchor and checker.fingerprint(context_ca) == checker.fingerprint(anchor)):
+        # The certificate of an initialized cluster's CA may have been renewed since.
+        identify: Callable[[str], object] = checker.fingerprint if needs_signature(cluster) else _ca_key
+        if context_ca and not (anchor and identify(context_ca) == identify(anchor)):
             yield Precondition(
                 what="the context's customer_ca is this CA",
                 problem="the context's customer_ca is a different CA",

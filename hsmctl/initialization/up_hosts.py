@@ -216,6 +216,21 @@ class UpHosts(Service):
             return bool(self.use(CustomerCas).expires_at(pem, cluster))
         return False
 
+    def outdated_ca_files(self, state: ClientState, cluster: Cluster, anchor: str | None) -> list[str]:
+        """Return the host's CA files that `anchor` must be written to; None is a CA that is yet to be created.
+
+        A file that has the cluster's CA and lasts as long is kept, because it may be renewed or hold further CAs.
+        """
+        expires_at = self.use(CustomerCas).expires_at
+        paths = []
+        for path, pem in state.ca_files.items():
+            if anchor and cluster.certificates.cluster and self.is_cluster_ca(pem, cluster):
+                if expires_at(pem, cluster) < expires_at(anchor, cluster):
+                    paths.append(path)
+            elif pem.split() != (anchor or "").split():
+                paths.append(path)
+        return paths
+
     def _why_maybe_in_use(self, host: UpHost, cluster: Cluster) -> str:
         """Return why a host that seems free may still belong to another cluster; empty if nothing suggests it.
 
@@ -286,19 +301,11 @@ def change_checks(host: UpHost, new_host_advice: str) -> Iterator[Precondition]:
     )
 
 
-def ca_file_checks(host: UpHost, cluster: Cluster, anchor: str | None) -> Iterator[Precondition]:
-    """Yield a failed precondition for each CA file that the plan would replace but another cluster needs.
-
-    Another cluster needs a CA file if its entry in a side file names it (`foreign_side_entries`). A CA file that is
-    missing, or that already holds `anchor` apart from white space, is no obstacle.
-
-    Args:
-        anchor: The CA certificate to install; None for a CA that is yet to be created.
-    """
-    name = host.name
-    for entry in foreign_side_entries(host.state, cluster):
-        installed_pem = host.state.ca_files.get(entry.ca_file, "")
-        if installed_pem and installed_pem.split() != (anchor or "").split():
+def ca_file_checks(state: ClientState, cluster: Cluster, paths: Sequence[str]) -> Iterator[Precondition]:
+    """Yield a failed precondition for each existing CA file among `paths` that another cluster's side file names."""
+    name = state.host
+    for entry in foreign_side_entries(state, cluster):
+        if entry.ca_file in paths and state.ca_files[entry.ca_file]:
             yield Precondition(
                 what=f"no other cluster needs {entry.ca_file} on {name}",
                 problem=f"another cluster needs {entry.ca_file} on {name}",

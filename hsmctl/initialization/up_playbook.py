@@ -20,8 +20,8 @@ from hsmctl.access.recheck import Rechecks
 from hsmctl.access.user import UserAccounts
 from hsmctl.aws.cluster import Cluster, ClusterState, HsmState
 from hsmctl.aws.errors import CloudHsmRefusal
-from hsmctl.base.command import SAME_CLUSTER, Blank, Command, join_text
-from hsmctl.base.errors import AlreadyExists, Conflict, Denied, ExitCode, LoginBlocked, Partial, PinRefused, Unreachable
+from hsmctl.base.command import Blank, Command, join_text
+from hsmctl.base.errors import Conflict, Denied, ExitCode, LoginBlocked, Partial, PinRefused, Unreachable
 from hsmctl.base.output_files import write_output
 from hsmctl.base.polling import Wait
 from hsmctl.change.operations import Playbook, Runner, check_preconditions
@@ -42,14 +42,14 @@ from hsmctl.cluster.rules.initialization import check_same_ca
 from hsmctl.connection import Service
 from hsmctl.host.approval import AdminAccess
 from hsmctl.host.rules.client_check import ClientState
-from hsmctl.host.rules.user import ADMIN_NAME, FULL
+from hsmctl.host.rules.user import ADMIN_NAME
 from hsmctl.initialization.absent_users import absent_users, absent_users_warning, further_users
 from hsmctl.initialization.cluster_up import ClusterUp
 from hsmctl.initialization.host_proofs import ALLOW_UNREACHABLE
 from hsmctl.initialization.playbook import AllClusterSteps
 from hsmctl.initialization.rules.activation_steps import NewAdmin
 from hsmctl.initialization.rules.up_steps import Admission, ClientInputs, Ending, PlannedUser, UpAction, has_addresses
-from hsmctl.initialization.up_hosts import SWITCH_CLIENT, UpHosts, left_out_warning
+from hsmctl.initialization.up_hosts import SWITCH_CLIENT, UpHosts, ca_file_checks, left_out_warning
 from hsmctl.initialization.up_resumption import UpResumption, switch_reason
 from hsmctl.key.admins import Admins
 from hsmctl.password.passwords import Passwords, place_uses
@@ -241,13 +241,22 @@ class UpSteps(Service):
             write_output(ca_file, CA_FILE, pem.encode())
         playbook = self.use(ClientSteps).playbook()
         # The CA comes before the configure tool, as in the user guide (cluster-connect).
-        yield from _run_steps(_ca_steps(state, pem), playbook, results)
+        yield from _run_steps(self._ca_steps(state, cluster, pem, inputs), playbook, results)
         if inputs.switch or not has_addresses(state, cluster):
             plan = self.use(ClientSetups).plan_configure(cluster, inputs.host, may_switch=bool(inputs.switch))
             yield from _run_steps(plan.steps, playbook, results)
         if not state.ca_files:  # the new configuration says where the CA's certificate belongs
-            yield from _run_steps(_ca_steps(self.connection.clients.inspect(inputs.host), pem), playbook, results)
+            state = self.connection.clients.inspect(inputs.host)
+            yield from _run_steps(self._ca_steps(state, cluster, pem, inputs), playbook, results)
         return {"client": inputs.host}
+
+    def _ca_steps(self, state: ClientState, cluster: Cluster, pem: str, inputs: ClientInputs) -> list[Step]:
+        """Return the steps that install the CA; raise Conflict if another cluster needs a file that they replace."""
+        paths = self.use(UpHosts).outdated_ca_files(state, cluster, pem)
+        if not inputs.switch:
+            for failure in ca_file_checks(state, cluster, paths):
+                failure.check()
+        return [install_ca_step(state, path, pem) for path in paths]
 
     def _set_up_other_client(self, step: Step, results: StepResults) -> Wait[StepResults]:
         """Set up a further host. If that fails, the cluster is still finished, and the result names the host."""
@@ -273,14 +282,9 @@ class UpSteps(Service):
             (listed_user for listed_user in accounts.list(cluster, user.host).users if listed_user.name == user.name),
             None,
         )
-        if existing and (existing.coverage, existing.role) != (FULL, user.role):
-            why = f"its role is {existing.role} and its coverage {existing.coverage}"
-            raise AlreadyExists(
-                f"user {user.name} exists",
-                why,
-                Command("user repair", user.name, cluster=SAME_CLUSTER, options={"--role": user.role}),
-            )
-        if existing is None:
+        if existing:
+            user.check_existing(existing)
+        else:
             # Secrets that were typed for the cluster's name now apply to its id.
             self.connection.logins.carry_answers(user.cluster, cluster.cluster_id)
             access = AdminAccess(
@@ -377,15 +381,6 @@ def _try_login(log_in: Callable[[], object]) -> None:
     """Test a login, ignoring the errors of a host that can reach the cluster only after earlier steps."""
     with suppress(Conflict, Unreachable):
         log_in()
-
-
-def _ca_steps(state: ClientState, pem: str) -> list[Step]:
-    """Return a step for each of the host's CA files that does not hold this certificate, ignoring white space."""
-    return [
-        install_ca_step(state, path, pem)
-        for path, installed_pem in state.ca_files.items()
-        if installed_pem.split() != pem.split()
-    ]
 
 
 def _only_refused_users(report: CoverageReport) -> list[str]:

@@ -16,8 +16,8 @@ from dataclasses import dataclass, field, replace
 from enum import StrEnum
 
 from hsmctl.aws.cluster import Cluster, ClusterState, HsmState
-from hsmctl.base.command import Command
-from hsmctl.base.errors import Conflict
+from hsmctl.base.command import SAME_CLUSTER, Command
+from hsmctl.base.errors import AlreadyExists, Conflict
 from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.plan import Effect, Step
 from hsmctl.cluster.rules.actions import ClusterAction
@@ -35,7 +35,7 @@ from hsmctl.cluster.rules.offline_ca import LaterOptions
 from hsmctl.cluster.rules.safety_checks import existing_hsms
 from hsmctl.cluster.rules.scale import emptiest_zones, hsm_counts
 from hsmctl.host.rules.client_check import ClientState
-from hsmctl.host.rules.user import Role
+from hsmctl.host.rules.user import FULL, INCONSISTENT, HsmUser, Role
 from hsmctl.initialization.rules.activation_steps import activation_steps, login_test_step
 
 NOUN = "cluster up"
@@ -73,6 +73,16 @@ class PlannedUser(Inputs):
     """The client host on which cloudhsm-cli creates the user."""
     cluster: str = ""
     """The cluster's id, or its name if the plan creates it."""
+
+    def check_existing(self, existing: HsmUser) -> None:
+        """Raise AlreadyExists unless the cluster's user of this name has the role, and is on every HSM."""
+        if (existing.coverage, existing.role) == (FULL, self.role):
+            return
+        fix: str = Command("user repair", self.name, cluster=SAME_CLUSTER, options={"--role": self.role})
+        if existing.role not in (self.role, INCONSISTENT):
+            fix = f"a role cannot be changed, so choose another name for the {self.role}"
+        why = f"its role is {existing.role} and its coverage {existing.coverage}"
+        raise AlreadyExists(f"user {self.name} exists", why, fix)
 
 
 @dataclass(frozen=True, kw_only=True)
