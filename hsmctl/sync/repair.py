@@ -10,7 +10,7 @@ releases it by hand.
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass, replace
 from enum import StrEnum
 from functools import partial
@@ -122,7 +122,11 @@ class KeyRepair(Service):
     def _check_key_again(self, _: Sequence[Step], operation: Operation) -> tuple[Precondition, ...]:
         inputs = _KeyInputs.of(operation.plan.steps[-1].inputs)
         access = AdminAccess(cluster_id=inputs.cluster_id, host=inputs.host)
-        self._repairable_key(self.account.cluster(inputs.cluster_id), access, inputs.reference, inputs.crypto_user)
+        cluster = self.account.cluster(inputs.cluster_id)
+        key = self._repairable_key(cluster, access, inputs.reference, inputs.crypto_user)
+        if _is_settled_otherwise(key, operation.plan.steps[-2]):
+            why = "the HSMs agree now, and this repair would change all of them"
+            raise Conflict(_key_title(key), why, Command("sync check", cluster=inputs.cluster_id))
         return ()
 
     def plan_attribute(
@@ -205,8 +209,8 @@ class KeyRepair(Service):
     def _repairable_key(self, cluster: Cluster, access: AdminAccess, key: str, owner: str | None) -> ReportedKey:
         """Return cloudhsm-cli's report of the one key with this label or key reference, if it can be repaired.
 
-        Raises Conflict if there is none or several, or if changing it needs quorum approvals. Raises KeyNotEverywhere
-        if its `coverage` is not `FULL`, which is cloudhsm-cli's word for being on every connected HSM.
+        Raises Conflict if there is none or several, if it is another user's, or if changing it needs quorum approvals.
+        Raises KeyNotEverywhere if it is not on every connected HSM.
         """
         filter_name = "key-reference" if key.startswith("0x") else "label"
         inputs = _ClusterInputs(cluster_id=access.cluster_id, host=access.host, crypto_user=owner)
@@ -226,6 +230,9 @@ class KeyRepair(Service):
             raise KeyNotEverywhere(
                 _key_title(reported_key), why, hint, self._steps_for_missing(cluster, access, reported_key)
             )
+        if reported_key.owners and self._login(inputs).user.lower() not in reported_key.owners:
+            why = "only its owner can repair it"
+            raise Conflict(_key_title(reported_key), why, f"add --crypto-user {reported_key.owner}")
         # The approvals needed to change the key; None if the HSMs disagree or give no number.
         if reported_key.manage_quorum != 0:
             approvals = (
@@ -245,7 +252,8 @@ class KeyRepair(Service):
 
     def _set_hold(self, step: Step, _: StepResults) -> Wait[StepResults]:
         yield "no HSM can be removed until you release the hold"
-        self.use(ClusterHolds).put(_ClusterInputs.of(step.inputs).cluster_id, _HOLD_REASON)
+        with suppress(AlreadyExists):
+            self.use(ClusterHolds).put(_ClusterInputs.of(step.inputs).cluster_id, _HOLD_REASON)
         return {"hold": _HOLD_REASON}
 
     def _existing_hold(self, step: Step, _: StepResults) -> StepResults | None:
@@ -282,14 +290,18 @@ class KeyRepair(Service):
         yield "comparing the HSMs"
         with self._session(inputs) as session:
             keys, _total = session.keys({"key-reference": inputs.reference})
-        for key in keys:
-            disagreements = [*key.differing, *(user for user, coverage in key.shared.items() if coverage != FULL)]
-            if disagreements:
-                return {"key": inputs.reference, _STILL_DIFFERENT: ", ".join(disagreements)}
-        return {
-            "key": inputs.reference,
-            "release": Command("sync hold release", cluster=inputs.cluster_id, options={"--reason": Blank("TEXT")}),
-        }
+        results: dict[str, str] = {"key": inputs.reference}
+        if not keys or keys[0].coverage != FULL:
+            return {**results, _STILL_DIFFERENT: "the key was not found on every HSM"}
+        key = keys[0]
+        users = [user for user, coverage in {**key.owners, **key.shared}.items() if coverage != FULL]
+        if disagreements := [*key.differing, *users]:
+            return {**results, _STILL_DIFFERENT: ", ".join(disagreements)}
+        hold = self.connection.holds.of(inputs.cluster_id)
+        if hold and hold.reason == _HOLD_REASON:
+            options = {"--reason": Blank("TEXT")}
+            results["release"] = Command("sync hold release", cluster=inputs.cluster_id, options=options)
+        return results
 
     def _secrets(self, step: Step, _: Operation) -> Iterator[StepSecret]:
         """Yield the owner's password as a secret that the step needs: how to read it, and how to test it."""
@@ -350,6 +362,18 @@ class KeyRepair(Service):
             preconditions=self.use(ChangePreconditions).preconditions(access, ChangeEffects()),
             noun="sync",
         )
+
+
+def _is_settled_otherwise(key: ReportedKey, repair: Step) -> bool:
+    """Return whether all HSMs have the same value by now, and it is not the one that the repair sets."""
+    if repair.action == RepairAction.SHARE_KEY:
+        sharing = _SharingInputs.of(repair.inputs)
+        if sharing.shared:
+            return sharing.user not in key.shared
+        return key.shared.get(sharing.user) == FULL
+    setting = _AttributeInputs.of(repair.inputs)
+    value = key.label if setting.name == "label" else str(key.attributes.get(setting.name)).lower()
+    return setting.name not in key.differing and value != setting.value
 
 
 def _attribute_impact(step: Step) -> Impact:

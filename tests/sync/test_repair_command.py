@@ -6,6 +6,8 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
+from support.changes.meanwhile import Pause, interrupt
+from support.changes.scenes import run
 from support.command_run import Ran, hsmctl
 from support.world import CLUSTER, World
 
@@ -95,3 +97,54 @@ def test_a_label_is_set_unless_an_unrelated_key_has_it(tmp_path: Path) -> None:
     assert "already in use" in repair(made, tmp_path, REFERENCE, "--set", "label=taken").err
     assert repair(made, tmp_path, REFERENCE, "--set", "label=free").code == ExitCode.OK
     assert made.consoles.cluster.keys[0].label == "free"
+
+
+def repair_after(cause, made: World, folder: Path, options: str) -> Ran:
+    """Repair the key; `cause` is called between the plan and its start."""
+    made.folder = folder
+    return run(made, f"sync repair kek {options}", Pause(cause))
+
+
+@pytest.mark.parametrize(
+    ("options", "shared", "code"),
+    [
+        ("--set wrap=true", {}, ExitCode.CONFLICT),
+        ("--set wrap=false", {}, ExitCode.OK),
+        ("--share app_cu", {}, ExitCode.CONFLICT),
+        ("--unshare app_cu", {}, ExitCode.OK),
+        ("--unshare app_cu", {"app_cu": "full"}, ExitCode.CONFLICT),
+    ],
+)
+def test_a_colleagues_repair_is_not_reversed(options: str, shared, code: ExitCode, tmp_path: Path) -> None:
+    made = world()
+    repaired = (replace(KEY, differing=(), shared=shared, attributes={**KEY.attributes, "wrap": False}),)
+    ran = repair_after(lambda: setattr(made.consoles.cluster, "keys", repaired), made, tmp_path, options)
+    assert ran.code == code, ran.err
+    assert made.consoles.cluster.keys == repaired
+
+
+def test_a_colleagues_hold_is_used_and_its_release_is_not_advised(tmp_path: Path) -> None:
+    made = world(replace(KEY, shared={}))
+    ran = repair_after(lambda: run(made, f"sync hold set {CLUSTER} --reason audit"), made, tmp_path, "--set wrap=true")
+    assert ran.code == ExitCode.OK, ran.err
+    assert "sync hold release" not in ran.out
+
+
+def test_the_release_of_its_own_hold_is_advised(tmp_path: Path) -> None:
+    assert "sync hold release" in repair(world(replace(KEY, shared={})), tmp_path, "kek", "--set", "wrap=true").out
+
+
+@pytest.mark.parametrize("change", [None, {"coverage": "inconsistent"}, {"owners": {"crypto_user": "inconsistent"}}])
+def test_a_key_that_is_not_seen_whole_afterwards_is_not_called_repaired(change, tmp_path: Path) -> None:
+    made = world(replace(KEY, shared={}))
+    made.folder = tmp_path
+    resume = interrupt(made, "sync repair kek --set wrap=true", number=3)
+    cluster = made.consoles.cluster
+    cluster.keys = (replace(cluster.keys[0], **change),) if change else ()
+    assert run(made, resume).code == ExitCode.PARTIAL
+
+
+def test_only_the_owner_begins_a_repair(tmp_path: Path) -> None:
+    made = world(replace(KEY, owners={"ann": "full"}, shared={"crypto_user": "full"}))
+    assert "--crypto-user ann" in repair(made, tmp_path, "kek", "--set", "wrap=true").err
+    assert hsmctl(made, "sync", "hold", "list", folder=tmp_path).out == ""
