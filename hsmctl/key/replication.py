@@ -151,6 +151,9 @@ class KeyReplication(Service):
         foreign_keys = [key for key in keys if user not in key.owners]
         own_keys = [key for key in keys if user in key.owners]
         preconditions = list(rules.check_clusters(source, clone))
+        # A plan without steps gets no guard, but still says what the clone has.
+        if not keys and (reached := rules.check_reached(clone)) not in preconditions:
+            preconditions.append(reached)
         warnings = []
         if choose:
             preconditions += blocked.values()
@@ -240,7 +243,7 @@ class KeyReplication(Service):
         lacking = [key for key in keys if not rules.is_replicated(key, clone)]
         yield from rules.check_clusters(source, clone)
         yield from self._label_failures(route, lacking, source, tuple(clone.keys.values()))
-        yield from rules.obstacles(lacking, source, clone).values()
+        yield from rules.obstacles(lacking, source, clone, allow_duplicate=bool(route.allow_duplicate)).values()
 
     def _uses(self, step: Step, _: StepResults) -> Uses:
         """Return the settings that a step depends on, which must not change before it is resumed."""

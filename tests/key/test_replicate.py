@@ -154,3 +154,27 @@ def test_a_conflict_with_an_unseen_key_is_not_advised_to_be_repeated(clones: Clo
     ran = clones.copy("web")
     assert "a key of another crypto user probably has this key-reference" in ran.err
     assert "run it again" not in ran.err
+
+
+def test_a_duplicate_label_stays_allowed_after_an_interruption(clones: Clones) -> None:
+    clones.cluster.keys = (key(1, "a"), key(2, "b"))
+    clones.clone.keys = (key(9, "b"),)
+    clones.lost_at = "a"
+    clones.copy("--allow-duplicate")
+    ran = clones.run("operation", "resume", clones.run("operation", "list", "-o", "name").out.split()[0])
+    assert clones.sent == ["a", "b"], ran.err
+
+
+def test_a_clone_with_an_unread_hsm_is_not_said_to_have_all_keys(clones: Clones) -> None:
+    clones.cluster.keys = (key(1, "a"),)
+    clones.clone.keys = clones.cluster.keys
+    clones.clone.connected.remove(HSMS[0])
+    assert clones.copy().code == ExitCode.CONFLICT
+
+
+def test_a_copy_that_is_shared_on_some_hsms_is_not_called_replicated(clones: Clones) -> None:
+    clones.cluster.keys = (key(1, "a", shared="alice"),)
+    clones.clone.keys = (replace(key(1, "a"), shared={"alice": "inconsistent"}),)
+    ran = clones.copy()
+    assert ran.code == ExitCode.PARTIAL
+    assert f"differs between the HSMs of {CLONE}" in ran.err

@@ -88,7 +88,11 @@ def differences(key: ReportedKey, copy: ReportedKey) -> list[str]:
 def is_replicated(key: ReportedKey, clone: ClusterContent) -> bool:
     """Return whether every connected HSM of the clone has an identical copy of the key."""
     copy = clone.keys.get(key.reference)
-    return copy is not None and copy.coverage == FULL and not differences(key, copy)
+    return copy is not None and _is_consistent(copy) and not differences(key, copy)
+
+
+def _is_consistent(key: ReportedKey) -> bool:
+    return not key.differing and {key.coverage, *key.shared.values()} == {FULL}
 
 
 def obstacles(
@@ -96,7 +100,7 @@ def obstacles(
 ) -> dict[str, Precondition]:
     """Return a failed precondition for each of `keys` that cannot be replicated, by key reference.
 
-    There are three obstacles: the source's HSMs disagree about the key, its attributes or its sharing; the clone has
+    There are three obstacles: one cluster's HSMs disagree about the key, its attributes or its sharing; the clone has
     the key's reference with other properties; or an unrelated key has its label on the clone, as the old key does
     after a rotation. A label that the same keys share on the source is no obstacle, because a clone mirrors its source.
     """
@@ -108,9 +112,12 @@ def obstacles(
     failures = {}
     for key in keys:
         copy = clone.keys.get(key.reference)
-        if key.differing or {key.coverage, *key.shared.values()} != {FULL}:
+        if not _is_consistent(key):
             why = f"it differs between the HSMs of {source.cluster_id}"
             fix: str = Command("sync check", cluster=source.cluster_id)
+        elif copy and copy.coverage == FULL and not _is_consistent(copy):
+            why = f"it differs between the HSMs of {clone.cluster_id}"
+            fix = Command("sync check", cluster=clone.cluster_id, options=_region_option(clone, source))
         elif copy and (differing := differences(key, copy)):
             why = f"{clone.cluster_id} has it with different {', '.join(differing)}"
             fix = "change it on one of the clusters; hsmctl never overwrites a key"
