@@ -24,6 +24,7 @@ from hsmctl.base.errors import Conflict, HsmctlError, Unreachable
 from hsmctl.change.rules.summary import JournalSummary, Record
 from hsmctl.state.bucket_access import BucketAccess, BucketFailed
 from hsmctl.state.entry_copy import EntryCopy
+from hsmctl.state.hold_documents import HOLDS, merge_holds
 from hsmctl.state.io.s3_bucket import BucketObject
 from hsmctl.state.io.state_copy import StateCopy
 from hsmctl.state.rules.chain import (
@@ -103,8 +104,10 @@ class EntryLog:
     def documents(self) -> dict[str, str]:
         """Return the text of each document by name, as last read and with the unsent changes applied."""
         with self._lock:
-            changes = {name: text for entry in self.unsent() for name, text in entry.documents.items()}
-            return {name: text for name, text in (self._chain.documents | changes).items() if text is not None}
+            documents: dict[str, str | None] = {**self._chain.documents}
+            for entry in self.unsent():
+                documents |= merge_holds(entry.documents, documents)
+            return {name: text for name, text in documents.items() if text is not None}
 
     def machines(self) -> tuple[MachineChain, ...]:
         """Return the machines that have written entries. If the summary lacks some, all entries are read."""
@@ -166,7 +169,7 @@ class EntryLog:
         with self._lock:
             for queue_id, body in self._copy.unsent(ENTRIES).items():
                 if entry := parse_entry(body):
-                    self.send(entry)
+                    self.send(replace(entry, documents=merge_holds(entry.documents, self._chain.documents)))
                 self._copy.mark_sent([queue_id])
 
     def send(self, entry: SharedEntry) -> None:
@@ -198,14 +201,25 @@ class EntryLog:
             entries = filter(None, map(parse_entry, bodies.values()))
             return verified, [record for entry in entries for record in records_with_machine(entry)]
 
-    def replace_copy(self) -> dict[str, str]:
-        """Make the copy equal to the bucket, and return the documents that only the old copy had."""
+    def replace_copy(self) -> dict[str, str | None]:
+        """Make the copy equal to the bucket, and return the lost documents that the old copy or the summary had.
+
+        A hold is also lost if the bucket has only an earlier hold on its cluster.
+        """
         with self._lock:
-            old_documents = self._chain.documents
+            old_documents = list(self._chain.documents.items())
+            if downloaded := self._summary.download():
+                summarized, _ = downloaded
+                old_documents = [*summarized.documents.items(), *old_documents]
             self._entries.replace(self._read_all())
             self._discard_summary()
-            new_documents = self._chain.documents
-            return {name: text for name, text in old_documents.items() if name not in new_documents}
+            documents = self._chain.documents
+            lost_documents = {
+                name: text
+                for name, text in old_documents
+                if name not in documents or (name.startswith(HOLDS) and text != documents[name])
+            }
+            return merge_holds(lost_documents, documents)
 
     @property
     def _chain(self) -> Chain:

@@ -1,10 +1,5 @@
 """Stores holds in a team's shared journal, so that every machine sees them.
 
-A hold is kept in the journal's documents. `holds/CLUSTER` is the latest hold on a cluster.
-
-`released/CLUSTER/TIME` ends the hold that was set at TIME. The hold is not simply removed, because a release that was
-queued offline could then arrive late and remove a colleague's newer hold.
-
 `joined/CLUSTER/TIME` marks a hold from this machine's own files as uploaded. Otherwise the local file would bring the
 hold back after a colleague has released it.
 """
@@ -12,16 +7,14 @@ hold back after a colleague has released it.
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 
 from hsmctl.base.errors import HsmctlError
 from hsmctl.change.storage import Hold, Holds, HoldsUnread
 from hsmctl.state.bucket_access import BucketFailed
-from hsmctl.state.io.hold_files import hold_text, parse_hold
-from hsmctl.state.rules.chain import RELEASES
+from hsmctl.state.hold_documents import HOLDS, release_name, team_hold
+from hsmctl.state.io.hold_files import hold_text
 from hsmctl.state.shared_journal import SharedJournal
-
-_HOLDS = "holds/"
 
 
 @dataclass(frozen=True, slots=True)
@@ -71,18 +64,16 @@ class SharedHolds:
     def put(self, hold: Hold) -> None:
         """Set the hold; an earlier one is replaced."""
         # None removes the document that would release this hold, in case there is one.
-        self.journal.store({_HOLDS + hold.cluster_id: hold_text(hold), _release_name(hold): None})
+        self.journal.store({HOLDS + hold.cluster_id: hold_text(hold), release_name(hold): None})
 
     def release(self, cluster_id: str) -> None:
         """Remove the hold, if there is one."""
-        if hold := _team_hold(self.journal.current_documents(), cluster_id):
-            self.journal.store({_release_name(hold): ""})
+        if hold := team_hold(self.journal.current_documents(), cluster_id):
+            self.journal.store({release_name(hold): ""})
         self.local.release(cluster_id)
 
     def documents_to_upload(self, clusters: Collection[str], documents: Mapping[str, str]) -> dict[str, str]:
         """Return the documents that upload this machine's local holds on these clusters.
-
-        If the team already has a hold on a cluster, the local reason is appended to it.
 
         Args:
             documents: The team's current documents.
@@ -90,44 +81,26 @@ class SharedHolds:
         added: dict[str, str] = {}
         for local_hold in self._holds_not_uploaded(documents):
             if local_hold.cluster_id in clusters:
-                team_hold = _team_hold(documents, local_hold.cluster_id)
-                hold = (
-                    replace(team_hold, reason=f"{team_hold.reason}; {local_hold.set_by}: {local_hold.reason}")
-                    if team_hold
-                    else local_hold
-                )
-                added |= {_HOLDS + local_hold.cluster_id: hold_text(hold), _upload_mark_name(local_hold): ""}
+                added |= {HOLDS + local_hold.cluster_id: hold_text(local_hold), _upload_mark_name(local_hold): ""}
         return added
 
     def _cached_holds(self) -> tuple[Hold, ...]:
         """Return the holds in this machine's copy of the journal, and the local holds that were not uploaded."""
         documents = self.journal.log.documents()
-        clusters = (name.removeprefix(_HOLDS) for name in documents if name.startswith(_HOLDS))
-        shared = filter(None, (_team_hold(documents, cluster_id) for cluster_id in clusters))
+        clusters = (name.removeprefix(HOLDS) for name in documents if name.startswith(HOLDS))
+        shared = filter(None, (team_hold(documents, cluster_id) for cluster_id in clusters))
         by_cluster = {hold.cluster_id: hold for hold in (*self._holds_not_uploaded(documents), *shared)}
         return tuple(by_cluster[cluster_id] for cluster_id in sorted(by_cluster))
 
     def _cached_hold(self, cluster_id: str) -> Hold | None:
         documents = self.journal.log.documents()
         local_hold = self.local.of(cluster_id)
-        if shared := _team_hold(documents, cluster_id):
+        if shared := team_hold(documents, cluster_id):
             return shared
         return local_hold if local_hold and _upload_mark_name(local_hold) not in documents else None
 
     def _holds_not_uploaded(self, documents: Mapping[str, str]) -> list[Hold]:
         return [hold for hold in self.local.all() if _upload_mark_name(hold) not in documents]
-
-
-def _team_hold(documents: Mapping[str, str], cluster_id: str) -> Hold | None:
-    """Return the team's hold on a cluster; None if there is none, or it was released."""
-    name = _HOLDS + cluster_id
-    hold = parse_hold(documents[name], name) if name in documents else None
-    return hold if hold and _release_name(hold) not in documents else None
-
-
-def _release_name(hold: Hold) -> str:
-    """Return the name of the document that releases this hold, and no later one on the same cluster."""
-    return f"{RELEASES}{hold.cluster_id}/{hold.set_at.isoformat()}"
 
 
 def _upload_mark_name(hold: Hold) -> str:

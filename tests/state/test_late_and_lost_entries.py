@@ -1,0 +1,60 @@
+"""No hold is lost by an entry that arrives late, or by accepting a damaged journal."""
+
+import pytest
+from support.world import CLUSTER
+
+from hsmctl.state.rules.chain import entry_key
+
+HOLD = ("sync", "hold", "set", CLUSTER, "--reason")
+RELEASE = ("sync", "hold", "release", CLUSTER, "--reason", "over")
+ACCEPT = ("journal", "accept", "--reason", "lost")
+LIST = ("sync", "hold", "list", "-o", "json")
+
+
+@pytest.fixture
+def two_holds(team, run):
+    """Machine a sets a hold offline, without having seen that of machine b."""
+    run("b", *HOLD, "sole copy")
+    team.clock.sleep(60)
+    team.bucket.down = True
+    run("a", "team", "offline", "--reason", "outage")
+    assert run("a", *HOLD, "repair").code == 0
+
+
+def test_a_hold_that_is_set_and_released_offline_leaves_a_colleagues_hold(two_holds, team, machine, run):
+    assert run("a", *RELEASE).code == 0
+    team.bucket.recover()
+    assert machine("a").holds.of(CLUSTER)
+    run("a", "team", "status")
+    assert "sole copy" in run("b", *LIST).out
+
+
+def test_a_hold_that_is_set_offline_adds_its_reason(two_holds, team, run):
+    team.bucket.recover()
+    run("a", "team", "status")
+    listed = run("b", *LIST).out
+    assert "sole copy" in listed
+    assert "repair" in listed
+
+
+@pytest.mark.parametrize("lost", [(6,), (4, 5, 6)])
+def test_accepting_keeps_the_second_hold_of_a_cluster(team, machine, run, lost):
+    run("a", *HOLD, "migration")
+    run("a", *RELEASE)
+    team.clock.sleep(60)
+    run("a", *HOLD, "sole copy")
+    for number in lost:
+        del team.bucket.objects[entry_key(number)]
+    assert run("a", *ACCEPT).code == 0
+    assert machine("b").holds.of(CLUSTER).reason == "sole copy"
+
+
+@pytest.mark.parametrize("is_released", [False, True])
+def test_accepting_keeps_a_hold_that_only_the_summary_has(team, machine, run, is_released):
+    run("a", *HOLD, "sole copy")
+    machine("a").journal.append("note", {})
+    if is_released:
+        run("a", *RELEASE)
+    del team.bucket.objects[entry_key(2)]
+    assert run("new", *ACCEPT).code == 0
+    assert ("sole copy" in run("new", *LIST).out) is not is_released
