@@ -1,8 +1,9 @@
 """Checks whether hsmctl can work with keys on a client host, and installs what it needs for that.
 
-The agent needs a PKCS#11 library and the packages python-pkcs11 and asn1crypto. `client check` shows the result of
-`KeyPackages.check`. `client fix` installs the packages: their pinned wheels are fetched on this machine and unpacked in
-the login's home folder, so the host needs no root, pip or package index.
+*Key operations* are hsmctl's own PKCS#11 calls, which a Python program makes on the host. It needs a PKCS#11 library
+and the packages python-pkcs11 and asn1crypto. `client check` shows the result of `KeyPackages.check`. `client fix`
+installs the packages: their pinned wheels are fetched on this machine and unpacked in the login's home folder, so the
+host needs no root, pip or package index.
 """
 
 from __future__ import annotations

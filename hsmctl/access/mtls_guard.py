@@ -1,8 +1,7 @@
 """Checks that each client host could still connect with mutual TLS after a change.
 
 The check runs before mTLS is enforced, a trust anchor is removed or a certificate is configured, and before a host
-joins a cluster or a backup is restored. A cluster's *policy* is its trust anchors and whether mTLS is enforced. A
-`ClientState` is what was read from a host, and a `HostTrust` says which of its certificates those anchors would reject.
+joins a cluster or a backup is restored.
 
 The result is preconditions for the plan. A host that would be cut off gives a failed one, which refuses the change. A
 host *in doubt*, for which the answer is uncertain, gives one that is marked unknown and only names it.
@@ -178,10 +177,9 @@ class MtlsGuard(Service):
     def check_restore(self, backup: Backup, states: Iterable[ClientState]) -> tuple[Precondition, ...]:
         """Check hosts against the trust anchors and the enforcement that come back with a backup.
 
-        The backup's policy is reconstructed from the original cluster and from the journal, hsmctl's log of changes. If
-        that fails although the original has an ACTIVE HSM that supports mTLS, the result is one unknown precondition,
-        which does not refuse the restore. Otherwise an unknown policy, like one without anchors, gives nothing to
-        check.
+        The backup's policy is reconstructed from the original cluster and from the journal. If that fails although the
+        original has an ACTIVE HSM that supports mTLS, the result is one unknown precondition, which does not refuse the
+        restore. Otherwise an unknown policy, like one without anchors, gives nothing to check.
         """
         policies = self.use(MtlsPolicies)
         policy = policies.policy_of_backup(backup)
@@ -227,9 +225,6 @@ def allow_unreachable_waiver(check: Precondition) -> Precondition:
 
 def _connectivity_preconditions(trusts: Sequence[HostTrust], policy: MtlsPolicy | None) -> tuple[Precondition, ...]:
     """Return a failed precondition for the hosts that would be cut off, and one for those in doubt.
-
-    A host's `problems` are its components with a missing or rejected certificate, and `unread` says why it could not be
-    judged.
 
     If mTLS is enforced, any problem cuts the host off. If that is unknown, a rejected certificate cuts it off, and a
     missing one leaves it in doubt. If mTLS is not enforced, a missing certificate is fine, and a rejected one leaves

@@ -63,8 +63,7 @@ def _parallel_reader(module: Module, session: ModuleSession, few: int, read_page
     """Provide a function that reads a page of handles, divided among several sessions.
 
     Each session reads one consecutive part in its own thread, so the results keep the order of the handles. The
-    additional sessions are opened for the first page with more than `few` handles, and closed at the end. `Refused` is
-    an error of the PKCS#11 library.
+    additional sessions are opened for the first page with more than `few` handles, and closed at the end.
     """
     from concurrent.futures import ThreadPoolExecutor  # it imports logging, which SoftHSM's listing does not need
 

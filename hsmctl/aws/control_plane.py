@@ -3,8 +3,7 @@
 Services reach it as `connection.plane`, and nothing is cached here. Field names are those of the service model (API
 2017-04-28). Almost every field can be missing from a response, and unknown states are kept as text.
 
-`answers` is this module itself: `answers.cluster` is the function `cluster` below. `aws_errors` turns boto3's
-exceptions into hsmctl's errors.
+`answers` is this module itself: `answers.cluster` is the function `cluster` below.
 """
 
 from __future__ import annotations

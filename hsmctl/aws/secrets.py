@@ -4,10 +4,6 @@ Logins read a password here, and commands that create users or change passwords 
 as *pending*, so that a crash cannot lose it while the HSMs are changed, and the replaced one can be kept. These extra
 values are addressed by a suffix: in Parameter Store it extends the name, and in Secrets Manager it selects a staging
 label.
-
-A stored value is JSON such as `{"username": …, "password": …}`, or `user:password`, or the password alone.
-`password_in` parses it, and `with_password` puts a new password into the format of an old value, or into JSON if there
-is none.
 """
 
 from __future__ import annotations

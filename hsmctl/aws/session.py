@@ -1,14 +1,11 @@
 """Creates all of hsmctl's boto3 clients, with their credentials, endpoints, timeouts and retries.
 
-`Aws` is the session of one context, which is one named set of settings, and `StsIdentity` checks which account it
-belongs to. Reads are retried. A change is repeated only after throttling, because cloudhsmv2 has no client token, and a
-change without an answer may have happened.
+`Aws` is the session of one context, and `StsIdentity` checks which account it belongs to. Reads are retried. A change
+is repeated only after throttling, because cloudhsmv2 has no client token, and a change without an answer may have
+happened.
 
-`current_limit().typed` holds the seconds of the option --timeout, and is None without it. `answer_timeout(n)` is n
-seconds, or the rest of a longer --timeout. `Silences` ends a read whose tries have all gone unanswered for too long.
-
-The lab, hsmctl's emulation of AWS, must be on localhost and real AWS must not be; every client's endpoint is checked
-for that. boto3 is imported only when a request is made, because it loads slowly.
+The lab must be on localhost and real AWS must not be; every client's endpoint is checked for that. boto3 is imported
+only when a request is made, because it loads slowly.
 """
 
 from __future__ import annotations

@@ -81,10 +81,7 @@ class SectionChanges(Service):
         return name in self.context.cluster and not name.startswith(ID_PREFIX)
 
     def _placeholder_changes(self, cluster: Cluster, renamed: Cluster) -> bool:
-        """Return whether the new name changes any setting that contains the placeholder `{cluster}`.
-
-        `for_cluster` returns the settings as they apply to one cluster, with the placeholder filled in.
-        """
+        """Return whether the new name changes any setting that contains the placeholder `{cluster}`."""
         entry = self.context.cluster.get(cluster.cluster_id) or self.context.cluster.get(cluster.name)
         context = replace(self.context, cluster={cluster.cluster_id: entry} if entry else {})
         before = for_cluster(context, cluster.cluster_id, cluster.name)

@@ -2,7 +2,7 @@
 
 The PKCS#11 library reports neither how many attempts are left nor which HSM counted one. So `cloudhsm-cli user list`,
 which needs no login, is read on a client host first, if one is configured. This happens once for each user in a
-process.
+process. A "gate" is a context manager around a login that can refuse it.
 """
 
 from __future__ import annotations

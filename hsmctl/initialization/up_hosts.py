@@ -6,6 +6,8 @@ and the CA's certificate. A host that is configured for another cluster is left 
 
 `UpHosts.choose` reads and chooses the hosts. `change_checks` and `ca_file_checks` then give the plan its preconditions
 about the main host.
+
+A "side" file is a configuration file that none of the SDK's configure tools writes.
 """
 
 from __future__ import annotations

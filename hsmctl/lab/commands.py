@@ -1,4 +1,4 @@
-"""The commands of `python -m hsmctl.lab`, which start, inspect, change and stop the local CloudHSM emulator.
+"""The commands of `python -m hsmctl.lab`, which start, inspect, change and stop the lab.
 
 Each command runs in a short-lived process, and `__main__.py` prints its result as JSON. Most only forward a request
 over HTTP to the supervisor. Heavy modules are imported inside the functions that need them, to keep the commands fast.

@@ -1,4 +1,4 @@
-"""The `hsmctl lab` commands, which control the lab: an emulation of AWS CloudHSM on this machine.
+"""The `hsmctl lab` commands, which control the lab.
 
 The emulator itself is the package `hsmctl.lab`. It is run as a separate program and never imported here.
 """

@@ -1,4 +1,4 @@
-"""The service behind `hsmctl lab`: starts the local CloudHSM emulator, and creates its cluster.
+"""The service behind `hsmctl lab`: starts the lab, and creates its cluster.
 
 `LabRunner.up` runs the steps of `cluster up` against the emulated AWS; most other methods only call the lab's own
 program. The steps that would run on a client host are done by the lab's daemon instead, which is much faster than

@@ -50,9 +50,8 @@ class Passwords(Service):
     def place(self, user: str, sink: str, cluster: Cluster | str) -> str:
         """Return the place of a user's password: the sink if one is given, else that of the cluster's settings.
 
-        `PLACEHOLDER` is the text `{cluster}`, which in a sink stands for the cluster's name or id:
-        `file:/pw/{cluster}/admin` becomes `file:/pw/orders/admin`. The result is normalized (a storage's `word`), so
-        that places can be compared. It is empty if the password must be typed.
+        The result is normalized (a storage's `word`), so that places can be compared. It is empty if the password must
+        be typed.
         """
         if PLACEHOLDER in sink:
             resolved_cluster = self.account.find_in_any_region(cluster) if isinstance(cluster, str) else cluster

@@ -1,8 +1,8 @@
 """Unfolds a form's fields for a quorum approval and for an admin's MFA key when the change needs them.
 
 Most forms keep these fields under "Advanced". `read_admin_needs` finds out whether a quorum guards the change and which
-admins use MFA, and `with_admin_fields` wraps the form's `Layout` (the function that builds it from its values)
-accordingly. The field `bundle` names the file in which approvers sign the request.
+admins use MFA, and `with_admin_fields` wraps the form's `Layout` accordingly. The field `bundle` names the file in
+which approvers sign the request.
 """
 
 from __future__ import annotations
@@ -47,7 +47,7 @@ class AdminNeeds(NamedTuple):
         """Return the admin who logs in if the form must ask for their MFA key; else an empty string.
 
         The admin is the value of the field `admin`, or the default admin if that is empty. A form without that field
-        logs in as the user in its field `name`. `first` gives a field's first value, or an empty string.
+        logs in as the user in its field `name`.
         """
         if form.field("admin"):
             admin = first(values, "admin") or ADMIN_NAME
@@ -65,9 +65,9 @@ class AdminNeeds(NamedTuple):
 def read_admin_needs(situation: FormSituation) -> AdminNeeds:
     """Find out what a change needs, on a thread and without a login. If that fails, its plan will say why.
 
-    `form.path` is the command's noun and verb. A `key` command needs only the approvals of the chosen keys' own quorum.
-    Another command needs nothing unless it is in `_SERVICES`, has a cluster and has the field `admin_key`. Otherwise
-    the cluster's quorum and its admins are read; approvals count only if the form has the field `bundle`.
+    A `key` command needs only the approvals of the chosen keys' own quorum. Another command needs nothing unless it is
+    in `_SERVICES`, has a cluster and has the field `admin_key`. Otherwise the cluster's quorum and its admins are read;
+    approvals count only if the form has the field `bundle`.
     """
     form = situation.form
     if form.path[0] == "key":
@@ -102,9 +102,8 @@ def _key_approvals(situation: FormSituation) -> int:
 def with_admin_fields(layout: Layout, situation: FormSituation) -> Layout:
     """Return a layout that shows the approval file and the MFA key if needed. Call it on a thread.
 
-    A field with `rare=False` is shown outside "Advanced". Its `remark` appears below it, and `usual` describes what
-    applies if it is left empty. The key's field is unfolded if any admin lacks a configured key, but has a remark only
-    while such an admin is the chosen one.
+    The key's field is unfolded if any admin lacks a configured key, but has a remark only while such an admin is the
+    chosen one.
     """
     needs = read_admin_needs(situation)
     if not (needs.approvals or needs.keyless_admins):

@@ -1,11 +1,8 @@
 """The data behind the Clients screen: one `ClientRow` for each client host of the context.
 
-`read_host` runs the checks of `hsmctl client check` on a host, and `read_probes` loads the stored *probes*, which are
-earlier connection tests from a host to an HSM. A row combines both with the problems that `status` reports for the
-host. From these it derives its texts, its `Mark` (a status symbol such as ✓) and the suggested fix.
-
-A *finding* is one result of the host's check; its `what` is the topic, such as `addresses` or `CA`, and `says` is its
-message. A lower `rank` is a worse mark, and `NO_FINDING` is the mark of a pass.
+`read_host` runs the checks of `hsmctl client check` on a host, and `read_probes` loads the stored probes. A row
+combines both with the problems that `status` reports for the host. From these it derives its texts, its mark and the
+suggested fix.
 """
 
 from __future__ import annotations

@@ -69,9 +69,6 @@ _OUTDATED = VerdictText(Mark.UNPROVEN, "outdated", "The status is not current. P
 def cluster_verdict(cluster: Cluster, fleet: FleetState) -> VerdictText:
     """Return the verdict; it is healthy only when every source has answered and the keys were checked.
 
-    `causes_of` returns the problems, worst first, without those that only follow from another. `cluster_mark` is the
-    mark of the worst; without problems it is a pass only if the status is current and the keys were checked.
-
     The first case that applies decides: the lab is stopped; anyone could still set the first admin's password
     (`takeover_warning`); the cluster is not activated; AWS could not be read; there are problems; the cluster has no
     HSM; all is well. If only the status could not be read again (`status_error`), known problems are still shown.

@@ -3,16 +3,6 @@
 The screen calls three functions, on a thread because the work grows with the number of keys. `list_keys` lists the
 objects over PKCS#11. `read_reports` asks cloudhsm-cli for a *report* on each key: its owner, sharing and coverage.
 `key_rows` joins both with the last sync check and the cluster's open problems.
-
-*Coverage* tells whether all HSMs have a key. It is `FULL` if they do, and `SESSION` for a session key, which exists on
-one HSM only.
-
-The sync check (`check`) is of one of two kinds. It may have compared *replicas*, which are HSMs or tokens read one by
-one. Then `check.report` has a row for each key with a `Cell`, the result, for each replica, and `check.judgement`
-summarizes it. Or it has only what the cluster says of itself, called *evidence*, in `check.coverage`.
-
-A `Doubt` stands in for data that could not be read. A `Mark` is a status symbol: a lower `rank` is worse, and the tone
-GOOD means a pass.
 """
 
 from __future__ import annotations

@@ -1,12 +1,6 @@
 """The screen of a cluster's backups: their age, expiry, copies in other regions and restore tests.
 
-A *drill* is a restore test by `hsmctl backup drill`; past drills are read from the journal, newest first. The verdict
-is the banner above the table, and rates the newest backup, copy and drill, each with a `Mark`: a status symbol, where
-REPORTED is a pass, ATTENTION a warning and UNPROVEN "not checked".
-
-`FORMS` and `REPORTS` make the `hsmctl backup` commands available as forms and as reports. A form with `at_once` is
-skipped if the screen supplies all required values. Text is built as `Spans`: one line, made of (text, style role)
-pairs.
+The banner rates the newest backup, copy and drill.
 """
 
 from __future__ import annotations

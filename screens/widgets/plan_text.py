@@ -1,7 +1,7 @@
 """Formats the parts of a plan: its steps, effects, checks and fingerprints.
 
-`done` always holds the numbers of the steps that a resumed plan has finished, and *pinned* text stays visible while the
-plan scrolls.
+A *final* step is one that cannot be undone. `done` always holds the numbers of the steps that a resumed plan has
+finished, and *pinned* text stays visible while the plan scrolls.
 """
 
 from __future__ import annotations

@@ -105,7 +105,7 @@ def _editing(
 
     The context is the one that the command line or the environment selects, or else the file's default. Keys that begin
     with `ui.` belong to the terminal UI and to no context; if there are only such keys, the name is empty. The context
-    `lab`, of hsmctl's local emulation, has a file of its own, whose changes last only until the lab is started again.
+    `lab` has a file of its own, whose changes last only until the lab is started again.
 
     A first context is created read-only, as hsmctl is without any context. The warning about it does not say so if the
     command sets `read_only` itself.

@@ -244,11 +244,7 @@ def verify_step(identity: Mapping[str, str]) -> Step:
 
 
 def verify_uses(step: Step) -> Uses:
-    """Return the files or the setting from which a hardware check takes its root certificates.
-
-    `Uses` lists what a step depends on outside its plan: local files, PKCS#11 tokens and settings. Empty names in it
-    are ignored.
-    """
+    """Return the files or the setting from which a hardware check takes its root certificates."""
     if "skip" in step.inputs:
         return Uses()
     if step.inputs:

@@ -1,9 +1,5 @@
 """Generates the files and variables with which the OpenSSL of NGINX, Apache or HAProxy uses keys on an HSM.
 
-An `Integration` is the settings of one such server. Its `library` is one of four: AWS's OpenSSL provider or engine
-(together `BY_REFERENCE`), or the generic pkcs11-provider or PKCS#11 engine, which load the PKCS#11 library `module`.
-`integration.path(name)` is a file in its own folder on the host; the file `pin` there has the PIN.
-
 The server gets its own openssl.cnf, which activates the library. In place of a private key file it gets a PKCS#11 URI,
 or a reference file: PEM that only points to the key on the HSM. `files.py` adds the result to the files that
 `integration apply` writes on the host.

@@ -136,9 +136,7 @@ def check_options_fit(options: IntegrationOptions, product: Product) -> None:
 def _given_options(options: IntegrationOptions) -> Iterator[tuple[str, str, tuple[Product, ...]]]:
     """Yield (option, value, products that it applies to) for each option that was given.
 
-    `OPENSSL_SERVERS` are nginx, Apache and HAProxy, and `SERVERS` adds Tomcat. `CERTIFIED`, the products whose keys
-    need a certificate, are the servers and Java. An option that selects a certificate source has its own name as its
-    value, because only its presence matters.
+    An option that selects a certificate source has its own name as its value, because only its presence matters.
     """
     all_products = tuple(Product)
     products_with_keys = (*CERTIFIED, Product.PKCS11)

@@ -97,7 +97,6 @@ def _next_part(stream: BinaryIO, deadline: float) -> bytes:
     """Read `PIECE` bytes, or fewer at the end of the input.
 
     Raises TimeoutError at the monotonic `deadline`, or earlier if no data arrives for `LONG_SILENCE_SECONDS`.
-    `deadline_for_answer` returns the earlier of those two times, and allows a longer silence if --timeout does.
     """
     try:
         descriptor = stream.fileno()

@@ -1,8 +1,7 @@
 """The command `key lint`, which checks keys against the rules KY-01 and following, and formats the result.
 
 `AllKeyListings` lists the keys and `KeyLinter` judges them. This file converts the `LintResult` to the JSON document
-`KeyLint`, and that document to text or to a monitoring result. A rule is *unjudged* for a key if the data that it needs
-is unknown. A *waiver* is a setting that accepts a known violation.
+`KeyLint`, and that document to text or to a monitoring result.
 """
 
 from __future__ import annotations

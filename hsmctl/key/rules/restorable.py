@@ -66,11 +66,7 @@ def _origin(key: Key, origins: KeyOrigins) -> KeyOrigin | None:
 
 
 def _is_in_backup(origin: KeyOrigin | None, backup_time: datetime) -> bool | None:
-    """Return whether a key of this origin existed when the backup was taken; None if that is unknown.
-
-    `origin.at` is the time of the key's creation if `made` is true, of its import if `imported` is, and otherwise only
-    the time at which hsmctl first saw it.
-    """
+    """Return whether a key of this origin existed when the backup was taken; None if that is unknown."""
     if origin is None:
         return None
     if origin.at < backup_time:

@@ -1,9 +1,8 @@
 """Converts the results of `net explain` to output rows, and draws a path hop by hop with its findings.
 
-A "pair" is one combination of client, HSM, port and address family. Its request path and reply path consist of hops
-such as security groups, route tables and gateways. A finding is "deciding" if it keeps the verdict from being
-reachable. A deciding finding is a "cause", unless an earlier one has the same fix. "Remarks" are the findings that are
-summarized once below all paths. The row classes are also the JSON output.
+The request path and the reply path consist of hops such as security groups, route tables and gateways. A finding is
+"deciding" if it keeps the verdict from being reachable. A deciding finding is a "cause", unless an earlier one has the
+same fix. "Remarks" are the findings that are summarized once below all paths. The row classes are also the JSON output.
 """
 
 from __future__ import annotations

@@ -86,12 +86,7 @@ class AwsNetwork(Service):
         return details
 
     def _read(self, query: NetworkQuery, operation: AwsOperation) -> NetworkAnswer | NetworkFailure:
-        """Send the requests of a query, and return the rows of all of them, or the first failure.
-
-        `query.select_by` says how resources are selected, such as by id, and `query.values` has the ids or other
-        values. For each way of selecting, `operation.ask` has a function that turns the values into the parameters of
-        one or more requests. `operation.fixed` are parameters that every request gets.
-        """
+        """Send the requests of a query, and return the rows of all of them, or the first failure."""
         try:
             client = self.use(AccountSessions).session(query.account).client(operation.service, query.region)
             requests = operation.ask[query.select_by](query.values)

@@ -1,8 +1,7 @@
 """The command `posture check`, which audits clusters and their AWS account, and the formats of its answer.
 
-The answer has a row for each rule and scope, which is a cluster or the account. A row's findings are in its field
-`observations`. The outcome BROKEN means failed, KEPT means passed, and WAIVED means that the configuration accepts the
-finding. By default each failed rule is one line; `--rule` and `-o wide` add its reasons and fixes.
+The answer has a row for each rule and scope, which is a cluster or the account. By default each failed rule is one
+line; `--rule` and `-o wide` add its reasons and fixes.
 """
 
 from __future__ import annotations

@@ -1,8 +1,6 @@
 """Renders the results of a posture check as one HTML page, for an auditor who has never seen hsmctl.
 
-`posture report` writes the page to a file. Each result is that of one rule for a cluster or the account, and has one or
-more findings in its field `observations`. The outcome BROKEN means failed, and KEPT means passed. A field `says` holds
-a sentence for people.
+`posture report` writes the page to a file.
 """
 
 from __future__ import annotations

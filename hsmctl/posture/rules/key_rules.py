@@ -1,9 +1,6 @@
 """The posture rules about keys (KY), which are the rules of `hsmctl key lint`.
 
-A posture rule is one requirement of the audit `posture check`. It names the *fact*, the data that it `needs`, and its
-`judge` turns that into findings. These rules are declared in `key/rules/lint_rules.py`. The fact `keys` is the result
-of that lint for a cluster, and this module converts it to findings: `broken` (failed), `kept` (passed), `unknown`,
-`not_applicable` or waived (accepted by a waiver in the configuration).
+These rules are declared in `key/rules/lint_rules.py`.
 """
 
 from __future__ import annotations
@@ -30,10 +27,8 @@ _MAX_NAMED_KEYS = 5
 def _key_findings(rule_id: str, lint: LintResult, _: ClusterFacts) -> Iterator[PostureFinding]:
     """Yield what `key lint` found about one rule. Keys with the same violation and owner share one finding.
 
-    In the lint's result, `saw` describes a violation, `beyond` says why the rule cannot apply to these keys, and `gap`
-    says why there may be keys that were not checked. `unjudged` are listed keys that the rule could not decide on, each
-    group with its `doubt`. `scope` says whose keys were listed: `listed_by` has those crypto users, and owners are
-    named only if there are several.
+    `scope` says whose keys were listed: `listed_by` has those crypto users, and owners are named only if there are
+    several.
 
     The rule passes only if there is no violation, gap, unjudged key or waiver. A finding's `about` is the name that a
     waiver can match, so it is set only if the finding concerns one key or one user.

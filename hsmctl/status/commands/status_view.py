@@ -3,13 +3,6 @@
 The input is the `StatusShown` of `status_document.py`. A healthy answer is one line. Otherwise the default output has
 one paragraph for each cause, with its next step; `-o wide` adds passed checks, certificates and evidence.
 
-The answer has clusters, each with its *findings* (problems and passed checks, worst first). `unfinished` has
-interrupted operations and the remains of restore tests, `unread` the regions that could not be listed, and `not_asked`
-is a sentence on what this run did not check. In a finding, `says` is its sentence, `brief` its text for a table, and
-`about` the HSM, key or other thing that it concerns. `way_out` is a next step that a script may run, and `suggestion`
-one that a person must decide on. A *parked* cluster has no HSMs on purpose, and a *hold* is an operator's block on
-deletions.
-
 Findings that have one cause are merged. For example, if CloudWatch is denied, HSM health and key counts are both
 unknown, but the operator reads one problem.
 """

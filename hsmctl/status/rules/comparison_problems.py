@@ -1,8 +1,6 @@
 """Turns a comparison of keys into problems that the terminal UI lists with those of `status`.
 
-The input is the `Report` of a sync check that read each *replica* (an HSM or a PKCS#11 token) separately. It is a table
-with a row for each key, and a `Cell` for that key's state on each replica. Keys whose worst cell is the same make one
-problem, as in "hsm-b lacks keys a, b and 40 more".
+Keys whose worst cell is the same make one problem, as in "hsm-b lacks keys a, b and 40 more".
 """
 
 from __future__ import annotations

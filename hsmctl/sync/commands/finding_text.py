@@ -1,8 +1,6 @@
 """Formats the parts of a sync finding as text, for `sync check` and `status`.
 
-A finding, such as a key that one HSM lacks, has an effect, a caution (what not to do), clues (its evidence) and next
-steps. A step is due if it can be taken now. The default output shows only the due steps and a short note; `-o wide`
-shows everything.
+The default output shows only the due steps and a short note; `-o wide` shows everything.
 """
 
 from __future__ import annotations
@@ -40,8 +38,7 @@ def current_steps(steps: Sequence[NextStep], *, wide: bool) -> tuple[Fix, ...]:
 def _short_sentence(step: NextStep) -> str:
     """Return what to do, with its condition, cost or risk, but without explanations.
 
-    A step's `title` says what to do, and its `sentence` is the title followed by the condition, cost or risk. The step
-    that asks AWS Support (EVIDENCE) loses its closing sentence about what to attach.
+    The step that asks AWS Support (EVIDENCE) loses its closing sentence about what to attach.
     """
     if step.action in _HARMLESS_ACTIONS and step.title and step.command:
         return step.title

@@ -1,13 +1,7 @@
 """Builds and prints the answer of `sync check` if HSMs or tokens were compared directly.
 
-A replica is an HSM or PKCS#11 token whose keys were read separately. The comparison is a table with a row for each key
-and a `Cell` for each replica, which says whether the key is missing, different or equal there. An equal key is proved
-if that was verified cryptographically, and unproven if only metadata was compared. A key is *changing* if it differed
-in only one of two reads, and *healing* if it is missing but so new that AWS may still be copying it.
-
-The *verdict* says whether the replicas agree. The exit code can be worse, because it also covers the operator's
-requirements, such as `--min-copies` or a baseline. `ExitCode.NO` means that the check failed, and `PARTIAL` that it is
-incomplete.
+The exit code can be worse than the verdict, because it also covers the operator's requirements, such as `--min-copies`
+or a baseline.
 
 `comparison_document` builds the JSON document `SyncReport`. Everything else renders it as text, or as a
 `MonitoringResult` for monitoring systems.

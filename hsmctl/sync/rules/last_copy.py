@@ -152,9 +152,7 @@ def without_outdated_holders(problems: Sequence[OpenProblem], observations: Sequ
 def is_at_risk(problem: OpenProblem, leaving: Collection[str], evidence: ClusterEvidence, now: datetime) -> bool:
     """Return whether the removal may lose the uneven key or user of this problem.
 
-    `problem.finding` is the latest report, whose holders may come from counts. `problem.reading` is what the last
-    reading of each HSM found, in the observation `read_in`. In both, `holders` have the key with its usual value, and
-    `hsms` are the HSMs on which it is missing or different. It is at risk in four cases:
+    The key or user is at risk in four cases:
 
     1. The latest report is older than `RECENT` (24 hours).
 

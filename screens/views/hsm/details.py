@@ -1,8 +1,6 @@
 """Builds the text about one HSM: its problems, health metrics, peers, and the clients that reach it.
 
-The HSM screen and the HSMs tab put these lines into their panes. A line is `Spans`, a tuple of (text, style role)
-pairs. `FleetState` is the shared state of all clusters, and `HsmHistory` holds the HSM's CloudWatch series. Peers are
-the other HSMs of the same cluster.
+The HSM screen and the HSMs tab put these lines into their panes. Peers are the other HSMs of the same cluster.
 """
 
 from __future__ import annotations

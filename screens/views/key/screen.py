@@ -2,16 +2,10 @@
 
 The screen combines three sources. The *listing* of keys (`self.own.value`) comes from the PKCS#11 library if there is
 one; its `replica` is the HSM or token that was read. The *reports* come later from `cloudhsm-cli`, which alone knows
-owners and sharing. The last sync check (`self.check`) says whether every HSM has each key; its result is in `coverage`
-for a whole cluster, or in `judgement` if HSMs or tokens were read one by one. The session's *epoch* is a counter that
-rises whenever a change makes earlier reads outdated.
+owners and sharing. The last sync check (`self.check`) says whether every HSM has each key.
 
 The `hsmctl key` commands open as forms, filled in with the *chosen* keys: the rows *marked* with the space bar, or else
 the row under the cursor. The class `Mark` and `row.mark` have nothing to do with that; they are a row's status symbol.
-
-A row's `halves` are its PKCS#11 objects, its `sync` says whether the HSMs agree on it, and its `violations` are broken
-rules of `hsmctl key lint`, which the UI calls advice. The token's *own user* is the crypto user that it logs in as, and
-a row `is_foreign` if only other crypto users can see it.
 """
 
 from __future__ import annotations

@@ -1,10 +1,4 @@
-"""Draws the network path from one client to one HSM, and the cause and fix if it is blocked.
-
-A `PairResult` is the analysis of AWS's configuration for that pair: a forward and a reply path, each a list of *hops*
-such as security groups and route tables, and findings, of which `primary` is the main cause. `Reachability` holds all
-pairs and the results of *probes*, which are real connection tests. `NetScreen` shows the returned lines, each a tuple
-of (text, style role) pairs.
-"""
+"""Draws the network path from one client to one HSM, and the cause and fix if it is blocked."""
 
 from __future__ import annotations
 
@@ -347,8 +341,8 @@ def _test_result_text(reachability: Reachability, pair: PairResult) -> str:
 def probe_words(reachability: Reachability, pair: PairResult) -> str:
     """Return the result of the connection test in a few words, such as "connected in 1.2 ms".
 
-    `reachability.answer` gives the result or the error of a probe that this screen ran. Without either, a stored
-    earlier test is "passed" or "failed", and without that the path is "not tested". An error is "could not test".
+    Without either, a stored earlier test is "passed" or "failed", and without that the path is "not tested". An error
+    is "could not test".
 
     A result is "connected" if the probe and the configuration together show that the path is reachable (`Mark.PROVED`).
     Any other is the name of the probe's outcome, such as "timed out". The time, if connections opened, is the median of

@@ -12,14 +12,6 @@ matrix*, with a column for each replica. Each row is a `ComparedKey`, or `Agreei
 3. Before any check, the stored open problems are listed as `Compared` rows.
 
 Keys that agree share one row, unless the user has *unfolded* them or is searching.
-
-A *finding* is one difference that a check saw, and a *problem* is a line of `hsmctl status`, which may be made from a
-finding. A `Repair` is the list of steps that resolves either, and `due` is the step to take now. Only a repair that
-replaces an HSM has a `title`; while one is shown, the CSS class `-repair` fixes the layout. A *hold* is a stored flag
-that blocks deletions in the cluster meanwhile.
-
-A `Mark` is a status symbol, of which `REPORTED` and `PROVED` mean passed. `self.fleet` is what the UI knows about all
-clusters, and `subject_problems()` are the problems that belong on this tab.
 """
 
 from __future__ import annotations
@@ -484,7 +476,7 @@ class SyncScreen(ClusterOrTokenScreen):
         (`is_checked`). Then `banner_verdict` lets a worse problem of the cluster replace the result.
 
         The notes say why the HSMs could not be read one by one (`not_read`), that the cluster is on hold or that this
-        is unknown, and what the check covered (`check_scope`). `check.at` is when the last complete reading ended.
+        is unknown, and what the check covered (`check_scope`).
         """
         check = self.check
         now = self.session.connection.clock.now()

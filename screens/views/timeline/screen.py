@@ -1,9 +1,7 @@
 """The Events tab: what happened to a cluster, who did it and where, newest first.
 
 It reads a `Timeline`, which merges CloudTrail, the HSMs' audit logs and hsmctl's journal, and names the sources that
-could not be read. An event's `weight` says whether it is an alarm, a change or a login, and `on` lists the resources
-that it concerns. Its `grade` says whether a source reported it or hsmctl inferred it, and `failed` is the reason of a
-failure, or empty.
+could not be read.
 
 Events are combined in two ways. An *action* is one event that stands for the several source events in its `parts`,
 which only the details list. A *group* (`EventGroup`) is a run of audit log entries of one kind by one user, such as
