@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 from support.host.sshd import agent, make_key, prepared, public, running
 
-from hsmctl.base.errors import Denied
+from hsmctl.base.errors import Denied, Unreachable
 from hsmctl.base.manual_pages import manual_text
 from hsmctl.host.io.client_hosts import HostConnections
 from hsmctl.host.io.exec_host import ExecHost
@@ -117,3 +117,42 @@ def test_session_manager_reaches_the_account_of_the_context_or_of_the_shell(
     (proxy,) = re.findall("ProxyCommand aws .*", manual_text("client-hosts"))
     config = write_config(tmp_path, server, server.folder / "ed25519", proxy, "IdentityAgent none")
     assert way_of_login(config, profile="prod", region="eu-central-1") is SshHost
+
+
+def test_openssh_takes_over_if_the_server_hangs_up_after_refused_keys(tmp_path):
+    wrong_keys = [make_key(tmp_path / f"wrong{number}") for number in range(2)]
+    with running(prepared(tmp_path / "strict", "MaxAuthTries 2")) as strict, agent(tmp_path, strict.user_key) as socket:
+        config = write_config(
+            tmp_path, strict, wrong_keys[0], f"IdentityFile {wrong_keys[1]}", f"IdentityAgent {socket}"
+        )
+        assert openssh_logs_in(config)
+        assert way_of_login(config) is ExecHost
+
+
+def test_openssh_takes_over_if_the_agent_does_not_sign_with_another_key(server, tmp_path, monkeypatch):
+    monkeypatch.setenv("SSH_ASKPASS_REQUIRE", "never")
+    with agent(tmp_path) as socket:
+        monkeypatch.setenv("SSH_AUTH_SOCK", str(socket))
+        subprocess.run(["ssh-add", "-qc", make_key(tmp_path / "needs-confirmation")], check=True)
+        subprocess.run(["ssh-add", "-q", server.folder / "ed25519"], check=True)
+        config = write_config(tmp_path, server, tmp_path / "absent")
+        assert openssh_logs_in(config)
+        assert way_of_login(config) is ExecHost
+
+
+def test_the_advised_ssh_command_goes_where_hsmctl_went(tmp_path):
+    config = tmp_path / "ssh_config"
+    config.write_text("ProxyCommand false\n")
+    hosts = HostConnections({"app1": SshAddress(host="app1", user="ops", port=2222)}, config)
+    with pytest.raises(Unreachable) as raised:
+        hosts.connect("app1", time.monotonic() + 60)
+    assert raised.value.hint == f"ssh -v -F {config} -l ops -p 2222 app1"
+
+
+def test_the_advice_adds_a_host_key_although_its_folder_is_missing(server, tmp_path):
+    config = write_config(tmp_path, server, server.folder / "ed25519")
+    config.write_text(config.read_text().replace(str(server.known_hosts), f"{tmp_path}/.ssh/known_hosts"))
+    with pytest.raises(Denied) as raised:
+        HostConnections({"app1": SshAddress(host="app1")}, config).connect("app1", time.monotonic() + 60)
+    subprocess.run(["sh", "-c", raised.value.hint.partition("add it: ")[2]], check=True)
+    assert way_of_login(config) is SshHost

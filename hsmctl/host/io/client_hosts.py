@@ -26,9 +26,9 @@ from hsmctl.host.io.exec_host import ExecHost
 from hsmctl.host.io.open_ssh import exec_hint, has_control_master, ssh_without_prompt
 from hsmctl.host.io.shared_hosts import HostLease, SharedHosts
 from hsmctl.host.io.ssh_config import SshAddress, SshConfig, destination
-from hsmctl.host.io.ssh_connection import NeedsOpenSsh, ProxyFailed, SshRoutes
+from hsmctl.host.io.ssh_connection import ProxyFailed, SshRoutes
 from hsmctl.host.io.ssh_host import SshHost
-from hsmctl.host.io.ssh_login import LoginRefused
+from hsmctl.host.io.ssh_login import LoginRefused, NeedsOpenSsh
 from hsmctl.host.io.terminal import LocalTerminal
 from hsmctl.host.rules.probe import LOCAL, ConnectionFailure, ProbeAnswer, failure_from_message
 

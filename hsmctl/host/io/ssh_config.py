@@ -14,6 +14,7 @@ import getpass
 import hashlib
 import os
 import re
+import shlex
 import shutil
 import socket
 import subprocess
@@ -155,6 +156,8 @@ class SshSettings:
     """The file to which a new host key is to be added."""
     tokens: Mapping[str, str] = field(default_factory=dict, compare=False, repr=False)
     """The values of the %-tokens."""
+    ssh_arguments: str = field(default="", compare=False)
+    """The quoted arguments with which `ssh` gets these settings, for advice."""
 
     def __str__(self) -> str:
         return f"{self.user}@{self.hostname}:{self.port}"
@@ -183,7 +186,7 @@ class SshConfig:
             raise UsageError(
                 address.host, "hsmctl does not support RevokedHostKeys", "use @revoked lines in known_hosts"
             )
-        return _build_settings(address, options, self._own_known_hosts)
+        return _build_settings(address, options, self._file, self._own_known_hosts)
 
     def _ask_ssh(self, address: SshAddress, deadline: float) -> _Options | None:
         """Run `ssh -G` and parse its output; None if ssh is missing, or refuses a user id that has no name."""
@@ -270,7 +273,9 @@ def _first_value(options: _Options, keyword: str, default: str = "") -> str:
     return options.get(keyword, (default,))[0]
 
 
-def _build_settings(address: SshAddress, options: _Options, own_known_hosts: Path | None) -> SshSettings:
+def _build_settings(
+    address: SshAddress, options: _Options, config: Path | None, own_known_hosts: Path | None
+) -> SshSettings:
     """The settings from the options, with expanded tokens."""
     host = validate_host_name(address.host, address.host)
     hostname = validate_host_name(host, _first_value(options, "hostname", host))
@@ -303,6 +308,7 @@ def _build_settings(address: SshAddress, options: _Options, own_known_hosts: Pat
         own_known_hosts=own_known_hosts,
         new_host_keys=next(iter(user_key_files), own_known_hosts),
         tokens=token_values,
+        ssh_arguments=shlex.join(destination(address, config)),
     )
 
 

@@ -23,12 +23,11 @@ import paramiko
 from paramiko.ssh_exception import IncompatiblePeer
 
 from hsmctl.base.command import SAME_CLUSTER, Command
-from hsmctl.base.errors import HsmctlError, Unreachable, UsageError, reason
+from hsmctl.base.errors import HsmctlError, UsageError, reason
 from hsmctl.base.evidence import Failed, Ok, Outcome
-from hsmctl.base.text_format import shell_word
 from hsmctl.host.io.ssh_config import SshAddress, SshConfig, SshSettings
 from hsmctl.host.io.ssh_host_key import check_host_key, command_lines, known_lines
-from hsmctl.host.io.ssh_login import log_in
+from hsmctl.host.io.ssh_login import NeedsOpenSsh, log_in
 from hsmctl.host.io.ssh_transport import SshTransport, closing_at
 from hsmctl.host.rules.probe import ConnectionFailure
 from hsmctl.host.rules.skipped_hosts import HostDown
@@ -38,10 +37,6 @@ _GRACE_SECONDS = 2.0
 
 class ProxyFailed(HostDown):
     """A ProxyCommand gave no connection to an SSH server."""
-
-
-class NeedsOpenSsh(Unreachable):
-    """Only OpenSSH can connect: a ProxyCommand wants input from the terminal, or paramiko lacks an algorithm."""
 
 
 class ProxyCommand:
@@ -167,7 +162,7 @@ class SshRoutes:
         hops += len(settings.proxy_jump)
         if hops > MAX_HOPS:
             why = f"its configuration has more than {MAX_HOPS - 1} jump hosts, or a loop"
-            raise UsageError(f"no route to {address.host}", why, f"ssh -G {shell_word(address.host)}")
+            raise UsageError(f"no route to {address.host}", why, f"ssh -G {settings.ssh_arguments}")
         first, *others = settings.proxy_jump
         later_jumps = (self._config.settings(other, deadline) for other in others)
         return (*self._route(first, deadline, hops), *later_jumps, settings)
@@ -321,4 +316,4 @@ def _convert_connection_errors(settings: SshSettings, proxy: ProxyCommand | None
 
 
 def _hint(settings: SshSettings) -> str:
-    return f"ssh -v {shell_word(settings.alias)}"
+    return f"ssh -v {settings.ssh_arguments}"

@@ -105,7 +105,7 @@ def command_lines(settings: SshSettings, host_key: HostKey | None, deadline: flo
     except subprocess.TimeoutExpired as error:
         raise Unreachable(what, "it timed out", shlex.join(command)) from error
     except OSError as error:
-        raise UsageError(what, f"{command[0]}: {error.strerror}", f"ssh -G {shell_word(settings.alias)}") from error
+        raise UsageError(what, f"{command[0]}: {error.strerror}", f"ssh -G {settings.ssh_arguments}") from error
     if run.returncode:
         why = f"it failed with status {run.returncode}"
         last_message = run.stderr.decode(errors="replace").strip().rpartition("\n")[2]
@@ -121,11 +121,9 @@ def _known_hosts_command(settings: SshSettings, host_key: HostKey | None) -> lis
     try:
         program, *words = shlex.split(settings.known_hosts_command)
     except ValueError as error:
-        raise UsageError("KnownHostsCommand", str(error), f"ssh -G {shell_word(settings.alias)}") from error
+        raise UsageError("KnownHostsCommand", str(error), f"ssh -G {settings.ssh_arguments}") from error
     if not program.startswith("/"):
-        raise UsageError(
-            "KnownHostsCommand", f"{program} is not an absolute path", f"ssh -G {shell_word(settings.alias)}"
-        )
+        raise UsageError("KnownHostsCommand", f"{program} is not an absolute path", f"ssh -G {settings.ssh_arguments}")
     return [program, *(expand_tokens(word, tokens) for word in words)]
 
 
@@ -277,5 +275,8 @@ def _why_unknown(settings: SshSettings, known_hosts: Sequence[KnownHost], *, cer
 
 def _add_command(settings: SshSettings, host_key: HostKey) -> str:
     """The command that adds a key to known_hosts."""
-    file = settings.new_host_keys or next(iter(settings.known_hosts), Path("~/.ssh/known_hosts"))
-    return f"echo {shlex.quote(f'{known_name(settings)} {host_key}')} >> {shlex.quote(str(file))}"
+    file = settings.new_host_keys or next(iter(settings.known_hosts), Path.home() / ".ssh" / "known_hosts")
+    command = f"echo {shlex.quote(f'{known_name(settings)} {host_key}')} >> {shlex.quote(str(file))}"
+    if file.parent.is_dir():
+        return command
+    return f"mkdir -p -m 700 {shlex.quote(str(file.parent))} && {command}"

@@ -46,6 +46,10 @@ class LoginRefused(Denied):
     """The server accepts none of hsmctl's keys or login methods; OpenSSH may have another."""
 
 
+class NeedsOpenSsh(Unreachable):
+    """Only OpenSSH may connect: a ProxyCommand wants input, paramiko lacks an algorithm, or its login broke off."""
+
+
 class HeldKey(AgentKey):
     """A key that the SSH agent holds, with or without a certificate."""
 
@@ -136,6 +140,8 @@ def _is_accepted(transport: SshTransport, settings: SshSettings, key: paramiko.P
 
     Raises:
         LoginRefused: the server needs another kind of login, or more than the key.
+        NeedsOpenSsh: the server hung up (MaxAuthTries), or the agent did not sign. OpenSSH offers keys in another
+            order, and asks the agent to sign only with a key that the server accepts.
         Unreachable: there was no answer before the deadline.
     """
     transport.auth_timeout = max(0.0, deadline - time.monotonic())
@@ -147,11 +153,13 @@ def _is_accepted(transport: SshTransport, settings: SshSettings, key: paramiko.P
             "authentication"
         )
         raise _refusal(transport, settings, why) from error
-    except paramiko.AuthenticationException as error:
+    except paramiko.SSHException as error:
         if time.monotonic() >= deadline:
-            fix = f"ssh -v {shell_word(settings.alias)}"
+            fix = f"ssh -v {settings.ssh_arguments}"
             raise Unreachable(f"no answer from {settings.alias}", "the login timed out", fix) from error
-        return False
+        if isinstance(error, paramiko.AuthenticationException):
+            return False
+        raise NeedsOpenSsh(f"the login to {settings.alias} broke off", reason(error)) from error
     if further_methods:
         why = f"it requires {', '.join(further_methods)} in addition to the key"
         raise _refusal(transport, settings, why)
