@@ -18,9 +18,9 @@ def test_the_keys_are_checked_through_the_local_client(monkeypatch, account):
 
 
 def test_further_hosts_are_refused_with_the_cause(monkeypatch):
-    monkeypatch.setenv("LOGNAME", "nobody")
+    monkeypatch.setenv("LOGNAME", "no-such-account")
     with own_folder():
-        hsmctl("lab up --clients 2", (ExitCode.CONFLICT,), says="sshd refuses this account")
+        hsmctl("lab up --clients 2", (ExitCode.CONFLICT,), says="Invalid user no-such-account")
 
 
 def test_a_lab_whose_sshd_has_ended_is_not_ready():

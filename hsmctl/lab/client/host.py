@@ -70,7 +70,7 @@ class EmulatedHost:
 
     @property
     def state(self) -> str:
-        """The state of the sshd: `running`, `dead`, `missing` if it is not installed, or `refused` for this account."""
+        """The state of the sshd: `running`, `dead`, `missing` if it is not installed, or `refused` if a login fails."""
         if not sshd.is_installed():
             return "missing"
         if not sshd.is_usable():

@@ -11,7 +11,7 @@ import tempfile
 from functools import cache
 from pathlib import Path
 
-from hsmctl.base.errors import Conflict
+from hsmctl.base.errors import Conflict, reason
 from hsmctl.base.extras import system_install_command
 from hsmctl.lab.folder import write_private
 
@@ -27,19 +27,22 @@ def is_installed() -> bool:
     return _SSHD.exists() and Path(_END_WITH_PARENT[0]).exists()
 
 
-@cache
 def is_usable() -> bool:
-    """Whether sshd runs commands for this account.
+    """Whether sshd runs commands for this account."""
+    return is_installed() and not _login_failure()
+
+
+@cache
+def _login_failure() -> str:
+    """Return why a trial login fails; empty if it works.
 
     Only a login shows that: the account may be locked or lack a shell, and a container may deny sshd what it needs.
     """
-    if not is_installed():
-        return False
     try:
         with tempfile.TemporaryDirectory() as folder:
-            return _runs_a_command(Path(folder))
-    except (OSError, KeyError):  # before Python 3.13, an account without a name is a KeyError
-        return False
+            return _try_login(Path(folder))
+    except (OSError, KeyError) as error:  # before Python 3.13, an account without a name is a KeyError
+        return reason(error)
 
 
 def check_usable() -> None:
@@ -47,9 +50,9 @@ def check_usable() -> None:
     if not is_installed():
         fix = system_install_command(apt="openssh-server", dnf="openssh-server", brew="openssh")
         raise Conflict("no client host", f"{_SSHD} is not installed", fix)
-    if not is_usable():
-        fix = "use an account that has a login shell and is not locked, or leave out --clients and --network"
-        raise Conflict("no client host", "sshd refuses this account", fix)
+    if failure := _login_failure():
+        fix = "leave out --clients and --network; if this account is locked or has no login shell, use another"
+        raise Conflict("no client host", f"a trial login to sshd failed: {failure}", fix)
 
 
 def configure(folder: Path, *settings: str) -> list[str]:
@@ -85,26 +88,30 @@ def _make_keys(folder: Path) -> None:
             write_private(folder / f"{name}.pub", public + b"\n")
 
 
-def _runs_a_command(folder: Path) -> bool:
-    """Log in to an sshd that serves one connection on its standard input, and so needs no port."""
+def _try_login(folder: Path) -> str:
+    """Run a command through an sshd that needs no port, and return why that failed; empty if it ran."""
     import paramiko
 
     logging.getLogger(__name__).setLevel(logging.CRITICAL)  # or a refusal prints a traceback
     command = [*configure(folder, f'SetEnv HOME="{folder}"'), "-i"]
     client_end, server_end = socket.socketpair()
-    with server_end:
+    log_path = folder / "log"
+    with server_end, log_path.open("wb") as log:
         descriptor = server_end.fileno()
-        server = subprocess.Popen(command, stdin=descriptor, stdout=descriptor, stderr=subprocess.DEVNULL)  # noqa: S603
+        server = subprocess.Popen(command, stdin=descriptor, stdout=descriptor, stderr=log)  # noqa: S603
     with server, client_end, paramiko.Transport(client_end) as transport:
         transport.set_log_channel(__name__)
         transport.banner_timeout = _LOGIN_SECONDS
+        transport.handshake_timeout = _LOGIN_SECONDS
+        transport.auth_timeout = _LOGIN_SECONDS
         try:
             transport.connect(username=getpass.getuser(), pkey=paramiko.Ed25519Key(filename=str(folder / "user_key")))
             channel = transport.open_session(timeout=_LOGIN_SECONDS)
             channel.settimeout(_LOGIN_SECONDS)
             channel.exec_command("echo usable")
-            return b"usable" in channel.makefile().read().split()
-        except (paramiko.SSHException, EOFError):
-            return False
+            words = channel.makefile().read().split()
+        except (paramiko.SSHException, EOFError, OSError) as error:
+            return " ".join((reason(error), *log_path.read_text(errors="replace").splitlines()[-2:]))
         finally:
             server.terminate()
+    return "" if b"usable" in words else "the account's shell ran no command"

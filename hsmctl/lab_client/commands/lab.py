@@ -211,7 +211,7 @@ def _describe_client_host(client: LabClientHost) -> str:
     texts_by_state = {
         "running": ssh_command,
         "missing": "no sshd on this machine; install the package openssh-server",
-        "refused": "sshd refuses this account, so the client is local",
+        "refused": "a trial login to sshd failed, so the client is local",
     }
     return texts_by_state.get(client.state, client.state)
 
