@@ -99,6 +99,8 @@ class HsmctlApp(SessionApp):
         )
         self._handles_signals = handles_signals
         self._previous_location: ScreenLocation | None = None
+        self._left_sessions: list[ContextSession] = []
+        """The sessions of earlier contexts and regions that had a change running when they were left."""
         self._start_on = start_on
         self._first_screen = first_screen
         self._screens_by_key: dict[str, BaseScreen] = {}
@@ -234,7 +236,7 @@ class HsmctlApp(SessionApp):
         """Quit; ask first if changes are still running."""
         runs = [
             (run, session.connection.context)
-            for session in self.sessions.members
+            for session in (*self._left_sessions, *self.sessions.members)
             for run in session.fleet.runs
             if run.running
         ]
@@ -291,6 +293,7 @@ class HsmctlApp(SessionApp):
         self._cluster_id = ""
         self.last_token = None
         self._start_on = OVERVIEW.name
+        self._left_sessions += [session for session in self.sessions.members if session.running]
         self.sessions = open_sessions(opened, self.changed.publish)
         self.show_fleet()
         self.refresh_every(self.usual_interval)

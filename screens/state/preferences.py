@@ -81,7 +81,7 @@ class PreferencesFile:
     async def follow(self, wanted: Callable[[], Preferences]) -> None:
         """Write the preferences on a thread, and again while `wanted()` returns newer ones than were saved."""
         self.busy = True
-        while self._saved != (latest := wanted()):
+        while not self._newer and self._saved != (latest := wanted()):
             await call(partial(self.keep, latest))
         self.busy = False
 

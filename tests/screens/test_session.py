@@ -10,7 +10,9 @@ import pytest
 from hsmctl.screens.frame.custom_keys import validate_keys
 from hsmctl.screens.frame.session_app import AWS_EVERY, LAB_EVERY
 from hsmctl.screens.state.preferences import SLOWEST, Preferences, PreferencesFile
+from hsmctl.screens.state.running_change import RunningChange
 from hsmctl.screens.widgets.prompt import CommandLine
+from hsmctl.screens.widgets.quit_window import QuitWindow
 from hsmctl.screens.widgets.theme import validate_theme as checked_theme
 from support.screens.contexts import configured
 from support.screens.stage import Stage, opened, staged
@@ -19,6 +21,7 @@ from textual.widgets import Input
 
 from hsmctl.base.errors import UsageError
 from hsmctl.base.settings import Context, ContextKind
+from hsmctl.change.rules.plan import Step
 
 AWS = Context(name="prod", kind=ContextKind.AWS, account_id="111122223333", region="eu-central-1")
 
@@ -194,6 +197,33 @@ def test_preferences_of_a_newer_version_are_not_overwritten(tmp_path: Path) -> N
     file.load()
     file.keep(Preferences(theme="y"))
     assert path.read_text() == '{"v": 2, "theme": "x"}'
+
+
+async def test_saving_ends_although_the_file_is_of_a_newer_version(tmp_path: Path) -> None:
+    path = tmp_path / "ui.json"
+    path.write_text('{"v": 2}')
+    file = PreferencesFile(path)
+    file.load()
+    answers = [Preferences(theme="y")] * 2
+    await file.follow(answers.pop)
+    assert not file.busy
+
+
+async def test_quitting_asks_about_a_change_in_a_context_that_was_left(tmp_path: Path) -> None:
+    world = World()
+    first = world.hsmctl()
+    other = World().hsmctl(AWS)
+    async with staged(first, other_contexts=configured(tmp_path, other)) as stage:
+        await stage.settle()
+        session = stage.app.session
+        step = Step(action="wait", says="wait")
+        run = RunningChange(plan=first.plan("hsm add", "add an HSM", None, (step,)), began=world.clock.now())
+        session.fleet = session.fleet._replace(runs=(run,))
+        await stage.enter("context prod")
+        await stage.settle()
+        assert stage.app.session.connection is other
+        await stage.app.action_quit()
+        assert isinstance(stage.app.screen, QuitWindow)
 
 
 def test_a_folder_that_takes_nothing_is_lived_with(tmp_path: Path) -> None:
