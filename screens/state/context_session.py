@@ -277,12 +277,11 @@ class ContextSession:
             else:
                 statuses = await call(partial(read_metrics, self.connection, tuple(self.fleet.statuses.values())))
             self._facts.take(statuses, read_before)
-            self._set_fleet(self.fleet._replace(status_error=None))
+            self._set_fleet(self.fleet._replace(status_error=None, status_read_at=now))
         except HsmctlError as error:
-            self._set_fleet(self.fleet._replace(status_error=error))
+            self._set_fleet(self.fleet._replace(status_error=error, status_read_at=now))
         finally:
             self._reading_status = False
-            self._set_fleet(self.fleet._replace(status_read_at=now))
         if self._is_outdated("status"):
             await self.refresh_status()
 
@@ -468,12 +467,15 @@ class ContextSession:
         """Check keys, users and client hosts, as `status --all` does, and note when that is due again."""
         clock = self.connection.clock
         began = clock.now()
+        began_awake = clock.monotonic()  # this clock stands still while the machine is suspended
+        waits_for_operator = self.would_ask_password(cluster)
         self._repeat_at.pop(cluster.cluster_id, None)
         self._begun_ids.add(cluster.cluster_id)
         try:
             await gather(self.check(cluster, options), self.check_hosts(cluster))
         finally:  # also if the operator has stopped waiting
-            repeat_after = max(timedelta(seconds=_LIVE_EVERY), _REST_FACTOR * (clock.now() - began))
+            busy_seconds = 0.0 if waits_for_operator else clock.monotonic() - began_awake
+            repeat_after = timedelta(seconds=max(_LIVE_EVERY, _REST_FACTOR * busy_seconds))
             self._repeat_at[cluster.cluster_id] = began + repeat_after
             self._intervals[cluster.cluster_id] = repeat_after
 
@@ -751,13 +753,16 @@ class ContextSession:
             self._set_fleet(fleet)
 
     def _old_checks(self, fleet: FleetState) -> frozenset[str]:
-        """Return the ids of the clusters whose last check of keys should have been repeated long ago."""
+        """Return the ids of the clusters whose last check of keys is long overdue, or is older than an HSM."""
         now = self.connection.clock.now()
         old_ids = set()
         for cluster in fleet.clusters or ():
             checked_at = fleet.checked_at(cluster)
             interval = self._intervals.get(cluster.cluster_id, timedelta())
             if checked_at and now - checked_at > max(_OLD_CHECK, 2 * interval):
+                old_ids.add(cluster.cluster_id)
+            check = fleet.check(cluster)
+            if checked_at == check.at and check.misses_an_hsm_of(cluster):
                 old_ids.add(cluster.cluster_id)
         return frozenset(old_ids)
 

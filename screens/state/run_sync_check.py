@@ -92,14 +92,8 @@ def _with_result(connection: Connection, check: SyncCheck, result: Report | Sync
     """Return the check with a finished result and the history of earlier checks. Runs on a thread.
 
     A `Report`, the comparison of the replicas, becomes the check's `judgement`. An `EvidenceResult` becomes its
-    `coverage`, and removes the judgement. Any other result is the last message of a comparison, with three cases:
-
-    1. A cluster's HSMs were read through a client host (`each_hsm_of`). The result's report and replicas are taken.
-
-    2. Tokens were read, and the overall exit code differs from that of their comparison. If the check has also judged
-    the clusters behind those tokens (`clusters`), the first cluster's evidence replaces the comparison.
-
-    3. Otherwise nothing changes, because the report has arrived already.
+    `coverage`, and removes the judgement. Any other result ends a comparison. If the context's other tokens or the
+    cluster's evidence make that result worse than its report, they are shown instead.
 
     Raises HsmctlError if the evidence of those clusters could not be read.
     """
@@ -112,11 +106,15 @@ def _with_result(connection: Connection, check: SyncCheck, result: Report | Sync
         return replace(check, judgement=None, replicas=(), past=past, at=now)
     if result.clusters_error:
         raise result.clusters_error
+    is_worse_than_report = result.exit_code is not result.report.exit_code
+    if result.other_tokens and is_worse_than_report:
+        replicas = tuple(result.other_tokens.replicas)
+        check = replace(check, replicas=replicas, coverage=None, not_read=None, through_host=False)
+        return _with_result(connection, check, result.other_tokens.report)
     if result.each_hsm_of:
-        replicas = tuple(reading.replica for reading in result.report.readings)
-        check = replace(check, replicas=replicas, coverage=None, not_read=None, through_host=True)
+        check = replace(check, replicas=tuple(result.replicas), coverage=None, not_read=None, through_host=True)
         return _with_result(connection, check, result.report)
-    if result.clusters and result.exit_code is not result.report.exit_code:
+    if result.clusters and is_worse_than_report:
         return _with_result(connection, check, result.clusters[0])
     return check
 

@@ -19,6 +19,7 @@ from hsmctl.sync.rules.request import SyncRequest
 if TYPE_CHECKING:
     from hsmctl.screens.state.check_summary import CheckSummary
 
+    from hsmctl.aws.cluster import Cluster
     from hsmctl.state.rules.observation import Memory
     from hsmctl.state.rules.past_check import PastCheck
     from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
@@ -136,6 +137,13 @@ class SyncCheck:
         if all(replica.name.startswith("hsm-") for replica in self.replicas):
             return "HSM"
         return "token"
+
+    def misses_an_hsm_of(self, cluster: Cluster) -> bool:
+        """Return whether an HSM has become active since the results were read."""
+        active_ids = {hsm.hsm_id for hsm in cluster.active_hsms}
+        if self.coverage:
+            return not active_ids.issubset(self.coverage.evidence.active)
+        return self.through_host and not active_ids.issubset(replica.name for replica in self.replicas)
 
     def reading(self, name: str) -> Reading | None:
         """Return the answer of a replica."""

@@ -1,5 +1,6 @@
 """With the UI already open, it follows every fault of the lab as `status --all` does, and at a stated cost."""
 
+import asyncio
 import re
 from contextlib import asynccontextmanager
 from dataclasses import replace
@@ -20,7 +21,7 @@ from support.world_faults import FAULTS, KEY, SICK, USER, healthy
 from textual.events import AppBlur, AppFocus
 
 from hsmctl.base.errors import UsageError
-from hsmctl.base.secret import Source, SourceKind
+from hsmctl.base.secret import Secret, Source, SourceKind
 from hsmctl.base.settings import ContextKind
 from hsmctl.base.settings.entries import TokenEntry
 from hsmctl.host.rules.probe import ProbeAnswer
@@ -374,6 +375,62 @@ async def test_the_ticks_of_paused_checks_age():
     assert cluster_verdict(cluster, session.fleet).word == "checked earlier"
     doubtful_areas = [title for mark, title in area_marks(cluster, session.fleet) if mark.glyph == "?"]
     assert doubtful_areas == ["Key sync", "Users"]
+
+
+async def test_a_read_that_is_stopped_leaves_an_old_status_old():
+    world = world_with_key()
+    session = await read_session(world)
+    world.clock.sleep(601)
+    reading = asyncio.create_task(session.refresh_status())
+    await asyncio.sleep(0)
+    reading.cancel()
+    await asyncio.wait([reading])
+    session.notice_age()
+    assert session.fleet.old_statuses == {CLUSTER}
+
+
+async def test_the_time_at_a_prompt_does_not_put_off_the_next_check():
+    world = world_with_key()
+
+    def type_slowly(_):
+        world.clock.sleep(600)
+        return Secret("correct horse")
+
+    session = ContextSession(world.hsmctl(ordinary(world), ask=type_slowly), lambda _: None)
+    await session.look()
+    cluster = session.fleet.cluster(CLUSTER)
+    await session.check_everything(cluster)
+    world.clock.sleep(4 * AWS_EVERY)
+    assert session.clusters_due_for_full_check(None) == [cluster]
+
+
+@pytest.mark.parametrize("is_suspended", [True, False])
+async def test_a_long_check_puts_off_the_next_unless_this_machine_was_suspended(is_suspended, tmp_path):
+    world = world_with_key()
+    session = await read_session(world, ordinary(world, tmp_path))
+    checking = asyncio.create_task(session.check_everything(session.fleet.cluster(CLUSTER)))
+    await asyncio.sleep(0)
+    if is_suspended:
+        world.clock.monotonic = lambda: 0.0
+    world.clock.sleep(600)
+    await checking
+    world.clock.sleep(4 * AWS_EVERY)
+    assert bool(session.clusters_due_for_full_check(None)) is is_suspended
+
+
+async def test_a_check_gives_no_tick_to_an_hsm_that_has_joined_since():
+    world = world_with_key()
+    session = await read_session(world)
+    cluster = session.fleet.cluster(CLUSTER)
+    await session.check_everything(cluster)
+    assert session.fleet.is_checked(cluster)
+    world.clock.sleep(30)
+    successor = replace(cluster.hsms[0], hsm_id="hsm-successor22")
+    cluster = replace(cluster, hsms=(successor, *cluster.hsms[1:]))
+    world.plane.held[CLUSTER] = cluster
+    await session.look()
+    await session.refresh_status()
+    assert not session.fleet.is_checked(cluster)
 
 
 async def test_a_check_without_keys_gives_no_tick_and_the_next_one_is_whole():

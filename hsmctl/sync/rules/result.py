@@ -64,6 +64,8 @@ class ComparisonResult:
     """The evidence of the clusters behind the tokens."""
     clusters_error: HsmctlError | None = None
     """The error that kept the evidence of the remaining clusters from being read."""
+    other_tokens: ComparisonResult | None = None
+    """The separate comparison of the context's tokens, if it has not passed."""
 
     @property
     def replicas(self) -> list[Replica]:
@@ -251,7 +253,7 @@ def with_other_tokens(result: SyncResult, tokens: ComparisonResult) -> SyncResul
     code = _joined_exit(result.exit_code, {tokens.exit_code})
     if isinstance(result, ComparisonResult):
         verdict = _joined_verdict(result.verdict, {tokens.verdict})
-        return replace(result, verdict=verdict, says=f"{says}. {result.says}", exit_code=code)
+        return replace(result, verdict=verdict, says=f"{says}. {result.says}", exit_code=code, other_tokens=tokens)
     severity = SyncSeverity.DRIFT if tokens.exit_code is ExitCode.NO else SyncSeverity.UNSEEN
     finding = SyncFinding(EvidenceKind.KEY, "tokens", tokens.says, severity, EvidenceLevel.LOGIN, headline=says)
     verdict = _joined_verdict(result.report.verdict, {tokens.verdict})
