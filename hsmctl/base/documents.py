@@ -15,14 +15,6 @@ from hsmctl.base.text_file import lookalike
 
 _LONG_KEY = re.compile(r"""^[ \t\[]*(?:[\w"'-]+[ \t]*\.[ \t]*){20}""", re.MULTILINE)
 """A key with more than 20 parts; `tomllib` takes minutes for one with thousands."""
-_FAULTS = {
-    r"missing \d+ required .*?('\w+')": r"an entry has no field \1",
-    r"unexpected keyword argument ('\w+')": r"an entry has the unknown field \1",
-    r"indices must be|not subscriptable|must be a mapping|has no attribute": "expected an object",
-    r"not iterable": "expected a list",
-    r"fromisoformat": "a timestamp is not a string",
-}
-"""Patterns of Python's messages about values of the wrong type, each with a replacement in JSON's terms."""
 MOST_OBJECTS = 1_000_000
 """The limit on objects and lists in a JSON document. Each needs up to 60 times its bytes in memory, so a limit on the
 file's size is not enough."""
@@ -86,15 +78,3 @@ def _count(text: str | bytes, character: str) -> int:
     if isinstance(text, bytes):
         return text.count(character.encode())
     return text.count(character)
-
-
-def reading_fault(error: Exception) -> str:
-    """Return a readable reason for an error that arose while converting JSON to the expected values."""
-    if isinstance(error, KeyError):
-        return f"the field {error} is missing"
-    if isinstance(error, ValueError):
-        return str(error)
-    for pattern, fault in _FAULTS.items():
-        if match := re.search(pattern, str(error)):
-            return match.expand(fault)
-    return "a field has an invalid value"

@@ -28,6 +28,7 @@ from hsmctl.base.errors import HsmctlError, PinRefused, SourceBlocked, Unreachab
 from hsmctl.base.secret import Secret, Source, SourceKind
 from hsmctl.base.settings.loader import config_path
 from hsmctl.base.text_format import printable
+from hsmctl.base.typed_json import StoredForm, read_as
 from hsmctl.state.bucket_access import BucketAccess, BucketFailed
 from hsmctl.state.io.s3_bucket import BucketObject
 from hsmctl.state.io.state_copy import StateCopy
@@ -311,20 +312,20 @@ def _blocked_error(record: _SharedLogin, login: Login) -> SourceBlocked:
     return SourceBlocked(f"user {login.user}", why, fix + reset_command(record.user))
 
 
+_FORM = StoredForm(_SharedLogin, required=["version", "result"])
+
+
 def _parse(stored: BucketObject | None) -> _SharedLogin | None:
     """Parse a stored record. Return None for a missing or damaged object, which the next login replaces."""
     if stored is None:
         return None
     try:
-        document = json_document(stored.body)
-        cluster, user, source, version = (str(document[name]) for name in ("cluster", "user", "source", "version"))
-        result = _Result(document["result"])
-        refused = {str(value): printable(str(message)) for value, message in dict(document.get("refused", ())).items()}
-    except (KeyError, TypeError, ValueError):
+        record = read_as(_SharedLogin, json_document(stored.body), _FORM)
+    except ValueError:
         return None
-    if result is _Result.REFUSED and not refused:  # by an earlier release
-        refused = {version: ""}
-    return _SharedLogin(cluster, user, source, version, result, refused)
+    if record.result is _Result.REFUSED and not record.refused:  # by an earlier release
+        return replace(record, refused={record.version: ""})
+    return replace(record, refused={value: printable(message) for value, message in record.refused.items()})
 
 
 def _current_result(stored: BucketObject | None, attempt: _SharedLogin) -> _Result | None:

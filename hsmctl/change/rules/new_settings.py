@@ -10,10 +10,11 @@ from __future__ import annotations
 import json
 from collections.abc import Mapping
 from dataclasses import asdict, dataclass
-from typing import Any, Self
+from typing import Self
 
 from hsmctl.base.command import Command
 from hsmctl.base.settings.hints import SECTION_NAME, ClusterSection, config_set, config_unset
+from hsmctl.base.typed_json import read_as
 
 SAVE_SETTINGS = "save-settings"
 """The action of the step that writes new settings to the configuration file."""
@@ -76,15 +77,4 @@ class NewSettings:
     @classmethod
     def of(cls, inputs: Mapping[str, str]) -> Self | None:
         """Return the settings in the `inputs` of a step, or None if it has none."""
-        return cls.from_record(json.loads(inputs.get(_INPUT, "null")))
-
-    @classmethod
-    def from_record(cls, record: Mapping[str, Any] | None) -> Self | None:
-        """Return the settings from their stored form; None for a plan that has none."""
-        if record is None:
-            return None
-        section = record["section"] and ClusterSection(record["section"]["name"], record["section"]["like"])
-        removes = bool(record.get("removes"))
-        return cls(
-            about=record["about"], values=dict(record["values"]), section=section, add=record["add"], removes=removes
-        )
+        return read_as(cls, json.loads(inputs[_INPUT])) if _INPUT in inputs else None

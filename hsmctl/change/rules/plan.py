@@ -29,11 +29,10 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from datetime import datetime, timedelta
 from enum import StrEnum
-from typing import Any
 
 from hsmctl.aws.cluster import ClusterState
-from hsmctl.base.evidence import Grade
 from hsmctl.base.text_format import pluralize
+from hsmctl.base.typed_json import StoredForm, read_as
 from hsmctl.change.rules.interlock import LAST_COPY_WAIVER, UNCHECKED_WAIVER
 from hsmctl.change.rules.new_settings import NewSettings
 from hsmctl.change.rules.precondition import BY_HAND, ONLY_FOR_HSMCTL
@@ -231,55 +230,19 @@ def confirmation_reason(steps: Iterable[Step]) -> str:
     return f"it {finality(hardest.undo_days, hardest.undone_by)}"
 
 
-def plan_from_record(record: Mapping[str, Any]) -> Plan:
-    """Return the plan stored in a journal record.
-
-    Raises:
-        KeyError, ValueError: the record holds no plan in this format.
-    """
-    required_fields = {name: record[name] for name in ("title", "region", "account", "cluster_id")}
-    # Plans in old journals do not have these fields.
-    later_fields = {name: record[name] for name in ("noun", "subject", "cost", "confirmed_by") if name in record}
-    texts = {**required_fields, **later_fields, "cluster_id": required_fields["cluster_id"] or ""}
-    if not all(isinstance(text, str) for text in texts.values()):
-        raise ValueError("a field of the plan is not a string")
-    return Plan(
-        **required_fields,
-        **later_fields,
-        made_at=datetime.fromisoformat(record["made_at"]),
-        steps=tuple(map(_parse_step, record["steps"])),
-        preconditions=tuple(map(precondition_from_record, record["preconditions"])),
-        warnings=tuple(record.get("warnings", ())),
-        meanings={name: str(meaning) for name, meaning in dict(record.get("meanings", {})).items()},
-        settings=NewSettings.from_record(record.get("settings")),
-        is_redundant=bool(record.get("is_redundant")),
-    )
+# `inputs` are checked by the code that uses them, so that an odd one cannot hide an open operation.
+_FORMS = (
+    StoredForm(Plan, required=["preconditions"]),
+    StoredForm(Step, types={"inputs": dict}, required=["effect", "inputs", "states", "permissions", "usual"]),
+    StoredForm(Precondition, names={"fix": "way_out"}, types={"inputs": dict}, required=["grade"], is_closed=True),
+)
 
 
-def _parse_step(record: Mapping[str, Any]) -> Step:
-    usual = None
-    if record["usual"] is not None:
-        usual = timedelta(seconds=record["usual"])
-    return Step(
-        action=record["action"],
-        says=record["says"],
-        effect=Effect(record["effect"]),
-        inputs=record["inputs"],
-        states=frozenset(map(ClusterState, record["states"])),
-        permissions=tuple(record["permissions"]),
-        usual=usual,
-        preconditions=tuple(map(precondition_from_record, record.get("preconditions", ()))),
-        group=str(record.get("group", "")),
-        key_label=str(record.get("key_label", "")),
-        undo_days=int(record.get("undo_days", 0)),
-        undone_by=str(record.get("undone_by", "")),
-    )
+def plan_from_record(record: object) -> Plan:
+    """Return the plan stored in a journal record. Raises ValueError if it holds none in this format."""
+    return read_as(Plan, record, *_FORMS)
 
 
-def precondition_from_record(record: Mapping[str, Any]) -> Precondition:
+def precondition_from_record(record: object) -> Precondition:
     """Return the precondition stored in a journal record."""
-    fields = dict(record)
-    if "way_out" in fields:  # the stored name of `fix`
-        fields["fix"] = fields.pop("way_out")
-    fields["grade"] = Grade(record["grade"])
-    return Precondition(**fields)
+    return read_as(Precondition, record, *_FORMS)

@@ -13,10 +13,11 @@ from typing import Any
 
 from hsmctl.aws.cluster import usual_address
 from hsmctl.base.clock import Clock
-from hsmctl.base.documents import json_document, reading_fault
+from hsmctl.base.documents import json_document
 from hsmctl.base.errors import Conflict, Denied, HsmctlError, Unreachable
 from hsmctl.base.text_format import printable
 from hsmctl.base.time_limit import answer_timeout
+from hsmctl.base.typed_json import read_member
 from hsmctl.host.client_host import ClientHost, CommandResult
 from hsmctl.host.rules.client_check import ClientConfiguration, ConfiguredCluster, DamagedConfiguration
 
@@ -121,9 +122,10 @@ def parse_configuration(path: str, text: str) -> ClientConfiguration:
     """
     try:
         raw = json_document(text)
-        clusters = tuple(_parse_cluster(entry["cluster"]) for entry in raw["clusters"])
-    except (KeyError, TypeError, ValueError, AttributeError) as error:
-        raise DamagedConfiguration(path, f"not a valid configuration file: {reading_fault(error)}") from error
+        entries = read_member(raw, "clusters", list[dict[str, object]])
+        clusters = tuple(_parse_cluster(read_member(entry, "cluster", dict[str, object])) for entry in entries)
+    except ValueError as error:
+        raise DamagedConfiguration(path, f"not a valid configuration file: {error}") from error
     modes = [_retry_mode(raw), *(_retry_mode(entry["cluster"]) for entry in raw["clusters"])]
     return ClientConfiguration(clusters=clusters, retry_mode=next(filter(None, modes), ""))
 
@@ -147,11 +149,14 @@ def without_ca_file(path: str, text: str) -> str:
 
 
 def _parse_cluster(raw: Mapping[str, Any]) -> ConfiguredCluster:
-    servers = [server for server in raw.get("servers", []) if server.get("enable", True)]
-    options = raw.get("options", {})
+    members = {"servers": [], "options": {}, **raw}
+    servers = [
+        server for server in read_member(members, "servers", list[dict[str, object]]) if server.get("enable", True)
+    ]
+    options = read_member(members, "options", dict[str, object])
     return ConfiguredCluster(
         cluster_id=str(raw.get("cluster_id", "")),
-        addresses=tuple(usual_address(str(server["hostname"])) for server in servers),
+        addresses=tuple(usual_address(str(read_member(server, "hostname", object))) for server in servers),
         ports=tuple(dict.fromkeys(printable(str(server["port"])) for server in servers if "port" in server)),
         ca_file=str(raw.get("hsm_ca_file", "")),
         availability_check=not options.get("disable_key_availability_check", False),

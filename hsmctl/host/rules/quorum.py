@@ -15,15 +15,16 @@ import binascii
 import json
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from datetime import UTC, datetime, timedelta
+from datetime import datetime, timedelta
 from enum import StrEnum
 from typing import Any
 
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command, change_commands
-from hsmctl.base.documents import json_document, reading_fault
+from hsmctl.base.documents import json_document
 from hsmctl.base.errors import Conflict, NotFound, UsageError
 from hsmctl.base.findings import FindingLevel
 from hsmctl.base.text_format import pluralize
+from hsmctl.base.typed_json import read_as, read_member
 from hsmctl.host.rules.user import ADMIN_NAME, HsmUser, Role
 
 OFF = 1
@@ -160,39 +161,17 @@ def parse_bundle(text: str, name: str = "the bundle") -> ApprovalBundle:
     """
     try:
         raw = json_document(text)
-        version = int(raw["v"])
-        token = _validate_token_file(raw["token"])
-        expires = datetime.fromisoformat(raw["expires_at"]).astimezone(UTC)
-        text_fields = {name: str(raw[name]) for name in ("cluster_id", "service", "says", "asked_by")}
-        fingerprints = {str(name): str(key) for name, key in dict(raw.get("approvers", {})).items()}
-        bundle = ApprovalBundle(
-            needs=int(raw["needs"]), expires_at=expires, token=token, approvers=fingerprints, **text_fields
-        )
-    except (KeyError, TypeError, ValueError, OverflowError) as error:
+        version = read_member(raw, "v", int)
+        bundle = read_as(ApprovalBundle, raw)
+        for signature in read_member(bundle.token, "signatures", list[dict[str, object]], default=[]):
+            read_member(signature, "username", str, default="")
+    except ValueError as error:
         raise UsageError(
-            name,
-            f"it is not an approval bundle: {reading_fault(error)}",
-            "ask the requester for the file again",
+            name, f"it is not an approval bundle: {error}", "ask the requester for the file again"
         ) from error
     if version > BUNDLE_VERSION:
         raise Conflict(name, f"its format is {version}; this hsmctl reads up to {BUNDLE_VERSION}", "update hsmctl")
     return bundle
-
-
-def _validate_token_file(raw: Any) -> Mapping[str, Any]:  # noqa: ANN401 - anything JSON may hold
-    """Check the parts of cloudhsm-cli's token file that are used here.
-
-    Raises:
-        TypeError: it has another structure.
-    """
-    if not isinstance(raw, dict):
-        raise TypeError("no token file")
-    signatures = raw.get("signatures", [])
-    if not isinstance(signatures, list) or not all(isinstance(entry, dict) for entry in signatures):
-        raise TypeError("no token file")
-    if not all(isinstance(entry.get("username", ""), str) for entry in signatures):
-        raise TypeError("a signature has no user name")
-    return dict(raw)
 
 
 def approvers(users: Sequence[HsmUser]) -> tuple[str, ...]:

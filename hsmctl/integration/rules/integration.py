@@ -9,13 +9,14 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Mapping
-from dataclasses import asdict, dataclass, field, fields
+from dataclasses import asdict, dataclass, field, replace
 from enum import StrEnum
 from typing import Any
 
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command
-from hsmctl.base.documents import json_document, reading_fault
+from hsmctl.base.documents import json_document
 from hsmctl.base.errors import Conflict
+from hsmctl.base.typed_json import StoredForm, read_as, read_member
 from hsmctl.token.rules.key import Identity, ObjectClass
 
 FOLDER = "/etc/hsmctl/integrations"
@@ -171,6 +172,9 @@ class Integration:
         return self.listen.rpartition(":")[2]
 
 
+_FORM = StoredForm(Integration, required=["library", "keys", "server_names", "variables"])
+
+
 def format_record(integration: Integration) -> str:
     """Return the record as JSON text. The values of a token's variables are left out, as they can be secret."""
     variables = {} if integration.token else integration.variables
@@ -187,39 +191,22 @@ def parse_record(text: str, where: str = "the plan") -> Integration:
     """
     try:
         raw = json_document(text)
-        if raw["format"] != _FORMAT:
+        if read_member(raw, "format", object) != _FORMAT:
             raise Conflict(f"cannot read {where}", "it was written by a newer hsmctl", "update hsmctl")
         return _integration_from_json(raw)
-    except (KeyError, TypeError, ValueError) as error:
+    except ValueError as error:
         hint = (
             "restore the file; or delete it and run "
             + Command("integration apply", Blank("NAME"), cluster=SAME_CLUSTER)
             + " with all options"
         )
-        raise Conflict(
-            f"cannot read {where}", f"it is not an integration record: {reading_fault(error)}", hint
-        ) from error
+        raise Conflict(f"cannot read {where}", f"it is not an integration record: {error}", hint) from error
 
 
 def _integration_from_json(raw: Mapping[str, Any]) -> Integration:
-    keys = tuple(ServiceKey(**_dataclass_values(ServiceKey, raw_key)) for raw_key in raw["keys"])
-    if not NAME.fullmatch(raw["name"]) or not all(key.identity.label for key in keys):
+    integration = read_as(Integration, raw, _FORM)
+    if not NAME.fullmatch(integration.name) or not all(key.identity.label for key in integration.keys):
         raise ValueError("its name or the label of a key is invalid")
-    converted: dict[str, Any] = {
-        "product": Product(raw["product"]),
-        "library": HsmLibrary(raw["library"]),
-        "keys": keys,
-        "server_names": tuple(map(str, raw["server_names"])),
-        "variables": {name: str(value) for name, value in dict(raw["variables"]).items()},
-        "token_variables": tuple(map(str, raw.get("token_variables", raw["variables"] if raw.get("token") else ()))),
-    }
-    return Integration(**_dataclass_values(Integration, raw) | converted)
-
-
-def _dataclass_values(dataclass_type: type[Integration | ServiceKey], raw: Mapping[str, Any]) -> dict[str, Any]:
-    """Return the JSON members that are fields of the dataclass; raise ValueError for a mistyped str or int field."""
-    present_fields = [member for member in fields(dataclass_type) if member.name in raw]
-    for member in present_fields:
-        if member.type in ("str", "int") and type(raw[member.name]).__name__ != member.type:
-            raise ValueError(f"the field '{member.name}' has an invalid value")
-    return {member.name: raw[member.name] for member in present_fields}
+    if integration.token and "token_variables" not in raw:  # by an earlier release
+        return replace(integration, token_variables=tuple(integration.variables))
+    return integration

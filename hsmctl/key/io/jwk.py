@@ -17,11 +17,12 @@ from typing import Any
 from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa, x25519
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
-from hsmctl.base.documents import json_document, reading_fault
+from hsmctl.base.documents import json_document
 from hsmctl.base.errors import UsageError
 from hsmctl.base.pem import from_base64
 from hsmctl.base.text_file import lookalike
 from hsmctl.base.text_format import shell_word
+from hsmctl.base.typed_json import JsonMismatch, read_as, read_member
 from hsmctl.key.io.key_parsing import import_private, import_public, parse_secret
 from hsmctl.key.io.public_keys import EC_CURVES, EC_NAMES, PublicKey, number_bytes
 from hsmctl.token.rules.key_data import Imported
@@ -70,15 +71,16 @@ def parse_jwk(data: bytes, kid: str = "", kind: str = "auto") -> Imported:
         if str(jwk.get("alg")).startswith("PS"):
             warning = "PKCS#11 import cannot keep the key's restriction to PSS"
         return replace(_convert_jwk(jwk, kind), purpose=_purpose(jwk), warning=warning)
-    except (ArithmeticError, AttributeError, KeyError, TypeError, ValueError) as error:
-        why = reading_fault(error)
+    except (ArithmeticError, ValueError) as error:
+        why = str(error) if isinstance(error, ValueError) else "a field has an invalid value"
         if character := lookalike(data.decode(errors="replace")):
             why += f"; it contains {character}"
         raise UsageError(what, why, hint) from error
 
 
-def _select_jwk(document: Any, kid: str) -> Mapping[str, Any]:  # noqa: ANN401 - JSON
-    keys = document if isinstance(document, list) else document.get("keys", [document])
+def _select_jwk(document: object, kid: str) -> Mapping[str, Any]:
+    listed = document if isinstance(document, list) else read_member(document, "keys", list[object], default=[document])
+    keys = read_as(list[dict[str, object]], listed)
     candidates: list[Mapping[str, Any]] = [key for key in keys if not kid or key.get("kid") == kid]
     if len(candidates) != 1:
         kids = ", ".join(shell_word(key["kid"]) for key in keys if "kid" in key)
@@ -91,14 +93,14 @@ def _select_jwk(document: Any, kid: str) -> Mapping[str, Any]:  # noqa: ANN401 -
 
 
 def _convert_jwk(jwk: Mapping[str, Any], kind: str) -> Imported:
-    key_type = jwk["kty"]
+    key_type = read_member(jwk, "kty", str)
     if key_type == "oct":
-        return parse_secret(_decode_base64url(jwk["k"]), _secret_kind(jwk, kind))
+        return parse_secret(_decode_base64url(jwk, "k"), _secret_kind(jwk, kind))
     if key_type == "RSA":
         return _rsa_jwk(jwk)
-    if key_type == "EC" and jwk["crv"] in EC_CURVES:
+    if key_type == "EC" and read_member(jwk, "crv", str) in EC_CURVES:
         return _ec_jwk(jwk)
-    if key_type == "OKP" and jwk["crv"] in _OKP_KEY_CLASSES:
+    if key_type == "OKP" and read_member(jwk, "crv", str) in _OKP_KEY_CLASSES:
         return _okp_jwk(jwk)
     why = f"its type is {key_type!r} {jwk.get('crv', '')}".strip()
     raise UsageError("unsupported JSON Web Key", why, "use oct, RSA, EC, or OKP with Ed25519 or X25519")
@@ -124,7 +126,10 @@ def _purpose(jwk: Mapping[str, Any]) -> Purpose | None:
     is a KEK if its operations only wrap and unwrap, and otherwise for data. The curve of an OKP key already decides its
     use.
     """
-    operations = set(jwk.get("key_ops") or ())
+    key_ops = jwk.get("key_ops")
+    operations = set(
+        key_ops.split() if isinstance(key_ops, str) else read_member(jwk, "key_ops", list[str], default=[])
+    )
     algorithm = str(jwk.get("alg"))
     encrypts = jwk.get("use") == "enc" or algorithm.startswith(("RSA", "ECDH")) or operations - {"sign", "verify"}
     if jwk["kty"] == "oct":
@@ -141,9 +146,9 @@ def _purpose(jwk: Mapping[str, Any]) -> Purpose | None:
 def _okp_jwk(jwk: Mapping[str, Any]) -> Imported:
     private, public = _OKP_KEY_CLASSES[jwk["crv"]]
     if "d" not in jwk:
-        return import_public(public.from_public_bytes(_decode_base64url(jwk["x"])))
-    key = private.from_private_bytes(_decode_base64url(jwk["d"]))
-    if "x" in jwk and key.public_key().public_bytes_raw() != _decode_base64url(jwk["x"]):
+        return import_public(public.from_public_bytes(_decode_base64url(jwk, "x")))
+    key = private.from_private_bytes(_decode_base64url(jwk, "d"))
+    if "x" in jwk and key.public_key().public_bytes_raw() != _decode_base64url(jwk, "x"):
         raise ValueError("x is not the public key of d")
     return import_private(key)
 
@@ -201,13 +206,13 @@ def jwk_with_metadata(public: PublicKey, algorithm: str, *, signs: bool) -> dict
 
 
 def _rsa_jwk(jwk: Mapping[str, Any]) -> Imported:
-    public = rsa.RSAPublicNumbers(_decode_integer(jwk["e"]), _decode_integer(jwk["n"]))
+    public = rsa.RSAPublicNumbers(_decode_integer(jwk, "e"), _decode_integer(jwk, "n"))
     if "d" not in jwk:
         return import_public(public.public_key())
-    d = _decode_integer(jwk["d"])
+    d = _decode_integer(jwk, "d")
     if "p" in jwk:
-        p = _decode_integer(jwk["p"])
-        q = _decode_integer(jwk["q"])
+        p = _decode_integer(jwk, "p")
+        q = _decode_integer(jwk, "q")
     else:
         p, q = rsa.rsa_recover_prime_factors(public.n, public.e, d)
     numbers = rsa.RSAPrivateNumbers(
@@ -218,21 +223,21 @@ def _rsa_jwk(jwk: Mapping[str, Any]) -> Imported:
 
 def _ec_jwk(jwk: Mapping[str, Any]) -> Imported:
     curve = EC_CURVES[jwk["crv"]]
-    public = ec.EllipticCurvePublicNumbers(_decode_integer(jwk["x"]), _decode_integer(jwk["y"]), curve)
+    public = ec.EllipticCurvePublicNumbers(_decode_integer(jwk, "x"), _decode_integer(jwk, "y"), curve)
     if "d" not in jwk:
         return import_public(public.public_key())
-    return import_private(ec.EllipticCurvePrivateNumbers(_decode_integer(jwk["d"]), public).private_key())
+    return import_private(ec.EllipticCurvePrivateNumbers(_decode_integer(jwk, "d"), public).private_key())
 
 
-def _decode_base64url(text: str) -> bytes:
-    data = from_base64(text)
+def _decode_base64url(jwk: Mapping[str, Any], name: str) -> bytes:
+    data = from_base64(read_member(jwk, name, str))
     if not data:
-        raise ValueError("a value is not base64url")
+        raise JsonMismatch("is not base64url", name)
     return data
 
 
-def _decode_integer(text: str) -> int:
-    return int.from_bytes(_decode_base64url(text))
+def _decode_integer(jwk: Mapping[str, Any], name: str) -> int:
+    return int.from_bytes(_decode_base64url(jwk, name))
 
 
 def _encode_base64url(data: bytes) -> str:

@@ -6,24 +6,24 @@ A manifest is a JSON file, with the signature in FILE.sig and the public key in 
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass
-from datetime import UTC, datetime
+from dataclasses import dataclass, replace
 from hashlib import sha256
 from pathlib import Path
-from typing import Any
 
-from hsmctl.base.documents import TooManyValues, json_document, reading_fault
+from hsmctl.base.documents import TooManyValues, json_document
 from hsmctl.base.errors import Conflict, UsageError, file_errors
 from hsmctl.base.json_encoding import json_text
 from hsmctl.base.output_files import check_outputs, write_output
 from hsmctl.base.private_files import write_private
 from hsmctl.base.text_file import LARGEST_DOCUMENT, decode_text, read_limited
+from hsmctl.base.typed_json import StoredForm, read_as, read_member
 from hsmctl.host.approval import SigningKey
 from hsmctl.posture.io.detached_signature import is_signed_by, key_fingerprint
 from hsmctl.recovery.output_kinds import MANIFEST_FILE
 from hsmctl.recovery.rules.manifest import Manifest, ManifestEntry
 
 _FORMAT = "hsmctl/manifest@1"
+_ENTRY = StoredForm(ManifestEntry, is_closed=True)
 _HINT = "give a file that recovery manifest wrote, with its .sig and .pem beside it"
 
 
@@ -104,11 +104,11 @@ def read_manifest(file: Path, digest: str) -> Manifest:
         raise Conflict(str(file), "it was changed after its signature was verified", "use an unchanged copy")
     try:
         document = json_document(data)
-        if document["format"] != _FORMAT:
+        if read_member(document, "format", str) != _FORMAT:
             raise UsageError(str(file), f"its format is not {_FORMAT}", "update hsmctl")
-        return _parse_manifest(document["manifest"])
-    except (ValueError, KeyError, TypeError) as error:
-        raise UsageError(str(file), f"it is not a manifest: {reading_fault(error)}", _HINT) from error
+        return _parse_manifest(read_member(document, "manifest", dict[str, object]))
+    except ValueError as error:
+        raise UsageError(str(file), f"it is not a manifest: {error}", _HINT) from error
 
 
 def _describe_damage(data: bytes) -> str:
@@ -122,18 +122,11 @@ def _describe_damage(data: bytes) -> str:
     return ""
 
 
-def _parse_manifest(fields: Mapping[str, Any]) -> Manifest:
+def _parse_manifest(fields: Mapping[str, object]) -> Manifest:
     """Parse a manifest. One from hsmctl 0.2.0 or earlier has no `listed_by`, and only the keys of `as_user`."""
-    return Manifest(
-        cluster_id=str(fields["cluster_id"]),
-        taken_at=datetime.fromisoformat(fields["taken_at"]).astimezone(UTC),
-        as_user=str(fields["as_user"]),
-        listed_by=tuple(str(user).lower() for user in fields.get("listed_by", [fields["as_user"]])),
-        has_all_keys=bool(fields.get("has_all_keys", not fields["hidden_keys"])),
-        hidden_keys=int(fields["hidden_keys"]),
-        users=tuple(ManifestEntry(**entry) for entry in fields["users"]),
-        keys=tuple(ManifestEntry(**entry) for entry in fields["keys"]),
-    )
+    earlier = {"listed_by": [fields.get("as_user")], "has_all_keys": not fields.get("hidden_keys")}
+    manifest = read_as(Manifest, {**earlier, **fields}, _ENTRY)
+    return replace(manifest, listed_by=tuple(user.lower() for user in manifest.listed_by))
 
 
 def _read_file(file: Path) -> bytes:

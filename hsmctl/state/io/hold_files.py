@@ -9,13 +9,13 @@ Format 1: {"v": 1, "cluster_id", "reason", "set_at" (RFC 3339), "set_by"}.
 from __future__ import annotations
 
 import json
-from datetime import UTC, datetime
 from pathlib import Path
 
 from hsmctl.base.command import Command
-from hsmctl.base.documents import json_document, reading_fault
+from hsmctl.base.documents import json_document
 from hsmctl.base.errors import Conflict, file_errors
 from hsmctl.base.private_files import write_private
+from hsmctl.base.typed_json import read_as, read_member
 from hsmctl.change.storage import Hold
 
 VERSION = 1
@@ -82,19 +82,12 @@ def parse_hold(text: str | bytes, name: str) -> Hold:
     """
     try:
         document = json_document(text)
-        if document["v"] > VERSION:
+        if read_member(document, "v", int) > VERSION:
             raise Conflict(name, f"its format is {document['v']}, this hsmctl reads up to {VERSION}", "update hsmctl")
-        return Hold(
-            cluster_id=str(document["cluster_id"]),
-            reason=str(document["reason"]),
-            set_at=datetime.fromisoformat(document["set_at"]).astimezone(UTC),
-            set_by=str(document["set_by"]),
-        )
-    except (ValueError, KeyError, TypeError) as error:
+        return read_as(Hold, document)
+    except ValueError as error:
         hint = "repair the file, or delete it to release the hold"
-        raise Conflict(
-            f"the hold in {name} cannot be read", f"the file is damaged: {reading_fault(error)}", hint
-        ) from error
+        raise Conflict(f"the hold in {name} cannot be read", f"the file is damaged: {error}", hint) from error
 
 
 def _read_hold(path: Path) -> Hold | None:

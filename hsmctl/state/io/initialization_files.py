@@ -14,19 +14,22 @@ import getpass
 import json
 import os
 from collections.abc import Mapping
-from dataclasses import asdict
-from datetime import datetime
+from dataclasses import asdict, replace
 from pathlib import Path
 
 from hsmctl.base.clock import Clock
 from hsmctl.base.command import Command
-from hsmctl.base.documents import json_document, reading_fault
+from hsmctl.base.documents import json_document
 from hsmctl.base.errors import Conflict, file_errors
 from hsmctl.base.private_files import private_folder, write_private
+from hsmctl.base.typed_json import StoredForm, read_as, read_member
 from hsmctl.state.rules.initialization import HardwareStatement, Initialization
 
 VERSION = 1
 TRANSCRIPT = "transcript.txt"
+_FORM = StoredForm(
+    Initialization, types={"statements": list[str]}, required=["statements", "submitted_at"], is_closed=True
+)
 
 
 class InitializationStore:
@@ -44,22 +47,21 @@ class InitializationStore:
         path = self._path(cluster_id, "ceremony.json")
         try:
             fields = json_document(self._stored(cluster_id, path.name))
-            version = fields.pop("v")
+            version = read_member(fields, "v", int)
             if version > VERSION:
                 raise Conflict(
                     str(path), f"its format is {version}, this hsmctl reads up to {VERSION}", "update hsmctl"
                 )
-            submitted_at = fields["submitted_at"]
-            fields["submitted_at"] = None if submitted_at is None else datetime.fromisoformat(submitted_at)
-            fields["statements"] = tuple(map(HardwareStatement.from_stored, fields["statements"]))
-            return Initialization(**fields)
+            del fields["v"]
+            stored = read_as(Initialization, fields, _FORM)
+            return replace(stored, statements=tuple(map(HardwareStatement.from_stored, stored.statements)))
         except FileNotFoundError:
             return Initialization(cluster_id=cluster_id)
         except OSError as error:
             raise Conflict(f"{path} cannot be read", str(error.strerror), Command("doctor", cluster=None)) from error
-        except (ValueError, KeyError, TypeError, AttributeError) as error:
+        except ValueError as error:
             hint = "repair it, or delete it and begin again: " + Command("cluster init csr", cluster=cluster_id)
-            raise Conflict(f"{path} cannot be read", f"the file is damaged: {reading_fault(error)}", hint) from error
+            raise Conflict(f"{path} cannot be read", f"the file is damaged: {error}", hint) from error
 
     def save(self, initialization: Initialization) -> None:
         """Store the progress durably."""

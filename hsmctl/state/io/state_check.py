@@ -21,9 +21,10 @@ from tempfile import TemporaryFile
 
 from hsmctl.base.clock import Clock
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command
-from hsmctl.base.documents import json_document, reading_fault
+from hsmctl.base.documents import json_document
 from hsmctl.base.errors import HsmctlError, reason
 from hsmctl.base.text_format import list_numbers
+from hsmctl.base.typed_json import read_member
 from hsmctl.state.io.journal_file import FileJournal
 
 JOURNAL = "journal.jsonl"
@@ -176,8 +177,8 @@ def _check_content(path: Path, read: Callable[[Path], object]) -> Iterator[State
         yield _damage_problem(path, f"is damaged: {error.why.removeprefix('the file is damaged: ')}")
     except (OSError, sqlite3.Error) as error:
         yield _damage_problem(path, f"is damaged: {reason(error)}")
-    except (ValueError, KeyError, TypeError, RecursionError) as error:
-        yield _damage_problem(path, f"is damaged: {reading_fault(error)}")
+    except (TypeError, ValueError) as error:  # SQLite allows any type in any column
+        yield _damage_problem(path, f"is damaged: {error}")
 
 
 def _damage_problem(path: Path, says: str) -> StateProblem:
@@ -192,7 +193,7 @@ def _damage_problem(path: Path, says: str) -> StateProblem:
 
 
 def _version_of_document(path: Path) -> object:
-    return json_document(path.read_bytes())["v"]
+    return read_member(json_document(path.read_bytes()), "v", object)
 
 
 def _version_of_database(path: Path) -> object:

@@ -10,12 +10,12 @@ replaces the one before. The field names of both classes are a stored format.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from dataclasses import asdict, dataclass, replace
 from datetime import datetime, timedelta
 from enum import StrEnum
-from typing import Any
 
+from hsmctl.base.typed_json import StoredForm, read_as
 from hsmctl.state.rules.observation import Observation, Scope
 
 _DETAIL_PREFIX = "certificates of "
@@ -109,6 +109,9 @@ class CertificateReading:
         return bool(self.certificates) and self.at - earlier.at > _REFRESH_AFTER
 
 
+_FORM = StoredForm(CertificateReading, names={"is_complete": "complete"}, required=["host", "is_complete"])
+
+
 def acceptance(now: datetime) -> Observation:
     """Return the observation that an operator has accepted the present state of the cluster's own certificates."""
     return Observation(at=now, scope=Scope(), details={_ACCEPTED: {}})
@@ -161,22 +164,9 @@ def _certificate_fields(certificate: SeenCertificate) -> dict[str, object]:
     return {**asdict(certificate), **times}
 
 
-def _parse_reading(read_at: datetime, fields: Any) -> CertificateReading | None:  # noqa: ANN401 - stored JSON
+def _parse_reading(read_at: datetime, fields: object) -> CertificateReading | None:
     """Return a stored reading; None if it is damaged, so that its kind counts as never read."""
     try:
-        return CertificateReading(
-            kind=CertificateKind(fields["kind"]),
-            host=fields["host"],
-            at=read_at,
-            certificates=tuple(map(_parse_certificate, fields["certificates"])),
-            is_complete=fields["complete"],
-        )
-    except (KeyError, TypeError, ValueError):
+        return read_as(CertificateReading, {**read_as(dict[str, object], fields), "at": read_at.isoformat()}, _FORM)
+    except ValueError:
         return None
-
-
-def _parse_certificate(fields: Mapping[str, Any]) -> SeenCertificate:
-    known_fields = {name: fields[name] for name in SeenCertificate.__slots__ if name in fields}
-    for name in ("not_before", "not_after"):
-        known_fields[name] = datetime.fromisoformat(fields[name])
-    return SeenCertificate(**known_fields)

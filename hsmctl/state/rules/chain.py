@@ -25,6 +25,7 @@ from typing import Any
 
 from hsmctl.base.documents import json_document
 from hsmctl.base.errors import Conflict
+from hsmctl.base.typed_json import StoredForm, read_as, read_member
 from hsmctl.change.rules.summary import Summarizer
 
 VERSION = 1
@@ -58,6 +59,9 @@ class SharedEntry:
         return json.dumps({"v": VERSION, "id": self.entry_id, "machine": self.machine, **content}).encode() + b"\n"
 
 
+_FORM = StoredForm(SharedEntry, names={"entry_id": "id"}, required=["records", "documents", "previous", "after"])
+
+
 def entry_key(number: int) -> str:
     """Return the object key of an entry; keys sort as their numbers do."""
     return f"{ENTRIES}{number:010d}.json"
@@ -78,25 +82,17 @@ def parse_entry(body: bytes) -> SharedEntry | None:
     """
     try:
         document = json_document(body)
-        if document["v"] > VERSION:
+        if read_member(document, "v", int) > VERSION:
             why = f"its format is {document['v']}, this hsmctl reads up to {VERSION}"
             raise Conflict("the shared journal", why, "update hsmctl")
-        return SharedEntry(
-            entry_id=str(document["id"]),
-            machine=str(document["machine"]),
-            records=tuple(map(_validate_record, document["records"])),
-            documents={name: None if text is None else str(text) for name, text in dict(document["documents"]).items()},
-            previous=document["previous"],
-            after=document["after"],
-        )
-    except (KeyError, TypeError, ValueError):
+        entry = read_as(SharedEntry, document, _FORM)
+        for record in entry.records:
+            read_member(record, "kind", str)
+            if not datetime.fromisoformat(read_member(record, "at", str)).tzinfo:
+                return None
+    except ValueError:
         return None
-
-
-def _validate_record(record: Mapping[str, Any]) -> Mapping[str, Any]:
-    if not (isinstance(record["kind"], str) and datetime.fromisoformat(record["at"]).tzinfo):
-        raise ValueError("a record needs a kind and a time")
-    return record
+    return entry
 
 
 ACCEPTED = "entries-accepted"
@@ -178,7 +174,7 @@ class Chain:
         chain.ids = dict.fromkeys(stored["ids"])
         chain.summarizer = Summarizer.restore(stored["summarizer"])
         chain.documents = dict(stored["documents"])
-        chain.machines = {machine["machine"]: _restored_machine(machine) for machine in stored["machines"]}
+        chain.machines = {machine["machine"]: read_as(MachineChain, machine) for machine in stored["machines"]}
         chain.has_all_machines = stored["has_all_machines"]
         return chain
 
@@ -241,11 +237,6 @@ class Chain:
 
 def _stored_machine(machine: MachineChain) -> dict[str, Any]:
     return {**asdict(machine), "last_at": machine.last_at and machine.last_at.isoformat()}
-
-
-def _restored_machine(stored: Mapping[str, Any]) -> MachineChain:
-    last_at = stored["last_at"] and datetime.fromisoformat(stored["last_at"])
-    return replace(MachineChain(**stored), last_at=last_at)
 
 
 def digest(body: bytes) -> str:

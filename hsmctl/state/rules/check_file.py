@@ -9,14 +9,14 @@ from __future__ import annotations
 
 import json
 import zlib
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable
 from datetime import UTC, datetime
 from hashlib import sha256
-from typing import Any
 
 from hsmctl.base.documents import json_document
 from hsmctl.base.json_encoding import json_value
-from hsmctl.state.rules.past_check import Cell, PastCheck, PastDifference, PastReplica
+from hsmctl.base.typed_json import StoredForm, read_as
+from hsmctl.state.rules.past_check import Cell, PastCheck, PastDifference
 from hsmctl.token.rules.key import Identity, ObjectClass
 
 CHECKS = "checks/"
@@ -73,26 +73,16 @@ def check_line(check: PastCheck) -> bytes:
 def parse_check(line: bytes) -> PastCheck | None:
     """Parse a line; return None if it is damaged."""
     try:
-        fields = json_document(line)
-        return PastCheck(
-            at=datetime.fromisoformat(fields["at"]).astimezone(UTC),
-            scope=str(fields["scope"]),
-            verdict=str(fields["verdict"]),
-            says=str(fields["says"]),
-            exit=int(fields["exit"]),
-            keys=int(fields["keys"]),
-            replicas=tuple(map(_parse_replica, fields["replicas"])),
-            troubles=tuple(_parse_difference(*columns) for columns in fields["troubles"]),
-        )
-    except (KeyError, OverflowError, TypeError, ValueError):
+        return read_as(PastCheck, json_document(line), _FORM)
+    except ValueError:
         return None
 
 
-def _parse_replica(fields: Mapping[str, Any]) -> PastReplica:
-    keys = None if fields["keys"] is None else int(fields["keys"])
-    return PastReplica(name=str(fields["name"]), keys=keys, wrong=int(fields["wrong"]))
+def _differences(rows: list[tuple[ObjectClass, bytes, bytes, str, Cell]]) -> tuple[PastDifference, ...]:
+    return tuple(
+        PastDifference(identity=Identity(object_class, key_id, label), replica=replica, cell=cell)
+        for object_class, key_id, label, replica, cell in rows
+    )
 
 
-def _parse_difference(object_class: str, key_id: str, label: str, replica: str, cell: str) -> PastDifference:
-    identity = Identity(ObjectClass(object_class), bytes.fromhex(key_id), bytes.fromhex(label))
-    return PastDifference(identity=identity, replica=str(replica), cell=Cell(cell))
+_FORM = StoredForm(PastCheck, types={"troubles": _differences}, required=["troubles"])

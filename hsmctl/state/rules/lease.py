@@ -16,6 +16,7 @@ from datetime import datetime, timedelta
 from urllib.parse import quote, unquote
 
 from hsmctl.base.documents import json_document
+from hsmctl.base.typed_json import StoredForm, read_as
 
 LOCKS = "locks/"
 LIFE = timedelta(seconds=60)
@@ -54,20 +55,14 @@ class Lease:
         return json.dumps({"v": 1, **holder, "since": since, "renewals": self.renewals, "ended": self.ended}).encode()
 
 
+_FORM = StoredForm(Lease, names={"lease_id": "id"}, required=["renewals", "ended"])
+
+
 def parse_lease(body: bytes) -> Lease:
     """Parse a stored lease. A damaged one counts as held by an unknown user until it expires."""
     try:
-        document = json_document(body)
-        return Lease(
-            lease_id=str(document["id"]),
-            owner=str(document["owner"]),
-            machine=str(document["machine"]),
-            pid=None if document["pid"] is None else int(document["pid"]),
-            since=None if document["since"] is None else datetime.fromisoformat(document["since"]).astimezone(),
-            renewals=int(document["renewals"]),
-            ended=str(document["ended"]),
-        )
-    except (KeyError, OverflowError, TypeError, ValueError):
+        return read_as(Lease, json_document(body), _FORM)
+    except ValueError:
         return Lease(lease_id="", owner="an unknown user", machine="an unknown machine", pid=None, since=None)
 
 

@@ -7,27 +7,30 @@ and a field that is added needs a default.
 from __future__ import annotations
 
 import json
-from collections.abc import Mapping
-from datetime import UTC, datetime
-from typing import Any
+from datetime import datetime
 
 from hsmctl.base.documents import json_document
 from hsmctl.base.errors import Conflict
+from hsmctl.base.typed_json import StoredForm, read_as, read_member
 from hsmctl.state.rules.check_file import CHECKS, compress_lines, decompress_lines
-from hsmctl.state.rules.observation import (
-    ListedKeyCount,
-    Memory,
-    Method,
-    Observation,
-    Scope,
-    SeenKey,
-    Sighting,
-    StoredFinding,
-    Subject,
-    Topic,
-)
+from hsmctl.state.rules.observation import Memory, Observation, Scope, SeenKey, StoredFinding
 
 FORMAT = 1
+_FORMS = (
+    StoredForm(Memory, required=["observations", "check_times", "rows_until"]),
+    StoredForm(
+        Observation,
+        names={"scope": "", "is_private": "private", "is_sent": "sent"},
+        required=["findings", "sightings", "position", "follows", "verdict", "details", "is_private", "is_sent"],
+    ),
+    StoredForm(Scope, required=["method", "subjects", "hsms"]),
+    StoredForm(
+        StoredFinding,
+        names={"problem_id": "id", "is_partial": "partial", "is_new": "new"},
+        required=["name", "cause", "key", "is_partial", "is_new", "hsms", "holders", "details"],
+    ),
+    StoredForm(SeenKey, is_list=True),
+)
 
 
 def memory_key(cluster_id: str) -> str:
@@ -64,15 +67,11 @@ def unpack_memory(body: bytes) -> Memory:
     """
     try:
         document = json_document(decompress_lines(body)[0])
-        if document["format"] > FORMAT:
+        if read_member(document, "format", int) > FORMAT:
             why = f"their format is {document['format']}; this hsmctl reads up to {FORMAT}"
             raise Conflict("the stored observations", why, "update hsmctl")
-        return Memory(
-            observations=tuple(map(_parse_observation, document["observations"])),
-            check_times=frozenset(map(_parse_time, document["check_times"])),
-            rows_until=_parse_time(document["rows_until"]),
-        )
-    except (KeyError, OverflowError, TypeError, ValueError) as error:
+        return read_as(Memory, document, *_FORMS)
+    except ValueError as error:
         raise ValueError("the stored observations are damaged") from error
 
 
@@ -109,25 +108,6 @@ def _observation_fields(observation: Observation) -> dict[str, object]:
     }
 
 
-def _parse_observation(fields: Mapping[str, Any]) -> Observation:
-    subjects = frozenset(Subject(Topic(topic), name) for topic, name in fields["subjects"])
-    return Observation(
-        at=_parse_time(fields["at"]),
-        position=_parse_time(fields["position"]),
-        follows=_parse_time(fields["follows"]),
-        scope=Scope(method=Method(fields["method"]), subjects=subjects, hsms=tuple(fields["hsms"])),
-        findings=tuple(map(_parse_finding, fields["findings"])),
-        sightings={problem_id: Sighting(word) for problem_id, word in dict(fields["sightings"]).items()},
-        verdict=fields["verdict"],
-        says=fields["says"],
-        key_count=fields["key_count"] and ListedKeyCount(*fields["key_count"]),
-        unlisted_users=tuple(fields.get("unlisted_users", ())),
-        details=dict(fields["details"]),
-        is_private=fields["private"],
-        is_sent=fields["sent"],
-    )
-
-
 def _finding_fields(finding: StoredFinding) -> dict[str, object]:
     """Return the JSON object of a finding.
 
@@ -149,28 +129,3 @@ def _finding_fields(finding: StoredFinding) -> dict[str, object]:
         "holders": finding.holders,
         "details": finding.details,
     }
-
-
-def _parse_finding(fields: Mapping[str, Any]) -> StoredFinding:
-    topic, name = fields["subject"]
-    key = None
-    if fields["key"]:
-        label, reference, object_class, check_value, owner = fields["key"]
-        key = SeenKey(label=label, reference=reference, object_class=object_class, check_value=check_value, owner=owner)
-    return StoredFinding(
-        subject=Subject(Topic(topic), name),
-        problem_id=fields["id"],
-        says=fields["says"],
-        name=fields["name"],
-        cause=fields["cause"],
-        key=key,
-        is_partial=fields["partial"],
-        is_new=fields["new"],
-        hsms=tuple(fields["hsms"]),
-        holders=tuple(fields["holders"]),
-        details=fields["details"],
-    )
-
-
-def _parse_time(text: str) -> datetime:
-    return datetime.fromisoformat(text).astimezone(UTC)

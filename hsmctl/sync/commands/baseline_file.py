@@ -9,19 +9,19 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterator, Mapping
-from datetime import datetime
 from pathlib import Path
-from typing import Any
+from typing import NamedTuple
 
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command
-from hsmctl.base.documents import json_document, reading_fault
+from hsmctl.base.documents import json_document
 from hsmctl.base.errors import Conflict, Denied, UsageError
 from hsmctl.base.json_encoding import json_value
 from hsmctl.base.output_files import FileKind, write_output
 from hsmctl.base.text_file import LARGEST_DOCUMENT, read_text
 from hsmctl.base.text_format import shell_word
+from hsmctl.base.typed_json import StoredForm, read_as
 from hsmctl.sync.rules.replicas.baseline import Baseline, KeyValues
-from hsmctl.token.rules.key import Identity, Material, MaterialKind, ObjectClass
+from hsmctl.token.rules.key import Identity, Material
 
 _SCHEMA = "hsmctl/sync.baseline@1"
 _HINT = "create one: " + Command("sync check", cluster=SAME_CLUSTER, options={"--save-baseline": Blank("FILE")})
@@ -43,19 +43,13 @@ def load_baseline(path: Path) -> Baseline:
         document = json_document(read_text(path, LARGEST_DOCUMENT))
         if not isinstance(document, dict) or document.get("schema") != _SCHEMA:
             raise UsageError(str(path), f"not a baseline file (schema {_SCHEMA})", _HINT)
-        further_keys = dict(document.get("further_keys", {}))
-        return Baseline(
-            taken_at=datetime.fromisoformat(document["taken_at"]),
-            keys=dict(map(_parse_key_entry, document["keys"])),
-            user=str(document.get("user", "")),
-            further_keys={user: dict(map(_parse_key_entry, entries)) for user, entries in further_keys.items()},
-        )
+        return read_as(Baseline, document, *_FORMS)
     except FileNotFoundError as error:
         raise Conflict(str(path), "no such file", _HINT) from error
     except OSError as error:
         raise Denied(str(path), error.strerror or str(error), f"ls -l {shell_word(path)}") from error
-    except (KeyError, TypeError, ValueError) as error:
-        raise UsageError(str(path), f"not a valid baseline file: {reading_fault(error)}", _HINT) from error
+    except ValueError as error:
+        raise UsageError(str(path), f"not a valid baseline file: {error}", _HINT) from error
 
 
 def save_baseline(path: Path, baseline: Baseline) -> None:
@@ -89,11 +83,22 @@ def _key_entries(keys: KeyValues) -> Iterator[Mapping[str, object]]:
         }
 
 
-def _parse_key_entry(entry: Mapping[str, Any]) -> tuple[Identity, frozenset[Material]]:
-    """Return the identity and the fingerprints in one key's JSON object."""
-    identity = Identity(ObjectClass(entry["class"]), bytes.fromhex(entry["id"]), bytes.fromhex(entry["label"]))
-    fingerprints = (
-        Material(MaterialKind(fingerprint["kind"]), bytes.fromhex(fingerprint["digest"]), str(fingerprint["by"]))
-        for fingerprint in entry["fingerprints"]
-    )
-    return identity, frozenset(fingerprints)
+class _BaselineKey(NamedTuple):
+    identity: Identity
+    fingerprints: frozenset[Material]
+
+
+def _key_values(keys: list[_BaselineKey]) -> KeyValues:
+    return dict(keys)
+
+
+def _key_values_by_user(keys_by_user: Mapping[str, list[_BaselineKey]]) -> Mapping[str, KeyValues]:
+    return {user: dict(keys) for user, keys in keys_by_user.items()}
+
+
+_FORMS = (
+    StoredForm(Baseline, types={"keys": _key_values, "further_keys": _key_values_by_user}),
+    StoredForm(_BaselineKey, names={"identity": ""}),
+    StoredForm(Identity, names={"object_class": "class", "key_id": "id"}),
+    StoredForm(Material, required=["by"]),
+)

@@ -14,22 +14,22 @@ import json
 import os
 import secrets
 import threading
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import asdict, dataclass, replace
 from datetime import UTC, datetime
 from functools import cached_property
 from hashlib import sha256
 from pathlib import Path
-from typing import Any
 from urllib.parse import quote, unquote
 
 from hsmctl.base.clock import Clock
 from hsmctl.base.command import Command
-from hsmctl.base.documents import json_document, reading_fault
+from hsmctl.base.documents import json_document
 from hsmctl.base.errors import Conflict, Denied, LoginBlocked, PinRefused, Unreachable
 from hsmctl.base.private_files import private_folder, set_aside, write_private
 from hsmctl.base.text_format import instant
+from hsmctl.base.typed_json import StoredForm, read_member
 from hsmctl.token.login import Login, RefusedLogin
 from hsmctl.token.rules.login_advice import unknown_refusal
 from hsmctl.token.rules.replica import Replica
@@ -46,6 +46,7 @@ may change."""
 
 _POLL_SECONDS = 0.01
 KEY_BYTES = 32
+_REFUSAL = StoredForm(RefusedLogin, names={"cluster_or_token": "realm"}, is_closed=True)
 
 
 @dataclass(frozen=True, slots=True)
@@ -299,31 +300,26 @@ def _encode_refusal(login: RefusedLogin) -> dict[str, str]:
     return {"realm": row.pop("cluster_or_token"), **row}
 
 
-def _decode_refusal(stored: Mapping[str, Any], unknown_message: str, *, is_outdated: bool) -> RefusedLogin:
-    row = {**stored, "is_outdated": is_outdated, "unknown_message": unknown_message}
-    return RefusedLogin(cluster_or_token=row.pop("realm"), at=datetime.fromisoformat(row.pop("at")), **row)
-
-
 def _parse_refused(data: bytes, path: Path) -> tuple[RefusedLogin, ...]:
     """Parse the content of the file, or raise Conflict if it is damaged or of a newer format."""
     try:
         document = json_document(data)
-        if document["v"] > VERSION:
+        if read_member(document, "v", int) > VERSION:
             raise Conflict(
                 str(path),
                 f"its format is {document['v']}; this version of hsmctl supports up to {VERSION}",
                 "update hsmctl",
             )
-        outdated = document.get("outdated", ())
-        messages = dict(enumerate(map(str, document.get("messages", ()))))
+        outdated = read_member(document, "outdated", list[int], default=[])
+        messages = dict(enumerate(read_member(document, "messages", list[str], default=[])))
         return tuple(
-            _decode_refusal(row, messages.get(index, ""), is_outdated=index in outdated)
-            for index, row in enumerate(document["refused"])
+            replace(login, unknown_message=messages.get(index, ""), is_outdated=index in outdated)
+            for index, login in enumerate(read_member(document, "refused", list[RefusedLogin], _REFUSAL))
         )
-    except (KeyError, TypeError, ValueError) as error:
+    except ValueError as error:
         raise Conflict(
             str(path),
-            f"it is damaged, so failed logins are unknown: {reading_fault(error)}",
+            f"it is damaged, so failed logins are unknown: {error}",
             Command("doctor", cluster=None),
         ) from error
 

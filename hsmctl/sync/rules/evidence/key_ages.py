@@ -17,6 +17,7 @@ from dataclasses import dataclass, replace
 from datetime import datetime, timedelta
 
 from hsmctl.base.json_encoding import json_value
+from hsmctl.base.typed_json import StoredForm, read_as
 from hsmctl.cluster.rules.audit_log import AuditEntry
 from hsmctl.cluster.rules.count_gaps import SETTLED
 from hsmctl.host.rules.reported import ReportedKey
@@ -76,22 +77,17 @@ class StoredKeyDigests:
     @classmethod
     def from_details(cls, details: object) -> StoredKeyDigests | None:
         """Return the listing that was stored; None if the details are no listing."""
-        match details:
-            case {
-                "at": str(listed_time),
-                "users": [*users],
-                "hsms": [*hsms],
-                "complete": str(complete),
-                "others": dict(other_keys),
-            }:
-                return cls(
-                    at=datetime.fromisoformat(listed_time),
-                    users=frozenset(users),
-                    hsms=frozenset(hsms),
-                    complete=frozenset(complete.split()),
-                    others={digest: time and datetime.fromisoformat(time) for digest, time in other_keys.items()},
-                )
-        return None
+        try:
+            return read_as(cls, details, _FORM)
+        except ValueError:
+            return None
+
+
+def _split_digests(text: str) -> frozenset[str]:
+    return frozenset(text.split())
+
+
+_FORM = StoredForm(StoredKeyDigests, types={"complete": _split_digests})
 
 
 def key_digests(evidence: ClusterEvidence, began: datetime) -> StoredKeyDigests | None:

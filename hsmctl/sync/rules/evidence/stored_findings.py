@@ -9,29 +9,22 @@ renamed, and a field that is added must be read with a default.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from datetime import datetime
+from dataclasses import replace
 from typing import Any
 
-from hsmctl.base.evidence import Grade
 from hsmctl.base.json_encoding import json_value
 from hsmctl.base.stored_commands import restore_advice, store_advice, stored_commands
+from hsmctl.base.typed_json import StoredForm, read_as
 from hsmctl.host.rules.user import UserDefect
 from hsmctl.password.rules.stored_password import StoredPassword
-from hsmctl.sync.rules.evidence.cluster_evidence import (
-    Certainty,
-    Clue,
-    EvidenceKind,
-    EvidenceLevel,
-    NextStep,
-    StepAction,
-    SyncFinding,
-    SyncSeverity,
-    password_step,
-)
+from hsmctl.sync.rules.evidence.cluster_evidence import Clue, EvidenceKind, NextStep, SyncFinding, password_step
 
 _TROUBLES = {trouble.lower(): trouble for trouble in UserDefect}
 """Each `UserDefect` by its stored form, which is in lower case like every value of an enumeration."""
+_FORMS = (
+    StoredForm(SyncFinding, types={"repair": stored_commands}, required=["grade", "cause", "hsms", "since", "steps"]),
+    StoredForm(NextStep, types={"command": stored_commands}),
+)
 
 
 def to_details(finding: SyncFinding) -> object:
@@ -69,74 +62,26 @@ def from_details(details: Any) -> SyncFinding | None:  # noqa: ANN401 - JSON
     """Return the finding that was stored; None if the details are no finding. Fields of later versions are ignored."""
     details = restore_advice(details)
     try:
-        return SyncFinding(
-            kind=EvidenceKind(details["kind"]),
-            name=details["name"],
-            says=details["says"],
-            severity=SyncSeverity(details["severity"]),
-            source=EvidenceLevel(details["source"]),
-            grade=Grade(details["grade"]),
-            repair=stored_commands(details["repair"]),
-            headline=details["headline"],
-            cause=details["cause"],
-            troubles=_parse_troubles(details),
-            hsms=tuple(details["hsms"]),
-            candidates=tuple(details["candidates"]),
-            certainty=Certainty(details["certainty"]),
-            since=_parse_time(details["since"]),
-            effect=details["effect"],
-            references=tuple(details["references"]),
-            facts=tuple((name, value) for name, value in details["facts"]),
-            clues=tuple(_parse_clue(clue) for clue in details["clues"]),
-            steps=tuple(_parse_step(step, details["listed_by"]) for step in details["steps"]),
-            caution=details["caution"],
-            listed_by=details["listed_by"],
-            made_after=_parse_time(details.get("made_after")),
-            first_hsms=tuple(details.get("first_hsms", ())),
-            named_before=tuple(details.get("named_before", ())),
-        )
-    except (KeyError, TypeError, ValueError):
+        finding = read_as(SyncFinding, details, *_FORMS)
+    except ValueError:
         return None
-
-
-def _parse_troubles(details: Mapping[str, Any]) -> tuple[str, ...]:
-    """Return what is wrong with a user, also from details that have no such field yet."""
-    if "troubles" in details:
-        return tuple(_TROUBLES.get(words, words) for words in details["troubles"])
-    if details["kind"] == EvidenceKind.USER:  # earlier releases stored the words only as `says`
-        return tuple(str(details["says"]).split(", "))
-    return ()
-
-
-def _parse_time(text: str | None) -> datetime | None:
-    if not text:
-        return None
-    return datetime.fromisoformat(text)
+    troubles = tuple(_TROUBLES.get(words, words) for words in finding.troubles)
+    if finding.kind is EvidenceKind.USER and "troubles" not in details:  # earlier releases stored them only as `says`
+        troubles = tuple(finding.says.split(", "))
+    steps = tuple(_safe_step(step, finding.listed_by) for step in finding.steps)
+    return replace(finding, troubles=troubles, steps=steps)
 
 
 def _clue_details(clue: Clue) -> dict[str, object]:
     return {"title": clue.title, "says": clue.says, "source": clue.source}
 
 
-def _parse_clue(details: Mapping[str, str]) -> Clue:
-    return Clue(title=details["title"], says=details["says"], source=details["source"])
-
-
 def _step_details(step: NextStep) -> dict[str, object]:
     return {"action": step.action, "title": step.title, "says": step.says, "command": step.command, "done": step.done}
 
 
-def _parse_step(details: Mapping[str, Any], user: str) -> NextStep:
-    """Return a stored step.
-
-    One step of earlier releases is replaced, because following it can undo a password rotation.
-    """
-    if details["title"] == "Set the configured password on every HSM":  # the outdated step
+def _safe_step(step: NextStep, user: str) -> NextStep:
+    """Replace one step of earlier releases, because following it can undo a password rotation."""
+    if step.title == "Set the configured password on every HSM":
         return password_step(StoredPassword(user=user))
-    return NextStep(
-        action=StepAction(details["action"]),
-        title=details["title"],
-        says=details["says"],
-        command=stored_commands(details["command"]),
-        done=details["done"],
-    )
+    return step
