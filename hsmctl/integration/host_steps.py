@@ -18,7 +18,8 @@ from hsmctl.change.rules.plan import Step
 from hsmctl.connection import Connection
 from hsmctl.integration.io.certificates import read_certificates
 from hsmctl.integration.io.shell_host import ServiceHost
-from hsmctl.integration.records import note_certificates, read_records
+from hsmctl.integration.records import check_no_clash, note_certificates, read_records
+from hsmctl.integration.rules import oracle
 from hsmctl.integration.rules.deletion_warnings import APPLIED, REMOVED, journal_fields
 from hsmctl.integration.rules.file_parts import edits_to_preserve, file_changes
 from hsmctl.integration.rules.files import (
@@ -116,9 +117,7 @@ class ServiceHostStep:
         of the token's environment variables (`token_values`); `check_text` refuses values that the files cannot hold.
         AWS's OpenSSL libraries (`BY_REFERENCE`) also need a PEM file that points to each key.
 
-        Two preconditions of the plan are checked again first: no foreign file, which is one that hsmctl did not write,
-        would be overwritten, and no other site would lose requests. Broken symbolic links (`dangling`) count as
-        existing files.
+        The checks that protect other integrations, files, sites and key stores are repeated first.
 
         `file_changes` then turns the old parts into the new ones. `own_parts` are the old ones without the files that
         somebody has replaced with their own. Files that hsmctl only edits are read again, so that changes made since
@@ -131,6 +130,7 @@ class ServiceHostStep:
         parts = parts_of(None)
         installed = self._read_installed_record()
         if after:
+            check_no_clash(after, read_records(self.host, after.host))
             service_keys = self._open_keys()
             values = token_values(self.connection, self.host, after)
             check_text(after, values)
@@ -141,6 +141,8 @@ class ServiceHostStep:
             *NO_FILE_REPLACED, [foreign_finding(integration, foreign_files(integration, parts, installed, host_files))]
         ).check()
         self._check_sites(installed)
+        if after and (sqlnet := host_files.get(oracle.sqlnet_file(after))):
+            required(*oracle.NO_OTHER_KEY_STORE, [oracle.wallet_finding(after, sqlnet.content)]).check()
         files.write(file_changes(integration.name, own_parts(change.before, host_files), parts, host_files))
         self._run_commands(key_store_commands(after) if after else ())
 
@@ -149,9 +151,12 @@ class ServiceHostStep:
         self._run_commands(self.change.tests)
 
     def restart(self) -> None:
-        """Restart, reload or stop the service."""
+        """Restart, reload or stop the service. A service that was started since the plan is restarted."""
         self._check_sites(self.change.after)
-        self._run_commands(service_commands(self.change.integration, RestartInputs.of(self.step.inputs).verb))
+        verb = RestartInputs.of(self.step.inputs).verb
+        if not self.change.running and self.host.service(self.change.integration).processes:
+            verb = "restart"
+        self._run_commands(service_commands(self.change.integration, verb))
 
     def check(self) -> None:
         """Wait until the server completes a TLS handshake with each key; raise Conflict on timeout."""

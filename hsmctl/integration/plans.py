@@ -8,7 +8,7 @@ preconditions and warnings. Once the operator has confirmed, `IntegrationPlans.p
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 
 from hsmctl.base.errors import AlreadyExists, Conflict, UsageError
@@ -30,7 +30,7 @@ from hsmctl.integration.key_steps import (
     ServiceKeyStep,
     generated_label,
 )
-from hsmctl.integration.records import IntegrationRecords, read_records
+from hsmctl.integration.records import IntegrationRecords, check_no_clash, read_records
 from hsmctl.integration.rules import oracle
 from hsmctl.integration.rules.file_parts import differences, file_changes
 from hsmctl.integration.rules.files import NO_FILE_REPLACED, foreign_files, foreign_finding, own_parts, parts_of
@@ -60,7 +60,7 @@ _REQUIREMENTS = {
     "sessions": ("every thread can have a session", "too many threads"),
     "Oracle": ("AWS supports this release of Oracle", "AWS does not support this release of Oracle"),
     "library": ("Oracle finds only one library", "Oracle may load the wrong library"),
-    "wallet": ("the database has no other key store", "the database has another key store"),
+    "wallet": oracle.NO_OTHER_KEY_STORE,
 }
 """The two texts of a precondition, by the name of its check: what must hold, and the problem if it does not."""
 
@@ -97,7 +97,7 @@ class IntegrationPlans(Service):
             integration = self._complete_settings(
                 _merge_options(replace(options, host=host_name), before), options, before, host
             )
-            _check_no_clash(integration, host_records)
+            check_no_clash(integration, host_records)
             service_keys = open_keys(self.connection, integration, options.password_file)
             new_labels = (generated_label(integration, kind) for kind in options.generate)
             key_planner = KeyPlanner(self.connection, service_keys.with_names((*options.keys, *new_labels)), options)
@@ -425,22 +425,6 @@ def _check_other_sites(
         preconditions,
         list(sites.warnings()) if all(precondition.holds for precondition in preconditions) else [],
     )
-
-
-def _check_no_clash(integration: Integration, host_records: Sequence[Integration]) -> None:
-    """Raise Conflict if another integration on the host has the same service or port, or is also Oracle."""
-    for other in (record for record in host_records if record.name != integration.name):
-        if (
-            integration.unit and integration.unit == other.unit
-        ) or integration.product is other.product is Product.ORACLE:
-            what = (
-                f"{integration.unit or integration.product} on {integration.host} "
-                f"already has the integration {other.name}"
-            )
-            raise Conflict(what, "a service can use only one library and one PIN", other.command("show"))
-        # Two different specific addresses can share a port; an empty address means all addresses.
-        if integration.port and integration.port == other.port and len({integration.address, other.address} - {""}) < 2:
-            raise Conflict(f"port {integration.port} is in use", f"{other} listens on it", "--listen PORT")
 
 
 def _check_service_exists(integration: Integration, service: ServiceState) -> None:

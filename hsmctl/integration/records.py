@@ -20,7 +20,7 @@ from hsmctl.base.settings.tokens import has_only_tokens
 from hsmctl.cluster.certificate_notes import CertificateNotes
 from hsmctl.connection import Connection, Service
 from hsmctl.integration.io.shell_host import ServiceHost, ServiceHosts
-from hsmctl.integration.rules.integration import FOLDER, RECORD, Integration, parse_record
+from hsmctl.integration.rules.integration import FOLDER, RECORD, Integration, Product, parse_record
 
 
 @dataclass(frozen=True, slots=True)
@@ -113,6 +113,22 @@ def read_records(host: ServiceHost, host_name: str) -> tuple[Integration, ...]:
         for path, integration in by_path.items()
         if integration.path(RECORD) == path
     )
+
+
+def check_no_clash(integration: Integration, host_records: Sequence[Integration]) -> None:
+    """Raise Conflict if another integration on the host has the same service or port, or is also Oracle."""
+    for other in (record for record in host_records if record.name != integration.name):
+        if (
+            integration.unit and integration.unit == other.unit
+        ) or integration.product is other.product is Product.ORACLE:
+            what = (
+                f"{integration.unit or integration.product} on {integration.host} "
+                f"already has the integration {other.name}"
+            )
+            raise Conflict(what, "a service can use only one library and one PIN", other.command("show"))
+        # Two different specific addresses can share a port; an empty address means all addresses.
+        if integration.port and integration.port == other.port and len({integration.address, other.address} - {""}) < 2:
+            raise Conflict(f"port {integration.port} is in use", f"{other} listens on it", "--listen PORT")
 
 
 def note_certificates(connection: Connection, cluster_id: str, host: str, installed: Sequence[Integration]) -> None:

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import getpass
+import os
 import socket
+import time
 
 import pytest
 from cryptography.hazmat.primitives.asymmetric import ec
@@ -13,7 +15,7 @@ from hsmctl.base.errors import Conflict
 from hsmctl.base.secret import Secret
 from hsmctl.host.io.client_hosts import LocalHost
 from hsmctl.integration.io.shell import HostShell
-from hsmctl.integration.io.shell_host import ServiceHost
+from hsmctl.integration.io.shell_host import _SERVICE_SCRIPT, ServiceHost
 from hsmctl.integration.rules.file_parts import EditedFile, OwnFile
 from hsmctl.integration.rules.files import parts_of
 from hsmctl.integration.rules.host import HostFile
@@ -55,6 +57,15 @@ def test_a_link_to_nothing_is_seen_and_outlasts_a_rollback(tmp_path) -> None:
     HOST.files.save(paths, f"{tmp_path}/saved")
     HOST.files.restore(paths, f"{tmp_path}/saved")
     assert link.is_symlink()
+
+
+@pytest.mark.parametrize(("age", "outdated"), [(-60, True), (10 * 86_400, False)])
+def test_a_pin_is_compared_with_the_start_of_the_service(tmp_path, age, outdated) -> None:
+    (tmp_path / "pin").touch()
+    os.utime(tmp_path / "pin", (0, time.time() - age))
+    (tmp_path / "pid").write_text(str(os.getpid()))
+    service = f"cd {tmp_path}; systemctl() {{ cat pid; }}; pid_file=pid; start_files='missing pin'"
+    assert ("outdated" in HOST.shell.run("looking", service, _SERVICE_SCRIPT)) is outdated
 
 
 def test_if_one_file_cannot_be_written_none_is(tmp_path) -> None:

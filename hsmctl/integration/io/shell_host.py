@@ -25,7 +25,13 @@ from hsmctl.connection import Service
 from hsmctl.host.rules.client_check import CLI
 from hsmctl.integration.io.shell import COMMAND_SECONDS, HostShell
 from hsmctl.integration.io.shell_files import ServiceFiles
-from hsmctl.integration.rules.host import HostSoftware, ServiceProcess, ServiceState, layout_of
+from hsmctl.integration.rules.host import (
+    FILES_READ_ONLY_AT_START,
+    HostSoftware,
+    ServiceProcess,
+    ServiceState,
+    layout_of,
+)
 from hsmctl.integration.rules.host_commands import HostCommand
 from hsmctl.integration.rules.integration import SERVERS, HsmLibrary, Integration
 from hsmctl.integration.rules.listeners import normalize_address
@@ -71,6 +77,11 @@ fi
   grep -qF "$module" "${status%status}maps"
   echo "process $? $(sed -n 's/^Threads:\s//p' "$status")"
 done
+ticks=$(sed 's/.*) //' "/proc/${main:-0}/stat" | cut -d' ' -f20)
+[ -n "$ticks" ] && for changed in $(stat -c %Y $start_files); do
+  # Both parts of the start time are rounded down to seconds.
+  [ "$changed" -gt $(($(sed -n 's/^btime //p' /proc/stat) + ticks / 100 + 2)) ] && echo outdated yes
+done
 [ -n "$home" ] && { grep -RIh --exclude-dir='*-available' --include='*.conf' --include='*.cfg' '' "$home"
   tr '\n' ' ' < "$home/server.xml" | sed 's/-->/\n/g' | sed 's/<!--.*//'; } |
   sed "s/#.*//; s/\bauto;/$(nproc)/" |
@@ -80,7 +91,7 @@ true"""
 """Prints the state of the service `$unit`: `known` if it exists, and `enabled` if it starts at boot. The main process
 and each child get a line `process STATUS THREADS`. STATUS is that of grep: 0 if the process has loaded `$module`, 1 if
 it has not, and 2 if that cannot be read. Each setting for workers or threads in the configuration folder `$home` gets a
-line `limit`, with its name and value."""
+line `limit`, with its name and value. `outdated` says that one of `$start_files` is newer than the main process."""
 _SOCKETS_SCRIPT = r"""cat /proc/net/tcp /proc/net/tcp6 2>/dev/null |
   sed -n 's/^ *[0-9]*: \([0-9A-F:]*\) [0-9A-F:]* 0A .*/socket \1/p'"""
 """Prints `socket ADDRESS:PORT`, in hex, for each TCP socket in the state 0A, which is LISTEN."""
@@ -168,6 +179,7 @@ class ServiceHost:
             "looking for the service",
             _SERVICE_SCRIPT,
             unit=integration.unit,
+            start_files=" ".join(map(integration.path, FILES_READ_ONLY_AT_START)),
             pid_file=layout_of(integration).pid_file,
             module="cloudhsm" if integration.library is HsmLibrary.CLOUDHSM_JCE else integration.module,
             home=integration.home if integration.product in SERVERS else "",
@@ -177,6 +189,7 @@ class ServiceHost:
         return ServiceState(
             known="known" in facts,
             enabled="enabled" in facts,
+            outdated="outdated" in facts,
             processes=tuple(
                 ServiceProcess(int(threads), {"0": True, "1": False}.get(grep_status))
                 for grep_status, threads in running

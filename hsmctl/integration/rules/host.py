@@ -73,6 +73,8 @@ class ServiceState:
     """Whether systemd starts it at boot."""
     processes: tuple[ServiceProcess, ...] = ()
     """The main process and its children; none if it is stopped."""
+    outdated: bool = False
+    """Whether one of the `FILES_READ_ONLY_AT_START` is newer than the main process."""
     limits: Mapping[str, int] = field(default_factory=dict)
     """The highest configured value of each setting for workers and threads, by its name in lower case."""
 
@@ -141,6 +143,7 @@ LAYOUTS: Mapping[Product, tuple[ServerLayout, ...]] = {
         for unit in ("tomcat11", "tomcat10", "tomcat9", "tomcat")
     ),
 }
+FILES_READ_ONLY_AT_START = ("pin", "environment", "openssl.cnf")
 _NO_SERVER = ServerLayout(home="", main="", unit="", user="")
 
 

@@ -140,6 +140,8 @@ def service_finding(integration: Integration, state: ServiceState) -> Finding:
     if not loaded:
         return bad("service", f"{unit} is not running", fix)
     if True in loaded:
+        if state.outdated:
+            return warn("service", f"{unit} needs a restart: its PIN or environment has changed since it started", fix)
         return ok("service", f"{unit} is running and has loaded {integration.module}")
     if None in loaded:
         return unknown("service", f"{unit} is running; the host does not show which libraries it has loaded")

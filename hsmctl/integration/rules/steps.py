@@ -15,7 +15,7 @@ from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.plan import Effect, Step
 from hsmctl.integration.rules.file_parts import FileChanges
 from hsmctl.integration.rules.files import paths_of
-from hsmctl.integration.rules.host import ServiceState
+from hsmctl.integration.rules.host import FILES_READ_ONLY_AT_START, ServiceState
 from hsmctl.integration.rules.host_commands import HostCommand, configuration_tests, tests_after_removal
 from hsmctl.integration.rules.integration import (
     FOLDER,
@@ -40,9 +40,6 @@ class IntegrationAction(StrEnum):
     RESTART_SERVICE = "restart-service"
     CHECK_SERVICE = "check-service"
     DISCARD_SAVED = "discard-saved"
-
-
-_FILES_READ_ONLY_AT_START = ("pin", "environment", "openssl.cnf")
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -199,7 +196,7 @@ def _choose_service_verb(change: IntegrationChange, files: FileChanges, service:
 
     3. Only the site's file (`zz-hsmctl-NAME.conf`) and files in the integration's folder (`path()`) change.
 
-    4. None of them is a file that is read only at the start.
+    4. None of them is a file that is read only at the start, and no earlier attempt has changed such a file.
     """
     integration = change.integration
     before = change.before
@@ -211,9 +208,10 @@ def _choose_service_verb(change: IntegrationChange, files: FileChanges, service:
         and (before.listen, {key.identity for key in before.keys})
         == (integration.listen, {key.identity for key in integration.keys})
         and any(process.has_module for process in service.processes)
+        and not service.outdated
         and all(
             path.startswith(f"{integration.path()}/") or f"/zz-hsmctl-{integration.name}." in path for path in files
         )
-        and not any(integration.path(name) in files for name in _FILES_READ_ONLY_AT_START)
+        and not any(integration.path(name) in files for name in FILES_READ_ONLY_AT_START)
     )
     return "reload" if reload_suffices else "restart"

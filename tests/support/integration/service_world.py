@@ -46,6 +46,9 @@ SOFTWARE = HostSoftware(
 class MemoryFiles(dict):
     """Stands in for `ServiceFiles`."""
 
+    has_new_pin = False
+    """Whether a PIN was written since the server started."""
+
     def find(self, folder, pattern):
         return [path for path in self if fnmatchcase(path, f"{folder}/{pattern}")]
 
@@ -55,6 +58,7 @@ class MemoryFiles(dict):
 
     def write(self, changes):
         for path, change in changes.items():
+            self.has_new_pin |= path.endswith("/pin")
             if change is None:
                 del self[path]
             elif isinstance(change, OwnFile):
@@ -113,13 +117,17 @@ class MemoryServiceHost:
         return SOFTWARE
 
     def service(self, integration):
-        return self.state if integration.unit else ServiceState()
+        if not integration.unit:
+            return ServiceState()
+        return replace(self.state, outdated=self.files.has_new_pin)
 
     def run(self, command):
         self.ran.append(command.says)
         if command.says == self.refuses:
             self.refuses = ""
             raise Conflict(f"{command.says} failed on app1", redact(self.complaint))
+        if "restart" in command.words:
+            self.files.has_new_pin = False
         if {"restart", "reload"} & set(command.words):
             self.served = "".join(file.content for path, file in self.files.items() if path.endswith(".crt"))
             self.state = replace(self.state, processes=(ServiceProcess(1, has_module=True),))
