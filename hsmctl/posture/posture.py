@@ -42,6 +42,7 @@ from hsmctl.key.rules.lint import LintOptions, LintResult
 from hsmctl.net.admitted_hosts import AdmittedHost, AdmittedHosts
 from hsmctl.net.collect import NetCollector
 from hsmctl.net.endpoints import Endpoints, without_absent_hsms
+from hsmctl.net.rules.aws_query import NetworkKind
 from hsmctl.net.rules.endpoint import parse_client_source
 from hsmctl.net.rules.exposure import Registered, find_exposure
 from hsmctl.posture.io.batches import read_in_batches
@@ -397,8 +398,14 @@ class PostureChecks(Service):
         exposure = find_exposure(snapshot, registered, tuple(PORTS), members_known=True)
         addresses = Registered(clients=endpoints.clients, hsms=()).prefixes(snapshot)
         hosts, _ = self.use(AdmittedHosts).find_in_exposure(cluster, exposure, collection, registered)
+        rule_sources = (NetworkKind.SECURITY_GROUPS, NetworkKind.PREFIX_LISTS, NetworkKind.INTERFACES)
+        holes = [hole for hole in collection.unread if hole.kind in rule_sources and not hole.account]
         return NetworkAccess(
-            exposure=exposure, snapshot=snapshot, clients=addresses, hosts=tuple(self._with_registrations(hosts))
+            exposure=exposure,
+            snapshot=snapshot,
+            clients=addresses,
+            hosts=tuple(self._with_registrations(hosts)),
+            unread=[f"{hole.action}: {hole.why}" for hole in holes],
         )
 
     def _with_registrations(self, hosts: Sequence[AdmittedHost]) -> Iterator[UnregisteredHost]:

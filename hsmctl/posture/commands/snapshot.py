@@ -171,7 +171,9 @@ def _snapshot_lines(shown: PostureSnapshot, page: Page) -> Iterator[str]:
 
 def _diff_lines(shown: PostureDiff, page: Page) -> Iterator[str]:
     what = pluralize(len(shown.changes), "change") if shown.changes else "nothing has changed"
-    mark = shown.changes[0].severity.mark if shown.changes else Mark.REPORTED
+    mark = Mark.UNREADABLE if shown.not_compared else Mark.REPORTED
+    if shown.changes:
+        mark = shown.changes[0].severity.mark
     yield f"{mark.glyph} {what} since {shown.since:%Y-%m-%d %H:%M} UTC ({age(shown.until, shown.since)})"
     if shown.changes:
         columns: tuple[Column[SnapshotChange], ...] = (

@@ -403,7 +403,7 @@ def check_tags(cluster: Cluster, _: ClusterFacts) -> Iterator[PostureFinding]:
     fix=Command("cluster show", cluster=SAME_CLUSTER, options={"-o": "wide"}),
     basis="NIST SP 800-53 SC-12, SC-17",
     needs="status",
-    also_needs=("weak_hash",),
+    also_needs=("weak_hash", "policies", "clients", "keys"),  # reading the last three finds more certificates
 )
 def check_certificates(status: ClusterStatus, facts: ClusterFacts) -> Iterator[PostureFinding]:
     """Check that no certificate expires soon, and that the cluster's has no weak signature (CR-01).

@@ -78,6 +78,8 @@ class NetworkAccess:
     clients: tuple[Cidr, ...] = ()
     """The addresses of the registered clients."""
     hosts: tuple[UnregisteredHost, ...] = ()
+    unread: Sequence[str] = ()
+    """Why rules of this account's security groups may be missing from `snapshot`."""
 
 
 KEY_COVERAGE = "key_coverage"

@@ -149,7 +149,12 @@ def _with_mfa(statement: Mapping[str, Any]) -> Mapping[str, object]:
 
 
 def _deny_command(user: Principal, name: str, actions: Sequence[str], resources: Sequence[str]) -> str:
-    """Return the command that gives the user an inline policy `name`, which denies the actions without MFA."""
+    """Return the command that gives the user an inline policy `name`, which denies the actions without MFA.
+
+    It replaces an earlier policy of that name, so it keeps that policy's resources, such as those of another cluster.
+    """
+    earlier = (arn for statement in user.statements if statement.policy == name for arn in statement.resources)
+    resources = list(dict.fromkeys((*earlier, *resources)))
     unless = {"BoolIfExists": {_MFA: "false"}}
     policy = _quote_policy({"Effect": "Deny", "Action": actions, "Resource": resources, "Condition": unless})
     put = f"iam put-user-policy --user-name {shell_word(user.own_name)}"

@@ -11,7 +11,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any
 
-from hsmctl.base.command import for_cluster
+from hsmctl.base.command import SAME_CLUSTER, Command, for_cluster
 from hsmctl.base.evidence import Failed, Ok, Outcome
 from hsmctl.base.findings import RuleSeverity
 from hsmctl.base.waiver import Waiver, unknown_rule_warnings
@@ -37,6 +37,7 @@ from hsmctl.posture.rules.observation import (
     with_waiver,
 )
 from hsmctl.posture.rules.rule import PostureRule, RuleGroup
+from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
 
 _RULE_MODULES = (alarm_rules, backup_rules, cluster_rules, iam_rules, log_rules, network_rules, trail_rules, user_rules)
 _READ_FROM_HSMS = ("policies", "network", "keys")
@@ -176,7 +177,12 @@ def _run_rule(rule: PostureRule, facts: ClusterFacts | AccountFacts) -> Iterator
     elif isinstance(fact, Failed):
         yield unknown(str(fact.error), fix=fact.error.hint)
     else:
-        findings = tuple(rule.judge(fact.value if isinstance(fact, Ok) else fact, facts))
+        value = fact.value if isinstance(fact, Ok) else fact
+        findings = tuple(rule.judge(value, facts))
+        passes = {finding.outcome for finding in findings} == {PostureOutcome.KEPT}
+        if passes and isinstance(value, CoverageReport) and not value.evidence.reaches_all:
+            says = f"{value.evidence.host} is not connected to every HSM"
+            findings = (unknown(says, fix=Command("sync check", cluster=SAME_CLUSTER)),)
         yield from findings or (not_applicable("the cluster has no active HSMs"),)
 
 

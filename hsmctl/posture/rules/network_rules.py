@@ -142,9 +142,8 @@ def _needless_rules(group: SecurityGroup, region: str) -> Iterator[PostureFindin
             sources = (*(name for name, _ in rule.sources), *sorted(rule.group_ids))
             fix = aws(region, *(_rule_command(_REVOKE, group.id, rule.ports, name) for name in sources))
             in_use = first <= _LAST_PORT and last >= _FIRST_PORT
-            yield broken(
-                f"{group.id} allows ports {first}-{last}", group.id, list_command if in_use or not fix else fix
-            )
+            fix = list_command if in_use or not fix else fix + "  # this closes the ports on every host in the group"
+            yield broken(f"{group.id} allows ports {first}-{last}", group.id, fix)
         if rule.stale_ids:
             yield broken(
                 f"{group.id} references {', '.join(rule.stale_ids)} across a deleted peering connection",
@@ -281,8 +280,8 @@ def check_flow_logs(logged_ids: frozenset[str], facts: ClusterFacts) -> Iterator
 def check_api_endpoint(vpcs_with_endpoint: frozenset[str], facts: ClusterFacts) -> Iterator[PostureFinding]:
     """Check that the VPC has an endpoint for the CloudHSM API (NW-06).
 
-    The fix also creates a security group that admits HTTPS. Without it, the endpoint's private DNS name would cut
-    clients off from the API.
+    The fix also creates a security group that admits HTTPS from any address. The endpoint is private, but its DNS
+    name applies to every range of the VPC and to networks that use its resolver, which would otherwise lose the API.
     """
     vpc = facts.cluster.vpc_id
     region = facts.cluster.region
@@ -292,20 +291,12 @@ def check_api_endpoint(vpcs_with_endpoint: frozenset[str], facts: ClusterFacts) 
     create_group = f"ec2 create-security-group --vpc-id {vpc} --group-name cloudhsm-api --description 'CloudHSM API'"
     create_endpoint = aws(
         region,
-        "ec2 authorize-security-group-ingress --group-id $group --protocol tcp --port 443 --cidr $cidr",
+        "ec2 authorize-security-group-ingress --group-id $group --protocol tcp --port 443 --cidr 0.0.0.0/0",
         f"ec2 create-vpc-endpoint --vpc-endpoint-type Interface --vpc-id {vpc} --service-name "
         f"com.amazonaws.{region}.cloudhsmv2 --subnet-ids {' '.join(facts.cluster.subnets.values())} "
         "--security-group-ids $group --private-dns-enabled",
     )
-    read_cidr = aws(region, f"ec2 describe-vpcs --vpc-ids {vpc} --query 'Vpcs[0].CidrBlock' --output text")
-    fix = (
-        "cidr=$("
-        + read_cidr
-        + ") && group=$("
-        + aws(region, f"{create_group} --query GroupId --output text")
-        + ") && "
-        + create_endpoint
-    )
+    fix = "group=$(" + aws(region, f"{create_group} --query GroupId --output text") + ") && " + create_endpoint
     says = f"this account has no endpoint with private DNS for cloudhsmv2 in {vpc}"
     yield _excuse_in_shared_vpc(broken(says, vpc, fix), facts)
 

@@ -9,10 +9,12 @@ Snapshots are stored in files, so the names of kinds and values must not change.
 
 from __future__ import annotations
 
+import json
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import datetime
 from enum import StrEnum
+from hashlib import sha256
 from typing import Any
 
 from hsmctl.aws.cluster import Cluster
@@ -24,11 +26,14 @@ from hsmctl.posture.rules.iam_access import Access, access
 from hsmctl.posture.rules.iam_rules import CHANGE_ACTIONS, DELETE_ACTIONS, OPEN_PORT_ACTIONS, READ_SECRET_ACTIONS
 from hsmctl.posture.rules.identity import Principal
 from hsmctl.posture.rules.records import MetricAlarm, Trail
+from hsmctl.posture.rules.trail_rules import selects_changes
 from hsmctl.sync.rules.evidence.cluster_evidence import ClusterEvidence, EvidenceLevel
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
 
 WATCHED_ACTIONS = (*DELETE_ACTIONS, *CHANGE_ACTIONS, *OPEN_PORT_ACTIONS, *READ_SECRET_ACTIONS)
 """The IAM actions for which a snapshot records who may do them."""
+OPTIONAL_VALUES = ("selects CloudHSM", "fires at", "recipients", "trust policy", "certificate")
+"""The values that snapshots of 0.5.0 and earlier lack. They are compared only if both snapshots have them."""
 
 
 class ObjectKind(StrEnum):
@@ -138,8 +143,8 @@ class _ScopeFacts:
     def unread(self) -> Iterator[UnreadKind]:
         """Yield the kinds of objects that could not be read, or only in part.
 
-        A failed fact leaves all of its kinds unread. Two facts can be incomplete although they are `Ok`: the report of
-        cloudhsm-cli on a client host (`CoverageReport`), and the trails, each of which has its own reason in `unread`.
+        A failed fact leaves all of its kinds unread. The report of a client host, the network and the trails can be
+        incomplete although they are `Ok`.
         """
         for source in self.sources:
             fact = getattr(self.facts, source.fact)
@@ -147,6 +152,9 @@ class _ScopeFacts:
                 yield from (UnreadKind(kind=kind.value, scope=self.scope, why=str(fact.error)) for kind in source.kinds)
             elif isinstance(fact, Ok) and isinstance(fact.value, CoverageReport):
                 yield from _unread_policies(fact.value.evidence, self.scope)
+            elif isinstance(fact, Ok) and isinstance(fact.value, NetworkAccess):
+                for why in fact.value.unread[:1]:
+                    yield UnreadKind(kind=ObjectKind.NETWORK_RULE.value, scope=self.scope, why=why)
             elif isinstance(fact, Ok) and ObjectKind.TRAIL in source.kinds:
                 reasons = (trail.unread for trail in fact.value if trail.unread)
                 yield from (UnreadKind(kind=ObjectKind.TRAIL.value, scope=self.scope, why=why) for why in reasons)
@@ -157,7 +165,7 @@ def _unread_policies(evidence: ClusterEvidence, scope: str) -> Iterator[UnreadKi
     parts = {
         ObjectKind.USER: evidence.users,
         ObjectKind.APPROVALS: evidence.values,
-        ObjectKind.MTLS: evidence.enforcement or None,
+        ObjectKind.MTLS: evidence.anchors if evidence.enforcement else None,
     }
     if why := evidence.failures.get(EvidenceLevel.HOST) or evidence.failures.get(EvidenceLevel.LOGIN):
         yield from (UnreadKind(kind=kind.value, scope=scope, why=why) for kind, read in parts.items() if read is None)
@@ -188,7 +196,8 @@ def _policy_objects(report: CoverageReport) -> _RawObjects:
     for service, value in (evidence.values or {}).items():
         yield ObjectKind.APPROVALS, service, {"needed": "HSMs disagree" if value is None else value}
     for anchor in evidence.anchors or ():
-        yield ObjectKind.MTLS, f"trust anchor {anchor.reference}", {"coverage": anchor.coverage}
+        values = {"coverage": anchor.coverage, "certificate": _checksum("".join(anchor.certificate.split()))}
+        yield ObjectKind.MTLS, f"trust anchor {anchor.reference}", values
     if evidence.enforcement:
         yield ObjectKind.MTLS, "enforcement", {"level": evidence.enforcement}
 
@@ -226,7 +235,15 @@ def _key_store_objects(stores: Sequence[KeyStore]) -> _RawObjects:
 
 def _alarm_objects(alarms: Sequence[MetricAlarm]) -> _RawObjects:
     for alarm in alarms:
-        yield ObjectKind.ALARM, alarm.name, {"metric": alarm.metric, "notifies": bool(alarm.recipients)}
+        dimensions = [f"{name}={value}" for name, value in sorted(alarm.dimensions.items())]
+        limit = f"{alarm.statistic} {alarm.operator} {alarm.threshold:g} for {alarm.datapoints * alarm.period} s"
+        values = {
+            "metric": alarm.metric,
+            "notifies": bool(alarm.recipients),
+            "fires at": " ".join((*dimensions, limit)),
+            "recipients": ", ".join(sorted(recipient.arn for recipient in alarm.recipients)),
+        }
+        yield ObjectKind.ALARM, alarm.name, values
 
 
 def _principal_objects(principals: Sequence[Principal]) -> _RawObjects:
@@ -235,13 +252,24 @@ def _principal_objects(principals: Sequence[Principal]) -> _RawObjects:
         allowed = {action: access(principal, action) for action in WATCHED_ACTIONS}
         values = {action: _ACCESS_TEXTS[level] for action, level in allowed.items() if level is not Access.NO}
         if values and principal.kind != "group":
+            if principal.trust_policy:
+                values["trust policy"] = _checksum(principal.trust_policy)
             yield ObjectKind.PRINCIPAL, principal.name, values
+
+
+def _checksum(document: object) -> str:
+    """Return a checksum of a JSON value. It ignores the order of lists, which IAM does not keep."""
+    if isinstance(document, dict):
+        document = sorted((name, _checksum(value)) for name, value in document.items())
+    elif isinstance(document, list):
+        document = sorted(map(_checksum, document))
+    return sha256(json.dumps(document).encode()).hexdigest()[:24]
 
 
 def _trail_objects(trails: Sequence[Trail]) -> _RawObjects:
     for trail in trails:
         values = {"records": trail.is_logging, "signed": trail.is_validated, "bucket": trail.bucket.name}
-        yield ObjectKind.TRAIL, trail.name, values
+        yield ObjectKind.TRAIL, trail.name, {**values, "selects CloudHSM": selects_changes(trail)}
 
 
 _ACCESS_TEXTS = {Access.YES: "allowed", Access.CONDITIONAL: "allowed under a condition"}

@@ -10,7 +10,7 @@ from dataclasses import dataclass, replace
 from enum import StrEnum
 
 from hsmctl.base.findings import RuleSeverity
-from hsmctl.posture.rules.snapshot import ObjectKind, PostureSnapshot, SnapshotObject
+from hsmctl.posture.rules.snapshot import OPTIONAL_VALUES, ObjectKind, PostureSnapshot, SnapshotObject
 
 
 class ChangeWord(StrEnum):
@@ -103,8 +103,8 @@ def _find_changes(old: PostureSnapshot, new: PostureSnapshot) -> Iterator[Snapsh
             yield _make_change(ChangeWord.ADDED, latest, values_text(latest))
         elif new_item is None:
             yield _make_change(ChangeWord.REMOVED, latest, values_text(latest))
-        elif old_item.values != new_item.values:
-            yield _make_change(ChangeWord.CHANGED, latest, _describe_changed_values(old_item, new_item))
+        elif changed_values := _describe_changed_values(old_item, new_item):
+            yield _make_change(ChangeWord.CHANGED, latest, changed_values)
 
 
 def _index_objects(snapshot: PostureSnapshot) -> Mapping[tuple[str, str, str], SnapshotObject]:
@@ -124,4 +124,5 @@ def values_text(item: SnapshotObject) -> str:
 def _describe_changed_values(old: SnapshotObject, new: SnapshotObject) -> str:
     """Return each value that differs, as `name: old → new`."""
     names = [name for name in {**old.values, **new.values} if old.values.get(name) != new.values.get(name)]
+    names = [name for name in names if name not in OPTIONAL_VALUES or name in old.values.keys() & new.values.keys()]
     return ", ".join(f"{name}: {old.values.get(name) or 'none'} → {new.values.get(name) or 'none'}" for name in names)

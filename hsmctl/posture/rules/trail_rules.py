@@ -79,7 +79,7 @@ def _judge_delivery(trail: Trail, facts: AccountFacts) -> PostureFinding:
         return unknown(f"{name}: {trail.unread}", trail.name, Command("iam policy", "auditor", cluster=None))
     if not trail.is_logging:
         return broken(f"{name} is not logging", trail.name, fix(f"cloudtrail start-logging --name {quoted_name}"))
-    if not _selects_changes(trail):
+    if not selects_changes(trail):
         command = f"cloudtrail put-event-selectors --trail-name {quoted_name} {_management_events_option(trail)}"
         return broken(f"{name} does not record changes in CloudHSM", trail.name, fix(command))
     if trail.delivery_error:
@@ -93,10 +93,10 @@ def _judge_delivery(trail: Trail, facts: AccountFacts) -> PostureFinding:
 
 def is_recording(trail: Trail) -> bool:
     """Return whether the trail is known to be logging, and to select changes in CloudHSM."""
-    return trail.is_logging and _selects_changes(trail)
+    return trail.is_logging and selects_changes(trail)
 
 
-def _selects_changes(trail: Trail) -> bool:
+def selects_changes(trail: Trail) -> bool:
     """Return whether the trail's selectors include changes in CloudHSM. No selectors mean all management events."""
     plain = trail.selectors.get("EventSelectors") or ()
     advanced = trail.selectors.get("AdvancedEventSelectors") or ()
