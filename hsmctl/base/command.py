@@ -14,6 +14,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
+from enum import Enum, auto
 from itertools import takewhile
 from typing import Self
 
@@ -27,24 +28,55 @@ SAME_CLUSTER = ""
 """The `cluster` of a command whose author does not know the cluster. It is filled in later: with that of the row or
 plan that holds the command, or else with the one that the operator typed."""
 
-# fmt: off
-CLUSTER_AS_ARGUMENT = frozenset({
-    "status", "timeline", "user list", "quorum status", "mtls status", "posture check", "kms store preflight",
-    "sync check", "sync evidence", "sync hold set", "sync hold release",
-    "net explain", "net probe", "net exposure", "net collect",
-    "cluster show", "cluster wait", "cluster tag", "cluster modify", "cluster scale", "cluster activate",
-    "cluster init run", "cluster init csr", "cluster init verify", "cluster init sign", "cluster init submit",
-    "cluster init status", "cluster delete", "hsm list", "hsm add", "hsm wait",
-    "key list", "backup list", "backup drill", "recovery report", "recovery manifest",
-})
-"""The verbs that are written with the cluster as their first argument; all others get --cluster."""
-_CLUSTER_BY_NAME = frozenset({
-    "status", "timeline", "user list", "quorum status", "mtls status", "posture check", "sync check", "sync evidence",
-    "sync hold set", "net explain", "net probe", "net exposure", "cluster show", "hsm list", "hsm wait", "backup list",
-})
-"""The verbs in which a cluster's name may replace its id, because they only read or protect. The others keep the id,
-because anyone who may tag a cluster can move its name to another."""
-# fmt: on
+
+class ClusterWord(Enum):
+    """How a suggested command names its cluster."""
+
+    ID = auto()
+    NAME = auto()
+    """Only for verbs that read or protect, because anyone who may tag a cluster can move its name to another."""
+
+
+CLUSTER_AS_ARGUMENT: Mapping[str, ClusterWord] = {
+    "backup drill": ClusterWord.ID,
+    "backup list": ClusterWord.NAME,
+    "cluster activate": ClusterWord.ID,
+    "cluster delete": ClusterWord.ID,
+    "cluster init csr": ClusterWord.ID,
+    "cluster init run": ClusterWord.ID,
+    "cluster init sign": ClusterWord.ID,
+    "cluster init status": ClusterWord.ID,
+    "cluster init submit": ClusterWord.ID,
+    "cluster init verify": ClusterWord.ID,
+    "cluster modify": ClusterWord.ID,
+    "cluster scale": ClusterWord.ID,
+    "cluster show": ClusterWord.NAME,
+    "cluster tag": ClusterWord.ID,
+    "cluster wait": ClusterWord.ID,
+    "hsm add": ClusterWord.ID,
+    "hsm list": ClusterWord.NAME,
+    "hsm wait": ClusterWord.NAME,
+    "key list": ClusterWord.ID,
+    "kms store preflight": ClusterWord.ID,
+    "mtls status": ClusterWord.NAME,
+    "net collect": ClusterWord.ID,
+    "net explain": ClusterWord.NAME,
+    "net exposure": ClusterWord.NAME,
+    "net probe": ClusterWord.NAME,
+    "posture check": ClusterWord.NAME,
+    "quorum status": ClusterWord.NAME,
+    "recovery manifest": ClusterWord.ID,
+    "recovery report": ClusterWord.ID,
+    "status": ClusterWord.NAME,
+    "sync check": ClusterWord.NAME,
+    "sync evidence": ClusterWord.NAME,
+    "sync hold release": ClusterWord.ID,
+    "sync hold set": ClusterWord.NAME,
+    "timeline": ClusterWord.NAME,
+    "user list": ClusterWord.NAME,
+}
+"""The verbs that are suggested with the cluster as their first argument. All others get `--cluster ID`, which every
+verb with a cluster takes, so a new verb needs no row."""
 _CONTEXT_OPTIONS = ("--context", "--region")
 """The options for which a suggested command's own value overrides that of the current run."""
 _TOKEN_OPTIONS = ("--on", "--crypto-user")
@@ -379,8 +411,8 @@ def _words(
 ) -> list[str]:
     """Return the words after the verb, unquoted.
 
-    The cluster becomes the first argument or --cluster, depending on the verb. Its name may replace its id in the verbs
-    of `_CLUSTER_BY_NAME`, unless the command names its own context or region, where the name may mean another cluster.
+    The cluster becomes the first argument or --cluster, depending on the verb. Its name may replace its id as the verb
+    allows, unless the command names its own context or region, where the name may mean another cluster.
 
     The run's context options are added, except to `lab` commands. The command's own --context and --region override
     them, and its own --context also removes --lab.
@@ -390,7 +422,8 @@ def _words(
     """
     all_options = {option: value for option, value in options.items() if option not in _CONTEXT_OPTIONS}
     is_elsewhere = any(map(options.get, _CONTEXT_OPTIONS))
-    if cluster and context and verb in _CLUSTER_BY_NAME and _is_known(cluster) and not is_elsewhere:
+    allows_name = CLUSTER_AS_ARGUMENT.get(verb) is ClusterWord.NAME
+    if cluster and context and allows_name and _is_known(cluster) and not is_elsewhere:
         cluster = context.cluster_names.argument(cluster)
     if cluster and verb in CLUSTER_AS_ARGUMENT:
         arguments = (cluster, *arguments)

@@ -14,7 +14,6 @@ from datetime import timedelta
 
 import click
 import pytest
-from cli.test_read_only import CHANGES, command_lines
 from hsmctl.screens.state.cluster_progress import read_progress
 from hsmctl.screens.state.events import read_events
 from hsmctl.screens.views.log import _link_records as log_records
@@ -25,6 +24,7 @@ from support.changes.scenes import READING_SCENES, SCENES, RealTokens, Scene, ru
 from support.command_run import hsmctl
 from support.kms.kms_world import KmsWorld
 from support.state.team_world import TeamWorld
+from support.verb_table import CHANGES
 from support.world import CLUSTER, HSMS, NOW, MemoryJournal, World, lab_context
 
 from hsmctl.app.plans import _PLAYBOOKS, playbook_of
@@ -147,9 +147,9 @@ def command_of(line: str) -> click.Command:
 
 
 def test_every_verb_that_changes_something_has_a_scene_in_which_it_succeeds():
-    """`tests/cli/test_read_only.py` keeps CHANGES complete. An alias runs the same function."""
+    """An alias runs the same function."""
     tried = {command_of(scene.line).callback for scene in SCENES if not scene.refusal}
-    assert [verb for verb, _ in command_lines(CHANGES) if command_of(verb).callback not in tried] == []
+    assert [verb for verb, _ in CHANGES if command_of(verb).callback not in tried] == []
 
 
 def test_a_refused_change_stays_refused_while_a_kind_of_read_fails(all_trials):

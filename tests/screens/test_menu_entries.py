@@ -7,42 +7,15 @@ from importlib import import_module
 
 from hsmctl.screens.frame.registry import commands_by_screen
 from hsmctl.screens.frame.unavailable_command import is_shell_only
+from support.verb_table import VERBS
 
 from hsmctl.app import forms
 from hsmctl.app.root import MODULES
 from hsmctl.cli.verb import Noun
 
 NOUNS = ("cluster", "hsm", "backup", "client", "user", "quorum", "mtls", "login", "sync", "net", "key", "token")
-OWN_WAYS = {
-    "cluster list": ("fleet", "fleet"),
-    "cluster show": ("fleet", "describe"),
-    "cluster wait": ("fleet", "every"),
-    "cluster init status": ("ceremony", "ceremony"),
-    "hsm list": ("cluster", "cluster"),
-    "hsm wait": ("cluster", "every"),
-    "backup show": ("backups", "describe"),
-    "backup check": ("backups", "backups"),
-    "client list": ("clients", "clients"),
-    "client check": ("clients", "check_clients"),
-    "user list": ("user", "user"),
-    "quorum status": ("user", "user"),
-    "quorum token": ("user", "user"),
-    "sync check": ("sync", "check"),
-    "sync evidence": ("sync", "evidence"),
-    "sync hold set": ("sync", "hold"),
-    "sync hold release": ("sync", "release"),
-    "net explain": ("net", "net"),
-    "net probe": ("net", "probe"),
-    "key list": ("key", "key"),
-    "key find": ("key", "filter"),
-    "token list": ("token", "token"),
-}
-"""What a screen does by itself instead of running the command: the screen, and its command."""
-SHELL_ONLY = {
-    "sync watch": "it does not end; the Sync screen checks with one key",
-    "key ssh-agent": "it serves programs in a shell, and does not end",
-    "key bench": "its figures would include the load of the UI, and it cannot be stopped from there",
-}
+OWN_WAYS = {verb: row.on_screen for verb, row in VERBS.items() if row.on_screen}
+SHELL_ONLY = [verb for verb, row in VERBS.items() if row.shell_only]
 
 
 def commands_of(noun: Noun, path: tuple[str, ...]) -> Iterator[str]:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import atexit
 import io
 import json
+import logging
 import shutil
 import tempfile
 from collections.abc import Callable, Mapping
@@ -19,6 +20,9 @@ from hsmctl.app.root import run
 from hsmctl.base.settings import Context, Settings
 from hsmctl.connection import Connection
 
+_LOG = logging.getLogger(__name__)
+"""pytest shows this log below a test that fails."""
+_LOG.setLevel(logging.INFO)
 _OURS = tempfile.mkdtemp(prefix="hsmctl-tests-")
 atexit.register(shutil.rmtree, _OURS, ignore_errors=True)
 SCRATCH = Path(_OURS) / "hsmctl"
@@ -91,4 +95,7 @@ def hsmctl(
 
     with redirect_stdout(stdout), redirect_stderr(stderr):
         code = run(arguments, connect, variables, age=age)
-    return Ran(code, stdout.getvalue(), stderr.getvalue())
+    ran = Ran(code, stdout.getvalue(), stderr.getvalue())
+    if code:
+        _LOG.info("exit code %d, with this standard error:\n%s", code, ran.err)
+    return ran
