@@ -10,11 +10,11 @@ import re
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
-from hsmctl.base.manual_pages import manual_text, page_names
+from hsmctl.base.manual_pages import DEVELOPER_PAGES, manual_text, page_names
 
 _MOST_MATCHES = 8
-_NOT_SEARCHED = ("commands", "maintaining")
-"""Pages to skip: `commands` repeats the help texts, and `maintaining` is not for operators."""
+_NOT_SEARCHED = ("commands", *DEVELOPER_PAGES)
+"""Pages to skip: `commands` has only names, and the others are not for operators."""
 _HEADING = re.compile(r"^#{1,3} (.+)\n", re.MULTILINE)
 _CODE_BLOCK = re.compile(r"^```.*?^```", re.MULTILINE | re.DOTALL)
 _LINK = re.compile(r"\[([^\]]+)\]\([^)]+\)")

@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 MANUAL = Path(__file__).parents[1] / "manual"
+DEVELOPER_PAGES = ("maintaining", "architecture", "recipes", "releasing")
 
 
 @dataclass(frozen=True, slots=True)

@@ -76,7 +76,10 @@ def test_a_page_begins_with_its_title_and_what_it_answers(name: str) -> None:
 
 
 def test_the_index_has_every_command() -> None:
-    listed = re.findall(r"(?m)^\| `(.*?)` \| \w.*\. \|$", PAGES["commands"])
+    listed = []
+    for line in re.findall(r"(?m)^- .*", PAGES["commands"]):
+        noun, *verbs = re.findall("`(.*?)`", line)
+        listed += [f"{noun} {verb}" for verb in verbs] or [noun]
     assert listed == [name for name, _ in commands(root)], "run scripts/manual"
 
 
@@ -97,7 +100,7 @@ def test_a_page_names_all_that_there_is(page: str, words: list[str]) -> None:
     assert not [word for word in words if word not in named]
 
 
-@pytest.mark.parametrize("name", sorted(TEXTS.keys() - {"maintaining"}))
+@pytest.mark.parametrize("name", sorted(TEXTS.keys() - {"releasing"}))
 def test_a_page_for_users_names_no_commit(name: str) -> None:
     assert not re.findall(r"7a2d0b9|5f2128f|3b44661|ee147d6|e28a78f", TEXTS[name])
 

@@ -17,7 +17,7 @@ import click
 from hsmctl.app.manual_search import ManualMatch, search_manual
 from hsmctl.base.command import Command
 from hsmctl.base.errors import UsageError
-from hsmctl.base.manual_pages import MANUAL, SECTIONS, manual_text, page_names
+from hsmctl.base.manual_pages import DEVELOPER_PAGES, MANUAL, SECTIONS, manual_text, page_names
 from hsmctl.base.settings.values import did_you_mean
 from hsmctl.cli.manual import show_page, show_text
 from hsmctl.cli.session import Session
@@ -31,7 +31,8 @@ _CHAPTERS = {
     "Daily work": ("clusters", "sync", "net", "keys", "key-tasks", "monitoring", "troubleshooting"),
     "Administration": ("changes", "client-hosts", "users", "hardening", "recovery", "posture", "security"),
     "Applications": ("integrations", "kms"),
-    "Reference": ("glossary", "commands", "configuration", "output", "limits", "figures", "maintaining"),
+    "Reference": ("glossary", "commands", "configuration", "output", "limits", "figures"),
+    "Development": DEVELOPER_PAGES,
 }
 """The order in which pages are listed."""
 
