@@ -1,6 +1,6 @@
 """The service behind `client check`: compares the CloudHSM client on a host with a cluster.
 
-The plans in `client_setup.py` derive their steps from the same findings.
+The plans in `client_setup.py` derive their steps from its findings.
 
 A check that includes the connection test stores its errors in the cluster's history, from which `status` reports them.
 """

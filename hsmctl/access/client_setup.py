@@ -231,8 +231,8 @@ class ClientSetups(Service):
     def plan_fix(self, cluster: Cluster, host: str, ca: str = "", wheels: str = "") -> Plan:
         """Plan to fix every finding that hsmctl can fix, and to install the packages for key operations.
 
-        The findings are those of `client check`, and their `what` names the aspect, such as "CA" or "addresses". If
-        their packages cannot be downloaded, the other steps are planned with a warning, and without other steps
+        The findings are those of `client check`, and their `what` names the aspect, such as "CA" or "addresses". If the
+        packages cannot be downloaded, the other steps are planned with a warning, and without other steps
         PackagesUnavailable is raised. A faulty `wheels` folder is always an error.
 
         Raises NothingToFix if no finding has a fix, and Conflict if the remaining fixes must be made by hand, or for

@@ -1,6 +1,6 @@
 """Decides what becomes of an interrupted `cluster up`: it is resumed, or a new plan takes over.
 
-With an offline CA, its plan ends with the export of the CSR.
+With an offline CA, the plan of `cluster up` ends with the export of the CSR.
 
 When the command is run again, it calls `find_interrupted`. If that operation `is_overtaken`, it is abandoned. Otherwise
 it is resumed if it `has_same_options`, and else abandoned if `may_replace` allows that.

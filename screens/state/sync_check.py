@@ -1,9 +1,8 @@
 """`SyncCheck`, the UI's record of a cluster's last or running sync check.
 
-A sync check finds out whether all HSMs hold the same keys, in one of two ways. It compares *replicas* (HSMs or tokens
-that can be read one by one), and the result is in `judgement`. Or it relies on what the cluster reports about itself
-through CloudWatch and cloudhsm-cli, and the result is in `coverage`. `run_sync_check.py` fills the record, and
-`FleetState.checks` holds it.
+A sync check finds out whether all HSMs hold the same keys, in one of two ways. It compares *replicas*, and the result
+is in `judgement`. Or it relies on what the cluster reports about itself through CloudWatch and cloudhsm-cli, and the
+result is in `coverage`. `run_sync_check.py` fills the record, and `FleetState.checks` holds it.
 """
 
 from __future__ import annotations

@@ -404,7 +404,8 @@ def _analyze_snapshot_file(
 ) -> tuple[Cluster, Mapping[_PairKey, PairResult], tuple[str, ...]]:
     """Return a stand-in cluster with the snapshot's HSMs, the static verdicts, and no warnings.
 
-    `asked=None` drops its choice of one HSM.
+    The `inquiry` is the parsed snapshot with the clients, HSMs and ports to analyze. `asked=None` drops its choice of
+    one HSM.
     """
     inquiry = options.load_snapshot_file(replace(net_options, typed_clients=())).inquiry
     cluster = Cluster(cluster_id="", state=ClusterState.ACTIVE, region="", hsms=inquiry.hsms)
