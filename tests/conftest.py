@@ -12,6 +12,7 @@ from hypothesis import HealthCheck, settings
 from hypothesis.internal.conjecture import providers
 from support import fork_server
 from support.suggested_commands import watch_suggestions
+from support.suite.reapers import join_reapers
 from support.suite.surroundings import reset_surroundings
 
 from hsmctl.key.io import signing_key_file
@@ -92,6 +93,15 @@ def _usual_umask():
     """Keep a file whose tests change the umask from passing it on to the next file."""
     yield
     os.umask(0o022)
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_teardown():
+    """Wait for the agents that a test and its fixtures have closed, so that no warning reaches the next test."""
+    try:
+        return (yield)
+    finally:
+        join_reapers()
 
 
 def pytest_collection_finish():

@@ -5,7 +5,6 @@ from __future__ import annotations
 import logging
 import os
 import sys
-import threading
 import time
 from collections.abc import Iterator
 from dataclasses import replace
@@ -13,6 +12,7 @@ from pathlib import Path
 
 import pytest
 from support.net.tls_files import Authority
+from support.suite.reapers import join_reapers
 from support.token.other_tokens import nss
 from support.token.softhsm_token import PASSWORD, USER, make_token
 from support.token.token_world import (
@@ -45,18 +45,11 @@ AES = KeySpec(kind=KeyKind.AES, size="256", label=b"\xff\nodd", key_id=b"")
 
 
 @pytest.fixture(autouse=True)
-def folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
-    """A folder with a token; at the end no child process may be left."""
+def folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    """A folder with a token."""
     monkeypatch.setenv("SOFTHSM2_CONF", str(make_token(tmp_path / "softhsm")))
     monkeypatch.setenv("PEER_LOGINS", str(tmp_path / "logins"))
-    yield tmp_path
-    join_reapers()
-
-
-def join_reapers() -> None:
-    for thread in threading.enumerate():
-        if thread.name.startswith("reap "):
-            thread.join(PATIENCE)
+    return tmp_path
 
 
 def fill_and_list(token: Token) -> None:
