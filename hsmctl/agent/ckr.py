@@ -91,19 +91,19 @@ class DirectCalls:
             else:
                 return buffer.raw[: length.value]
 
-    def find(self, session: int, attributes: Mapping[int, bytes]) -> list[int]:
-        """Return the handles of all objects with these attributes. The search is finalized even after an error."""
-        page = (WORD * 1000)()
+    def find(self, session: int, attributes: Mapping[int, bytes], most: int | None = None) -> list[int]:
+        """Return the handles of all objects with these attributes, or of `most`. The search is always finalized."""
+        page = (WORD * (most or 1000))()
         count = WORD(1)
         handles: list[int] = []
         self.call("C_FindObjectsInit", session, _template(attributes), len(attributes))
         try:
-            while count.value:
+            while count.value and (most is None or len(handles) < most):
                 self.call("C_FindObjects", session, page, len(page), ctypes.byref(count))
                 handles += page[: count.value]
         finally:
             self.call("C_FindObjectsFinal", session)
-        return handles
+        return handles[:most]
 
     def create_certificate(self, session: int, attributes: Mapping[int, bytes]) -> int:
         """Create a certificate, and return its handle."""

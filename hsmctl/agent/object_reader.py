@@ -218,7 +218,8 @@ class ObjectReader:
 
         `attributes` and `unknown` are sums of `BITS`. `bits` comes from CKA_VALUE_LEN, or else from the modulus.
         `material` is `{"kind", "digest"}`: the digest of the public parts if the type has some and all were read, else
-        the check value, else None. An EC key can also have a `pair_hint`.
+        the check value, else None. An EC key can also have a `pair_hint`. A key without id and label whose
+        fingerprint is a digest has its check value in `search_value`.
         """
         names, _, attributes, unknown = layout
         values = self.values = _NO_VALUES.copy()
@@ -248,6 +249,8 @@ class ObjectReader:
         }
         if values["ec_params"] and (hint := _pair_hint(object_class, values)):
             entry["pair_hint"] = hint["digest"]
+        if fingerprint_parts and not (values["id"] or values["label"]) and (check_value := _check_value(values)):
+            entry["search_value"] = check_value["digest"]
         return entry
 
     def _fill_buffer(self, handle: int) -> bool:

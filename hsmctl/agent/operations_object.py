@@ -50,8 +50,8 @@ def find(module: Module, session: ModuleSession, args: Mapping[str, Any]) -> dic
     Raises Refused if the template is invalid.
     """
     search_attributes = args.get("template") or {}
-    handles = module.direct.find(session.handle, search_template(search_attributes))
-    keys = module.reader(session).page(handles[: args.get("most")])
+    handles = module.direct.find(session.handle, search_template(search_attributes), args.get("most"))
+    keys = module.reader(session).page(handles)
     # An empty id or label cannot be searched for, so `has_names` compares it now. It also drops deleted objects.
     return {"keys": [key for key in keys if has_names(key, search_attributes)]}
 

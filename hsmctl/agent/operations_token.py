@@ -15,8 +15,8 @@ from __future__ import annotations
 
 import ctypes
 import struct
-from collections.abc import Iterator, Mapping
-from contextlib import contextmanager
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager, suppress
 from functools import cache
 from typing import TYPE_CHECKING, Any, cast
 
@@ -180,28 +180,53 @@ def find_one(
     """Return the one object that matches a reference's class, id and label.
 
     The fingerprint must match too, if the reference has one or several objects match. If several remain, their flags
-    decide.
+    decide. The reference may also have `narrowed_by`, attributes that shorten the search, and `any_equal`.
 
     Raises Refused if no object or several match, so that nothing is done to the wrong object.
 
     Args:
         any_equal: Whether to take any of several objects that cannot be told apart.
     """
-    objects_by_handle: dict[Any, Any] = {item.handle: item for item in session.get_objects(_name_template(reference))}
-    return objects_by_handle[_choose_handle([*objects_by_handle], reader, reference, any_equal=any_equal)]
+    from pkcs11 import PKCS11Error
+
+    objects_by_handle: dict[int, Any] = {}
+
+    def search(attributes: Mapping[str, Any]) -> list[int]:
+        try:
+            objects: list[Any] = [*session.get_objects(template({**_without_empty_values(attributes), "token": True}))]
+        except PKCS11Error as error:
+            raise Refused(ckr_of(error), "the library refused") from error
+        objects_by_handle.update((item.handle, item) for item in objects)
+        return [item.handle for item in objects]
+
+    return objects_by_handle[_search_handle(search, reader, reference, any_equal=any_equal)]
 
 
 def find_handle(
     module: Module, session: ModuleSession, reference: Mapping[str, Any], *, any_equal: bool = False
 ) -> int:
     """Return the handle of the object that `find_one` would find, without python-pkcs11."""
-    handles = module.direct.find(session.handle, search_template({name: reference.get(name) for name in _NAMES}))
-    return _choose_handle(handles, module.reader(session), reference, any_equal=any_equal)
+
+    def search(attributes: Mapping[str, Any]) -> list[int]:
+        return module.direct.find(session.handle, search_template(attributes))
+
+    return _search_handle(search, module.reader(session), reference, any_equal=any_equal)
 
 
-def _name_template(reference: Mapping[str, Any]) -> Template:
-    """Return the python-pkcs11 template that searches for a reference's class, id and label."""
-    return template({**_without_empty_values({name: reference.get(name) for name in _NAMES}), "token": True})
+def _search_handle(
+    search: Callable[[Mapping[str, Any]], list[int]],
+    reader: ObjectReader,
+    reference: Mapping[str, Any],
+    *,
+    any_equal: bool,
+) -> int:
+    """Try the narrow search first. A library may refuse its attributes, or find nothing by them."""
+    names = {name: reference.get(name) for name in _NAMES}
+    any_equal = any_equal or bool(reference.get("any_equal"))
+    if narrowed_by := reference.get("narrowed_by"):
+        with suppress(Refused):
+            return _choose_handle(search({**names, **narrowed_by}), reader, reference, any_equal=any_equal)
+    return _choose_handle(search(names), reader, reference, any_equal=any_equal)
 
 
 def _choose_handle(handles: list[int], reader: ObjectReader, reference: Mapping[str, Any], *, any_equal: bool) -> int:

@@ -144,7 +144,8 @@ class KeyPlanner:
         # The slice keeps SECRET only for the product `pkcs11`.
         classes = (ObjectClass.PRIVATE, ObjectClass.SECRET)[: 2 if integration.product is Product.PKCS11 else 1]
         listed = list(self.hsm.listed.values())
-        return _to_service_key(choose(self.hsm.key_name(name), listed, classes, self.hsm.replicas[0].name))
+        key_name = replace(self.hsm.key_name(name), accepts_twin=False)  # a service finds its key by label or id
+        return _to_service_key(choose(key_name, listed, classes, self.hsm.replicas[0].name))
 
     def _require_listed_key(self, key: ServiceKey) -> ServiceKey:
         if key.identity not in self.hsm.listed:

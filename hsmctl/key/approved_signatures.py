@@ -122,7 +122,7 @@ class ApprovedSignatures(Service):
             approval = yield from self.use(Approvals).collect(session, request, approvals_needed, approvers)
             with explain_weak_hash(key, signing.hash):
                 signature = session.sign(cli_arguments, report.reference, signed_input, approval)
-        warning = ""
+        warning = "" if approvals_needed else "--bundle has no effect where no approvals are needed"
         if not public_key:
             warning = f"the signature was not verified, because the public key of {key.identity} is not visible"
         elif not is_valid_token_signature(public_key, signing, signed_input, signature):

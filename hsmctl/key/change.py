@@ -3,7 +3,8 @@
 Disabling a key sets its *uses* (sign, decrypt and so on) to false and records them in the journal.
 
 Before each step the object is found again by class, id and label (`identity`) and by fingerprint (`material`), and it
-is changed only if all match. PKCS#11 cannot change the attributes of a cluster's keys, so cloudhsm-cli does that.
+is changed only if all match. PKCS#11 cannot change the attributes of a cluster's keys, so cloudhsm-cli does that. It
+also deletes a key that is named by its key-reference and has no label that identifies it.
 
 In every method, `choose` picks the keys to change from a listing, and `seconds` is the time limit for reading them.
 """
@@ -23,6 +24,7 @@ from hsmctl.base.errors import Conflict, HsmctlError, Interrupted, NotFound, Usa
 from hsmctl.base.evidence import Grade
 from hsmctl.base.polling import Wait
 from hsmctl.base.text_format import list_names, pluralize, printable
+from hsmctl.base.time_limit import seconds_left
 from hsmctl.change.operations import Runner
 from hsmctl.change.rules.impact import Impact
 from hsmctl.change.rules.operation import Operation, StepResults
@@ -35,6 +37,7 @@ from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.key.cloudhsm_limits import CloudHsmLimits
 from hsmctl.key.cluster_attributes import ClusterAttributes
 from hsmctl.key.cluster_keys import ClusterKeys
+from hsmctl.key.key_pairs import with_pair_hint
 from hsmctl.key.labels import LabelChecks
 from hsmctl.key.linter import KeyLinter
 from hsmctl.key.planned_tokens import PlannedTokens, token_uses
@@ -70,6 +73,7 @@ from hsmctl.key.rules.share_checks import owner_checks
 from hsmctl.key.shared_labels import SharedLabels
 from hsmctl.state.remember import remember_deletion
 from hsmctl.state.rules.observation import StoredFinding
+from hsmctl.sync.rules.replicas.hsm_listings import as_key
 from hsmctl.token.io.agent_tokens import Token
 from hsmctl.token.key_search import KeySearch
 from hsmctl.token.replicas import NoLibrary
@@ -86,6 +90,8 @@ from hsmctl.token.token_opener import permanent_identity
 _logger = logging.getLogger(__name__)
 
 LAST_UNWRAPPER_WAIVER = "--allow-last-unwrapper"
+_BY_REFERENCE = "by_reference"
+"""The input that marks a deletion with cloudhsm-cli."""
 
 ChooseKeys = Callable[[Sequence[Key]], Sequence[Key]]
 """A function that selects the keys to change from the objects that were found on a token."""
@@ -147,6 +153,13 @@ class KeyChange(Service):
         steps = tuple(
             delete_step(key, token, name_for(key), replica.name if key in sole_copies else "") for key in selected
         )
+        cli_references = {name.reference for name in scope.names if name.twin or not name.uri.label}
+        steps = tuple(
+            replace(step, inputs={**step.inputs, _BY_REFERENCE: "yes"})
+            if step.inputs.get("reference") in cli_references
+            else step
+            for step in steps
+        )
         reports = self._reports(replica, selected, seconds)
         if reports and replica.is_implied:
             steps = tuple(replace(step, inputs={**step.inputs, "through_host": "yes"}) for step in steps)
@@ -178,7 +191,7 @@ class KeyChange(Service):
         uri_for = exact_uris(keys)
         name_for = plan_names(keys)
         disabling_record = disabled_keys(self.journal.summary().records_of(*DISABLING_RECORDS), token_identity)
-        keeps_unwrapper = any("unwrap" in key.attributes for key in {*keys} - {*selected})
+        keeps_unwrapper = _count_unwrappers(keys) > _count_unwrappers(selected)
         for key in selected:
             disabled = disabling_record(key)
             if not keeps_unwrapper:
@@ -365,8 +378,12 @@ class KeyChange(Service):
         plan = replace(plan, steps=with_label_checks(plan.steps, allow_duplicate=scope.allow_duplicate))
         if scope.allow_duplicate:
             return plan
+        others = [key for key in keys if key not in changed and key.identity.label == label]
+        if others and any(map(_is_certificate, (*changed, *others))):
+            with self.connection.token_opener.open_first([replica], seconds) as (_, open_token):
+                changed = [with_pair_hint(open_token, key) for key in changed]
+                others = [with_pair_hint(open_token, key) for key in others]
         renamed = [replace(key, identity=identity_after(key.identity, wanted)) for key in changed]
-        others = [key for key in keys if key not in changed]
         label_checks = self.use(LabelChecks).preconditions(replica, renamed, others)
         return replace(plan, preconditions=(*label_checks, *plan.preconditions))
 
@@ -455,13 +472,19 @@ class KeyChange(Service):
         }
 
     def _check_deletion_again(self, steps: Sequence[Step], operation: Operation) -> Iterator[Precondition]:
-        planned = {(key.identity, key.material) for key in (key_of_inputs(step.inputs) for step in steps)}
+        cli_steps = [step for step in steps if _BY_REFERENCE in step.inputs]
         with self.use(PlannedTokens).open_step_token(steps[0], operation.found) as (replica, token):
             search = KeySearch.for_token(token)
-            namesakes = search.find_identities(identity for identity, _ in planned)
+            namesakes = search.find_again([key_of_inputs(step.inputs) for step in steps])
             self._find_other_unwrapper(search)
             token_identity = permanent_identity(replica, token)
+        library_keys = (key_of_inputs(step.inputs) for step in steps if _BY_REFERENCE not in step.inputs)
+        planned = {(key.identity, key.material) for key in library_keys}
         selected = [key for key in namesakes if (key.identity, key.material) in planned]
+        if cli_steps:
+            cli_keys = [key_of_inputs(step.inputs) for step in cli_steps]
+            reports = zip(cli_keys, self.use(ClusterKeys).reports(replica, cli_keys, seconds_left()), strict=True)
+            selected += (replace(key, attributes=as_key(report).attributes) for key, report in reports if report)
         return self._deletion_checks(selected, search.keys, token_identity, waiver_reason="")
 
     def _check_change_again(self, steps: Sequence[Step], operation: Operation) -> tuple[Precondition, ...]:
@@ -484,12 +507,10 @@ class KeyChange(Service):
             key = key_of_inputs(step.inputs)
             planned_uses[key.identity, key.material] = ChangeInputs.of(step.inputs).uses
         with self.use(PlannedTokens).open_step_token(steps[0], results) as (_, token):
-            keys = KeySearch.for_token(token).find_identities(identity for identity, _ in planned_uses)
+            keys = KeySearch.for_token(token).find_again([key_of_inputs(step.inputs) for step in steps])
         namesakes = Counter((key.identity, key.material) for key in keys)
         for key in keys:
-            new_uses = key.attributes.intersection(USES).difference(
-                planned_uses.get((key.identity, key.material), USES)
-            )
+            new_uses = key.attributes.intersection(USES).difference(planned_uses[key.identity, key.material])
             if new_uses and namesakes[key.identity, key.material] == 1:
                 why = f"since the plan was made, it has gained: {', '.join(sorted(new_uses))}"
                 raise Conflict(f"{key.identity} was not disabled", why, PLAN_AGAIN)
@@ -693,16 +714,24 @@ class KeyChange(Service):
 
     def _delete(self, step: Step, results: StepResults) -> Wait[StepResults]:
         key = key_of_inputs(step.inputs)
-        yield f"deleting {key.identity}"
-        with self.use(PlannedTokens).open_step_token(step, results) as (replica, token):
-            token.objects.destroy(key)
-            with after_change(f"the token accepted the deletion of {key.identity}"):
-                remaining = _find_same_object(token, key)
-            if key.identity.object_class is ObjectClass.CERTIFICATE:
-                self.use(CertificateNotes).note_stored(replica, token, deleted=key)
-        if remaining:
+        yield f"deleting {key.title}"
+        accepted = f"the token accepted the deletion of {key.title}"
+        if _BY_REFERENCE in step.inputs:
+            replica = self.use(PlannedTokens).replica(step.inputs, results.get("cluster_id"))
+            with self.use(ClusterKeys).session(replica, seconds_left()) as (_, session):
+                session.delete_key(key.reference)
+                with after_change(accepted):
+                    remains = bool(session.keys({"key-reference": key.reference})[0])
+        else:
+            with self.use(PlannedTokens).open_step_token(step, results) as (replica, token):
+                token.objects.destroy(key)
+                with after_change(accepted):
+                    remains = bool(_find_same_object(token, key))
+                if key.identity.object_class is ObjectClass.CERTIFICATE:
+                    self.use(CertificateNotes).note_stored(replica, token, deleted=key)
+        if remains:
             raise Conflict(
-                f"{key.identity} was not deleted",
+                f"{key.title} was not deleted",
                 "the token accepted the deletion, but still lists it",
                 "see who owns it: " + Command("key list", cluster=SAME_CLUSTER, options={"--sharing": True}),
             )
@@ -730,9 +759,13 @@ class KeyChange(Service):
 
         A deletion that has happened is recorded, because the interruption may have come before its record.
         """
-        with self.use(PlannedTokens).open_step_token(step, results) as (replica, token):
-            remaining = _find_same_object(token, key_of_inputs(step.inputs))
-        if remaining:
+        key = key_of_inputs(step.inputs)
+        replica = self.use(PlannedTokens).replica(step.inputs, results.get("cluster_id"))
+        if _BY_REFERENCE in step.inputs:
+            remains = any(self.use(ClusterKeys).reports(replica, [key], seconds_left()))
+        else:
+            remains = bool(self._find_same(step, results, key))
+        if remains:
             return None
         self._record_deletion(step, replica)
         return {}
@@ -771,6 +804,8 @@ class KeyChange(Service):
         if holders := KeySearch.for_token(token).find_labels([identity.label]):
             present = _find_same_object(token, key) or key
             others = [holder for holder in holders if holder != present]
+            if any(map(_is_certificate, (present, *others))):
+                present, *others = (with_pair_hint(token, holder) for holder in (present, *others))
             self.use(LabelChecks).check(replica, [replace(present, identity=identity)], others)
 
     def _record_change(self, step: Step) -> None:
@@ -822,6 +857,8 @@ def check_can_rename_to(replica: Replica, label: bytes) -> None:
 def _find_same_object(token: Token, key: Key) -> Key | None:
     """Return the token's object with the class, id, label and fingerprint of this key, or None."""
     identity = key.identity
+    if not (identity.label or identity.key_id):
+        return next(iter(KeySearch.for_token(token).find_again([key])), None)
     for candidate in token.objects.find({"label": identity.label, "id": identity.key_id}):
         if candidate.identity == identity and candidate.material == key.material:
             return candidate
@@ -903,7 +940,9 @@ _IRREVERSIBLE_VALUES = {
 
 def _deletion_impact(step: Step) -> Impact:
     impact = Impact.FINAL | Impact.DELETES
-    if step.inputs.get("through_host"):
+    if _BY_REFERENCE in step.inputs:
+        impact |= Impact.THROUGH_CLI | Impact.REPAIRABLE
+    elif step.inputs.get("through_host"):
         impact |= Impact.THROUGH_LIBRARY | Impact.REPAIRABLE
     return impact
 
@@ -920,6 +959,10 @@ def _change_impact(step: Step) -> Impact:
     if any(_IRREVERSIBLE_VALUES.get(name) is value for name, value in wanted.items()):
         impact |= Impact.FINAL
     return impact
+
+
+def _count_unwrappers(keys: Sequence[Key]) -> int:
+    return sum("unwrap" in key.attributes for key in keys)
 
 
 def _last_unwrapper_checks(key: Key, disabled: Disabled | None) -> Iterator[Precondition]:

@@ -54,8 +54,8 @@ class ClusterAttributes(Service):
 
         The first precondition says that cloudhsm-cli can be used. If it cannot, that one fails, and the steps are
         returned unchanged. The others are returned only if they fail: the logged-in user owns each key, every HSM has
-        it, the HSMs agree on its quorum, and a key with a quorum has enough approvers, a bundle and a host with
-        the interactive mode.
+        it, the HSMs agree on its quorum, and a key with a quorum has enough approvers and a host with the interactive
+        mode. Such a key always gets the precondition that a bundle is given.
 
         Args:
             bundle: The file for approvals, which is added to each step's inputs; empty if none was given.
@@ -81,16 +81,16 @@ class ClusterAttributes(Service):
             what=f"cloudhsm-cli can change attributes on {replica.cluster_id}", holds=True, why=f"on {console.host}"
         )
         checks = [_changeable_precondition(key, report) for key, report in zip(keys, reports, strict=True)]
+        checks = [check for check in checks if not check.holds]
         for report in reports:
             checks += approval_checks(report, users, bundle)
-        failures = [check for check in checks if not check.holds]
         approval_inputs = {"bundle": bundle} if bundle else {}
         with_references = tuple(
             replace(step, inputs={**step.inputs, "reference": report.reference, **approval_inputs})
             for step, report in zip(steps, reports, strict=True)
         )
         ownership_failures = owner_checks(reports, self.connection.logins.get(replica).user.lower())
-        return with_references, (available, *ownership_failures, *failures, *host_obstacles)
+        return with_references, (available, *ownership_failures, *checks, *host_obstacles)
 
     def is_set(self, replica: Replica, reference: str, wanted: Mapping[str, Value]) -> bool:
         """Return whether cloudhsm-cli reports these values of a key for every HSM."""

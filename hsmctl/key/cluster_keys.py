@@ -158,7 +158,7 @@ def reports_for(session: CliSession, keys: Sequence[Key]) -> Reports:
         if key.reference:
             listed = list(session.keys({"key-reference": key.reference})[0])
         else:
-            listed = reported_keys(session, key.identity, check_value(key))
+            listed = reported_keys(session, key.identity, check_value(key) or key.search_value)
         known = reports.setdefault(key.identity, [])
         known_references = {report.reference for report in known}
         known += [report for report in listed if report.reference not in known_references]
@@ -188,12 +188,12 @@ def with_references(keys: Sequence[Key], reports: Reports) -> list[Key]:
     for key in dict.fromkeys(keys):
         candidates = matching_reports(key, reports)
         if len(candidates) > 1:
-            candidates = [report for report in candidates if _is_alike(report, key)]
+            candidates = [report for report in candidates if is_alike(report, key)]
         references[key] = iter([report.reference for report in candidates])
     return [replace(key, reference=next(references[key], "")) for key in keys]
 
 
-def _is_alike(report: ReportedKey, key: Key) -> bool:
+def is_alike(report: ReportedKey, key: Key) -> bool:
     """Return whether a report has the key's type, size and flags, as far as both have them."""
     reported = as_key(report)
     flags = {name.replace("-", "_") for name in report.attributes} - key.unknown

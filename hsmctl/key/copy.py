@@ -31,7 +31,7 @@ from hsmctl.cluster.certificate_notes import CertificateNotes
 from hsmctl.connection import Service
 from hsmctl.key.cloudhsm_limits import CloudHsmLimits
 from hsmctl.key.existing_keys import check_existing_copy
-from hsmctl.key.key_pairs import public_key_of
+from hsmctl.key.key_pairs import public_key_of, with_pair_hint
 from hsmctl.key.labels import LabelChecks
 from hsmctl.key.new_keys import reject_new_key, remove_excess_rights
 from hsmctl.key.planned_tokens import PlannedTokens, token_uses
@@ -122,6 +122,7 @@ class KeyCopy(Service):
         *,
         allow_duplicate: bool = False,
         if_missing: bool = False,
+        dry_run: bool = False,
     ) -> Plan:
         """Plan to copy keys and the public keys that belong to them.
 
@@ -131,6 +132,7 @@ class KeyCopy(Service):
             names: The keys to search for on the source. If empty, `choose` gets all keys.
             choose: Selects the keys to copy from those that were found.
             account: The AWS account id; empty if neither end is a cluster.
+            dry_run: Use no key, not even to compare it with an existing copy.
         """
         source_content, source_inputs = self._read_end(source, "from", lambda search: search.find_candidates(names))
         selected = tuple(choose(source_content.keys))
@@ -150,8 +152,11 @@ class KeyCopy(Service):
         copies = [
             (key, copy_step(key, name_for(key), source, target, source_inputs | target_inputs)) for key in objects
         ]
+        uncompared = []
         if if_missing:
-            copies = [(key, step) for key, step in copies if not self._has_copy(step, key, target_content)]
+            has_copy = {key: self._has_copy(step, key, target_content, dry_run=dry_run) for key, step in copies}
+            uncompared = [_uncompared_check(key, target) for key in objects if has_copy[key] is None]
+            copies = [(key, step) for key, step in copies if has_copy[key] is False]
         missing = [key for key, _ in copies]
         steps = (step for _, step in copies)
         noun = "objects" if len(objects) > 1 else "object"
@@ -176,6 +181,7 @@ class KeyCopy(Service):
                 *check_cloudhsm_takes(objects, self.use(CloudHsmLimits).limits_of(target.replica)),
                 *check_keys(missing, target_content.keys, source),
                 *label_checks,
+                *uncompared,
             ),
             warnings=tuple(
                 f"the private key {key.identity} is not copied; to copy the whole pair, name it too"
@@ -183,15 +189,21 @@ class KeyCopy(Service):
             ),
         )
 
-    def _has_copy(self, step: Step, original: Key, target: TokenContent) -> bool:
-        """Return whether the target has exactly one object of this name; raise AlreadyExists if that differs."""
+    def _has_copy(self, step: Step, original: Key, target: TokenContent, *, dry_run: bool) -> bool | None:
+        """Return whether the target has exactly one object of this name; raise AlreadyExists if that differs.
+
+        A dry run returns None if only using both keys could show that they have the same value.
+        """
         copies = [key for key in target.keys if key.identity == original.identity]
         if len(copies) != 1:
             return False
         is_same = same_fingerprint(original, copies[0])
-        if is_same is None and original.identity.object_class in SECRET:
-            is_same = self._compare(step, original).same
         template = copy_template(original, to_cloudhsm=target.facts.is_cloudhsm)
+        if is_same is None and original.identity.object_class in SECRET:
+            if dry_run:
+                check_existing_copy(copies[0], template, has_value=True)
+                return None
+            is_same = self._compare(step, original).same
         check_existing_copy(copies[0], template, has_value=bool(is_same))
         return True
 
@@ -204,7 +216,11 @@ class KeyCopy(Service):
             return doubled
         # `check_keys` reports the objects that are there already.
         identities = {key.identity for key in objects}
-        holders = [key for key in on_target if key.identity not in identities]
+        labels = {identity.label for identity in identities} - {b""}
+        holders = [key for key in on_target if key.identity.label in labels and key.identity not in identities]
+        if any(key.identity.object_class is ObjectClass.CERTIFICATE for key in holders):
+            with self.connection.token_opener.open_first([target.replica], seconds_left()) as (_, token):
+                holders = [with_pair_hint(token, key) for key in holders]
         fix = rename_advice(objects, holders, target)
         return self.use(LabelChecks).preconditions(target.replica, objects, holders, fix=fix)
 
@@ -214,7 +230,7 @@ class KeyCopy(Service):
         if not allows_duplicate(step):
             holders = KeySearch.for_token(token).find_labels([original.identity.label])
             fix = "rename that key and resume the operation, or abandon it"
-            self.use(LabelChecks).check(target, [original], holders, fix=fix)
+            self.use(LabelChecks).check(target, [original], [with_pair_hint(token, key) for key in holders], fix=fix)
 
     @property
     def runners(self) -> Mapping[str, Runner]:
@@ -436,6 +452,11 @@ class KeyCopy(Service):
         return self.use(PlannedTokens).open_token(
             step.inputs, TokenInputs.at(step.inputs, end).cluster, seconds_left(), end
         )
+
+
+def _uncompared_check(key: Key, target: CopyEnd) -> Precondition:
+    what = f"{key.title} on {target.replica.name} is the same key"
+    return Precondition(what=what, holds=True, unknown=True, why="not compared, because a dry run uses no key")
 
 
 def _copy_impact(step: Step) -> Impact:

@@ -8,6 +8,7 @@ for the command's output.
 from __future__ import annotations
 
 from collections.abc import Sequence
+from dataclasses import replace
 
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import Conflict, UsageError
@@ -96,7 +97,7 @@ class KeyExport(Service):
         from hsmctl.key.cluster_keys import ClusterKeys, matching_reports, reports_for  # slow to import
 
         def find_private_key(replica: Replica, token: Token) -> tuple[Replica, Key]:
-            return replica, find_one(token, name, (ObjectClass.PRIVATE,), replica.name)
+            return replica, find_one(token, replace(name, accepts_twin=True), (ObjectClass.PRIVATE,), replica.name)
 
         replica, key = self.connection.token_opener.read(replicas, seconds, find_private_key)
         if not replica.cluster_id:

@@ -12,6 +12,7 @@ from __future__ import annotations
 import hashlib
 import secrets
 from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import replace
 from itertools import chain
 
 from cryptography.hazmat.primitives.serialization import load_der_public_key
@@ -114,6 +115,16 @@ def token_fingerprint(public_key: bytes) -> bytes:
         return b""
     parts = [values[name] for name in ("modulus", "public_exponent", "ec_point") if name in values]
     return hashlib.sha256(b"".join(usual_encoding(bytes(part)) for part in parts)).digest()
+
+
+def with_pair_hint(token: Token, key: Key) -> Key:
+    """Return a certificate or private key with the fingerprint of its public key, if known. No key is used."""
+    public_key = b""
+    if key.identity.object_class is ObjectClass.CERTIFICATE:
+        public_key = shown_public_key(token, key)
+    elif key.identity.object_class is ObjectClass.PRIVATE:
+        public_key = known_public_key(token, key)
+    return replace(key, pair_hint=token_fingerprint(public_key)) if public_key else key
 
 
 def public_fingerprints(pair: KeyGroup) -> set[bytes]:

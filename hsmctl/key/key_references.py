@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import replace
 from functools import partial
+from typing import TYPE_CHECKING
 
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict, HsmctlError
@@ -16,16 +17,21 @@ from hsmctl.base.time_limit import seconds_left
 from hsmctl.connection import Service
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import INCONSISTENT
-from hsmctl.key.cluster_keys import ClusterKeys, has_fingerprint, reports_for, with_references
+from hsmctl.key.cluster_keys import ClusterKeys, has_fingerprint, is_alike, reports_for, with_references
 from hsmctl.key.keys import Keys
 from hsmctl.key.rules.sharing import reported_identity
+from hsmctl.sync.key_coverage import reported_keys
 from hsmctl.sync.rules.replicas.hsm_listings import as_key
 from hsmctl.token.key_search import KeySearch
 from hsmctl.token.rules.key import Key
 from hsmctl.token.rules.key_name import KeyName, NoSuchKey
+from hsmctl.token.rules.key_pairs import check_value
 from hsmctl.token.rules.key_purpose import USES
 from hsmctl.token.rules.pkcs11_uri import Uri, exact_uris
 from hsmctl.token.rules.replica import Replica
+
+if TYPE_CHECKING:
+    from hsmctl.host.io.cli_session import CliSession
 
 
 class KeyReferences(Service):
@@ -67,6 +73,7 @@ class KeyReferences(Service):
         try:
             with self.use(ClusterKeys).session(replica, seconds) as (_, session):
                 reported = session.keys({"key-reference": name.reference})[0]
+                is_doubtful = any(report.is_on_some_hsms and _has_twin(session, report) for report in reported)
         except HsmctlError as error:
             why = f"only cloudhsm-cli knows key-references: {error.what}: {error.why}"
             raise Conflict(f"cannot look up {name.text}", why, error.hint) from error
@@ -80,15 +87,32 @@ class KeyReferences(Service):
         namesakes = search.find_identities([identity]) if has_label else _find_without_label(search, report)
         is_certain = has_label and len(namesakes) == 1 and report.coverage != INCONSISTENT
         matches = [key for key in namesakes if is_certain or _may_be(report, key)]
-        if len({key.identity for key in matches}) != 1:
+        # The HSM that answered may lack the key, and show only its twin.
+        may_be_other = is_doubtful and len(matches) == 1 and not matches[0].reference
+        if may_be_other or len({key.identity for key in matches}) != 1:
             raise _not_found_error(name, report, replica, len(matches))
-        # Keys with the same name and fingerprint can still differ in their uses.
+        # Keys with the same name and fingerprint can still differ in size and attributes.
+        alike = [match for match in matches if is_alike(report, match)]
         uses = as_key(report).attributes.intersection(USES)
-        key = max(matches, key=lambda match: match.attributes.intersection(USES) == uses)
+        key = max(alike or matches, key=lambda match: match.attributes.intersection(USES) == uses)
         uri = Uri.parse(exact_uris(namesakes)(key))
         if "label" in report.differing and key.material:  # the next search may be answered by another HSM
             uri = replace(uri, label=None, fingerprint=uri.fingerprint or key.material.digest.hex())
-        return KeyName(text=name.text, uri=uri, referenced=replace(key, reference=report.reference))
+        has_own_flags = len(alike) == 1 and [match.attributes for match in matches].count(key.attributes) == 1
+        is_consistent = report.coverage != INCONSISTENT and not report.differing
+        return KeyName(
+            text=name.text,
+            uri=uri,
+            referenced=replace(key, reference=report.reference),
+            accepts_twin=is_consistent and (key.has_unique_fingerprint or has_own_flags),
+        )
+
+
+def _has_twin(session: CliSession, report: ReportedKey) -> bool:
+    """Return whether any HSM has another key with this key's class, id, label and check value."""
+    key = as_key(report)
+    namesakes = map(as_key, reported_keys(session, key.identity, check_value(key)))
+    return any(other.reference != key.reference and other.material == key.material for other in namesakes)
 
 
 def _is_label_unknown(report: ReportedKey) -> bool:

@@ -67,5 +67,5 @@ def _filter_value(name: str, value: Value) -> str:
     if name == "class":
         return CLASSES[value].value
     if name == "key_type":
-        return KEY_TYPES[value].lower()
+        return KEY_TYPES[value].lower().replace("generic", "generic-secret")
     return str(value).lower()

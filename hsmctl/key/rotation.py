@@ -15,6 +15,7 @@ a *claim* in a step's inputs makes the step fail if an unrelated key has taken t
 from __future__ import annotations
 
 import secrets
+from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 
@@ -276,7 +277,7 @@ class KeyRotation(Service):
             preconditions += [check for check in renaming.preconditions if (check.what, check.holds) not in known]
         if not scope.allow_duplicate and all(check.met for check in preconditions):
             renamed = future_keys(identity._replace(label=label) for identity, label in new_labels.items())
-            staying = [holder for holder in holders if holder not in future_labels]
+            staying = list((Counter(holders) - Counter(future_labels.keys())).elements())
             fix = "first rename that object, or use --allow-duplicate"
             preconditions += self.use(LabelChecks).preconditions(replica, renamed, staying, fix=fix)
         warning = (
@@ -323,7 +324,7 @@ class KeyRotation(Service):
         """Plan to rename those old objects whose future label, according to `retired`, is `label`."""
 
         def choose(keys: Sequence[Key]) -> list[Key]:
-            return [key for key in keys if retired.get(key) == label]
+            return [key for key in retired if retired[key] == label and key in keys]
 
         names = [KeyName.parse(uri_of(key.identity)) for key in retired]
         plan = self.use(KeyChange).plan_set(replace(scope, names=names), choose, {"label": label}, seconds=seconds)
@@ -331,7 +332,7 @@ class KeyRotation(Service):
 
     def _plan_disabling(self, scope: ChangeScope, old: Key, seconds: float) -> Plan:
         def choose(keys: Sequence[Key]) -> list[Key]:
-            return [replace(key, reference=old.reference) for key in keys if key == old]
+            return [old] if old in keys else []
 
         return _without_commands_to_type(self.use(KeyChange).plan_disable(scope, choose, seconds=seconds))
 

@@ -106,6 +106,7 @@ class KmsImport(Service):
             replicas: The HSMs or tokens to try in turn; the first that answers is read.
             seconds: The time limit for reading the token.
         """
+        name = replace(name, accepts_twin=False)  # the step finds the key again by name and fingerprint
 
         def read_source(replica: Replica, token: Token) -> ImportSource:
             key = find_one(token, name, (ObjectClass.SECRET, ObjectClass.PRIVATE), replica.name)

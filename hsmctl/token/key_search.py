@@ -12,21 +12,27 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import replace
 from typing import Protocol
 
 from hsmctl.base.errors import DeviceError
 from hsmctl.token.io.agent_tokens import Token
-from hsmctl.token.rules.key import CLASS_NUMBERS, KEY_TYPES, Identity, Key, ObjectClass
+from hsmctl.token.rules.key import CLASS_NUMBERS, Identity, Key, ObjectClass
 from hsmctl.token.rules.key_data import Template
 from hsmctl.token.rules.key_name import KeyName
-from hsmctl.token.rules.key_pairs import JoinedBy, KeyGroup, check_value, group_of
+from hsmctl.token.rules.key_pairs import (
+    SEARCHABLE_TYPES,
+    JoinedBy,
+    KeyGroup,
+    check_value,
+    group_of,
+    narrowing_attributes,
+)
 from hsmctl.token.rules.return_values import LOST
 
 MOST_SEARCHES = 50
 """The limit above which a full listing is used, because more searches take longer than listing 10,000 keys."""
 _PAIR_CLASSES = (ObjectClass.PRIVATE, ObjectClass.PUBLIC)
-_SEARCHABLE_TYPES = {name: number for number, name in KEY_TYPES.items() if name in ("RSA", "EC")}
-"""The key types that are searched by CKA_KEY_TYPE. For other types of pairs, CloudHSM has numbers of its own."""
 
 
 class KeySource(Protocol):
@@ -151,11 +157,24 @@ class KeySearch:
     def find_like(self, key: Key) -> list[Key]:
         """Add and return objects with the class and id of a key whose label is of no help, the key among them."""
         identity = key.identity._replace(label=b"")
-        candidates = None
-        if not identity.key_id and (value := check_value(key)):
-            candidates = self._find({"check_value": value})
-        candidates = candidates or self.find_each([_narrowest_template(identity)])
-        return [other for other in candidates if other.identity._replace(label=b"") == identity]
+        template = _narrowest_template(identity)
+
+        def alike(candidates: Iterable[Key]) -> list[Key]:
+            return [other for other in candidates if other.identity._replace(label=b"") == identity]
+
+        narrowed_by = narrowing_attributes(replace(key, identity=identity))
+        if narrowed_by and (matches := alike(self._find({**template, **narrowed_by}) or ())):
+            return matches
+        return alike(self.find_each([template]))
+
+    def find_again(self, keys: Sequence[Key]) -> list[Key]:
+        """Add and return the objects with the class, id, label and fingerprint of one of these keys."""
+        unnamed = [key for key in keys if len(keys) <= MOST_SEARCHES and narrowing_attributes(key)]
+        self.find_identities(key.identity for key in keys if key not in unnamed)
+        for key in unnamed:
+            self.find_like(key)
+        wanted = {(key.identity, key.material) for key in keys}
+        return [key for key in self.keys if (key.identity, key.material) in wanted]
 
     def find_related(self, keys: Sequence[Key]) -> None:
         """Add the objects that share a label or an id with these keys, and the other halves of their pairs."""
@@ -180,8 +199,8 @@ class KeySearch:
     def find_halves(self, key_type: str = "") -> None:
         """Add all private and public keys, or those of one type."""
         type_filter = {}
-        if key_type in _SEARCHABLE_TYPES:
-            type_filter["key_type"] = _SEARCHABLE_TYPES[key_type]
+        if key_type in SEARCHABLE_TYPES:
+            type_filter["key_type"] = SEARCHABLE_TYPES[key_type]
         self.find_each({"class": CLASS_NUMBERS[half], **type_filter} for half in _PAIR_CLASSES)
 
     def _find(self, template: Template, most: int | None = None) -> Sequence[Key] | None:
@@ -245,7 +264,7 @@ class KeySearch:
         self._find_namesakes((private, *public))
 
     def _value_templates(self, key: Key) -> Iterator[Template]:
-        if value := check_value(key):
+        if value := check_value(key) or key.search_value:
             yield {"check_value": value}
         values = self._source.public_values(key)
         for name in ("modulus", "ec_point"):

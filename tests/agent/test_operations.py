@@ -219,6 +219,16 @@ def test_a_benchmark_counts_the_operations_of_its_session_key(
     assert asking.listing() == before
 
 
+@pytest.mark.parametrize("narrowed_by", [{"key_type": 0x1F}, {"check_value": "000000"}, {"refused": True}])
+def test_a_key_is_found_even_if_the_narrow_search_fails(asking: Asking, narrowed_by) -> None:
+    label = b"narrow".hex()
+    put(asking, "narrow", encrypt=True)
+    (listed,) = asking.ok("find", template={"label": label}, most=1)["keys"]
+    key = {**listed, "narrowed_by": narrowed_by}
+    asking.ok("read", key=key)
+    asking.ok("destroy", key=key)
+
+
 @pytest.mark.parametrize("asking", ["here"], indirect=True)
 def test_a_benchmark_refuses_keys_stored_on_the_token(asking: Asking) -> None:
     put(asking, "theirs", encrypt=True)

@@ -49,3 +49,4 @@ def test_the_digest_info_is_signed_and_the_signature_verified(tmp_path, signed, 
     assert ran.code == code, ran.err
     assert (tmp_path / "signature").exists() == (code == ExitCode.OK)
     assert ("was not verified" in ran.err) != shows_public_key
+    assert ("--bundle has no effect" in ran.err) == (shows_public_key and code == ExitCode.OK)

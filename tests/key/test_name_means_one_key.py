@@ -60,8 +60,23 @@ def test_a_certificate_keeps_its_label_from_another_key(site):
     site.key("export next --out next.pem")
     site.key("delete web --pair --now test")
     site.key("import next.pem --label web", (ExitCode.CONFLICT,))
+    site.key("rename next web", (ExitCode.CONFLICT,))
+    site.key("generate ec --label web --extractable", on="beta")
+    assert "already in use" in site.key("copy web", (ExitCode.CONFLICT,), "beta").err
     site.key("rename next web --allow-duplicate")
     assert "2 objects match" in site.key("export web", (ExitCode.CONFLICT,)).err
+
+
+@pytest.mark.parametrize("kind", ["rsa", "ec", "ed25519"])
+def test_a_rename_joins_a_certificate_only_with_its_own_pair(site, kind):
+    for label in ("own", "other"):
+        site.key(f"generate {kind} --label {label} --for sign")
+    site.key("selfsign own --subject CN=web --out web.crt")
+    site.key("cert import web.crt --key own --label web")
+    site.key("rename other web", (ExitCode.CONFLICT,))
+    site.key("rename web other", (ExitCode.CONFLICT,))
+    site.key("rename web own --dry-run")
+    site.key("rename own web --pair")
 
 
 @pytest.mark.parametrize("kind", ["aes", "rsa", "ec"])

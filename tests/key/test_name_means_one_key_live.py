@@ -61,16 +61,30 @@ def test_twins_without_a_fingerprint_are_told_apart_by_their_references(site):
     line = "key generate-symmetric generic-secret --key-length-bytes 32 --label '' --attributes sign=true"
     first, second = (site.application(line)["key"]["key-reference"] for _ in range(2))
     assert {first, second} <= set(site.key("list").out.split())
-    site.key(f"disable {second}")
+    Path("message").write_text("release")
+    assert f"key rename {second} NEW" in site.key(f"mac {second} message", (ExitCode.CONFLICT,)).err
+    site.key(f"rotate {second} --label successor --disable-old")
     assert attributes(site, first)["sign"]
     assert "no record" in site.key(f"enable {first}", (ExitCode.CONFLICT,)).err
-    assert f"key rename {second} NEW" in site.key(f"delete {second} --now test", (ExitCode.CONFLICT,)).err
+    mac = site.key(f"mac {first} message").out
+    third = site.application(line)["key"]["key-reference"]
+    site.key(f"delete {third} --now test")
     findings = json.loads(site.key("lint --rule KY-08 -o json").out)["data"]["findings"]
     assert {first, second} <= {finding["reference"] for finding in findings}
     site.key(f"rename {second} webhook")
     site.key("enable webhook")
     assert attributes(site, second)["sign"]
-    assert first in site.key("list").out
+    assert third not in site.key("list").out
+    assert site.key(f"mac {first} message").out == mac
+
+
+def test_a_key_that_was_imported_twice_is_used_by_its_reference(site):
+    site.plant("ec", "original")
+    site.key("export original --out original.pem")
+    site.key("sign original original.pem --out original.sig")
+    line = "key import pem --path original.pem --label twice --key-type-class ec-public --attributes verify=true"
+    for reference in [site.application(line)["key"]["key-reference"] for _ in range(2)]:
+        site.key(f"verify {reference} original.pem --signature original.sig")
 
 
 def test_a_label_that_differs_between_hsms_stops_no_verb_and_is_repaired(site):

@@ -44,6 +44,15 @@ def test_no_verb_lists_the_token(tmp_path, monkeypatch):
         world.key("copy signer --from alpha --to beta --confirm beta")
 
 
+def test_a_dry_run_does_not_use_a_key_to_compare_it_with_its_copy(tmp_path, monkeypatch):
+    with working_in(tmp_path, ("alpha", "beta")) as world:
+        world.key("generate ec --label signer --for sign --extractable --on alpha")
+        copy = "copy signer --from alpha --to beta --confirm beta --if-missing"
+        world.key(copy)
+        monkeypatch.setattr(world.real["alpha"], "prove", pytest.fail)
+        world.key(f"{copy} --dry-run", says="not compared")
+
+
 def test_a_proof_reads_only_the_keys_that_it_is_about(tmp_path):
     with working_in(tmp_path) as world:
         world.key("generate aes --label wanted --for data")

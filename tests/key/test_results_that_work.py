@@ -115,6 +115,11 @@ def test_what_would_not_work_is_refused_before_any_change(world, line, code, say
         ("derive agree --peer peer.pem --out out", "--id 01"),
         ("import peer.pem --label peer --allow-duplicate", "--passphrase-file pin"),
         ("set data sign=false --dry-run", "--admin ann"),
+        ("set data sign=false --dry-run", "--bundle out"),
+        ("disable data --dry-run", "--bundle out"),
+        ("enable off --dry-run", "--bundle out"),
+        ("rename data next --dry-run", "--bundle out"),
+        ("rotate data --label next --dry-run", "--bundle out"),
     ],
 )
 def test_an_option_without_effect_gets_a_warning(world, line, option):

@@ -42,6 +42,15 @@ def cluster(*, approvers: bool = False, **changes: Any) -> World:
     return world
 
 
+@pytest.mark.parametrize("quorum", [0, 2])
+@pytest.mark.parametrize("line", [f"share {LABEL} --with carol", f"disable {LABEL}"])
+def test_only_a_needless_bundle_gets_a_warning(tmp_path: Path, line: str, quorum: int) -> None:
+    world = cluster(approvers=True, shared={"bob": "full"}, manage_quorum=quorum)
+    ran = hsmctl(world, "key", *line.split(), "--bundle", str(tmp_path / "bundle"), "--dry-run", folder=tmp_path)
+    assert ran.code == ExitCode.OK, ran.out
+    assert ("--bundle has no effect" in ran.err) == (quorum == 0)
+
+
 def test_a_key_is_shared_and_unshared(tmp_path: Path) -> None:
     world = cluster(shared={"bob": "inconsistent"})
     ran = hsmctl(world, "key", "share", LABEL, "--with", "Bob", "--with", "carol", folder=tmp_path)

@@ -101,6 +101,15 @@ def test_a_library_that_cannot_search_by_value_reads_the_pairs_but_no_secret_key
     assert source.read.isdisjoint(SECRETS)
 
 
+@pytest.mark.parametrize(("searchable", "reads"), [({*NAMES, "check_value"}, 1), (NAMES, 2)])
+@pytest.mark.parametrize("is_silent", [False, True])
+def test_a_key_without_label_and_id_is_found_again_by_its_check_value(searchable, reads, is_silent):
+    private, public = pair("", "", value=b"abc")
+    source = Source([*SECRETS, *OTHER_PAIR, private, public], searchable, is_silent=is_silent)
+    assert KeySearch(source).find_again([private]) == [private]
+    assert len(source.read) == reads
+
+
 def test_equal_objects_stay_two():
     twin = secret("twin")
     assert related(Source([twin, twin]), "twin").keys == (twin, twin)

@@ -310,6 +310,10 @@ class CliSession:
         """Set an attribute on every connected HSM, with name and value as cloudhsm-cli writes them: `true`, `0x0a`."""
         self._ask_about_keys(attribute_line(reference, name, value) + self._approval_option(approval))
 
+    def delete_key(self, reference: str) -> None:
+        """Delete a key on every connected HSM."""
+        self._ask_about_keys(f"key delete {key_option(reference)}")
+
     def share_key(self, reference: str, user: str, approval: Approval | None = None) -> None:
         """Share the key with another crypto user. Repeating it repairs HSMs that missed it."""
         self._ask_about_keys(sharing_line("share", reference, user) + self._approval_option(approval))

@@ -50,7 +50,7 @@ from hsmctl.key.existing_keys import check_no_duplicate
 from hsmctl.key.replication import KeyLeftOut, KeyReplication, Replication
 from hsmctl.key.rotation import KeyRotation
 from hsmctl.key.rules.copy_rules import CopyEnd
-from hsmctl.key.rules.share_checks import SharingWanted
+from hsmctl.key.rules.share_checks import NEEDS_APPROVALS, SharingWanted
 from hsmctl.key.share import KeyShare
 from hsmctl.key.trust import TRUSTED, KeyTrust
 from hsmctl.token.replicas import with_crypto_user
@@ -124,7 +124,7 @@ def delete_keys(
     pair: bool,
 ) -> int:
     """Delete keys permanently. Only a backup can restore them; the plan names the latest one."""
-    selection = _choose_keys(choice, keys, terms, pair=pair)
+    selection = _choose_keys(choice, keys, terms, _resolve_for_cli, pair=pair)
     return run_change(
         session,
         options,
@@ -158,7 +158,7 @@ def disable_keys(
     `key enable` undoes it.
     """
     selection = _choose_keys(choice, keys, terms, _resolve_for_cli, pair=pair)
-    return run_change(
+    return _run_with_bundle(
         session,
         options,
         lambda: selection.with_warnings(
@@ -188,7 +188,7 @@ def enable_keys(
 ) -> int:
     """Enable disabled keys again. The journal of this machine has their previous uses."""
     selection = _choose_keys(choice, keys, terms, _resolve_for_cli, pair=pair)
-    return run_change(
+    return _run_with_bundle(
         session,
         options,
         lambda: selection.with_warnings(
@@ -283,7 +283,7 @@ def set_attributes(
             scope, selection.pick, access, is_trusted=is_trusted, seconds=choice.seconds
         )
 
-    return run_change(session, options, lambda: selection.with_warnings(plan()))
+    return _run_with_bundle(session, options, lambda: selection.with_warnings(plan()))
 
 
 @verb("rename", "hsmctl key rename tls tls-2026", rare=True)
@@ -309,7 +309,7 @@ def rename_key(
     """Change the label of one key. For a cluster this uses cloudhsm-cli on a client host."""
     selection = _choose_keys(choice, (key,), "", _resolve_allowing_duplicates, pair=pair)
     encoded = label.encode(errors="surrogateescape")
-    return run_change(
+    return _run_with_bundle(
         session,
         options,
         lambda: selection.with_warnings(
@@ -439,6 +439,7 @@ def copy_keys(
                 account,
                 allow_duplicate=allow_duplicate,
                 if_missing=if_missing,
+                dry_run=options.dry_run,
             )
         )
         return copying if copying.steps or copying.unmet else Fulfilled(copying, {})
@@ -490,7 +491,7 @@ def rotate_key(
     if rename_old is not None and disable_old:
         why = "with --rename-old, running programs still use the old key"
         raise UsageError("--disable-old", why, "omit it, and disable the old key when they have restarted")
-    name = choice.key_name(key)
+    name = replace(choice.key_name(key), accepts_twin=True)  # the old key is not used
 
     def plan() -> Plan:
         scope = _change_scope(choice, [name], bundle, allow_duplicate=allow_duplicate)
@@ -499,7 +500,7 @@ def rotate_key(
             return rotation.plan_in_place(scope, name, rename_old, seconds=choice.seconds)
         return rotation.plan(scope, name, label or "", disable=disable_old, seconds=choice.seconds)
 
-    return run_change(session, options, plan)
+    return _run_with_bundle(session, options, plan)
 
 
 def _add_sharing_options(function: Callable[..., int]) -> Callable[..., int]:
@@ -587,7 +588,7 @@ def _change_sharing(
     )
     with choice.explain_missing_key():  # here the choice has the user of --owner
         selection = _choose_keys(choice, keys, terms, _resolve_to_private_half)
-        return run_change(
+        return _run_with_bundle(
             session,
             options,
             lambda: selection.with_warnings(
@@ -596,6 +597,18 @@ def _change_sharing(
                 )
             ),
         )
+
+
+def _run_with_bundle(session: Session, options: ChangeOptions, make: Callable[[], Plan]) -> int:
+    """Run a change that takes --bundle, and warn if the plan has no use for the file."""
+
+    def make_and_warn() -> Plan:
+        plan = make()
+        if not plan.unmet and all(check.group != NEEDS_APPROVALS for check in plan.preconditions):
+            warn_if_typed(session, ("bundle",), "where no approvals are needed")
+        return plan
+
+    return run_change(session, options, make_and_warn)
 
 
 def _choose_keys(

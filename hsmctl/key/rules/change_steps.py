@@ -164,14 +164,26 @@ def key_inputs(key: Key) -> dict[str, str]:
 
 
 def key_of_inputs(inputs: Mapping[str, str]) -> Key:
-    """Return the key that a step's inputs describe; only identity, fingerprint and reference are set."""
+    """Return the key that a step's inputs describe; it has no type and no attributes."""
     identity = Identity(ObjectClass(inputs["class"]), bytes.fromhex(inputs["id"]), bytes.fromhex(inputs["label"]))
     kind, _, rest = inputs["material"].partition(":")
     digest, _, by = rest.partition(":")
     material = None
     if kind:
         material = Material(MaterialKind(kind), bytes.fromhex(digest), by)
-    return Key(identity=identity, key_type="", material=material, reference=inputs.get("reference", ""))
+    return Key(
+        identity=identity,
+        key_type="",
+        material=material,
+        search_value=bytes.fromhex(inputs.get("search_value", "")),
+        reference=inputs.get("reference", ""),
+    )
+
+
+def _search_inputs(key: Key) -> dict[str, str]:
+    """Return what is known beside `key_inputs` to find a key again."""
+    inputs = {"reference": key.reference, "search_value": key.search_value.hex()}
+    return {name: value for name, value in inputs.items() if value}
 
 
 def allows_duplicate(step: Step) -> bool:
@@ -219,12 +231,11 @@ def delete_step(key: Key, token: ChangedToken, name: str, only_on: str) -> Step:
         only_on: The token or HSM to name in the step because it has the only copy; empty otherwise.
     """
     where = f" on {only_on}" if only_on else ""
-    reference = {"reference": key.reference} if key.reference else {}
     return Step(
         action=KeyAction.DELETE_KEY,
         says=f"delete {key.identity.object_class} {name}{where}",
         effect=Effect.DESTROY,
-        inputs={**key_inputs(key), **token.inputs, **reference},
+        inputs={**key_inputs(key), **token.inputs, **_search_inputs(key)},
         group=f"delete {kind_of(key)}{where}",
         key_label=key.title,
     )
@@ -238,10 +249,8 @@ def change_step(key: Key, token: ChangedToken, wanted: Mapping[str, bool | bytes
     Args:
         says: The step's description for the operator.
     """
-    change = ChangeInputs(
-        place=token.identity, why=why, uses=tuple(sorted(key.attributes & {*USES})), reference=key.reference or None
-    )
-    inputs = {**key_inputs(key), **token.inputs, **change.stored()}
+    change = ChangeInputs(place=token.identity, why=why, uses=tuple(sorted(key.attributes & {*USES})))
+    inputs = {**key_inputs(key), **token.inputs, **change.stored(), **_search_inputs(key)}
     for name, value in wanted.items():
         inputs[f"set:{name}"] = value.hex() if isinstance(value, bytes) else str(value)
     group = f"{why} {kind_of(key)}" if why else ""

@@ -23,6 +23,8 @@ from hsmctl.token.rules.key import Identity, ObjectClass
 
 MOST_USERS = 7
 """How many users a key can be shared with, beside its owner."""
+NEEDS_APPROVALS = "changes need approvals"
+"""The group of the precondition that a bundle file is given."""
 _REGISTER_COMMAND = Command("quorum register", Blank("USER"), cluster=SAME_CLUSTER, options={"--key": Blank("FILE")})
 
 
@@ -221,7 +223,7 @@ def approval_checks(key: ReportedKey, users: Sequence[HsmUser], bundle: str) -> 
         + Command(
             "quorum sign", Blank("FILE"), cluster=None, options={"--user": Blank("USER"), "--key": Blank("PRIVATE_KEY")}
         ),
-        group="changes need approvals",
+        group=NEEDS_APPROVALS,
         key_label=name,
     )
 

@@ -34,6 +34,7 @@ from hsmctl.token.rules.key import (
     ProofKind,
 )
 from hsmctl.token.rules.key_data import Template
+from hsmctl.token.rules.key_pairs import narrowing_attributes
 from hsmctl.token.rules.mechanism import KeyOutput, Mechanism, MechanismInfo, Speed, TokenFacts, Tried
 
 Ask = Callable[[str, Mapping[str, object]], Mapping[str, Any]]
@@ -107,12 +108,12 @@ class TokenUses:
 
     def use(self, how: str, key: Key, mechanism: Mechanism, data: bytes) -> KeyOutput:
         """Process data with a key; `how` is sign, encrypt or decrypt. The result has the output and any IV."""
-        arguments = {"key": key_reference(key), "mechanism": _encode_mechanism(mechanism)}
+        arguments = {"key": _key_to_use(key), "mechanism": _encode_mechanism(mechanism)}
         return _parse_output(self._ask("use", {**arguments, "how": how, "data": data.hex()}), mechanism)
 
     def verify(self, key: Key, mechanism: Mechanism, data: bytes, signature: bytes) -> bool:
         """Return whether the key made this signature of the data."""
-        arguments = {"key": key_reference(key), "mechanism": _encode_mechanism(mechanism)}
+        arguments = {"key": _key_to_use(key), "mechanism": _encode_mechanism(mechanism)}
         return bool(self._ask("verify", {**arguments, "data": data.hex(), "signature": signature.hex()})["fits"])
 
     def mac(self, key: Key, mechanism: Mechanism, parts: Iterable[bytes]) -> bytes:
@@ -127,13 +128,13 @@ class TokenUses:
 
     def wrap(self, by: Key, key: Key, mechanism: Mechanism) -> KeyOutput:
         """Wrap `key` with the key `by`."""
-        references = {"by": key_reference(by), "key": key_reference(key)}
+        references = {"by": _key_to_use(by), "key": _key_to_use(key)}
         return _parse_output(self._ask("wrap", {**references, "mechanism": _encode_mechanism(mechanism)}), mechanism)
 
     def unwrap(self, by: Key, data: bytes, mechanism: Mechanism, template: Template) -> Key:
         """Create a token key from wrapped data; the template needs class and key_type."""
         attributes = dict(template)
-        arguments = {"by": key_reference(by), "mechanism": _encode_mechanism(mechanism)}
+        arguments = {"by": _key_to_use(by), "mechanism": _encode_mechanism(mechanism)}
         kind = {"class": attributes.pop("class"), "key_type": attributes.pop("key_type")}
         return self._keys(
             self._ask("unwrap", {**arguments, **kind, "data": data.hex(), "template": to_json(attributes)})
@@ -142,13 +143,13 @@ class TokenUses:
     def derive(self, by: Key, mechanism: Mechanism, template: Template) -> Key:
         """Derive a secret token key; the template needs key_type and bits."""
         attributes = dict(template)
-        arguments = {"by": key_reference(by), "mechanism": _encode_mechanism(mechanism)}
+        arguments = {"by": _key_to_use(by), "mechanism": _encode_mechanism(mechanism)}
         kind = {"key_type": attributes.pop("key_type"), "bits": attributes.pop("bits")}
         return self._keys(self._ask("derive", {**arguments, **kind, "template": to_json(attributes)}))[0]
 
     def agree(self, by: Key, mechanism: Mechanism, size: int) -> bytes:
         """Derive a secret of `size` bytes and return its value; nothing is stored."""
-        arguments = {"by": key_reference(by), "mechanism": _encode_mechanism(mechanism)}
+        arguments = {"by": _key_to_use(by), "mechanism": _encode_mechanism(mechanism)}
         # 0x10 is CKK_GENERIC_SECRET, and `value` asks for the key's bytes instead of a stored key.
         return bytes.fromhex(
             self._ask("derive", {**arguments, "key_type": 0x10, "bits": 8 * size, "value": True})["data"]
@@ -159,7 +160,7 @@ class TokenUses:
 
         The request `mac-end` finishes it.
         """
-        self._ask("mac-begin", {"how": how, "key": key_reference(key), "mechanism": _encode_mechanism(mechanism)})
+        self._ask("mac-begin", {"how": how, "key": _key_to_use(key), "mechanism": _encode_mechanism(mechanism)})
         for part in parts:
             self._ask("mac-update", {"how": how, "data": part.hex()})
 
@@ -210,7 +211,13 @@ def key_reference(key: Key) -> dict[str, object]:
         "label": key.identity.label.hex(),
         "material": material,
         "attributes": sum(BITS.get(name, 0) for name in key.attributes),
+        "narrowed_by": to_json(narrowing_attributes(key)),
     }
+
+
+def _key_to_use(key: Key) -> dict[str, object]:
+    """Return `key_reference`, but let a copy stand in for a key that was named by its key-reference."""
+    return {**key_reference(key), "any_equal": bool(key.reference) and key.has_unique_fingerprint}
 
 
 def to_json(template: Template) -> dict[str, bool | int | str]:
@@ -282,6 +289,7 @@ def _parse_key(raw: Mapping[str, Any], vendor: str) -> Key:
         (raw["attributes"], raw["unknown"]),
         (material.get("kind"), material.get("digest"), vendor),
         raw.get("pair_hint", ""),
+        raw.get("search_value", ""),
     )
     if "proof" not in raw:
         return key
@@ -296,6 +304,7 @@ def _build_key(
     flags: tuple[int, int],
     material: tuple[str | None, str, str],
     pair_hint: str,
+    search_value: str,
 ) -> Key:
     """Build a key from the fields of a listing. They are grouped in tuples, which the cache can hash.
 
@@ -316,6 +325,7 @@ def _build_key(
         unknown=_attribute_names(unknown),
         material=_material(material[0], *material[1:]) if material[0] else None,
         pair_hint=bytes.fromhex(pair_hint),
+        search_value=bytes.fromhex(search_value),
     )
 
 

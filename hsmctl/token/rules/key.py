@@ -165,6 +165,8 @@ class Key:
     pair_hint: bytes = field(default=b"", compare=False)
     """For an EC key, the fingerprint that the other key of its pair has; empty if the token does not show it. It
     matches a private key with its public key. CloudHSM shows the point and the check value on both."""
+    search_value: bytes = field(default=b"", compare=False)
+    """The check value of a key without label and id, if its fingerprint is another value."""
     proof: Proof | None = None
     """The result of a challenge, in addition to the fingerprint, if keys were used."""
     owner: str = ""
@@ -178,6 +180,11 @@ class Key:
         if self.reference and not self.identity.label:
             return self.reference
         return str(self.identity)
+
+    @property
+    def has_unique_fingerprint(self) -> bool:
+        """Whether an object with the same fingerprint is a copy. Different keys can have the same check value."""
+        return self.material is not None and self.material.kind is not MaterialKind.CHECK_VALUE
 
     def with_proof(self, proof: Proof | None) -> Key:
         """Return a copy with this proof, and without the `owner`.

@@ -35,6 +35,8 @@ class KeyName:
     """The attributes that the name asks for. Every form of name is converted to a URI."""
     referenced: Key | None = None
     """The key that a key-reference was found to mean."""
+    accepts_twin: bool = False
+    """Whether `choose` takes the `twin`: PKCS#11 can still use the right key, or the command does not need that."""
     belong_to_others: Callable[[Sequence[Key]], bool] | None = field(default=None, compare=False)
     """Tells whether other crypto users own all of these keys. It is asked only if the name would be ambiguous."""
 
@@ -67,7 +69,7 @@ class KeyName:
 
     @property
     def twin(self) -> Key | None:
-        """The key of a key-reference, if only cloudhsm-cli can tell it from another; otherwise None."""
+        """The key of a key-reference, if another key has its class, id, label and fingerprint; otherwise None."""
         return self.referenced if self.uri.is_shared else None
 
     @property
@@ -131,7 +133,8 @@ class AmbiguousName(Conflict):
 def choose(name: KeyName, keys: Sequence[Key], classes: Sequence[ObjectClass] = (), where: str = "") -> Key:
     """Find the pair or single key among `keys` that a name means, and return its object of the best class.
 
-    A URI that `is_shared` stands for one of several indistinguishable objects, and is always refused.
+    A URI that `is_shared` stands for one of several indistinguishable objects, and is refused unless the name
+    `accepts_twin`.
 
     Raises NoSuchKey if nothing matches or has a usable class, and AmbiguousName if unrelated objects match.
 
@@ -146,7 +149,9 @@ def choose(name: KeyName, keys: Sequence[Key], classes: Sequence[ObjectClass] = 
         if name.reference:
             why = f"no key on {where} has this label, and key-references cannot be looked up here"
         raise NoSuchKey(f"no key {name.text}", why, _not_found_hint(name), name=name)
-    if name.uri.is_shared:
+    if name.accepts_twin and name.twin and name.twin in matches:
+        matches = [name.twin]
+    elif name.uri.is_shared:
         why = "several objects had this class, id, label and fingerprint when this URI was printed"
         if name.referenced:
             why = "PKCS#11 cannot tell it from another key, so it needs a label of its own"

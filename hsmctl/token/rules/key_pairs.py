@@ -12,11 +12,13 @@ from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping
 from enum import StrEnum
 from typing import NamedTuple
 
-from hsmctl.token.rules.key import Key, MaterialKind, ObjectClass
+from hsmctl.token.rules.key import KEY_TYPES, Key, MaterialKind, ObjectClass
 from hsmctl.token.rules.key_purpose import HALVES
 
 HALF_IN_LABEL = re.compile(rb"private|public|(?<![a-z])(priv|pub)(?![a-z])")
 """Matches the words by which a label in lower case names its half, as in `tls:private` or `tls-pub`."""
+SEARCHABLE_TYPES = {name: number for number, name in KEY_TYPES.items() if name in ("RSA", "EC", "GENERIC")}
+"""The key types that are searched by CKA_KEY_TYPE. For other types of pairs, CloudHSM has numbers of its own."""
 
 
 class JoinedBy(StrEnum):
@@ -146,8 +148,8 @@ def may_share_label(new: Key, holder: Key) -> bool:
     """Return whether `new` may get the label that `holder` has. This is the rule for every label that is given.
 
     Of two keys, only the halves of one pair may: their values must agree or, if the token shows none, their ids. A
-    certificate is meant to have the label of its pair. A key that does not exist yet has no `key_type`, and belongs to
-    nothing.
+    certificate is meant to have the label of its pair, and may unless its `pair_hint` shows another public key. A key
+    that does not exist yet has no `key_type`, and belongs to nothing.
     """
     by_class = {key.identity.object_class: key for key in (new, holder)}
     if len(by_class) == 1:
@@ -157,8 +159,11 @@ def may_share_label(new: Key, holder: Key) -> bool:
         public = by_class[ObjectClass.PUBLIC]
         is_linked = _evidence(private, public) is not None or private.identity.key_id == public.identity.key_id
         return is_linked and may_be_pair(private, public)
-    if holder.identity.object_class is ObjectClass.CERTIFICATE:
-        return bool(new.key_type) and ObjectClass.SECRET not in by_class
+    if certificate := by_class.pop(ObjectClass.CERTIFICATE, None):
+        (other,) = by_class.values()
+        if certificate.pair_hint and _public_value(other) not in (b"", certificate.pair_hint):
+            return False
+        return certificate is new or (bool(new.key_type) and ObjectClass.SECRET not in by_class)
     return not by_class.keys() <= HALVES.keys()
 
 
@@ -190,6 +195,17 @@ def check_value(key: Key) -> bytes:
     if key.material and key.material.kind is MaterialKind.CHECK_VALUE:
         return key.material.digest
     return key.pair_hint if key.identity.object_class is ObjectClass.PUBLIC else b""
+
+
+def narrowing_attributes(key: Key) -> dict[str, bytes | int]:
+    """Return what a search for a key without label and id can ask for beside its class; nothing for other keys."""
+    if key.identity.label or key.identity.key_id:
+        return {}
+    if value := check_value(key) or key.search_value:
+        return {"check_value": value}
+    if key.key_type in SEARCHABLE_TYPES:
+        return {"key_type": SEARCHABLE_TYPES[key.key_type]}
+    return {}
 
 
 def _label_stem(key: Key) -> Hashable:

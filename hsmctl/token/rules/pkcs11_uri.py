@@ -219,8 +219,8 @@ def exact_uris(keys: Iterable[Key]) -> Callable[[Key], str]:
     def exact_uri(key: Key) -> str:
         fingerprint = fingerprints.get((key.identity, key.material), "")
         # A search does not collect the other objects that have no name, so there may be more.
-        if not (fingerprint or key.identity.label or key.identity.key_id) and key.material:
-            fingerprint = key.material.digest.hex()[:16]
+        if not (fingerprint or key.identity.label or key.identity.key_id):
+            fingerprint = key.material.digest.hex()[:16] if key.material else _NONE
         return uri_of(key.identity, fingerprint=fingerprint)
 
     return exact_uri

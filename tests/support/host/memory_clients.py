@@ -288,6 +288,9 @@ class MemorySession:
     def sign(self, words: Sequence[str], reference: str, data: bytes, approval: Approval | None) -> bytes:
         return self._cluster.signatures[data]
 
+    def delete_key(self, reference: str) -> None:
+        self._cluster.keys = tuple(key for key in self._cluster.keys if key.reference != reference)
+
     def share_key(self, reference: str, user: str, approval: Approval | None = None) -> None:
         self._change_key(reference, lambda key: replace(key, shared={**key.shared, user: "full"}), approval)
 
