@@ -109,7 +109,10 @@ def register(session: Session, file: str, reach: AdminOptions, options: ChangeOp
 def deregister(
     session: Session, reference: str, allow_unreachable: str, reach: AdminOptions, options: ChangeOptions
 ) -> int:
-    """Remove a trust anchor. Refused if mTLS is enforced and a client host still has a certificate of it."""
+    """Remove a trust anchor.
+
+    Refused if a client host still has a certificate of it. The last anchor is refused only while mTLS is enforced.
+    """
 
     def plan() -> Plan:
         cluster, access = reach.resolve(session)

@@ -145,7 +145,7 @@ def change_password(session: Session, name: str, sink: str, reach: AdminOptions,
     An approver is registered again if `admin_keys` names the key, and must otherwise do that afterwards.
 
     If the context says where the user's password is kept, a new one is generated, and replaces the old one there.
-    That is refused while another cluster reads the same place. An admin's old password is kept for backups; see
+    That is refused while another cluster reads the same place. The old password is kept for backups; see
     `hsmctl help unattended`.
     """
     return run_change(
