@@ -88,9 +88,7 @@ class ClusterKeys(Service):
     def explain_quorum(self, replicas: Sequence[Replica], name: KeyName, error: DeviceError, seconds: float) -> None:
         """Raise `error` again with a better explanation if the named key has a quorum; otherwise return.
 
-        A key has one quorum value for its use and one for changes. `approvals` turns the values 0 and 1, which mean no
-        quorum, into 0. If the key or its report cannot be read, this returns too, so that the caller raises the
-        original error.
+        If the key or its report cannot be read, this returns too, so that the caller raises the original error.
 
         Args:
             error: The refusal of the PKCS#11 library, which may be due to a quorum.

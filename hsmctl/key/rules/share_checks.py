@@ -181,7 +181,6 @@ def _quorum_checks(
 
     Unsharing must leave enough approvers for the higher of the key's two quorum values, or the key could no longer be
     used or changed. That failure is left out if there are too few approvers already, which `approval_checks` reports.
-    `approvals` turns the quorum values 0 and 1, which mean none, into 0.
     """
     needed = approvals(key.manage_quorum or 0)
     approvers = key_approvers(key, users)
