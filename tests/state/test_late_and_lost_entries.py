@@ -58,3 +58,14 @@ def test_accepting_keeps_a_hold_that_only_the_summary_has(team, machine, run, is
     del team.bucket.objects[entry_key(2)]
     assert run("new", *ACCEPT).code == 0
     assert ("sole copy" in run("new", *LIST).out) is not is_released
+
+
+def test_an_accepted_loss_is_not_reported_again_when_its_machine_writes(team, machine, run):
+    for name in "abaaaa":
+        machine(name).journal.append("note", {})
+    machine("b").journal.refresh()
+    del team.bucket.objects[entry_key(2)]
+    assert run("a", *ACCEPT).code == 0
+    machine("b").journal.append("note", {})
+    assert run("a", *HOLD, "sole copy").code == 0
+    assert run("new", "journal", "verify").code == 0

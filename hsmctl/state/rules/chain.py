@@ -125,6 +125,7 @@ class Chain:
         self.machines: dict[str, MachineChain] = {}
         self.has_all_machines = True
         """False if it continues a summary that left out machines."""
+        self.has_accepted_damage = False
         self.problems: dict[int, str] = {}
         """Damage that was not accepted, by the number of the entry."""
 
@@ -163,6 +164,7 @@ class Chain:
             "documents": self.documents,
             "machines": [_stored_machine(machine) for name, machine in self.machines.items() if name in kept_names],
             "has_all_machines": self.has_all_machines and len(kept_names) == len(self.machines),
+            "has_accepted_damage": self.has_accepted_damage,
         }
 
     @classmethod
@@ -176,6 +178,7 @@ class Chain:
         chain.documents = dict(stored["documents"])
         chain.machines = {machine["machine"]: read_as(MachineChain, machine) for machine in stored["machines"]}
         chain.has_all_machines = stored["has_all_machines"]
+        chain.has_accepted_damage = stored.get("has_accepted_damage", False)
         return chain
 
     def _find_damage(self, number: int, entry: SharedEntry | None) -> Iterator[tuple[int, str]]:
@@ -196,7 +199,9 @@ class Chain:
             yield number, f"entry {number} cannot be read"
 
     def _continues_its_machine(self, entry: SharedEntry) -> bool:
-        """Return whether `previous` fits the machine's last entry; also True if the summary lacks that machine."""
+        """Return whether `previous` fits the machine's last entry; also True if that may be lost or left out."""
+        if self.has_accepted_damage:
+            return True
         is_left_out = entry.machine not in self.machines and not self.has_all_machines
         return is_left_out or entry.previous == self._machine_chain(entry.machine).sha256
 
@@ -215,6 +220,7 @@ class Chain:
             )
             if record["kind"] == ACCEPTED:
                 self.problems = {}
+                self.has_accepted_damage = True
         self.machines[entry.machine] = machine_chain
 
     def _set_document(self, name: str, text: str | None) -> None:
