@@ -14,12 +14,12 @@ the context does not set, or to a cluster that it does not name; copying a key t
 from __future__ import annotations
 
 import secrets
-from collections.abc import Callable, Mapping, Sequence
-from contextlib import AbstractContextManager
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import AbstractContextManager, ExitStack, contextmanager
 from dataclasses import dataclass
 
 from hsmctl.base.command import SAME_CLUSTER, Command
-from hsmctl.base.errors import Conflict, DeviceError, NotFound
+from hsmctl.base.errors import Conflict, Denied, DeviceError, NotFound, Partial
 from hsmctl.base.evidence import Ok
 from hsmctl.base.polling import Wait
 from hsmctl.base.time_limit import seconds_left
@@ -276,7 +276,8 @@ class KeyCopy(Service):
             return {}
         original = yield from self._copy_secret(step, key)
         yield "checking that both sides hold the same key"
-        comparison = self._compare(step, original)
+        with _after_unwrap(original):
+            comparison = self._compare(step, original)
         if comparison.same is not False:
             return _proof_results(results, original, comparison)
         with self._open_token(step, "to") as (target, token):
@@ -322,7 +323,7 @@ class KeyCopy(Service):
         The wrap and the unwrap are tried at most twice: with the OAEP hash that the two tokens are expected to support,
         and with SHA-1 if the target could not unwrap that. The target's temporary key pair is deleted in either case.
         """
-        with self._transport.reserve_name() as name:
+        with ExitStack() as later_errors, self._transport.reserve_name() as name:
             with self._open_token(step, "to") as (target, token):
                 self._transport.delete_leftovers(target, token)
                 self._transport.begin(target, token, name)
@@ -348,6 +349,7 @@ class KeyCopy(Service):
                     with self._open_token(step, "to") as (target, token):
                         self._check_label(step, target, token, wrapped.original)
                         if self._unwrap(token, name, wrapped):
+                            later_errors.enter_context(_after_unwrap(key))
                             break
                     yield f"{target.name} could not unwrap RSA-OAEP with SHA-256; trying SHA-1"
             finally:
@@ -457,6 +459,17 @@ class KeyCopy(Service):
 def _uncompared_check(key: Key, target: CopyEnd) -> Precondition:
     what = f"{key.title} on {target.replica.name} is the same key"
     return Precondition(what=what, holds=True, unknown=True, why="not compared, because a dry run uses no key")
+
+
+@contextmanager
+def _after_unwrap(key: Key) -> Iterator[None]:
+    """Turn errors that would mean "nothing has changed" into Partial, so that resuming finds the copy."""
+    try:
+        yield
+    except (Conflict, Denied, DeviceError) as error:
+        if isinstance(error, DeviceError) and error.is_cut_off:
+            raise
+        raise Partial(f"{key.identity} was copied, but not compared", str(error), error.hint) from error
 
 
 def _copy_impact(step: Step) -> Impact:

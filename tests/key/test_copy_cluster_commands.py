@@ -10,7 +10,7 @@ from support.key.key_token import TokenWorld
 from support.key.missing_keys import missing, report
 from support.world import three_hsms
 
-from hsmctl.base.errors import Conflict, ExitCode
+from hsmctl.base.errors import Conflict, DeviceError, ExitCode
 from hsmctl.base.settings import Context
 from hsmctl.cluster.io.audit_log import AwsAuditLog
 from hsmctl.connection import Connection
@@ -106,3 +106,22 @@ def test_the_label_is_checked_again_when_the_copy_is_made(world: ClusterWorld, n
     report(connection.history, CLUSTER, missing(label))
     with pytest.raises(Conflict, match=f"label {label} is in use by a missing key"):
         list(connection.use(KeyCopy).runners[step.action].run(step, {}))
+
+
+@pytest.mark.parametrize("call", ["prove", "destroy"])
+def test_a_failure_after_the_unwrap_leaves_a_copy_that_resuming_proves(world: ClusterWorld, call: str) -> None:
+    world.real.mirror("gamma", "beta")
+    part = world.real["beta"] if call == "prove" else world.real["beta"].objects
+    working_call = getattr(part, call)
+
+    def fail_once(*_, **__):
+        setattr(part, call, working_call)
+        raise DeviceError("the token refused", ckr="CKR_FUNCTION_FAILED")
+
+    setattr(part, call, fail_once)
+    ran = world.run(*COPY)
+    assert ran.code == ExitCode.PARTIAL, ran.err
+    (operation,) = world.run("operation", "list", "-o", "name").out.split()
+    assert f"operation resume {operation}" in ran.err
+    assert "the same answer" in world.run("operation", "resume", operation, *COPY[-2:]).out
+    assert [key.identity.label for key in world.real["beta"].inventory().keys] == [b"data"]
