@@ -26,6 +26,7 @@ from hsmctl.base.key_recognition import holds_key
 from hsmctl.base.polling import Wait
 from hsmctl.base.text_format import list_names
 from hsmctl.change.operations import Playbook, Runner
+from hsmctl.change.playbook import checked_by_step
 from hsmctl.change.rules.impact import Impact
 from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.operation import Operation, StepResults
@@ -66,8 +67,6 @@ class ConfigureInputs(Inputs):
     host: str
     component: str
     options: tuple[str, ...]
-    taken_from: tuple[str, ...] | None = None
-    """The other clusters that the plan has named as losing the host; None in the plans of earlier versions."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -119,6 +118,8 @@ class NamedInputs(Inputs):
     options: tuple[str, ...] = ()
     path: str = ""
     ca: str = ""
+    taken_from: tuple[str, ...] | None = None
+    """The other clusters that the plan has named as losing the host; None in the plans of earlier versions."""
 
 
 def set_addresses_step(host: str, component: str, addresses: Sequence[str]) -> Step:
@@ -359,9 +360,14 @@ class ClientSteps(Service):
                     uses=client_uses,
                     impact=Impact.REPLACES,
                     upgrade=_with_cluster,
+                    checks=self._check_hosts_again,
                 ),
                 AccessAction.INSTALL_CA: Runner(
-                    self._install_ca, lambda _, __: None, uses=client_uses, impact=Impact.REPLACES
+                    self._install_ca,
+                    lambda _, __: None,
+                    uses=client_uses,
+                    impact=Impact.REPLACES,
+                    checks=checked_by_step,
                 ),
                 AccessAction.CLOSE_FILE: Runner(
                     self._restrict_file_mode, lambda _, __: None, uses=client_uses, impact=Impact.NONE
@@ -380,12 +386,13 @@ class ClientSteps(Service):
         for step in steps:
             list(runners[step.action].run(step, {}))
 
-    def _check_hosts_again(self, steps: Sequence[Step], _: Operation) -> Iterator[Precondition]:
+    def _check_hosts_again(self, steps: Sequence[Step], operation: Operation) -> Iterator[Precondition]:
         """Check that the HSMs accept each new certificate, and that no host has gone to another cluster meanwhile."""
         if not steps[0].inputs["follows"]:
             return
         cluster = self.account.cluster(steps[0].inputs["follows"])
-        runs = [ConfigureInputs.of(step.inputs) for step in steps]
+        actions = (AccessAction.CONFIGURE_CLIENT, AccessAction.EDIT_ADDRESSES)
+        runs = [NamedInputs.of(record.step.inputs) for record in operation.left if record.step.action in actions]
         for host in dict.fromkeys(run.host for run in runs):
             host_runs = [run for run in runs if run.host == host]
             state = self.connection.clients.inspect(host)

@@ -29,7 +29,7 @@ from hsmctl.base.fanout import fan_out
 from hsmctl.base.polling import Wait
 from hsmctl.base.text_format import list_names
 from hsmctl.change.operations import Playbook, Runner
-from hsmctl.change.playbook import Run
+from hsmctl.change.playbook import Run, checked_by_step
 from hsmctl.change.rules.client_options import ALLOW_STALE
 from hsmctl.change.rules.impact import Impact
 from hsmctl.change.rules.inputs import Inputs
@@ -207,7 +207,9 @@ class ClientUpdates(Service):
 
     def extend_playbook(self, playbook: Playbook) -> Playbook:
         """Return the cluster playbook, extended by the update step and by the final report on the hosts."""
-        update = Runner(self._update, lambda _, __: None, uses=_update_uses, impact=Impact.REPLACES)
+        update = Runner(
+            self._update, lambda _, __: None, uses=_update_uses, impact=Impact.REPLACES, checks=checked_by_step
+        )
         runners = {**playbook.runners, AccessAction.UPDATE_CLIENTS: update}
         for action in _LAST_ACTIONS:
             runners[action] = replace(runners[action], run=partial(self._run_and_report, runners[action].run))

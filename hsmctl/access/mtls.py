@@ -23,7 +23,7 @@ from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import Conflict, Denied, HsmctlError, NotFound, Partial, Unreachable, UsageError, after_change
 from hsmctl.base.polling import Wait
 from hsmctl.change.operations import Playbook, Runner
-from hsmctl.change.rules.impact import Impact
+from hsmctl.change.rules.impact import Impact, finish_by_repeating
 from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.operation import Operation, StepResults
 from hsmctl.change.rules.plan import PLAN_AGAIN, Effect, Plan, Precondition, Step
@@ -138,13 +138,15 @@ class MutualTls(AdminPlans):
                 self._register,
                 self._find_registered,
                 uses=_with_anchor_file(admin_uses),
-                impact=Impact.THROUGH_CLI | Impact.COMPLETABLE,
+                impact=Impact.THROUGH_CLI,
+                to_finish=finish_by_repeating,
             ),
             AccessAction.DEREGISTER_ANCHOR: as_admin(
                 self._deregister,
                 self._find_deregistered,
                 uses=admin_uses,
-                impact=Impact.THROUGH_CLI | Impact.COMPLETABLE | Impact.REMOVES_ACCESS,
+                impact=Impact.THROUGH_CLI | Impact.REMOVES_ACCESS,
+                to_finish=finish_by_repeating,
                 checks=self._check_removal_again,
             ),
             AccessAction.CHECK_ANCHOR: Runner(
@@ -155,6 +157,7 @@ class MutualTls(AdminPlans):
                 lambda _, __: None,
                 uses=admin_uses,
                 impact=Impact.THROUGH_CLI | Impact.REMOVES_ACCESS,
+                to_finish=finish_by_repeating,
                 checks=self._check_enforcement_again,
             ),
         }

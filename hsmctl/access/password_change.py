@@ -31,6 +31,7 @@ from typing import TYPE_CHECKING
 from hsmctl.access.actions import AccessAction
 from hsmctl.access.password_proofs import PasswordProofs
 from hsmctl.access.user_inputs import RoleInputs
+from hsmctl.access.user_outage import finish_setting
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import Conflict, Denied, DeviceError, PinError, PinRefused, UsageError
@@ -40,7 +41,7 @@ from hsmctl.base.secret import Secret, is_stored
 from hsmctl.base.settings.hints import PASSWORD_SOURCE
 from hsmctl.base.text_format import list_names
 from hsmctl.change.operations import Runner
-from hsmctl.change.rules.impact import REPAIR, Impact
+from hsmctl.change.rules.impact import Impact, is_user_repair
 from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.operation import Operation, StepResults, StepState
 from hsmctl.change.rules.plan import PLAN_AGAIN, Effect, Plan, Precondition, Step
@@ -224,6 +225,7 @@ class PasswordChanges(Service):
                 uses=setting_uses,
                 secrets=self.secrets,
                 impact=Impact.THROUGH_CLI | Impact.REPLACES,
+                to_finish=finish_setting,
                 checks=self.check_again,
             ),
             AccessAction.PROMOTE_PASSWORD: Runner(
@@ -247,7 +249,7 @@ class PasswordChanges(Service):
         user = RoleInputs.of(steps[0].inputs)
         if user.rotate:
             yield self.use(PasswordPlaces).sole_use(cluster, user.name, user.sink)
-        elif any(REPAIR in check.inputs for check in operation.plan.preconditions):
+        elif is_user_repair(operation.plan):
             plan = self.add_stored_password_check(operation.plan, cluster, user.name)
             if plan.confirmed_by and not operation.plan.confirmed_by:
                 why = "it is no longer certain that it is the current one"

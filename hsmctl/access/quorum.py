@@ -14,7 +14,7 @@ from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Partial, after_change
 from hsmctl.base.polling import Wait
 from hsmctl.change.operations import Playbook, Runner
-from hsmctl.change.rules.impact import Impact
+from hsmctl.change.rules.impact import Impact, finish_by_repeating
 from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.operation import Operation, StepResults
 from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step
@@ -97,13 +97,15 @@ class Quorums(AdminPlans):
                 uses=admin_uses,
                 secrets=self._registration_secrets,
                 impact=Impact.THROUGH_CLI,
+                to_finish=finish_by_repeating,
             ),
             AccessAction.SET_QUORUM: Runner(
                 self._set_value,
                 self._find_value_set,
                 uses=admin_uses,
                 secrets=admin_secrets,
-                impact=Impact.THROUGH_CLI | Impact.COMPLETABLE | Impact.REPLACES,
+                impact=Impact.THROUGH_CLI | Impact.REPLACES,
+                to_finish=finish_by_repeating,
                 checks=self._check_value_again,
             ),
             AccessAction.DELETE_TOKENS: Runner(
@@ -112,6 +114,7 @@ class Quorums(AdminPlans):
                 uses=admin_uses,
                 secrets=admin_secrets,
                 impact=Impact.THROUGH_CLI,
+                to_finish=finish_by_repeating,
             ),
         }
         return Playbook(runners)

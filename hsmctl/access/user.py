@@ -10,6 +10,7 @@ coverage.
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from datetime import timedelta
 from functools import partial
@@ -20,11 +21,12 @@ from hsmctl.access.password_change import PasswordChanges, log_out_advice, setti
 from hsmctl.access.password_proofs import SETTING_ACTIONS, PasswordProofs, check_proved, with_proof
 from hsmctl.access.user_inputs import CoverageInputs, CreationInputs, DeletionInputs, RoleInputs, UserInputs
 from hsmctl.access.user_keys import add_key_checks
+from hsmctl.access.user_outage import finish_deletion, finish_setting
 from hsmctl.access.user_settings import UserSettings
 from hsmctl.access.user_signing_keys import UserSigningKeys, enrolment_command, lost_access_results
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command
-from hsmctl.base.errors import AlreadyExists, Conflict, Denied, DeviceError, Partial, UsageError
+from hsmctl.base.errors import AlreadyExists, Conflict, Denied, DeviceError, Partial, Unreachable, UsageError
 from hsmctl.base.marks import Mark
 from hsmctl.base.polling import Wait
 from hsmctl.base.secret import Prompt, PromptKind, Secret
@@ -37,7 +39,7 @@ from hsmctl.change.rules.step_secret import StepSecret
 from hsmctl.cluster.change_preconditions import ChangeEffects, admin_uses, host_uses
 from hsmctl.host.approval import AdminAccess
 from hsmctl.host.rules.key_place import normalize_key_place
-from hsmctl.host.rules.quorum import QuorumTopic, registration_command
+from hsmctl.host.rules.quorum import QuorumTopic, registration_command, with_repair_options
 from hsmctl.host.rules.user import (
     FULL,
     INCONSISTENT,
@@ -109,6 +111,7 @@ class UserAccounts(AdminPlans):
                 uses=setting_uses,
                 secrets=self._creation_secrets,
                 impact=Impact.THROUGH_CLI,
+                to_finish=finish_setting,
                 checks=self._check_creation_again,
             ),
             AccessAction.DELETE_USER: Runner(
@@ -116,7 +119,8 @@ class UserAccounts(AdminPlans):
                 self._find_deletion,
                 uses=admin_uses,
                 secrets=self.use(Admins).secrets,
-                impact=Impact.THROUGH_CLI | Impact.COMPLETABLE | Impact.FINAL | Impact.REMOVES_ACCESS,
+                impact=Impact.THROUGH_CLI | Impact.FINAL | Impact.REMOVES_ACCESS,
+                to_finish=finish_deletion,
                 checks=self._check_deletion_again,
             ),
             **password_changes.runners(),
@@ -127,6 +131,7 @@ class UserAccounts(AdminPlans):
                 uses=setting_uses,
                 secrets=password_changes.secrets,
                 impact=Impact.THROUGH_CLI,
+                to_finish=finish_setting,
                 checks=password_changes.check_again,
             ),
             AccessAction.CHECK_USER: Runner(self._check_coverage, uses=host_uses, impact=Impact.NONE),
@@ -185,6 +190,23 @@ class UserAccounts(AdminPlans):
             users=listing.users,
         )
         return listing, checks.observe(cluster, judge(evidence), memory, self.clock.now())
+
+    def repair_commands(self, listing: Users) -> dict[str, str]:
+        """Return, by user name, the command that repairs the first known defect, with the admin and bundle it needs."""
+        faulty_users = [user for user in listing.users if user.mark is Mark.BAD]
+        if not faulty_users:
+            return {}
+        quorum_values = None
+        # Without these values, the repair itself asks for the bundle.
+        with (
+            suppress(DeviceError, Unreachable),
+            self.connection.console.open(listing.cluster_id, listing.host) as console,
+        ):
+            quorum_values, _tokens = console.quorum()
+        return {
+            user.name: with_repair_options(user.troubles[0].repair(user.name), listing.users, quorum_values)
+            for user in faulty_users
+        }
 
     def plan_create(self, cluster: Cluster, access: AdminAccess, name: str, role: Role, sink: str = "") -> Plan:
         """Plan to create a user on every HSM; `sink` is the place of its password, if not the context's.

@@ -26,13 +26,14 @@ from hsmctl.access.actions import AccessAction
 from hsmctl.access.password_change import PasswordChanges, setting_uses
 from hsmctl.access.password_proofs import PasswordProofs
 from hsmctl.access.user_inputs import MfaInputs, RoleInputs
+from hsmctl.access.user_outage import finish_setting
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import Conflict, Denied, UsageError
 from hsmctl.base.polling import Wait
 from hsmctl.base.secret import Prompt, PromptKind, Secret
 from hsmctl.change.operations import Runner
-from hsmctl.change.rules.impact import Impact
+from hsmctl.change.rules.impact import Impact, finish_by_sync_check
 from hsmctl.change.rules.new_settings import NewSettings
 from hsmctl.change.rules.operation import Operation, StepResults
 from hsmctl.change.rules.plan import Effect, Step
@@ -67,6 +68,7 @@ class UserSigningKeys(Service):
                 uses=setting_uses,
                 secrets=self._enrolment_secrets,
                 impact=Impact.THROUGH_CLI,
+                to_finish=finish_setting,
             ),
             AccessAction.RENEW_REGISTRATION: Runner(
                 self._renew_registration,
@@ -74,6 +76,7 @@ class UserSigningKeys(Service):
                 uses=setting_uses,
                 secrets=self._user_secrets,
                 impact=Impact.THROUGH_CLI,
+                to_finish=finish_by_sync_check,
             ),
         }
 

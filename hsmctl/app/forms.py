@@ -39,7 +39,16 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 
 _HANDLED_BY_UI = frozenset(
-    {"dry_run", "confirm", "break_glass", "save", "update_clients", "allow_stale_clients", "only_host"}
+    {
+        "dry_run",
+        "confirm",
+        "break_glass",
+        "save",
+        "update_clients",
+        "allow_stale_clients",
+        "allow_disconnected",
+        "only_host",
+    }
 )
 """The options that a form leaves out. The UI confirms plans in its own window, which also asks about client hosts, and
 it allows changes with `:arm`. Its screens share one connection, which a form must not tie to one host."""

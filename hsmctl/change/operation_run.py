@@ -164,10 +164,7 @@ class OperationRun:
             is_cut_off = isinstance(error, DeviceError) and error.is_cut_off
             certain = isinstance(error, _CERTAIN_FAILURES) and not is_cut_off and not record.changed
             self._record("step-failed", number=record.number, error=str(error), certain=certain)
-            if isinstance(error, OperationFailed):
-                self._record("operation-abandoned", reason=str(error))
-                raise
-            self._close_if_unchanged()
+            self._close_if_over(error)
             if isinstance(error, CloudHsmRefusal):
                 raise self._add_cluster_state(error, results.get("cluster_id", "")) from error
             raise
@@ -225,7 +222,7 @@ class OperationRun:
         except HsmctlError as error:
             # Unlike "step-failed", this record means that the step was refused before it started.
             self._record("step-hindered", number=record.number, error=str(error))
-            self._close_if_unchanged()
+            self._close_if_over(error)
             raise
         return {}
 
@@ -263,9 +260,11 @@ class OperationRun:
             if (check.key or check.what) not in incomplete:
                 _logger.warning("could not check again that %s: %s", check.what, check.why)
 
-    def _close_if_unchanged(self) -> None:
-        """Close an operation that failed before it changed anything, because there is nothing to resume."""
-        if not self._has_changed_something():
+    def _close_if_over(self, error: HsmctlError) -> None:
+        """Close an operation that failed for good or before it changed anything, because there is nothing to resume."""
+        if isinstance(error, OperationFailed):
+            self._record("operation-abandoned", reason=str(error))
+        elif not self._has_changed_something():
             self._record("operation-refused")
 
     def _has_changed_something(self) -> bool:

@@ -25,8 +25,10 @@ from hsmctl.change.playbook import Playbook as Playbook
 from hsmctl.change.playbook import Reader as Reader
 from hsmctl.change.playbook import Runner as Runner
 from hsmctl.change.rules.event import Event
-from hsmctl.change.rules.operation import Operation, OperationState, new_operation, operations
+from hsmctl.change.rules.interlock import SafetyCheck
+from hsmctl.change.rules.operation import Operation, OperationFailed, OperationState, new_operation, operations
 from hsmctl.change.rules.plan import CONFIRMATION_LIFE, Plan, Precondition
+from hsmctl.change.rules.precondition import ENDS_OPERATION
 from hsmctl.change.safety import OperationChecks, guarded_plan
 from hsmctl.change.storage import Journal, Locks, lock_account
 
@@ -73,7 +75,8 @@ class Operations:
         self.account.forget_answers()
         self._check_plan_age(plan)
         check_preconditions(plan)
-        reasons = {check.waiver: check.waived for check in plan.preconditions if check.waived}
+        guards = (check for check in plan.checks if check.key == SafetyCheck.CONNECTED)  # it can be beside a step
+        reasons = {check.waiver: check.waived for check in (*guards, *plan.preconditions) if check.waived}
         plan = replace(plan, steps=tuple(playbook.with_reasons(step, reasons) for step in plan.steps))
         plan = playbook.starting(plan)
         caller = self._verify_caller(plan)
@@ -167,6 +170,14 @@ class Operations:
             operation = self.find_open(operation_id)
             self._record(operation, "operation-abandoned", reason=reason)
         return self.find(operation_id)
+
+    def close_if_impossible(self, operation_id: str, reviewed: Sequence[Precondition]) -> None:
+        """Abandon an operation and raise OperationFailed, if its review has found that it can never be finished."""
+        for check in reviewed:
+            if ENDS_OPERATION in check.inputs:
+                error = OperationFailed(check.problem, check.why, check.inputs[ENDS_OPERATION])
+                self.abandon(operation_id, str(error))
+                raise error
 
     def all(self) -> tuple[Operation, ...]:
         """Return all operations, oldest first. This reads the whole journal, so prefer `current`."""

@@ -6,7 +6,7 @@ from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Se
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from dataclasses import dataclass, field, replace
 
-from hsmctl.change.rules.impact import Impact
+from hsmctl.change.rules.impact import AFFECTS_OTHERS, Impact
 from hsmctl.change.rules.operation import Operation, StepResults
 from hsmctl.change.rules.plan import Plan, Precondition, Step
 from hsmctl.change.rules.step_secret import StepSecret
@@ -21,6 +21,11 @@ Reader = Callable[[Precondition, StepResults], Precondition]
 
 Checks = Callable[[Sequence[Step], Operation], Iterable[Precondition]]
 """Makes a planner's checks again. It gets the unfinished steps of one kind, of which the first is about to start."""
+
+
+def checked_by_step(_: Sequence[Step], __: Operation) -> tuple[Precondition, ...]:
+    """Serve as the `checks` of a step that itself reads whose files it would replace, right before it writes."""
+    return ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,6 +56,9 @@ class Runner:
     """Fills in, from the rest of the plan, what a step lacks because an earlier version stored it."""
     impact: Impact | Callable[[Step], Impact] | None = None
     """What the step does, from which its guards follow."""
+    to_finish: Callable[[Step, Plan], str] | None = None
+    """Says how the change is later brought to an HSM that the host does not reach. If the answer is empty, or a step
+    through a host has no such function, the plan has no override for an outage."""
     checks: Checks | None = None
     """Called after a prompt, an approval, a wait or an interruption. It calls the function that made the planner's
     checks, and may raise Conflict as that does. Checks with a `key` are ignored, because their readers repeat them."""
@@ -124,13 +132,24 @@ class Playbook:
         return replace(operation, steps=tuple(records))
 
     def impact(self, step: Step) -> Impact:
-        """Return what a step does. A step that this version does not know never runs, so it does nothing."""
+        """Return what a step does. A step that this version does not know never runs, so it does nothing.
+
+        Raises TypeError if the step affects others, and its runner has no `checks` that read who they are.
+        """
         runner = self.runners.get(step.action)
         if runner is None or runner.impact is None:
             return Impact.NONE
-        if isinstance(runner.impact, Impact):
-            return runner.impact
-        return runner.impact(step)
+        impact = runner.impact if isinstance(runner.impact, Impact) else runner.impact(step)
+        if impact & AFFECTS_OTHERS and runner.checks is None:
+            raise TypeError(f"the runner of {step.action} does not read whom it affects")
+        return impact
+
+    def step_overrides(self, operation: Operation) -> tuple[str, ...]:
+        """Return the options that override the checks inside the step at which an operation has failed."""
+        if not operation.error:
+            return ()
+        runner = self.runners.get(operation.left[0].step.action)
+        return tuple(runner.reasons) if runner else ()
 
     def with_reasons(self, step: Step, reasons: Mapping[str, str]) -> Step:
         """Return the step with those of the operator's reasons, by option, that its runner asks for."""

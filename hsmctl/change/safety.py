@@ -2,7 +2,8 @@
 
 There are three kinds. *Guards* follow from the `impact` of the steps, whoever planned them. They are made before every
 step that changes something, and so are the planner's preconditions that have a `key`. The planner's other checks are
-made again by the runner's `checks`, after each *pause*: a prompt, an approval, a wait or an interruption.
+made again by the runner's `checks`, after each *pause*: a prompt, an approval, a wait or an interruption. If a step
+replaces something or removes access, they are made even without a pause, so that no planner can forget them.
 """
 
 from __future__ import annotations
@@ -14,11 +15,12 @@ from dataclasses import replace
 from hsmctl.base.command import Blank, Command
 from hsmctl.base.errors import Conflict, Denied, HsmctlError, Interrupted, Partial
 from hsmctl.change.playbook import Playbook, Reader
-from hsmctl.change.rules.impact import Impact, guards_of
+from hsmctl.change.rules.impact import AFFECTS_OTHERS, REPEAT, THROUGH_HOST, Impact, guards_of
 from hsmctl.change.rules.interlock import AWAITS_COUNTS, LAST_COPY_WAIVER, UNCHECKED_WAIVER, SafetyCheck
-from hsmctl.change.rules.operation import Operation, StepRecord, StepResults
+from hsmctl.change.rules.operation import Operation, OperationFailed, StepRecord, StepResults
 from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step
 from hsmctl.change.rules.plan_checks import SHOWS_LOSS
+from hsmctl.change.rules.precondition import ENDS_OPERATION
 
 _logger = logging.getLogger(__name__)
 
@@ -60,9 +62,13 @@ def with_resuming_advice(check: Precondition, operation_id: str) -> Precondition
     return replace(check, fix=check.fix + "; to override it: " + resume)
 
 
+def _abandon_command(operation: Operation) -> Command:
+    return Command("operation abandon", operation.operation_id, cluster=None, options={"--reason": Blank("TEXT")})
+
+
 def _guards_with_last_step(plan: Plan, playbook: Playbook) -> list[tuple[Precondition, int]]:
     """Return each guard of a plan once, with the number of the last step that needs it."""
-    can_finish_later = bool(_ways_to_finish(plan, playbook))
+    can_finish_later = bool(_way_to_finish(plan, playbook))
     guards = {}
     for number, step in enumerate(plan.steps, 1):
         for guard in guards_of(step, playbook.impact(step), plan, can_finish_later=can_finish_later):
@@ -70,13 +76,18 @@ def _guards_with_last_step(plan: Plan, playbook: Playbook) -> list[tuple[Precond
     return list(guards.values())
 
 
-def _ways_to_finish(plan: Plan, playbook: Playbook) -> Impact:
-    """Return the ways in which every change of a plan can be brought to an HSM that it has missed."""
-    ways = Impact.COMPLETABLE | Impact.REPAIRABLE
+def _way_to_finish(plan: Plan, playbook: Playbook) -> str:
+    """Return how a plan's changes are brought to an HSM that they have missed; empty if one of them cannot be."""
+    ways = []
     for step in plan.steps:
-        if step.effect is not Effect.WAIT:
-            ways &= playbook.impact(step)
-    return ways
+        runner = playbook.runners.get(step.action)
+        if runner and runner.to_finish:
+            ways.append(runner.to_finish(step, plan))
+        elif playbook.impact(step) & THROUGH_HOST:
+            return ""
+    if not all(ways):
+        return ""
+    return next((way for way in ways if way != REPEAT), REPEAT)
 
 
 class OperationChecks:
@@ -99,14 +110,17 @@ class OperationChecks:
         self._plan_checks = self._with_reader(self._plan.preconditions)
         self._overridden = [check for check in (*self._plan.checks, *operation.overridden) if check.waived]
         self._lost_connection = next((check for check in self._overridden if check.key == SafetyCheck.CONNECTED), None)
-        self._checked_actions = set() if has_paused else {step.action for step in self._plan.steps}
+        self._checked_actions: set[str] = set()
+        if not has_paused:
+            steps = self._plan.steps
+            self._checked_actions = {step.action for step in steps if not playbook.impact(step) & AFFECTS_OTHERS}
 
     def note_pause(self) -> None:
         """Take the results of the planner's checks as out of date."""
         self._checked_actions.clear()
 
     def is_outdated(self, step: Step) -> bool:
-        """Return whether there was a pause since the planner's checks of this kind of step."""
+        """Return whether the runner's `checks` are due before this step."""
         return step.action not in self._checked_actions
 
     def due(self, record: StepRecord) -> list[Precondition]:
@@ -152,9 +166,8 @@ class OperationChecks:
     def check_complete(self) -> None:
         """Raise Partial if the finished operation may have missed an HSM."""
         if check := self._lost_connection:
-            fix: str = "when the host reaches every HSM, run the same command again"
-            if Impact.COMPLETABLE not in _ways_to_finish(self._plan, self._playbook):
-                fix = "when the host reaches every HSM: " + Command("sync check", cluster=check.inputs["cluster_id"])
+            sync_check = Command("sync check", cluster=check.inputs["cluster_id"])
+            fix = "when the host reaches every HSM: " + (_way_to_finish(self._plan, self._playbook) or sync_check)
             raise Partial("the change is known to be only on the connected HSMs", f"{check.refusal}: {check.why}", fix)
 
     def present_plan(self, operation: Operation) -> Plan:
@@ -192,11 +205,18 @@ class OperationChecks:
                 yield from self.plan_again(operation)
         except (Denied, Interrupted):
             raise
+        except OperationFailed as error:
+            yield Precondition(
+                what=f"step {record.number} can run",
+                problem=error.what,
+                holds=False,
+                why=error.why,
+                fix="close the operation: " + _abandon_command(operation) + "; then " + error.hint,
+                inputs={ENDS_OPERATION: error.hint},
+            )
         except Conflict as error:
             what = f"step {record.number} can run"
-            options = {"--reason": Blank("TEXT")}
-            abandon = Command("operation abandon", operation.operation_id, cluster=None, options=options)
-            fix = error.hint + "; to close the operation: " + abandon
+            fix = error.hint + "; to close the operation: " + _abandon_command(operation)
             yield Precondition(what=what, problem=error.what, holds=False, why=error.why, fix=fix)
         except HsmctlError as error:
             what = f"step {record.number} is checked when it starts"

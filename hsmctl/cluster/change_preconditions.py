@@ -275,6 +275,8 @@ def _check_connected(precondition: Precondition, cluster: Cluster, console: CliC
         fix += f"; or replace {', '.join(degraded_ids)} first"
     if precondition.waiver:
         fix += "; or change only the connected HSMs " + waive(precondition.waiver, "with")
+    else:
+        fix += "; this change has no override"
     check = replace(
         precondition,
         what=f"{console.host} is connected to all {members} {states} HSMs",

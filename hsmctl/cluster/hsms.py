@@ -188,6 +188,7 @@ class Hsms(Service):
                 self._record_existing_backups,
                 fresh_checks=True,
                 impact=Impact.FINAL | Impact.DELETES,
+                checks=self._check_target_again,
             ),
             ClusterAction.WAIT_GONE: Runner(self._wait_gone, impact=Impact.NONE),
             ClusterAction.WAIT_COUNTS: Runner(
@@ -433,22 +434,19 @@ class Hsms(Service):
                 Command("hsm list", cluster=cluster.cluster_id),
             )
 
+    def _check_target_again(self, steps: Sequence[Step], operation: Operation) -> tuple[Precondition, ...]:
+        deletion = HsmDeletion.of(steps[0].inputs)
+        _check_target(deletion, self._hsms_in_zone(deletion.zone, operation.found), operation.found)
+        return ()
+
     def _delete(self, step: Step, results: StepResults) -> Wait[StepResults]:
         """Delete the step's HSM, unless the zone would have fewer HSMs than planned."""
         deletion = HsmDeletion.of(step.inputs)
         hsms = self._hsms_in_zone(deletion.zone, results)
+        _check_target(deletion, hsms, results)
         if len(hsms) <= deletion.keep:
-            if any(hsm.hsm_id == deletion.hsm for hsm in hsms):
-                raise Conflict(
-                    f"{deletion.hsm} was not deleted",
-                    f"another HSM in {deletion.zone} no longer exists, so fewer would remain than planned",
-                    "abandon the operation, and choose again: " + Command("hsm list", cluster=results["cluster_id"]),
-                )
             yield f"{deletion.zone} has {len(hsms)} HSMs already"
             return {}
-        if all(hsm.hsm_id != deletion.hsm for hsm in hsms):
-            new_ids = [hsm.hsm_id for hsm in hsms if hsm.hsm_id not in (*deletion.known, *results.values())]
-            raise _other_hsm_error(deletion, new_ids)
         known_backups = self._record_existing_backups(step, results)
         yield "calling DeleteHsm"
         self.plane.delete_hsm(results["cluster_id"], deletion.hsm)
@@ -615,6 +613,21 @@ def check_size(cluster: Cluster, total: int) -> None:
 def _degraded_warning(cluster: Cluster, hsm_id: str) -> str:
     replacement = Command("hsm replace", hsm_id, cluster=cluster.cluster_id)
     return f"{hsm_id} is DEGRADED and stays; if CloudHSM does not replace it: " + replacement
+
+
+def _check_target(deletion: HsmDeletion, hsms: Sequence[Hsm], results: StepResults) -> None:
+    """Raise Conflict if the zone, which has `hsms`, needs the confirmed HSM by now, or has another in its place."""
+    exists = any(hsm.hsm_id == deletion.hsm for hsm in hsms)
+    has_surplus = len(hsms) > deletion.keep
+    if exists and not has_surplus:
+        raise Conflict(
+            f"{deletion.hsm} was not deleted",
+            f"another HSM in {deletion.zone} no longer exists, so fewer would remain than planned",
+            "abandon the operation, and choose again: " + Command("hsm list", cluster=results["cluster_id"]),
+        )
+    if has_surplus and not exists:
+        new_ids = [hsm.hsm_id for hsm in hsms if hsm.hsm_id not in (*deletion.known, *results.values())]
+        raise _other_hsm_error(deletion, new_ids)
 
 
 def _other_hsm_error(deletion: HsmDeletion, new_ids: Sequence[str]) -> OperationFailed:

@@ -25,7 +25,7 @@ from hsmctl.base.errors import Conflict, Denied, ExitCode, LoginBlocked, Partial
 from hsmctl.base.output_files import write_output
 from hsmctl.base.polling import Wait
 from hsmctl.change.operations import Playbook, Runner, check_preconditions
-from hsmctl.change.playbook import Run
+from hsmctl.change.playbook import Run, checked_by_step
 from hsmctl.change.rules.impact import Impact
 from hsmctl.change.rules.new_settings import NewSettings
 from hsmctl.change.rules.operation import Operation, OperationFailed, StepResults
@@ -78,7 +78,7 @@ class UpSteps(Service):
     def playbook(self) -> Playbook:
         """Return the playbook of `cluster up`. Its own steps do only what is missing, so they can be repeated.
 
-        Before an operation is resumed, `resuming` checks its client host and the network again.
+        Before an operation is resumed, its client host and the network are checked again.
         """
         cluster_playbook = self.use(AllClusterSteps).playbook()
         create = cluster_playbook.runners[ClusterAction.CREATE_HSM]
@@ -112,10 +112,11 @@ class UpSteps(Service):
                 uses=_step_uses,
                 upgrade=_upgrade_add_switch_reason,
                 impact=Impact.REPLACES,
+                checks=checked_by_step,
                 reasons={SWITCH_CLIENT: "switch"},
             ),
             UpAction.SET_UP_OTHER_CLIENT: repeatable(
-                self._set_up_other_client, uses=_step_uses, impact=Impact.REPLACES
+                self._set_up_other_client, uses=_step_uses, impact=Impact.REPLACES, checks=checked_by_step
             ),
             UpAction.CHECK_RESTORED_CA: Runner(self._check_restored_ca, impact=Impact.NONE),
             UpAction.ADD_USER: repeatable(

@@ -15,6 +15,7 @@ from hsmctl.base.errors import AlreadyExists, Conflict, UsageError
 from hsmctl.base.findings import FindingLevel
 from hsmctl.base.polling import Wait
 from hsmctl.change.operations import Playbook, Runner
+from hsmctl.change.playbook import checked_by_step
 from hsmctl.change.rules.impact import Impact
 from hsmctl.change.rules.operation import OperationFailed, StepResults
 from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step
@@ -292,7 +293,9 @@ class IntegrationPlans(Service):
         # The lambda answers "has an interrupted step already happened?" with None, which means no.
         on_hsm = Runner(self._run_key_step, lambda _, __: None, uses=_step_resources, impact=Impact.NONE)
         on_host = replace(on_hsm, run=self._run_host_step, impact=_host_step_impact)
-        return Playbook({**dict.fromkeys(KEY_STEPS, on_hsm), **dict.fromkeys(HOST_STEPS, on_host)})
+        runners = {**dict.fromkeys(KEY_STEPS, on_hsm), **dict.fromkeys(HOST_STEPS, on_host)}
+        runners[IntegrationAction.WRITE_FILES] = replace(on_host, checks=checked_by_step)
+        return Playbook(runners)
 
     def _run_key_step(self, step: Step, earlier_results: StepResults) -> Wait[StepResults]:
         """Run a step that creates a key or certificate. Runners must be generators, although this one never waits."""

@@ -26,7 +26,7 @@ from hsmctl.base.polling import Wait
 from hsmctl.base.text_format import list_names, pluralize, printable
 from hsmctl.base.time_limit import seconds_left
 from hsmctl.change.operations import Runner
-from hsmctl.change.rules.impact import Impact
+from hsmctl.change.rules.impact import REPEAT, Impact, finish_by_sync_check
 from hsmctl.change.rules.operation import Operation, StepResults
 from hsmctl.change.rules.plan import PLAN_AGAIN, Plan, Precondition, Step
 from hsmctl.change.rules.uses import Uses
@@ -460,6 +460,7 @@ class KeyChange(Service):
                 look=self._results_if_deleted,
                 uses=token_uses,
                 impact=_deletion_impact,
+                to_finish=finish_by_sync_check,
                 checks=self._check_deletion_again,
             ),
             KeyAction.CHANGE_KEY: Runner(
@@ -467,6 +468,7 @@ class KeyChange(Service):
                 look=self._results_if_changed,
                 uses=change_uses,
                 impact=_change_impact,
+                to_finish=_finish_change,
                 checks=self._check_change_again,
             ),
         }
@@ -941,9 +943,9 @@ _IRREVERSIBLE_VALUES = {
 def _deletion_impact(step: Step) -> Impact:
     impact = Impact.FINAL | Impact.DELETES
     if _BY_REFERENCE in step.inputs:
-        impact |= Impact.THROUGH_CLI | Impact.REPAIRABLE
+        impact |= Impact.THROUGH_CLI
     elif step.inputs.get("through_host"):
-        impact |= Impact.THROUGH_LIBRARY | Impact.REPAIRABLE
+        impact |= Impact.THROUGH_LIBRARY
     return impact
 
 
@@ -952,13 +954,16 @@ def _change_impact(step: Step) -> Impact:
     impact = Impact.NONE
     if ChangeInputs.of(step.inputs).reference is not None:
         impact |= Impact.THROUGH_CLI
-    if wanted.keys().isdisjoint({"label", "id"}):  # under a new name, the same command would not find the key
-        impact |= Impact.COMPLETABLE
-    elif "id" not in wanted:
-        impact |= Impact.REPAIRABLE
     if any(_IRREVERSIBLE_VALUES.get(name) is value for name, value in wanted.items()):
         impact |= Impact.FINAL
     return impact
+
+
+def _finish_change(step: Step, plan: Plan) -> str:
+    """Return how a change is finished after an outage. Under a new name, the same command would not find the key."""
+    if attributes_of_inputs(step.inputs).keys().isdisjoint({"label", "id"}):
+        return REPEAT
+    return finish_by_sync_check(step, plan)
 
 
 def _count_unwrappers(keys: Sequence[Key]) -> int:

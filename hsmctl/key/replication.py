@@ -24,8 +24,9 @@ from hsmctl.base.secret import Prompt, PromptKind
 from hsmctl.base.settings.hints import ADD_CRYPTO_USER
 from hsmctl.base.text_format import list_names, pluralize
 from hsmctl.change.operations import Runner
-from hsmctl.change.rules.impact import Impact
+from hsmctl.change.rules.impact import REPEAT, Impact, finish_by_sync_check
 from hsmctl.change.rules.inputs import Inputs
+from hsmctl.change.rules.interlock import DISCONNECTED_WAIVER
 from hsmctl.change.rules.operation import Operation, StepResults
 from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step
 from hsmctl.change.rules.step_secret import StepSecret
@@ -88,6 +89,8 @@ class Replication(Inputs):
     """The labels of the keys in `items`, in hex, so that the step can search the clone for conflicts again."""
     allow_duplicate: str | None = None
     """`yes` if a key may get a label that an unrelated key has on the clone."""
+    allow_disconnected: str | None = None
+    """The operator's reason for replicating to only the connected HSMs of the clone."""
 
 
 _ReadKeys = Callable[["CliSession", str], Sequence[ReportedKey]]
@@ -202,7 +205,9 @@ class KeyReplication(Service):
                 uses=self._uses,
                 secrets=self._secrets,
                 impact=_impact,
+                to_finish=_finish_replication,
                 checks=self._check_again,
+                reasons={DISCONNECTED_WAIVER: "allow_disconnected"},
             )
             for action, run in runs.items()
         }
@@ -336,7 +341,8 @@ class KeyReplication(Service):
         read_items = partial(_read_by_reference_or_label, route.items, ())
         source = self._read_cluster(route, route.source, read_items)
         clone = self._read_cluster(route, route.clone, read_items)
-        rules.check_reached(clone).check()
+        if not route.allow_disconnected:
+            rules.check_reached(clone).check()
         keys = [source.keys[name] for name in route.items if name in source.keys]
         if differing := [key_name(key) for key in keys if not rules.is_replicated(key, clone)]:
             why = f"missing on an HSM or different: {list_names(differing)}"
@@ -461,6 +467,13 @@ class KeyReplication(Service):
 
 def _impact(step: Step) -> Impact:
     return Impact.NONE if step.effect is Effect.WAIT else Impact.THROUGH_CLI
+
+
+def _finish_replication(step: Step, plan: Plan) -> str:
+    """Return how a replication is finished after an outage. A user who is on only some HSMs needs a repair first."""
+    if step.action == CloneAction.REPLICATE_USERS:
+        return "repair the users that " + finish_by_sync_check(step, plan) + f" reports, and {REPEAT}"
+    return REPEAT
 
 
 def _left_out_warnings(blocked: Mapping[str, Precondition], source: ClusterContent, user: str) -> list[str]:

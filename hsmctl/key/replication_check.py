@@ -17,10 +17,11 @@ from hsmctl.base.errors import Conflict, Partial
 from hsmctl.base.polling import Wait
 from hsmctl.base.time_limit import seconds_left
 from hsmctl.change.operations import Runner
-from hsmctl.change.rules.impact import Impact
+from hsmctl.change.rules.impact import Impact, finish_by_sync_check
 from hsmctl.change.rules.inputs import Inputs
+from hsmctl.change.rules.interlock import DISCONNECTED_WAIVER
 from hsmctl.change.rules.operation import StepResults
-from hsmctl.change.rules.plan import Effect, Step
+from hsmctl.change.rules.plan import Effect, Plan, Step
 from hsmctl.connection import Service
 from hsmctl.key.keys import Keys
 from hsmctl.key.planned_tokens import token_uses
@@ -28,6 +29,9 @@ from hsmctl.key.rules.change_steps import KeyAction
 from hsmctl.token.replicas import with_crypto_user
 from hsmctl.token.rules.key import Identity, Key, ObjectClass
 from hsmctl.token.rules.replica import Replica
+
+DISABLING = "disable the old key"
+"""The following change that has no override: an HSM that lacks the new key would be left with no usable one."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -42,6 +46,14 @@ class _CheckInputs(Inputs):
     """The crypto user who logs in instead of the configured one; None for the configured one."""
     needed_for: str | None = None
     """The following change, such as "disable the old key", if it requires evidence that every HSM has the keys."""
+    allow_disconnected: str | None = None
+    """The operator's reason for sharing the keys on only the connected HSMs."""
+
+    @property
+    def needs_evidence(self) -> bool:
+        if self.allow_disconnected:
+            return self.needed_for == DISABLING
+        return bool(self.needed_for)
 
     @property
     def identities(self) -> list[Identity]:
@@ -81,7 +93,9 @@ class ReplicationCheck(Service):
     @property
     def runners(self) -> Mapping[str, Runner]:
         """The function that runs the step, by its action."""
-        return {KeyAction.WAIT_KEYS: Runner(run=self._run, uses=token_uses, impact=Impact.NONE)}
+        reasons = {DISCONNECTED_WAIVER: "allow_disconnected"}
+        runner = Runner(run=self._run, uses=token_uses, impact=Impact.NONE, to_finish=_finish_rotation, reasons=reasons)
+        return {KeyAction.WAIT_KEYS: runner}
 
     def _run(self, step: Step, _: StepResults) -> Wait[StepResults]:
         """Wait until every HSM lists the keys, and return where they were seen.
@@ -121,13 +135,19 @@ class ReplicationCheck(Service):
         if coverage is None:
             return results
         # `late`: an HSM is known to lack the keys. Unknown coverage (None) stops only a change that depends on it.
-        if created.late or (inputs.needed_for and not coverage.everywhere):
+        if created.late or (inputs.needs_evidence and not coverage.everywhere):
             if inputs.needed_for:
                 what = f"cannot {inputs.needed_for} yet"
             else:
                 what = f"new keys of {cluster_id}"
             raise Partial(what, coverage.says, coverage.fix)
         return {**results, "coverage": coverage.says}
+
+
+def _finish_rotation(step: Step, plan: Plan) -> str:
+    if _CheckInputs.of(step.inputs).needed_for == DISABLING:
+        return ""
+    return finish_by_sync_check(step, plan)
 
 
 def _find_keys(wanted: Sequence[Identity], keys: Sequence[Key], replica: Replica) -> tuple[Key, ...]:

@@ -25,7 +25,7 @@ from hsmctl.base.polling import Wait
 from hsmctl.base.settings.hints import ADD_CLIENT, set_token_cluster
 from hsmctl.base.time_limit import seconds_left
 from hsmctl.change.operations import Reader, Runner, check_preconditions
-from hsmctl.change.rules.impact import Impact
+from hsmctl.change.rules.impact import Impact, finish_by_sync_check
 from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.operation import StepResults
 from hsmctl.change.rules.plan import Plan, Precondition, Step
@@ -39,7 +39,7 @@ from hsmctl.key.labels import LabelChecks, warn_of_unchecked
 from hsmctl.key.new_key_access import NewKeyAccess
 from hsmctl.key.new_keys import restrict_to_spec
 from hsmctl.key.planned_tokens import PlannedTokens, token_uses
-from hsmctl.key.replication_check import replication_check
+from hsmctl.key.replication_check import DISABLING, replication_check
 from hsmctl.key.rules.change_steps import (
     ChangeInputs,
     KeyAction,
@@ -176,7 +176,7 @@ class KeyRotation(Service):
         # the new key.
         needed_for = None
         if disable:
-            needed_for = "disable the old key"
+            needed_for = DISABLING
         elif share_steps:
             needed_for = "share the new key"
         steps = (create, *replication_check(new_keys, replica, scope.cluster_id, needed_for), *share_steps)
@@ -390,19 +390,21 @@ class KeyRotation(Service):
             look=self._results_if_created,
             before=self._check_claim,
             uses=token_uses,
-            impact=Impact.REPAIRABLE,
+            impact=Impact.NONE,
+            to_finish=finish_by_sync_check,
         )
         renaming = Runner(
             run=self._rename,
             look=self._results_if_renamed,
             before=self._check_claim,
             uses=change_uses,
-            impact=Impact.THROUGH_CLI | Impact.REPAIRABLE,
+            impact=Impact.THROUGH_CLI,
+            to_finish=finish_by_sync_check,
         )
         changing = replace(self.use(KeyChange).runners[KeyAction.CHANGE_KEY], before=self._check_claim)
         return {
             KeyAction.MAKE_KEY: making,
-            KeyAction.MAKE_QUORUM_KEY: replace(making, impact=Impact.THROUGH_CLI),
+            KeyAction.MAKE_QUORUM_KEY: replace(making, impact=Impact.THROUGH_CLI, to_finish=None),
             KeyAction.RENAME_NEW_KEY: renaming,
             KeyAction.CHANGE_KEY: changing,
         }

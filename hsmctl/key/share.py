@@ -16,7 +16,7 @@ from hsmctl.base.polling import Wait
 from hsmctl.base.text_format import pluralize, printable
 from hsmctl.base.time_limit import seconds_left
 from hsmctl.change.operations import Runner
-from hsmctl.change.rules.impact import Impact
+from hsmctl.change.rules.impact import Impact, finish_by_repeating
 from hsmctl.change.rules.operation import Operation, StepResults
 from hsmctl.change.rules.plan import Plan, Precondition, Step
 from hsmctl.change.rules.uses import Uses
@@ -125,7 +125,8 @@ class KeyShare(Service):
             run=self._change_sharing,
             look=self._results_if_done,
             uses=_step_uses,
-            impact=Impact.THROUGH_CLI | Impact.COMPLETABLE,
+            impact=Impact.THROUGH_CLI,
+            to_finish=finish_by_repeating,
             checks=self._check_again,
         )
         return {KeyAction.SHARE_KEY: runner, KeyAction.UNSHARE_KEY: runner}

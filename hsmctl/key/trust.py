@@ -16,7 +16,7 @@ from hsmctl.base.polling import Wait
 from hsmctl.base.text_format import printable
 from hsmctl.base.time_limit import seconds_left
 from hsmctl.change.operations import Runner
-from hsmctl.change.rules.impact import Impact
+from hsmctl.change.rules.impact import Impact, finish_by_repeating
 from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.operation import Operation, StepResults
 from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step
@@ -64,7 +64,8 @@ class KeyTrust(Service):
                 lambda _, __: None,
                 uses=_step_uses,
                 secrets=self.use(Admins).secrets,
-                impact=Impact.THROUGH_CLI | Impact.COMPLETABLE,
+                impact=Impact.THROUGH_CLI,
+                to_finish=finish_by_repeating,
                 checks=self._check_key_again,
             )
         }

@@ -21,7 +21,7 @@ from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import AlreadyExists, Conflict, Denied, Partial, UsageError
 from hsmctl.base.polling import Wait
 from hsmctl.change.operations import Playbook, Runner
-from hsmctl.change.rules.impact import Impact
+from hsmctl.change.rules.impact import Impact, finish_by_sync_check
 from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.operation import Operation, StepResults
 from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step
@@ -115,7 +115,8 @@ class KeyRepair(Service):
             RepairAction.CHECK_KEY: Runner(self._verify_repair, impact=Impact.NONE),
         }
         runners = {
-            action: replace(runner, uses=crypto_user_uses, secrets=self._secrets) for action, runner in runners.items()
+            action: replace(runner, uses=crypto_user_uses, secrets=self._secrets, to_finish=finish_by_sync_check)
+            for action, runner in runners.items()
         }
         return Playbook(runners, check_result=_report_differences)
 
@@ -135,7 +136,7 @@ class KeyRepair(Service):
         """Plan to set the attribute `name` to `value` on every HSM.
 
         The attribute must be one that cloudhsm-cli reports as `differing` between the HSMs, and `REPAIRABLE` must list
-        the value for it. A label can be any that no unrelated key has.
+        the value for it. A label or id can be any that no unrelated key has.
 
         Raises UsageError if the attribute cannot be repaired, or not to this value. Raises Conflict if the key does not
         exist, is not on every HSM or needs approvals, or if the HSMs do not differ.
@@ -147,10 +148,14 @@ class KeyRepair(Service):
         """
         if name == "label":
             cli_label(value.encode(errors="surrogateescape"))
+        elif name == "id":
+            value = _cli_id(value)
         elif value not in REPAIRABLE.get(name, ()):
             choices = "; ".join(f"{attribute}={'|'.join(values)}" for attribute, values in REPAIRABLE.items())
             raise UsageError(
-                f"{name}={value}", "this attribute cannot be repaired", f"possible values: label=LABEL; {choices}"
+                f"{name}={value}",
+                "this attribute cannot be repaired",
+                f"possible values: label=LABEL; id=HEX; {choices}",
             )
         reported_key = self._repairable_key(cluster, access, key, owner)
         if name not in reported_key.differing:
@@ -169,9 +174,9 @@ class KeyRepair(Service):
             name=name,
             value=value,
         )
-        if name == "label":
+        if name in _NAME_CHECKS:
             with self._session(inputs) as session:
-                _check_label(session, inputs)
+                _NAME_CHECKS[name](session, inputs)
         step = Step(action=RepairAction.SET_ATTRIBUTE, says=says, effect=Effect.CHANGE, inputs=inputs.stored())
         return self._build_plan(cluster, access, reported_key, step, owner)
 
@@ -269,8 +274,8 @@ class KeyRepair(Service):
         inputs = _AttributeInputs.of(step.inputs)
         yield f"logging in as {self._login(inputs).user}"
         with self._session(inputs) as session:
-            if inputs.name == "label":
-                _check_label(session, inputs)
+            if inputs.name in _NAME_CHECKS:
+                _NAME_CHECKS[inputs.name](session, inputs)
             session.set_attribute(inputs.reference, inputs.name, inputs.value)
         return {}
 
@@ -401,6 +406,26 @@ def _check_label(session: CliSession, inputs: _AttributeInputs) -> None:
             if holder.reference != key.reference and not may_share_label(as_key(key), as_key(holder)):
                 why = f"the {holder.object_class} {holder.reference} has it"
                 raise AlreadyExists(f"label {inputs.value} is already in use", why, "choose another label")
+
+
+def _check_id(session: CliSession, inputs: _AttributeInputs) -> None:
+    """Raise Conflict if another key of the same class has the id that a repair gives."""
+    for key in session.keys({"key-reference": inputs.reference})[0]:
+        for holder in session.keys({"class": key.object_class, "id": inputs.value})[0]:
+            if holder.reference != key.reference:
+                why = f"{_key_title(holder)} has it"
+                raise AlreadyExists(f"id {inputs.value} is already in use", why, "choose another id")
+
+
+_NAME_CHECKS = {"label": _check_label, "id": _check_id}
+
+
+def _cli_id(typed: str) -> str:
+    """Return a key's id as cloudhsm-cli writes it."""
+    try:
+        return "0x" + bytes.fromhex(typed.removeprefix("0x")).hex()
+    except ValueError as error:
+        raise UsageError(f"id={typed}", "it is not hexadecimal", "--set id=0a1b") from error
 
 
 def _key_title(key: ReportedKey) -> str:

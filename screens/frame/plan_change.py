@@ -200,14 +200,14 @@ async def _confirm_and_resume(screen: BaseScreen, window: WaitWindow, operation:
         actions = PlanActions(
             accept=review.accept, run_fix=review.run_fix, check_again=partial(review.offer_to_resume, operation)
         )
-        confirmed_plan = await window.ask(
-            ConfirmWindow(offer, operation.target, finished_steps, where=context_name(session), actions=actions)
-        )
+        dialog = ConfirmWindow(offer, operation.target, finished_steps, where=context_name(session), actions=actions)
+        confirmed_plan = await window.ask(dialog)
     if confirmed_plan is None or not await changes_allowed(session, window):
         screen.notify(CANCELLED)
     else:
         _show_bring_up(screen, window, operation.plan, operation.target)
-        _start_in_background(screen.hsmctl_app, session.resume(operation, review.secrets.playbook, confirmed_plan))
+        change = session.resume(operation, review.secrets.playbook, confirmed_plan, dialog.step_reasons)
+        _start_in_background(screen.hsmctl_app, change)
 
 
 def _show_bring_up(screen: BaseScreen, window: WaitWindow, plan: Plan, cluster_id: str) -> None:
@@ -327,6 +327,7 @@ class _Review:
             fixes=await call(partial(plan_fixes, [plan], self._screen, self._verb)),
             cluster_name=self._cluster_name(plan),
             context=connection.context,
+            step_overrides=self.secrets.playbook.step_overrides(operation),
         )
 
     async def accept(self, answers: Mapping[SecretQuestion, Secret]) -> RefusedAnswer | None:

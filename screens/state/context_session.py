@@ -631,7 +631,9 @@ class ContextSession:
         connection = self.connection
         return await self._run_operation(plan, lambda: connection.operations.apply(plan, playbook))
 
-    async def resume(self, operation: Operation, playbook: Playbook, reviewed: Plan) -> RunningChange:
+    async def resume(
+        self, operation: Operation, playbook: Playbook, reviewed: Plan, reasons: dict[str, str] | None = None
+    ) -> RunningChange:
         """Resume an interrupted operation that was confirmed again as `reviewed`, and return the result."""
         from hsmctl.change.rules.operation import StepState
 
@@ -641,7 +643,7 @@ class ContextSession:
         return await self._run_operation(
             plan,
             lambda: connection.operations.resume(
-                operation.operation_id, playbook, confirmed=True, reviewed=reviewed.checks
+                operation.operation_id, playbook, confirmed=True, reviewed=reviewed.checks, reasons=reasons
             ),
             done,
         )

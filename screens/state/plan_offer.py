@@ -52,3 +52,5 @@ class PlanOffer:
     """The fields for all options of that command."""
     settings: Sequence[Command] = ()
     """The `config set` commands in the plan's advice that the UI can carry out in a form."""
+    step_overrides: tuple[str, ...] = ()
+    """For a resume: the options that override a check inside the failed step. Without a reason it is just retried."""

@@ -237,6 +237,9 @@ class ConfirmWindow(Window[Plan | None]):
         self._can_apply = bool(plan.steps) and all(check.waiver for check in plan.unmet)
         waivers = (check.waiver for check in plan.unmet if self._can_apply)
         self._reasons = {name: self._field(name, "saved in the journal") for name in waivers}
+        if self._can_apply:
+            for name in offer.step_overrides:
+                self._reasons.setdefault(name, self._field(name, "empty: check again"))
         self._typed = self._field(f"confirm {self._deleted_name}")
         self._typed.id = "typed"
         self._passwords = PasswordFields(self._offer.questions, self._saved_inputs)
@@ -266,6 +269,12 @@ class ConfirmWindow(Window[Plan | None]):
         return Input(
             self._saved_inputs.get(name), placeholder=placeholder, name=name, compact=True, select_on_focus=False
         )
+
+    @property
+    def step_reasons(self) -> dict[str, str]:
+        """Return the reasons that were typed for the checks inside a step, by option."""
+        typed = {name: self._reasons[name].value.strip() for name in self._offer.step_overrides}
+        return {name: reason for name, reason in typed.items() if reason}
 
     @property
     def plan(self) -> Plan:
@@ -569,7 +578,8 @@ class ConfirmWindow(Window[Plan | None]):
         """Return the fields that must still be filled in."""
         if not self._can_apply:
             return ()
-        fields = [reason for reason in self._reasons.values() if not reason.value.strip()]
+        needed = {check.waiver for check in self.plan.unmet}
+        fields = [reason for name, reason in self._reasons.items() if name in needed]
         if not self._matches:
             fields.append(self._typed)
         return [*fields, *self._passwords.blank]

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from dataclasses import replace
 
 import pytest
@@ -10,6 +11,7 @@ from support.world import ACCOUNT, CLUSTER, NOW, REGION, World
 from hsmctl.aws.cluster import ClusterState
 from hsmctl.base.errors import Conflict, Denied, Unreachable, UsageError
 from hsmctl.change.operations import Playbook, Runner
+from hsmctl.change.rules.impact import Impact
 from hsmctl.change.rules.plan import CONFIRMATION_LIFE, Effect, Plan, Precondition, Step
 
 WAIT = Step(action="wait", says="wait", effect=Effect.WAIT)
@@ -99,6 +101,24 @@ def test_a_step_is_not_sent_if_two_checks_keep_outdating_each_other(engine):
     with pytest.raises(Unreachable, match="out of date"):
         apply_with_checks(engine, keys=900, counts=900)
     assert engine.done == []
+
+
+@pytest.mark.parametrize(
+    ("impact", "done"), [(Impact.NONE, ["change"]), (Impact.REPLACES, []), (Impact.REMOVES_ACCESS, [])]
+)
+def test_who_else_is_affected_is_read_although_the_planner_forgot_and_nothing_paused(engine, impact, done):
+    in_use = Precondition(what="nobody else uses it", holds=False)
+    runner = replace(engine.playbook.runners["change"], impact=impact, checks=lambda *_: [in_use])
+    plan = Plan(title="a change", region=REGION, account=ACCOUNT, made_at=NOW, cluster_id=CLUSTER, steps=(CHANGE,))
+    with suppress(Conflict):
+        list(engine.operations.apply(plan, Playbook({"change": runner}), unattended_since=NOW))
+    assert engine.done == done
+
+
+def test_a_step_that_cannot_read_whom_it_affects_does_not_run(engine):
+    engine.playbook = Playbook({"change": replace(engine.playbook.runners["change"], impact=Impact.REPLACES)})
+    with pytest.raises(TypeError, match="whom it affects"):
+        engine.apply(CHANGE)
 
 
 def test_a_plan_of_another_account_does_not_run(engine):

@@ -14,7 +14,8 @@ from support.kms.kms_world import KmsWorld
 
 from hsmctl.app.plans import _PLAYBOOKS, playbook_of
 from hsmctl.base.errors import ExitCode
-from hsmctl.change.rules.impact import Impact
+from hsmctl.change.playbook import checked_by_step
+from hsmctl.change.rules.impact import AFFECTS_OTHERS, Impact
 from hsmctl.change.rules.plan import Effect
 
 DELETIONS = r"(delete_hsm|delete_cluster|AwsBackups\.delete|objects\.destroy|schedule_key_deletion|change_type)$"
@@ -25,8 +26,14 @@ NEED_NO_HOLD = {
     r"\[real(_with_kms)?\]": "the token belongs to no cluster",
 }
 NEED_NO_CONNECTIONS = {r"^cluster (up|activate)": "the cluster has one HSM until its first users exist"}
+NEED_EVERY_HSM = {
+    r"^user mfa enrol admin": "every repair needs an admin whose login is the same on all HSMs",
+    r"^kms store": "KMS logs in on every HSM, and replaces the password",
+    r"^key rotate .*--disable-old": "an HSM that lacks the new key would be left with no usable one",
+    r"^key generate .*--share-with": "it has no plan; key generate and then key share do the same",
+}
+"""The commands that have no override for an outage; test_outage.py has the forms that are no scene."""
 READ_OTHERS_THEMSELVES = {
-    "edit-client-addresses": "it edits only the entry of its cluster, as the file is then",
     "install-customer-ca": "it reads which clusters need the file",
     "set-up-client": "it reads whether another cluster has the host",
     "set-up-other-client": "it reads whether another cluster has the host",
@@ -61,20 +68,33 @@ def assert_refused(scene, folder, cause, refusal: str) -> None:
         assert state_of(world) == before
 
 
+def assert_override(scene, folder) -> None:
+    with scene.set_up(folder) as world:
+        lose_an_hsm(world)
+        if is_excepted(scene, NEED_EVERY_HSM):
+            assert "has no override" in run(world, scene.line).err
+            return
+        ran = run(world, f"{scene.line} --allow-disconnected outage")
+        assert ran.code == ExitCode.PARTIAL, ran.err
+        assert "when the host reaches every HSM" in ran.err
+        assert not connect(world).operations.all()[-1].left
+
+
 def assert_declared(step, playbook) -> None:
     impact = playbook.impact(step)
     if step.effect is Effect.DESTROY and not step.undone_by:
         assert Impact.FINAL in impact, step.action
-    if impact & (Impact.REPLACES | Impact.REMOVES_ACCESS) and step.action not in READ_OTHERS_THEMSELVES:
-        assert playbook.runners[step.action].checks, step.action
 
 
 def test_every_action_declares_its_impact(tmp_path):
     connection = KmsWorld(tmp_path).hsmctl()
     runners = [entry for noun in _PLAYBOOKS for entry in playbook_of(connection, noun).runners.items()]
-    actions = {action for action, _ in runners}
     assert [action for action, runner in runners if runner.impact is None] == []
-    assert READ_OTHERS_THEMSELVES.keys() - actions == set()
+    assert {action for action, runner in runners if runner.checks is checked_by_step} == READ_OTHERS_THEMSELVES.keys()
+    unchecked = {
+        action: runner.impact for action, runner in runners if not runner.checks and not callable(runner.impact)
+    }
+    assert [action for action, impact in unchecked.items() if impact & AFFECTS_OTHERS] == []
 
 
 @pytest.mark.parametrize("scene", [scene for scene in SCENES if not scene.refusal], ids=str)
@@ -95,3 +115,4 @@ def test_a_command_has_the_guards_of_what_it_does(scene, tmp_path):
     uses_cli = any(name.startswith("consoles.") for name in writes)
     if (uses_cli or deletes_through_host) and not is_excepted(scene, NEED_NO_CONNECTIONS):
         assert_refused(scene, tmp_path / "outage", lose_an_hsm, "not connected to all|does not reach every")
+        assert_override(scene, tmp_path / "override")

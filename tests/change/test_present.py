@@ -120,6 +120,7 @@ def test_uses_that_an_hsm_has_missed_are_changed_by_the_same_command(world, line
     [
         ("key disable data", {b"data", b"kek"}, "run the same command again"),
         (f"key delete data --now leaked {END}", {b"kek"}, "every HSM: hsmctl sync check"),
+        ("key set data id=0a", {b"data", b"kek"}, "every HSM: hsmctl sync check"),
         ("key rename data new", {b"new", b"kek"}, "every HSM: hsmctl sync check"),
         ("key rotate data --rename-old old", {b"data", b"old", b"kek"}, "every HSM: hsmctl sync check"),
     ],
@@ -192,14 +193,6 @@ def test_an_override_that_was_stored_without_its_hosts_still_applies(world):
     happen(world, resume)
 
 
-@pytest.mark.parametrize("line", ["key set data id=0a", "key rotate data --label new --disable-old"])
-def test_a_change_that_cannot_be_completed_later_has_no_override(world, line):
-    lose_an_hsm(world)
-    ran = run(world, line)
-    assert "not connected" in ran.err
-    assert "--allow-disconnected" not in ran.err
-
-
 def test_an_hsm_that_is_lost_during_the_change_makes_it_partial(world):
     append = world.journal.append
 
@@ -237,6 +230,29 @@ def test_the_dry_run_of_a_resume_shows_the_hold_of_today(world):
     ran = run(world, f"{resume} --dry-run")
     assert ran.code == ExitCode.CONFLICT
     assert "× the cluster is on hold" in ran.out
+
+
+def test_a_resume_foresees_that_its_hsm_was_replaced_and_ends_the_operation(world):
+    resume = interrupt(world, REMOVE)
+    first, *others = world.plane.held[CLUSTER].hsms
+    scenes._change_cluster(world, hsms=(replace(first, hsm_id="hsm-replaced000"), *others))
+    dry_run = run(world, f"{resume} --dry-run")
+    assert dry_run.code == ExitCode.CONFLICT
+    assert f"{HSMS[0]} no longer exists" in dry_run.out
+    assert connect(world).operations.all()[-1].state == "open"
+    assert "hsm remove hsm-replaced000" in run(world, resume).err
+    assert connect(world).operations.all()[-1].state == "abandoned"
+
+
+def test_an_edit_of_addresses_spares_a_host_that_has_gone_to_another_cluster(world):
+    scenes.stale_host(world)
+    resume = interrupt(world, "client configure app1")
+    started = world.journal.written[-1]
+    first, *_, check = started["plan"].steps
+    edit = replace(first, action="edit-client-addresses")
+    started["plan"] = replace(started["plan"], steps=(edit, check))
+    scenes.host_of_another_cluster(world)
+    assert "app1 serves" in run(world, resume).err
 
 
 def test_a_resume_takes_the_override_of_a_check_that_fails_now(world):

@@ -12,7 +12,7 @@ from hsmctl.screens.widgets.confirm_window import ConfirmWindow
 from support.changes.meanwhile import interrupt
 from support.screens.stage import Stage, staged
 from support.state.remembered import keep, said
-from support.world import CLUSTER, World, three_hsms
+from support.world import CLUSTER, HSMS, World, three_hsms
 from textual.widgets import Button, Input
 
 from hsmctl.aws.cluster import HsmState
@@ -67,6 +67,25 @@ async def test_a_resume_shows_the_check_that_fails_today_and_takes_its_reason(tm
         await stage.pilot.press(*"known", "enter")
         await stage.settle()
     assert len(world.plane.held[CLUSTER].hsms) == 4
+
+
+async def test_a_resume_takes_the_reason_for_a_check_inside_the_failed_step(tmp_path: Path) -> None:
+    world = World()
+    world.folder = tmp_path
+    resume = interrupt(world, f"hsm replace {HSMS[0]} --confirm {CLUSTER[-6:]}", number=3)
+    world.journal.append("step-failed", {"operation": resume.split()[2], "number": 3, "error": "timed out"})
+    async with staged(world.hsmctl(folder=tmp_path), (80, 24)) as stage:
+        await stage.enter("arm")
+        await stage.press("x")
+        await stage.sees("Check and resume")
+        await stage.pilot.press("f")
+        await stage.sees("Reason to allow unequal HSMs")
+        await stage.pilot.press(*CLUSTER[-6:])
+        assert not _apply(stage).disabled
+        await stage.pilot.press("shift+tab", *"failed", "enter")
+        await stage.settle()
+    (resumed,) = (record for record in world.journal.written if record["kind"] == "operation-resumed")
+    assert resumed["reasons"] == {"--allow-unequal": "failed"}
 
 
 async def test_without_a_reason_or_with_blanks_nothing_starts(tmp_path: Path) -> None:

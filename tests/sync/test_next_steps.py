@@ -140,6 +140,27 @@ def test_nor_for_a_failed_hsm_that_has_missed_a_key(owners, lacking, verb):
     assert [step.command.verb for step in failed_hsm_steps(FAILED, situation) if step.due] == [verb]
 
 
+@pytest.mark.parametrize(
+    ("owner", "count", "advice"),
+    [
+        ("kmsuser", 39, "--allow-last-copy 'it counts no extra key of kmsuser'"),
+        ("kmsuser", 40, "sync evidence"),
+        ("kmsuser", 38, "sync evidence"),
+        ("kmsuser", None, "sync evidence"),
+        ("bob", 39, "sync evidence"),
+    ],
+)
+def test_beside_a_key_store_a_failed_hsm_is_removed_only_if_the_counts_agree(owner, count, advice):
+    looks = (missing(holders=(GOOD, NEW), read=True), replace(CHECKED, details={UNLISTED_OWNERS: [owner]}))
+    totals = {GOOD.hsm_id: 40, NEW.hsm_id: 40, FAILED.hsm_id: count}
+    minutes = [NOW - ago * MINUTE for ago in range(30, 0, -1)]
+    counts = {hsm_id: [Sample(minute, total) for minute in minutes] for hsm_id, total in totals.items() if total}
+    cluster = replace(three_hsms(), hsms=(GOOD, FAILED, NEW))
+    situation = Situation(cluster=cluster, now=NOW, observations=looks, key_counts=counts)
+    (step,) = (step for step in failed_hsm_steps(FAILED, situation) if step.due)
+    assert advice in step.command
+
+
 def due_beside_key_store(extra_keys, purchase=BOUGHT):
     """The step after the replacement is verified, given the faulty HSM's extra keys of KMS in each minute."""
     beside = replace(CHECKED, at=NOW - 2 * MINUTE, scope=Scope(), details={UNLISTED_OWNERS: ["kmsuser"]})

@@ -129,6 +129,7 @@ def deregister(
 @_allow_unreachable_option
 @admin_options()
 @changes
+@completable
 def enforce(
     session: Session, allow_sources: str, allow_unreachable: str, reach: AdminOptions, options: ChangeOptions
 ) -> int:
@@ -150,6 +151,7 @@ def enforce(
 @verb("release", "hsmctl -c prod mtls release")
 @admin_options()
 @changes
+@completable
 def release(session: Session, reach: AdminOptions, options: ChangeOptions) -> int:
     """Allow connections without a client certificate again.
 

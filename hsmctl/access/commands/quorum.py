@@ -118,6 +118,7 @@ def status(session: Session, cluster: str | None, client: str | None) -> int:
 @click.option("--key", metavar="KEY", required=True, help=KEY)
 @admin_options(approved=False, admin=False)
 @changes
+@completable
 @saves_settings
 def register(session: Session, name: str, key: str, reach: AdminOptions, options: ChangeOptions) -> int:
     """Register an admin or crypto user as an approver. The user logs in and signs with the new key.
@@ -202,6 +203,7 @@ def list_tokens(session: Session, cluster: str | None, client: str | None) -> in
 @click.option("--everybody", is_flag=True, help="Delete the quorum tokens of all users, not only your own.")
 @admin_options(approved=False)
 @changes
+@completable
 def delete_tokens(session: Session, reach: AdminOptions, options: ChangeOptions, *, everybody: bool) -> int:
     """Delete open quorum tokens.
 

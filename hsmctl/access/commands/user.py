@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, replace
 
 import click
@@ -10,7 +10,6 @@ import click
 from hsmctl.access.commands.quorum import KEY, client_option
 from hsmctl.access.existing_user import ExistingUser
 from hsmctl.access.user import UserAccounts, Users
-from hsmctl.base.command import Command
 from hsmctl.change.rules.fulfilled import Fulfilled
 from hsmctl.change.rules.plan import Plan
 from hsmctl.cli.admin_options import AdminOptions, admin_options
@@ -55,6 +54,8 @@ class UserRow:
     """full means: on every HSM that the client host is connected to."""
     troubles: tuple[str, ...]
     """The problems, in the order in which they are repaired."""
+    fix: str | None = None
+    """The command that repairs the first problem."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -83,7 +84,8 @@ def list_users(session: Session, cluster: str | None, client: str | None) -> int
     connection = session.connection
     target = connection.account.cluster_or_only(cluster)
     listing, report = connection.use(UserAccounts).check(target, client)
-    user_list = replace(user_list_document(listing), sync_check=other_findings(session, target, subjects_seen(report)))
+    user_list = user_list_document(listing, connection.use(UserAccounts).repair_commands(listing))
+    user_list = replace(user_list, sync_check=other_findings(session, target, subjects_seen(report)))
     return session.show(
         LIST,
         user_list,
@@ -104,6 +106,7 @@ def list_users(session: Session, cluster: str | None, client: str | None) -> int
 @if_missing_option
 @admin_options()
 @changes
+@completable
 @saves_settings
 def create_user(
     session: Session, name: str, role: str, sink: str, reach: AdminOptions, options: ChangeOptions, *, if_missing: bool
@@ -139,6 +142,7 @@ def delete_user(session: Session, name: str, reach: AdminOptions, options: Chang
 @_sink_option
 @admin_options()
 @changes
+@completable
 def change_password(session: Session, name: str, sink: str, reach: AdminOptions, options: ChangeOptions) -> int:
     """Set a user's password on every HSM.
 
@@ -157,6 +161,7 @@ def change_password(session: Session, name: str, sink: str, reach: AdminOptions,
 @click.argument("name")
 @admin_options()
 @changes
+@completable
 def unlock_user(session: Session, name: str, reach: AdminOptions, options: ChangeOptions) -> int:
     """Unlock a user by setting a password. It may be the old one.
 
@@ -170,6 +175,7 @@ def unlock_user(session: Session, name: str, reach: AdminOptions, options: Chang
 @click.option("--role", type=_ROLES, help="Correct role. Needed if HSMs disagree about it.")
 @admin_options()
 @changes
+@completable
 def repair_user(session: Session, name: str, role: str | None, reach: AdminOptions, options: ChangeOptions) -> int:
     """Repair a user who is missing, locked or different on some HSMs. CloudHSM does not do this by itself.
 
@@ -190,6 +196,7 @@ def repair_user(session: Session, name: str, role: str | None, reach: AdminOptio
 @click.argument("name")
 @admin_options()
 @changes
+@completable
 def replicate_user(session: Session, name: str, reach: AdminOptions, options: ChangeOptions) -> int:
     """Create a user on the HSMs that lack it. Nothing changes on the other HSMs.
 
@@ -203,6 +210,7 @@ def replicate_user(session: Session, name: str, reach: AdminOptions, options: Ch
 @click.option("--key", metavar="KEY", required=True, help=KEY)
 @admin_options()
 @changes
+@completable
 @saves_settings
 def enrol(session: Session, name: str, key: str, reach: AdminOptions, options: ChangeOptions) -> int:
     """Enable MFA for a user, or replace the key. It signs one MFA token for each HSM, now and at every login.
@@ -216,6 +224,7 @@ def enrol(session: Session, name: str, key: str, reach: AdminOptions, options: C
 @click.argument("name")
 @admin_options()
 @changes
+@completable
 def disenrol(session: Session, name: str, reach: AdminOptions, options: ChangeOptions) -> int:
     """Disable MFA for a user. This sets a new password and ends the user's registration as an approver."""
     return run_change(session, options, lambda: _user_accounts(session).plan_disenrol(*reach.resolve(session), name))
@@ -233,18 +242,18 @@ def _user_accounts(session: Session) -> UserAccounts:
     return session.connection.use(UserAccounts)
 
 
-def user_list_document(listing: Users) -> UserList:
+def user_list_document(listing: Users, fixes: Mapping[str, str]) -> UserList:
     """Convert a listing of users to the output of `user list`."""
     return UserList(
         cluster_id=listing.cluster_id,
         host=listing.host,
         active=listing.active,
         connected=listing.connected,
-        users=tuple(map(_user_row, listing.users)),
+        users=tuple(_user_row(user, fixes.get(user.name)) for user in listing.users),
     )
 
 
-def _user_row(user: HsmUser) -> UserRow:
+def _user_row(user: HsmUser, fix: str | None) -> UserRow:
     return UserRow(
         name=user.name,
         role=user.role,
@@ -254,6 +263,7 @@ def _user_row(user: HsmUser) -> UserRow:
         quorum=user.quorum or None,
         coverage=user.coverage,
         troubles=tuple(map(str, user.troubles)),
+        fix=fix,
     )
 
 
@@ -293,18 +303,11 @@ def _list_lines(user_list: UserList, page: Page) -> Iterator[str]:
         Column(title="PROBLEM", cell=_problem_cell),
     )
     lines = table(columns, user_list.users, wide=page.wide, width=page.width)
-    yield from with_next_steps(lines, [_repair_command(row) for row in user_list.users])
+    yield from with_next_steps(lines, [row.fix for row in user_list.users])
     yield f"Read from {user_list.host}, which is connected to {connected_hsms(user_list.connected, user_list.active)}"
     yield "Skipped keys, quorum values and trust anchors"
     if user_list.sync_check:
         yield user_list.sync_check
-
-
-def _repair_command(row: UserRow) -> Command | None:
-    """Return the command that repairs the user's first defect; None if there is none, or it is unknown."""
-    if not row.troubles or row.troubles[0] == UserDefect.UNKNOWN:
-        return None
-    return UserDefect(row.troubles[0]).repair(row.name)
 
 
 LIST: View[UserList] = View(

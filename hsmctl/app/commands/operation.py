@@ -152,6 +152,7 @@ def resume(session: Session, operation: str, options: ChangeOptions, **overrides
     if options.dry_run:
         code = ExitCode.CONFLICT if plan.unmet else ExitCode.OK
         return session.show(PLAN, plan_document(plan), region=plan.region, code=code)
+    connection.operations.close_if_impossible(open_operation.operation_id, checks)
     records = (replace(record, step=step) for record, step in zip(open_operation.steps, plan.steps, strict=True))
     open_operation = replace(open_operation, steps=tuple(records))
     # `runnable` adds the cluster and context to suggested commands.

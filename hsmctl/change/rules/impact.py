@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from enum import Flag, auto
 
+from hsmctl.base.command import Command
 from hsmctl.change.rules.interlock import DISCONNECTED_WAIVER, SafetyCheck
 from hsmctl.change.rules.plan import Plan, Precondition, Step
 
@@ -11,6 +12,7 @@ IF_READABLE = "if_readable"
 """The name of an input that lets the check of the connections pass if cloudhsm-cli cannot be asked."""
 REPAIR = "repair"
 """The name of an input that marks the repair of a user, which needs no connection to DEGRADED HSMs."""
+REPEAT = "run the same command again"
 
 
 class Impact(Flag):
@@ -23,18 +25,33 @@ class Impact(Flag):
     All must be connected before and after it."""
     THROUGH_LIBRARY = auto()
     """The same with the PKCS#11 library, on a host that need not have cloudhsm-cli."""
-    COMPLETABLE = auto()
-    """If it misses an HSM, the same command completes it later. So it may be allowed in an outage."""
-    REPAIRABLE = auto()
-    """If it misses an HSM, `sync check` finds that and says how to finish. So it may be allowed in an outage."""
     FINAL = auto()
     """It cannot be undone. The plan says so, and a person is asked."""
     DELETES = auto()
     """It deletes keys, HSMs or backups, or lets backups expire. A hold refuses it."""
     REPLACES = auto()
-    """It overwrites a file, a rule or a policy. The runner's `checks`, or the step itself, read who else uses that."""
+    """It overwrites a file, a rule or a policy. The runner's `checks` read who else uses that, also without a pause."""
     REMOVES_ACCESS = auto()
-    """It takes trust or access away. The runner's `checks`, or the step itself, read who depends on that."""
+    """It takes trust or access away. The runner's `checks` read who depends on that, also without a pause."""
+
+
+THROUGH_HOST = Impact.THROUGH_CLI | Impact.THROUGH_LIBRARY
+AFFECTS_OTHERS = Impact.REPLACES | Impact.REMOVES_ACCESS
+
+
+def finish_by_repeating(_: Step, __: Plan) -> str:
+    """Return the advice for a change that the same command brings to an HSM which has missed it."""
+    return REPEAT
+
+
+def finish_by_sync_check(_: Step, plan: Plan) -> str:
+    """Return the advice for a change whose absence from an HSM a check finds, and prints the repair for."""
+    return Command("sync check", cluster=plan.cluster_id)
+
+
+def is_user_repair(plan: Plan) -> bool:
+    """Return whether a plan unlocks or repairs a user."""
+    return plan.noun == "user" and any(REPAIR in check.inputs for check in plan.preconditions)
 
 
 def guards_of(step: Step, impact: Impact, plan: Plan, *, can_finish_later: bool) -> list[Precondition]:
@@ -50,11 +67,11 @@ def guards_of(step: Step, impact: Impact, plan: Plan, *, can_finish_later: bool)
     if Impact.DELETES in impact:
         what = "the cluster is not on hold"
         guards.append(Precondition(key=SafetyCheck.HOLD, what=what, holds=False, inputs={"cluster_id": cluster_id}))
-    if impact & (Impact.THROUGH_CLI | Impact.THROUGH_LIBRARY):
+    if impact & THROUGH_HOST:
         inputs = {"cluster_id": cluster_id, "host": step.inputs.get("host", "")}
         if Impact.THROUGH_LIBRARY in impact:
             inputs[IF_READABLE] = "yes"
-        if plan.noun == "user" and any(REPAIR in check.inputs for check in plan.preconditions):
+        if is_user_repair(plan):
             inputs[REPAIR] = "yes"
         waiver = DISCONNECTED_WAIVER if can_finish_later else ""
         what = "the client host is connected to all HSMs"

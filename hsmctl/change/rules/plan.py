@@ -9,7 +9,8 @@ the playbook, also for `operation resume`. `inputs` holds everything a step need
 journal stores the whole plan, and another process can resume it.
 
 The runner declares its `impact`, from which the guards follow, and the `checks` to repeat after a pause. A step stores
-what was asked, such as "add this account", and applies that to the state that it finds.
+what was asked, such as "add this account", and applies that to the state that it finds. Its `to_finish` lets it run in
+an outage.
 
 A step must mean the same in that process, which can have another folder, other settings or another machine:
 

@@ -354,6 +354,7 @@ def rename_key(
 @allow_duplicate_option
 @crypto_user_option
 @changes
+@completable
 def copy_keys(
     session: Session,
     options: ChangeOptions,
@@ -409,6 +410,8 @@ def copy_keys(
             )
     if admin != ADMIN_NAME:
         raise UsageError("cannot use --admin", "it works only with --replicate", "add --replicate")
+    if options.allow_disconnected:
+        raise UsageError("cannot use --allow-disconnected", "only --replicate needs it", "omit it")
     if client:
         cluster_id = next(filter(is_id, (source, target)), None)
         # `hand_over` is set when a form of the terminal UI runs the command to get its plan.

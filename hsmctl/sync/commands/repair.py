@@ -14,7 +14,7 @@ from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import UsageError
 from hsmctl.change.rules.plan import Plan
 from hsmctl.cli.admin_options import AdminOptions
-from hsmctl.cli.change import ChangeOptions, changes, run_change
+from hsmctl.cli.change import ChangeOptions, changes, completable, run_change
 from hsmctl.cli.parameters import CLUSTER_NAME, Completed, crypto_user_option
 from hsmctl.cli.session import Session
 from hsmctl.cli.verb import verb
@@ -42,6 +42,7 @@ from hsmctl.sync.rules.evidence.cluster_evidence import NextStep
 )
 @crypto_user_option
 @changes
+@completable
 def repair_key(
     session: Session,
     key: str,

@@ -337,21 +337,10 @@ class _MissingKeyAdvice:
         return sorted(self._faulty_ids, key=lambda hsm_id: hsm_id in served_ids)[:shortfall]
 
     def _removal_steps(self) -> Steps:
-        """Return the steps of the removal, with the override that it needs beside a key store.
-
-        The reason is left to the operator if the counts change too much to show a single key.
-        """
         release, remove, check = _removal_steps(self._situation, self._faulty_ids, "it lacks a key")
-        if not self._relies_on_counts:
-            return release, remove, check
-        reason = f"it counts no extra key of {KMS_USER}"
-        says = f"The keys of {KMS_USER} can only be counted. It has no more of them than the other HSMs."
-        if self._unlisted.smallest > 1:
-            reason = Blank("REASON")
-            hidden_keys = pluralize(self._unlisted.smallest - 1, "key")
-            says = f"The changing counts can hide {hidden_keys} of {KMS_USER} that would be lost with it."
-        command = change_commands(remove.command, lambda old: old.with_changes(options={LAST_COPY_WAIVER: reason}))
-        return release, replace(remove, says=says, command=command), check
+        if self._relies_on_counts:
+            remove = _with_key_store_override(remove, self._unlisted.smallest)
+        return release, remove, check
 
     def _steps_with_unlisted_owners(self, hold: NextStep, wait: NextStep, add: NextStep) -> Steps:
         """Return the steps while the keys of some crypto users are unknown.
@@ -585,7 +574,8 @@ def failed_hsm_steps(hsm: Hsm, situation: Situation) -> Steps:
     a replacement was ordered and the addition is still not done, the step is AWS Support.
 
     The removal is left out if the HSM may have the last copy of a key: an open problem says so, it counts more keys
-    than all others, or it has missed a key while some crypto users' keys are unlisted.
+    than all others, or it has missed a key while some crypto users' keys are unlisted. For the keys of KMS it is enough
+    that their numbers agree.
 
     `hsm replace` is not advised, because it would be refused: it checks the keys first, and they cannot be listed
     without two working HSMs.
@@ -615,10 +605,29 @@ def failed_hsm_steps(hsm: Hsm, situation: Situation) -> Steps:
     if keys_at_risk or situation.counts_most_keys(leaving_ids):
         why = f"{hsm.hsm_id} may hold the last copy of a key, so do not remove it."
         return _mark_due(add, check, _support_step(situation, why))
+    release, remove, last_check = _removal_steps(situation, leaving_ids, "it has failed")
     if situation.unlisted_owners and hsm.hsm_id in hsms_that_missed_keys(situation.problems):
-        return _mark_due(add, check, _listing_step(situation, leaving_ids))
-    release, *removal = _removal_steps(situation, leaving_ids, "it has failed")
-    return _mark_due(add, check, *([release] if situation.hold else []), *removal)
+        counts = situation.unlisted_counts(leaving_ids)
+        do_counts_agree = not counts.doubt and not counts.is_behind
+        if not situation.lists_all_but_kms or not do_counts_agree or situation.copies_at_risk(leaving_ids):
+            return _mark_due(add, check, _listing_step(situation, leaving_ids))
+        remove = _with_key_store_override(remove, counts.smallest)
+    return _mark_due(add, check, *([release] if situation.hold else []), remove, last_check)
+
+
+def _with_key_store_override(remove: NextStep, smallest_surplus: int) -> NextStep:
+    """Return the removal of an HSM with the override that it needs beside a key store.
+
+    The reason is left to the operator if the counts change too much to show a single key.
+    """
+    reason = f"it counts no extra key of {KMS_USER}"
+    says = f"The keys of {KMS_USER} can only be counted. It has no more of them than the other HSMs."
+    if smallest_surplus > 1:
+        reason = Blank("REASON")
+        hidden_keys = pluralize(smallest_surplus - 1, "key")
+        says = f"The changing counts can hide {hidden_keys} of {KMS_USER} that would be lost with it."
+    command = change_commands(remove.command, lambda old: old.with_changes(options={LAST_COPY_WAIVER: reason}))
+    return replace(remove, says=says, command=command)
 
 
 def replacement_ids(failed: Hsm, situation: Situation) -> set[str]:

@@ -27,6 +27,8 @@ class UnlistedCounts:
     """Why the numbers do not rule a surplus out; empty if they do."""
     smallest: int = 1
     """The smallest surplus that the counts would show."""
+    is_behind: bool = False
+    """Whether a leaving HSM has fewer than a remaining one. The keys that it has missed can then hide an extra one."""
 
 
 def compare_unlisted(
@@ -67,7 +69,9 @@ def compare_unlisted(
         if any(gap.size or gap.is_doubtful for gap in gaps):
             doubt = f"another HSM counts fewer of them than {hsm_id}"
         smallest = max(smallest, min(gap.smallest for gap in gaps))
-    return UnlistedCounts(surplus=surplus, doubt=doubt, smallest=smallest)
+    lags = (present_gap(counts[other_id], counts[hsm_id], now) for hsm_id in leaving for other_id in other_ids)
+    is_behind = any(lag.size or lag.is_doubtful for lag in lags)
+    return UnlistedCounts(surplus=surplus, doubt=doubt, smallest=smallest, is_behind=is_behind)
 
 
 def _was_read_on(problem: OpenProblem, hsm_ids: Collection[str], now: datetime) -> bool:

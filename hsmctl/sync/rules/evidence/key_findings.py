@@ -338,6 +338,8 @@ def _repair_choices(key: ReportedKey, users: Sequence[str]) -> Iterator[tuple[st
     """
     if "label" in key.differing:
         yield "Set the label", {"--set": Blank("label=LABEL")}
+    if "id" in key.differing:
+        yield "Set the id", {"--set": Blank("id=HEX")}
     for name in key.differing:
         for value in REPAIRABLE.get(name, ()):
             yield f"Set {name} to {value}", {"--set": f"{name}={value}"}

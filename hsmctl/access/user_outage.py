@@ -1,0 +1,40 @@
+"""Decides which changes of a user may miss an HSM in an outage, and how they are finished.
+
+Every repair needs an admin whose login works on all HSMs. So the user `admin` is never changed in an outage, and only
+it may set another admin's password: two admins who changed each other would both be locked out.
+"""
+
+from __future__ import annotations
+
+from hsmctl.access.actions import AccessAction
+from hsmctl.access.user_inputs import DeletionInputs, RoleInputs
+from hsmctl.base.command import Command
+from hsmctl.change.rules.impact import REPEAT, finish_by_sync_check, is_user_repair
+from hsmctl.change.rules.plan import Plan, Step
+from hsmctl.host.approval import AdminAccess
+from hsmctl.host.rules.user import ADMIN_NAME, KMS_USER, Role
+
+
+def finish_deletion(step: Step, _: Plan) -> str:
+    """Return how a user's deletion is finished; empty if it must reach every HSM."""
+    return "" if DeletionInputs.of(step.inputs).name == ADMIN_NAME else REPEAT
+
+
+def finish_setting(step: Step, plan: Plan) -> str:
+    """Return how a step that sets a password is finished; empty if it must reach every HSM.
+
+    No listing shows a differing password or MFA key, so a sync check cannot find those. KMS logs in on every HSM and
+    replaces its password, so its user is changed on all or none.
+    """
+    user = RoleInputs.of(step.inputs)
+    if user.name in (ADMIN_NAME, KMS_USER) or "replaces" in step.inputs:
+        return ""
+    if user.role is Role.ADMIN and AdminAccess.of(step.inputs).admin.lower() != ADMIN_NAME:
+        return ""
+    sync_check = finish_by_sync_check(step, plan)
+    if step.action in (AccessAction.CREATE_USER, AccessAction.ENROL_MFA):
+        return sync_check
+    if is_user_repair(plan):
+        change = Command("user change-password", user.name, cluster=plan.cluster_id)
+        return sync_check + "; if that passes although you have set a new password: " + change
+    return f"{REPEAT}; until then, an HSM that returns refuses the new password and can lock {user.name}"

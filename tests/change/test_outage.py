@@ -1,0 +1,111 @@
+"""A change that has missed an HSM is finished by its advice, and one that could not be has no override."""
+
+from dataclasses import replace
+
+import pytest
+from change.test_every_impact import lose_an_hsm
+from support.changes import scenes
+from support.changes.meanwhile import happen
+from support.changes.scenes import END, Scene, run
+from support.world import CLUSTER, HSMS
+
+from hsmctl.base.errors import ExitCode
+
+OVERRIDE = "--allow-disconnected outage"
+SINK = "--sink secretsmanager:hsm/bob"
+OTHER_ADMIN = scenes._user("b", role="admin")
+
+
+@pytest.fixture
+def world(tmp_path):
+    with Scene("").set_up(tmp_path / "world") as world:
+        yield world
+
+
+def miss_an_hsm(world, line):
+    """Run a change in an outage that then ends, and return the advice."""
+    lose_an_hsm(world)
+    ran = run(world, f"{line} {OVERRIDE}")
+    assert ran.code == ExitCode.PARTIAL, ran.err
+    world.consoles.cluster.connected = set(HSMS)
+    return ran.err.partition("when the host reaches every HSM: ")[2]
+
+
+def assert_same_everywhere(world, name):
+    users = world.consoles.cluster.users
+    assert users[HSMS[-1]][name] == users[HSMS[0]][name]
+
+
+@pytest.mark.parametrize("line", [f"user change-password ann {END}", scenes.MOVE_PASSWORD])
+def test_a_change_of_a_password_is_finished_by_the_same_command(world, line):
+    assert miss_an_hsm(world, line).startswith("run the same command again")
+    happen(world, line)
+    assert_same_everywhere(world, "ann")
+
+
+def test_an_unlock_is_finished_by_the_advice_of_the_check(world):
+    scenes._user("ann", failures=5)(world)
+    assert miss_an_hsm(world, f"user unlock ann {END}").startswith("hsmctl sync check")
+    assert "user unlock ann" in run(world, "sync check").out
+    happen(world, f"user unlock ann {END}")
+    assert_same_everywhere(world, "ann")
+
+
+@pytest.mark.parametrize("line", [f"user create bob --role admin {SINK}", "user mfa enrol b --key rsa.pem"])
+def test_a_check_finds_the_user_or_mfa_that_an_hsm_has_missed(tmp_path, line):
+    with Scene(line, (OTHER_ADMIN,)).set_up(tmp_path / "world") as world:
+        assert miss_an_hsm(world, f"{line} {END}").startswith("hsmctl sync check")
+        assert "user repair b" in run(world, "sync check").out
+
+
+@pytest.mark.parametrize("option", ["--label new", "--rename-old old"])
+def test_a_rotation_shares_the_new_key(world, option):
+    happen(world, "key share data --with ann")
+    assert miss_an_hsm(world, f"key rotate data {option}").startswith("hsmctl sync check")
+
+
+def test_an_id_that_an_hsm_has_missed_is_repaired(world):
+    key = world.consoles.cluster.keys[0]
+    scenes._report(differing=("id",), attributes={**key.attributes, "id": "inconsistent"})(world)
+    assert "--set id=HEX" in run(world, "sync check").out
+    happen(world, f"sync repair {key.reference} --set id=0a")
+    assert not world.consoles.cluster.keys[0].differing
+
+
+@pytest.mark.parametrize(("key_id", "code"), [("0b", ExitCode.CONFLICT), ("xyz", ExitCode.USAGE)])
+def test_a_repair_refuses_an_id_that_is_taken_or_malformed(world, key_id, code):
+    keys = world.tokens.held[CLUSTER]
+    keys[1] = replace(keys[1], identity=keys[1].identity._replace(key_id=b"\x0b"))
+    scenes._report(differing=("id",))(world)
+    assert run(world, f"sync repair data --set id={key_id}").code == code
+
+
+@pytest.mark.parametrize(
+    ("line", "before"),
+    [
+        ("user change-password admin", OTHER_ADMIN),
+        ("user delete admin --admin b", OTHER_ADMIN),
+        (f"user create bob --role admin {SINK} --admin b", OTHER_ADMIN),
+        (f"user change-password kmsuser {SINK}", scenes._user("kmsuser")),
+        ("user mfa enrol b --key rsa.pem", scenes._user("b", role="admin", mfa=True)),
+        ("key rotate data --label new --disable-old", OTHER_ADMIN),
+        ("key rotate data --label new", scenes._report(manage_quorum=2, use_quorum=2, shared={"ann": "full"})),
+    ],
+)
+def test_a_change_that_cannot_be_finished_later_has_no_override(world, line, before):
+    before(world)
+    lose_an_hsm(world)
+    ran = run(world, f"{line} {OVERRIDE} {END}")
+    assert ran.code == ExitCode.CONFLICT
+    assert "has no override" in ran.err
+
+
+def test_any_admin_changes_a_crypto_user(world):
+    OTHER_ADMIN(world)
+    assert miss_an_hsm(world, f"user change-password ann --admin b {END}")
+
+
+def test_the_list_of_users_advises_a_repair_with_a_working_admin_and_a_bundle(world):
+    scenes.quorum_of_two(world)
+    scenes._user("admin", failures=5)(world)
+    assert "--admin b --bundle approve-admin.json" in run(world, "user list").out
