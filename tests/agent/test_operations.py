@@ -219,6 +219,16 @@ def test_a_benchmark_counts_the_operations_of_its_session_key(
     assert asking.listing() == before
 
 
+@pytest.mark.parametrize("attribute", ["check_value", "key_type"])
+def test_a_narrow_search_leaves_out_the_other_keys(asking: Asking, attribute: str) -> None:
+    names = {"class": 4, "label": attribute.encode().hex(), "id": ""}
+    asking.ok("create", template={**names, "key_type": 0x10, "value": DATA.hex()})
+    (created,) = asking.ok("create", template={**names, "key_type": 0x1F, "value": SECRET.hex()})["keys"]
+    values = {"check_value": created["material"]["digest"], "key_type": 0x1F}
+    assert asking.error("destroy", key=names) == "CKR_OBJECT_HANDLE_INVALID"
+    asking.ok("destroy", key={**names, "narrowed_by": {attribute: values[attribute]}})
+
+
 @pytest.mark.parametrize("narrowed_by", [{"key_type": 0x1F}, {"check_value": "000000"}, {"refused": True}])
 def test_a_key_is_found_even_if_the_narrow_search_fails(asking: Asking, narrowed_by) -> None:
     label = b"narrow".hex()

@@ -106,4 +106,4 @@ def test_a_key_is_not_used_if_another_could_answer(run, keys):
 
 def test_kms_gets_no_twin(run):
     world = cluster(twin(1), twin(2, extractable=True))
-    assert "is ambiguous" in run(world, "kms key import --from 0x2 --alias mac --dry-run").err
+    assert "is ambiguous" in run(world, "kms key import --from 0x2 --alias mac --expires never --dry-run").err
