@@ -67,12 +67,23 @@ def choose_sources(context: Context, request: SyncRequest, cluster_id: str | Non
         return Sources(levels=frozenset(all_levels), each_hsm=True, other_tokens=other_tokens)
     if not request.reads_tokens:
         return plain
-    if not (request.client or has_client_host(context) or context.conveniences.hsms_are_tokens):
-        # The plain check can read only the counts here, and asks for a client host. The options need none.
-        plain = replace(plain, levels=plain.levels & {EvidenceLevel.CONTROL})
     if cluster_id and not cluster_tokens(context, cluster_id):  # tokens that agree say nothing about this cluster
         return Sources(levels=plain.levels, compares=True, other_tokens=plain.all_tokens)
     return replace(plain, compares=True)
+
+
+def levels_beside_tokens(
+    context: Context, request: SyncRequest, levels: frozenset[EvidenceLevel]
+) -> frozenset[EvidenceLevel]:
+    """Return which of these levels are read beside a comparison, by one cluster's settings.
+
+    Without a client host, the plain check reads only the counts and asks for a host. Options that read the tokens add
+    to the same counts, and need none.
+    """
+    has_host = request.client or has_client_host(context) or context.conveniences.hsms_are_tokens
+    if request.reads_tokens and not has_host:
+        return levels & {EvidenceLevel.CONTROL}
+    return levels
 
 
 def _check_options(context: Context, request: SyncRequest) -> None:

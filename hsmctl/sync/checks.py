@@ -40,7 +40,14 @@ from hsmctl.state.remember import remember
 from hsmctl.state.rules.lost_keys import ExpectedBy
 from hsmctl.state.rules.observation import Memory, Observation, Scope
 from hsmctl.state.rules.past_check import PastCheck
-from hsmctl.sync.check_sources import Sources, choose_sources, default_levels, is_only_counted, required_users
+from hsmctl.sync.check_sources import (
+    Sources,
+    choose_sources,
+    default_levels,
+    is_only_counted,
+    levels_beside_tokens,
+    required_users,
+)
 from hsmctl.sync.evidence_check import EvidenceChecks
 from hsmctl.sync.key_listing import KeyListings
 from hsmctl.sync.replica_check import ReplicaChecks
@@ -65,6 +72,7 @@ from hsmctl.sync.rules.result import (
     with_requirements,
 )
 from hsmctl.sync.rules.situation import READING_FAILED
+from hsmctl.token.replicas import cluster_tokens
 from hsmctl.token.rules.key import Identity
 from hsmctl.token.rules.replica import Reading, Replica
 
@@ -399,8 +407,9 @@ class SyncChecks(Service):
         clusters = []
         try:
             for cluster in run_within(find_clusters, "AWS", clock=self.clock, deadline=deadline):
-                cluster_result = self._cluster_result(cluster, levels, request.client, request.requirements, deadline)
-                clusters.append(cluster_result)
+                own_levels = levels_beside_tokens(self.connection.context_of(cluster), request, levels)
+                evidence = self._cluster_result(cluster, own_levels, request.client, request.requirements, deadline)
+                clusters.append(evidence)
         except HsmctlError as error:
             return with_clusters(result, clusters, error)
         return with_clusters(result, clusters, None)
@@ -458,7 +467,10 @@ class SyncChecks(Service):
         observation = observe_baseline(result, baseline_path, self.clock.now())
         if observation is None:
             return
+        read_ids = {replica.cluster_id for replica in result.replicas}
         for cluster_id in result.cluster_ids:
+            if len(result.replicas) > 1 and cluster_id not in read_ids and not cluster_tokens(self.context, cluster_id):
+                continue  # none of the tokens is this cluster
             stored = recall_if_readable(self.connection.history, cluster_id, observation.at).observations
             memory = Memory(observations=tuple(takewhile(lambda earlier: earlier.at <= began, stored)))
             self._remember(cluster_id, memory, observation)

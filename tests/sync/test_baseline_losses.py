@@ -3,8 +3,9 @@
 from dataclasses import replace
 
 import pytest
-from support.sync.cli_world import CliWorld
-from support.world import CLUSTER, seed_keys
+from support.command_run import hsmctl
+from support.sync.cli_world import CliWorld, WorldWithTokens
+from support.world import CLUSTER, HSMS, World, aes, seed_keys
 
 from hsmctl.base.errors import Unreachable
 from hsmctl.base.settings.entries import CliMode
@@ -73,6 +74,41 @@ def test_it_ends_when_the_key_is_back(found):
     found.world.tokens.held[CLUSTER] = list(seed_keys())
     assert found.hsmctl("sync check --baseline keys.json").code == 0
     assert found.hsmctl("status").code == 0
+
+
+def test_a_loss_on_all_single_hsms_is_stored(tmp_path):
+    world = World()
+    assert hsmctl(world, "sync", "check", "--save-baseline", f"{tmp_path}/keys.json").code == 0
+    world.tokens.held |= {hsm_id: [] for hsm_id in HSMS}
+    hsmctl(world, "sync", "check", "--baseline", f"{tmp_path}/keys.json")
+    assert "is gone since the baseline" in hsmctl(world, "status").out
+
+
+def test_a_loss_on_other_tokens_is_not_blamed_on_the_cluster(tmp_path):
+    scene = WorldWithTokens(tmp_path, CliMode.SINGLE)
+    scene.world.tokens.held |= {"a": [aes("desk")], "b": [aes("desk")]}
+    assert scene.hsmctl(f"sync check --save-baseline {tmp_path}/keys.json").code == 0
+    scene.world.tokens.held |= {"a": [], "b": []}
+    assert scene.hsmctl(f"sync check --baseline {tmp_path}/keys.json").code == 1
+    assert scene.hsmctl("status").code == 0
+
+
+@pytest.mark.parametrize("modules", [["libcloudhsm_pkcs11.so", "libsofthsm2.so"], ["libwrapper.so"]])
+def test_a_loss_on_a_token_that_may_be_the_cluster_is_stored(modules, tmp_path):
+    class WithUnnamedCluster(WorldWithTokens):
+        @property
+        def context(self):
+            context = super().context
+            pairs = zip(context.tokens, modules, strict=False)
+            tokens = tuple(replace(token, module=f"/lib/{module}", user=context.user) for token, module in pairs)
+            return replace(context, tokens=tokens)
+
+    scene = WithUnnamedCluster(tmp_path, CliMode.SINGLE)
+    scene.world.tokens.held |= {"a": [aes("desk")], "b": [aes("desk")]}
+    assert scene.hsmctl(f"sync check --save-baseline {tmp_path}/keys.json").code == 0
+    scene.world.tokens.held |= {"a": [], "b": []}
+    scene.hsmctl(f"sync check --baseline {tmp_path}/keys.json")
+    assert "Key desk is gone" in scene.hsmctl("status").out
 
 
 def test_a_key_that_other_hsms_have_is_only_missing(scene):

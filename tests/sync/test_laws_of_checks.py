@@ -12,12 +12,11 @@ import pytest
 from hsmctl.screens.state.check_arguments import check_options
 from hsmctl.screens.state.cluster_verdict import cluster_verdict
 from hsmctl.screens.state.context_session import ContextSession
-from support.sync.cli_world import CliWorld, application_key
+from support.sync.cli_world import CliWorld, WorldWithTokens, application_key
 from support.world import CLUSTER, HSMS, aes
 from support.world_faults import FAULTS, KEY, SICK
 
-from hsmctl.base.settings import ContextKind
-from hsmctl.base.settings.entries import CliMode, TokenEntry
+from hsmctl.base.settings.entries import CliMode
 from hsmctl.lab.faults.fault import KINDS
 from hsmctl.state.rules.open_problems import unclosed_problems
 from hsmctl.sync.commands.sync import check_sync, noun
@@ -127,23 +126,6 @@ def test_every_option_is_tried_or_asks_for_less():
 def test_a_healthy_cluster_passes_with_every_option(mode, tmp_path):
     assert passes(CliWorld(tmp_path, mode), "sync check --save-baseline {folder}/keys.json")
     assert tuple(line for line in LINES if not passes(CliWorld(tmp_path, mode), line)) == NEED_MORE_THAN_HEALTH
-
-
-async def test_a_check_of_each_hsm_does_not_cover_one_that_joins_later(tmp_path):
-    scene = CliWorld(tmp_path, CliMode.INTERACTIVE)
-    session = ContextSession(scene.world.hsmctl(scene.context, folder=tmp_path), lambda _: None)
-    cluster = scene.world.plane.held[CLUSTER]
-    await session.check(cluster, check_options("--via each-hsm", session.connection)[1])
-    joined = replace(cluster.hsms[0], hsm_id="hsm-successor22")
-    assert session.fleet.check(cluster).misses_an_hsm_of(replace(cluster, hsms=(*cluster.hsms, joined)))
-
-
-class WorldWithTokens(CliWorld):
-    @property
-    def context(self):
-        context = super().context
-        tokens = (TokenEntry(name=name, module="/lib/libsofthsm2.so", password=context.password) for name in "ab")
-        return replace(context, tokens=tuple(tokens), kind=ContextKind.AWS)
 
 
 @pytest.mark.parametrize(

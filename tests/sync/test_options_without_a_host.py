@@ -8,7 +8,7 @@ from support.world import CLUSTER
 from support.world_faults import FAULTS
 
 from hsmctl.base.errors import ExitCode
-from hsmctl.base.settings.entries import CliMode, TokenEntry
+from hsmctl.base.settings.entries import CliMode, ClusterEntry, TokenEntry
 
 TOKEN = TokenEntry(name="hsm", module="/opt/cloudhsm/lib/libcloudhsm_pkcs11.so", cluster=CLUSTER)
 
@@ -19,9 +19,16 @@ class WithoutHost(CliWorld):
         return replace(super().context, clients=(), tokens=(TOKEN,), clusters=(CLUSTER,))
 
 
+class WithHostOfOtherClusters(CliWorld):
+    @property
+    def context(self):
+        return replace(super().context, tokens=(TOKEN,), cluster={CLUSTER: ClusterEntry(clients=())})
+
+
+@pytest.mark.parametrize("world", [WithoutHost, WithHostOfOtherClusters])
 @pytest.mark.parametrize("options", ["--baseline {}/keys.json", "--deep --yes"])
-def test_they_pass_until_the_counts_differ(options, tmp_path):
-    scene = WithoutHost(tmp_path, CliMode.SINGLE)
+def test_they_pass_until_the_counts_differ(world, options, tmp_path):
+    scene = world(tmp_path, CliMode.SINGLE)
     line = f"sync check {options.format(tmp_path)}"
     assert scene.hsmctl(f"sync check --save-baseline {tmp_path}/keys.json").code == ExitCode.OK
     passed = scene.hsmctl(line)

@@ -18,6 +18,8 @@ from support.world_faults import SICK, USER, healthy
 from hsmctl.agent import one_hsm
 from hsmctl.base.errors import Unreachable
 from hsmctl.base.secret import Source, SourceKind
+from hsmctl.base.settings import ContextKind
+from hsmctl.base.settings.entries import TokenEntry
 from hsmctl.host.client_host import CommandResult
 from hsmctl.host.io.cli_console import CliConsoles
 from hsmctl.host.io.cli_single import LAUNCHER
@@ -138,6 +140,16 @@ class CliWorld:
         if end < len(keys):
             page["next_token"] = str(end)
         return page
+
+
+class WorldWithTokens(CliWorld):
+    """Its context also has the tokens `a` and `b`, which are not the cluster."""
+
+    @property
+    def context(self):
+        context = super().context
+        tokens = (TokenEntry(name=name, module="/lib/libsofthsm2.so", password=context.password) for name in "ab")
+        return replace(context, tokens=tuple(tokens), kind=ContextKind.AWS, clusters=(CLUSTER,))
 
 
 def _user_entry(user):
