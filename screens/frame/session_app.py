@@ -310,8 +310,9 @@ class SessionApp(BaseApp[None]):
         self.update_header()
 
     def action_disarm(self) -> None:
-        """Forbid changes again."""
-        self.session.arming.disarm()
+        """Forbid changes again, in every open context."""
+        for session in self.sessions.members:
+            session.arming.disarm()
         self.update_header()
 
     def action_stop(self) -> None:
@@ -337,6 +338,8 @@ class SessionApp(BaseApp[None]):
     async def _refresh_session(self, session: ContextSession, *, afresh: bool) -> None:
         is_first_read = session.fleet.clusters is None
         await session.look()
+        if session not in self.sessions.members:  # its context was left meanwhile
+            return
         if is_first_read and self.every:
             self._start_due_checks()
         for cluster in session.due_checks():

@@ -575,6 +575,8 @@ class ContextSession:
         self._checks_to_repeat.discard(cluster.cluster_id)
         if check.skips_keys:  # its results must not stand in for those of this check
             check = check.without_results
+        if cluster.cluster_id in self.fleet.old_checks:  # a part of this check must not renew the tick
+            check = replace(check, hsm_ids=frozenset())
         check = replace(check, running=True, options=None if options and options.once else options)
         self._read_in[cluster.cluster_id] = self.epoch
         self._set_check(cluster, check)
@@ -764,7 +766,7 @@ class ContextSession:
             if checked_at and now - checked_at > max(_OLD_CHECK, 2 * interval):
                 old_ids.add(cluster.cluster_id)
             check = fleet.check(cluster)
-            if checked_at == check.at and check.misses_an_hsm_of(cluster):
+            if checked_at and checked_at == check.at and check.misses_an_hsm_of(cluster):
                 old_ids.add(cluster.cluster_id)
         return frozenset(old_ids)
 

@@ -141,16 +141,18 @@ class FleetState(NamedTuple):
         """Return when the cluster's keys were last checked since the UI opened; None if they were not.
 
         The UI's own check counts if it is complete and not outdated, whatever it found. So does a passed check that any
-        command has stored, if it listed keys.
+        command has stored, if it listed keys on all present HSMs.
         """
         times = []
         check = self.check(cluster).current
-        if check.complete and check.at and not check.skips_keys:
+        if check.complete and check.at and check.hsm_ids is not None and not check.skips_keys:
             times.append(check.at)
         facts = self.facts(cluster)
         stored = facts.last_check if facts else None
         if stored and stored.passed and stored.key_count and self.opened_at and stored.at > self.opened_at:
-            times.append(stored.at)
+            unseen_ids = {hsm.hsm_id for hsm in cluster.active_hsms}.difference(stored.scope.hsms)
+            if not unseen_ids:
+                times.append(stored.at)
         return max(times, default=None)
 
     def facts(self, cluster: Cluster | None) -> Facts | None:

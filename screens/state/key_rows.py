@@ -50,6 +50,7 @@ from hsmctl.state.rules.past_check import Cell
 from hsmctl.status.rules.problem import Cause
 from hsmctl.sync.key_listing import KeyListings
 from hsmctl.sync.rules.evidence.cluster_evidence import SESSION, ClusterEvidence
+from hsmctl.sync.rules.evidence.key_findings import KEY_VALUE_ATTRIBUTES
 from hsmctl.sync.rules.key_listing import ClusterKeyListing
 from hsmctl.sync.rules.key_scope import KeyScope
 from hsmctl.sync.rules.replicas.compared_key import ComparedKey
@@ -541,7 +542,7 @@ def _reported_difference(report: ReportedKey, if_missing: KeySync) -> KeySync | 
     if any(coverage not in (FULL, UNKNOWN) for coverage in report.shared.values()):
         names.append("sharing")
     if names:
-        if "key-check-value" in names:
+        if KEY_VALUE_ATTRIBUTES.intersection(names):
             return KeySync(Mark.DIFFERENT, "different value", "Different key value on at least one HSM", _CLI)
         return KeySync(Mark.ATTRIBUTES, "attributes differ", f"The HSMs differ in {', '.join(names)}", _CLI)
     return None

@@ -253,6 +253,7 @@ def _with_own_check(facts: Facts, check: SyncCheck) -> Facts:
             at=check.at,
             saw_every_key=report.scope.full and not report.unreadable,
             stores_problems=check.through_host,
+            is_of_tokens=check.noun == "token",
         )
         facts = replace(facts, comparison=comparison)
     return facts

@@ -79,6 +79,8 @@ async def run_check(
                 check = replace(check, waiting_for=check.waiting_for - {update.replica.name})
             else:
                 check = await call(partial(_with_result, connection, check, update))
+                if cluster and not isinstance(update, Report):  # the evidence follows a comparison's report
+                    check = replace(check, hsm_ids=frozenset(hsm.hsm_id for hsm in cluster.active_hsms))
                 yield check
         if isinstance(batch[-1], Reading):
             began = monotonic()

@@ -54,6 +54,8 @@ class SyncCheck:
     """The stored recent checks of the same cluster or tokens, including this one, oldest first."""
     at: datetime | None = None
     """When the last complete reading ended."""
+    hsm_ids: frozenset[str] | None = None
+    """The HSMs that the results cover; None until a check of a cluster has run to its end."""
     waiting_for: frozenset[str] = frozenset()
     """Replicas that have not answered yet."""
     running: bool = False
@@ -139,10 +141,7 @@ class SyncCheck:
 
     def misses_an_hsm_of(self, cluster: Cluster) -> bool:
         """Return whether an HSM has become active since the results were read."""
-        active_ids = {hsm.hsm_id for hsm in cluster.active_hsms}
-        if self.coverage:
-            return not active_ids.issubset(self.coverage.evidence.active)
-        return self.through_host and not active_ids.issubset(replica.name for replica in self.replicas)
+        return self.hsm_ids is not None and not self.hsm_ids.issuperset(hsm.hsm_id for hsm in cluster.active_hsms)
 
     def reading(self, name: str) -> Reading | None:
         """Return the answer of a replica."""

@@ -14,7 +14,7 @@ from functools import partial
 from hsmctl.screens.state.background_threads import call
 from hsmctl.screens.state.context_session import ShownToken
 
-from hsmctl.base.errors import Denied
+from hsmctl.base.errors import Denied, PinError
 from hsmctl.base.secret import is_stored
 from hsmctl.base.time_limit import seconds_left
 from hsmctl.connection import Connection
@@ -60,7 +60,7 @@ class TokenReader:
                 raise Denied(f"token {token.name} was not opened", why, "correct the PIN, then press r")
             try:
                 return await call(partial(_describe_token, token.session.connection, token.name))
-            except Denied:
+            except PinError:
                 self._refused[source] = token.name
                 raise
 

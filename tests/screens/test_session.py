@@ -49,6 +49,30 @@ async def test_disarming_is_at_once() -> None:
         await stage.sees_line("LAB", "read-only")
 
 
+async def test_disarming_holds_for_every_open_context(tmp_path: Path) -> None:
+    others = configured(tmp_path, World().hsmctl(AWS), World().hsmctl(replace(AWS, name="test")))
+    async with staged(World().hsmctl(), other_contexts=others) as stage:
+        await stage.enter("context prod,test")
+        await stage.settle()
+        _, second = stage.app.sessions.members
+        second.arming.arm()
+        await stage.enter("disarm")
+        assert not second.arming.armed
+
+
+async def test_a_late_refresh_starts_no_check_in_the_next_context(tmp_path: Path) -> None:
+    world = World()
+    other = World().hsmctl(replace(AWS, protect=True))
+    async with staged(world.hsmctl(), other_contexts=configured(tmp_path, other)) as stage:
+        left = stage.app.session
+        await stage.enter("context prod")
+        await stage.settle()
+        left.invalidate()
+        await stage.app._refresh_session(left, afresh=False)
+        await stage.settle()
+        assert not stage.app.session.fleet.checks
+
+
 async def test_a_protected_context_wants_a_reason_and_hands_it_on() -> None:
     async with opened(context=replace(AWS, protect=True)) as stage:
         await stage.enter("arm")

@@ -16,7 +16,7 @@ from support.screens.stage import NEVER, opened, staged
 from support.world import CLUSTER, World, aes, aws_context
 
 from hsmctl.app import forms
-from hsmctl.base.errors import Denied, Unreachable, UsageError
+from hsmctl.base.errors import Denied, PinRefused, Unreachable, UsageError
 from hsmctl.base.secret import Source, SourceKind
 from hsmctl.base.settings import Context, Settings
 from hsmctl.base.settings.entries import TokenEntry
@@ -121,13 +121,27 @@ async def test_a_pin_that_one_token_refused_is_not_tried_on_another(tmp_path: Pa
     pin.chmod(0o600)
     source = Source(SourceKind.FILE, (str(pin),))
     world, connection = without_aws(replace(DEV, password=source), replace(SPARE, password=source))
-    world.tokens.errors["dev"] = Denied("dev", "wrong PIN", "correct it")
+    world.tokens.errors["dev"] = PinRefused("dev", "wrong PIN", "correct it")
     dev, spare = ContextSession(connection, lambda _: None).tokens
     reader = TokenReader()
     with pytest.raises(Denied, match="wrong PIN"):
         await reader.read(dev)
     with pytest.raises(Denied, match="token dev refused the same PIN"):
         await reader.read(spare)
+
+
+async def test_a_denial_that_is_not_about_the_pin_keeps_no_other_token_closed(tmp_path: Path) -> None:
+    pin = tmp_path / "pin"
+    pin.touch(0o600)
+    pin.write_text("123456")
+    source = Source(SourceKind.FILE, (str(pin),))
+    world, connection = without_aws(replace(DEV, password=source), replace(SPARE, password=source))
+    world.tokens.errors["dev"] = Denied("app1", "no SSH key was accepted")
+    dev, spare = ContextSession(connection, lambda _: None).tokens
+    reader = TokenReader()
+    with pytest.raises(Denied, match="SSH"):
+        await reader.read(dev)
+    assert await reader.read(spare)
 
 
 @pytest.mark.parametrize(

@@ -57,6 +57,8 @@ class Comparison:
     saw_every_key: bool
     stores_problems: bool
     """Whether the check also stored its problems, one for each key; those are then shown instead of `problems`."""
+    is_of_tokens: bool = False
+    """Whether it compared tokens, so that no check of the HSMs can repeat or close its problems."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

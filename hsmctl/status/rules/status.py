@@ -268,7 +268,8 @@ def _with_comparison(findings: list[Problem], facts: Facts) -> list[Problem]:
     if comparison.stores_problems and has_read_hsms:
         return findings  # its problems were stored, and are listed like those of any other check
     key_check = value_or(facts.memory, Memory()).last_key_check()
-    if has_read_hsms and key_check and comparison.at and key_check.at > comparison.at:
+    was_listed_later = key_check and comparison.at and key_check.at > comparison.at
+    if has_read_hsms and was_listed_later and not comparison.is_of_tokens:
         return findings  # a later check has closed or repeated its problems
     return [*comparison.problems, *(finding for finding in findings if not _is_superseded(finding, comparison))]
 

@@ -43,7 +43,7 @@ from hsmctl.token.rules.key_name import ambiguous_labels
 
 NO_SUSPECT = "the evidence does not show which one lacks it"
 """The words for a missing key whose HSM is unknown. They are replaced if an earlier check named one."""
-_KEY_VALUE_ATTRIBUTES = frozenset(
+KEY_VALUE_ATTRIBUTES = frozenset(
     {"check-value", "modulus", "public-exponent", "ec-point", "curve", "key-type", "class", "key-length-bytes"}
 )
 """Attributes of the key value. If they differ, HSMs hold different keys under one reference."""
@@ -351,4 +351,4 @@ def _repair_choices(key: ReportedKey, users: Sequence[str]) -> Iterator[tuple[st
 
 def _differing_value_attributes(key: ReportedKey) -> str:
     """Return the names of the differing attributes that belong to the key's value; empty if there are none."""
-    return ", ".join(name for name in key.differing if name in _KEY_VALUE_ATTRIBUTES)
+    return ", ".join(name for name in key.differing if name in KEY_VALUE_ATTRIBUTES)
